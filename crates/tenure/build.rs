@@ -6,8 +6,8 @@
 
 use std::env;
 
-const FEATURES: [&str; 7] =
-    ["client", "quorum", "etcd", "kubernetes", "postgres", "redis", "zookeeper"];
+const FEATURES: [&str; 8] =
+    ["client", "quorum", "cron", "etcd", "kubernetes", "postgres", "redis", "zookeeper"];
 /// Set this variable to build and test the non-Linux code on Linux.
 const PORTABLE_ENV_VAR: &str = "TENURE_BUILD_PORTABLE";
 

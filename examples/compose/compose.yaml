@@ -1,4 +1,4 @@
-# Three nodes, and a service with two replicas, one of them active. See docs/containers.md.
+# Three nodes, and two replicas each of a service and a scheduler. See docs/containers.md.
 name: tenure-example
 
 x-image: &image ${TENURE_IMAGE:-localhost/tenure:0.1.5}
@@ -38,7 +38,7 @@ services:
     command: [install, /data]
     volumes: [tools:/data]
 
-  worker:
+  worker: &worker
     image: ${WORKER_IMAGE:-busybox:1}
     entrypoint: [/tools/tenure, run, worker, --forever, --]
     command: [sh, -c, 'while :; do echo "token $$TENURE_TOKEN works"; sleep 5; done']
@@ -54,6 +54,13 @@ services:
       n1: {condition: service_started}
       n2: {condition: service_started}
       n3: {condition: service_started}
+
+  # Each tick runs on one of the replicas.
+  scheduler:
+    <<: *worker
+    entrypoint: [/tools/tenure, cron]
+    command: [/etc/tenure.crontab]
+    volumes: ["tools:/tools:ro", "./crontab:/etc/tenure.crontab:ro"]
 
 volumes:
   n1:

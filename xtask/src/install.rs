@@ -414,12 +414,12 @@ pub fn debootstrap() -> Outcome {
     }
 }
 
-/// Celery and a YAML parser, for the manual's recipes.
+/// Celery and a YAML parser for the manual's recipes, and a second implementation of cron.
 const RECIPES: Pip = Pip {
     python: "/usr/bin/python3",
     dir: "target/recipes",
-    packages: &["celery[redis]==5.7.0", "pyyaml"],
-    modules: "celery, redis, yaml",
+    packages: &["celery[redis]==5.7.0", "cronsim==2.9", "pyyaml"],
+    modules: "celery, cronsim, redis, yaml",
     purpose: "the manual's recipes",
 };
 

@@ -99,6 +99,7 @@ impl Cli {
             Command::Fence(_) => {
                 arguments.subcommand_matches("proxy").is_some_and(|proxy| proxy.get_flag("follow"))
             }
+            Command::Cron(_) => !arguments.get_flag("dry_run"),
             Command::Install(_) => false,
             _ => unused_flags.is_empty() && !sanitize::COMMANDS_WITHOUT_TARGET.contains(&name),
         });

@@ -104,7 +104,14 @@ fn job(job: &Job, now: WallTime) -> String {
         RunResult::Failed(Some(_)) => format!("{}, {}", run.result, format_age(run, now)),
         result => format!("{result} {}", format_age(run, now)),
     };
-    text + &run_notes(run)
+    text + &run_notes(run) + &missed_note(job, now)
+}
+
+/// A suffix that says how many ticks were missed, if any.
+pub(crate) fn missed_note(job: &Job, now: WallTime) -> String {
+    job.gaps().last().map_or_else(String::new, |gap| {
+        format!(", {} missed (last {} ago)", job.missed_ticks(), time::span(now.since(gap.last)))
+    })
 }
 
 /// A suffix for a run's result with its reason, and whether it is a backfill.

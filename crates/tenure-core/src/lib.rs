@@ -24,6 +24,7 @@ mod backoff;
 mod by_name;
 pub mod candidate;
 mod compat;
+mod hash;
 mod identity;
 pub mod job;
 pub mod ledger;

@@ -129,11 +129,12 @@ pub enum Job {
 }
 
 impl Job {
-    /// The definition of `run` or `lock` alone.
+    /// The definition of `run`, `lock` or `cron` alone.
     pub fn definition(name: &str) -> Option<clap::Command> {
         match name {
             "run" => Some(RunArgs::augment_args(clap::Command::new("run"))),
             "lock" => Some(LockArgs::augment_args(clap::Command::new("lock"))),
+            "cron" => Some(crate::CronArgs::augment_args(clap::Command::new("cron"))),
             _ => None,
         }
     }

@@ -30,6 +30,7 @@ mod children;
 mod claim;
 mod commands;
 mod connection;
+mod cron;
 mod deadman;
 mod dry_run;
 mod embedded_node;
@@ -73,10 +74,12 @@ use tenure_command::{
     global::GlobalArgs,
     log, targets,
 };
+use tenure_core::ElectionName;
 
-use crate::{machine::FAILED, settings::Settings};
+use crate::{machine::FAILED, options::Options, settings::Settings};
 
 pub use commands::{EXITS, Job};
+pub use cron::{CronArgs, cron};
 pub use environment::is_nested;
 pub use notify::{Notify, ServiceManager};
 
@@ -100,6 +103,14 @@ pub fn dispatch_helper() -> Option<ExitCode> {
 /// Runs the job. Returns the command's exit code, or one of [`EXITS`].
 pub fn run(job: Job, global: &GlobalArgs) -> CliResult<u8> {
     let (election, options) = job.into_parts();
+    run_with_options(election, options, global)
+}
+
+fn run_with_options(
+    election: ElectionName,
+    options: Options,
+    global: &GlobalArgs,
+) -> CliResult<u8> {
     let output = global.output();
     // The supervisor reports the store's refusals itself.
     let is_supervisor = std::env::var_os(front::SUPERVISOR_VAR).is_some();
@@ -147,7 +158,7 @@ pub fn run(job: Job, global: &GlobalArgs) -> CliResult<u8> {
     };
     if !is_supervisor && own_partition.is_none() {
         global.warn_if_dir_ignored();
-        settings.warn_if_unknown_zone();
+        settings.warn_if_unknown_zone(output);
         for notice in &settings.warnings {
             output.info(&format!("tenure: {}: {notice}", settings.election));
         }

@@ -10,7 +10,7 @@ use tenure_command::{
     service::ServiceArgs,
     web::HttpArgs,
 };
-use tenure_core::{CandidateId, Value, work::Deadline};
+use tenure_core::{CandidateId, Value, job::SlotRequest, work::Deadline};
 
 use crate::{
     address::Address,
@@ -27,6 +27,12 @@ pub(crate) struct Options {
     /// The program was started as `tenure lock`.
     #[arg(skip)]
     pub(crate) is_lock: bool,
+    /// The job is an entry of a crontab.
+    #[arg(skip)]
+    pub(crate) is_cron: bool,
+    /// The tick for which `tenure cron` has started this process.
+    #[arg(skip)]
+    pub(crate) tick: Option<SlotRequest>,
     #[command(flatten)]
     pub(crate) candidate: CandidateArgs,
     #[command(flatten)]
@@ -99,7 +105,8 @@ pub(crate) struct CandidateArgs {
           requires = "partitions")]
     pub(crate) settle: Duration,
     /// Run at most once per SLOT, across all hosts. SLOT is a period (1h, 1d, 1d@Europe/Berlin; the
-    /// start time and TZ decide which) or an increasing name (v1.10.0)
+    /// start time and TZ decide which), a schedule ('0 3 * * mon-fri'; its latest tick), or an
+    /// increasing name (v1.10.0)
     #[arg(long, value_name = "SLOT", value_parser = slots::once_per)]
     pub(crate) once_per: Option<OncePer>,
     /// Run only if no host has started the command within this time

@@ -255,6 +255,8 @@ pub(crate) struct EventLog {
     pub(crate) election: ElectionName,
     /// The scope of the election, if it is narrower than the user may expect.
     pub(crate) scope: Option<&'static str>,
+    /// The tick, under `tenure cron`.
+    pub(crate) tick: Option<String>,
     /// Routine messages are printed as text: neither `--quiet` nor `--json` is set.
     pub(crate) prints_text: bool,
     id: CandidateId,
@@ -297,6 +299,7 @@ impl EventLog {
         Ok(Self {
             election,
             scope: None,
+            tick: None,
             prints_text: !output.quiet && !output.json,
             id,
             front_pid,
@@ -325,6 +328,9 @@ impl EventLog {
         let mut message = event.message();
         if let (Event::Standby { .. } | Event::Elected { .. }, Some(scope)) = (event, self.scope) {
             message = message.map(|text| format!("{text} (among {scope})"));
+        }
+        if let Some(tick) = &self.tick {
+            message = event.cron_message().map(|text| format!("{tick}: {text}"));
         }
         let line =
             OutputLine { json: json::line(event, &common), message, is_error: event.is_error() };

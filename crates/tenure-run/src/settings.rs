@@ -5,6 +5,7 @@ use std::time::Duration;
 use tenure_command::{
     error::{CliResult, Failure},
     global::GlobalArgs,
+    output::Output,
     realtime::{self, ThreadHook},
     service,
     targets::{self, files},
@@ -219,16 +220,18 @@ impl Settings {
 
     /// Warns if `TZ` is unknown here. Without `tzdata`, hosts would disagree on the day and run its
     /// job twice.
-    pub(crate) fn warn_if_unknown_zone(&self) {
+    pub(crate) fn warn_if_unknown_zone(&self, output: Output) {
         // Hours start at the same time in most zones.
         if let Some(OncePer::Period(length, zone)) = &self.options.candidate.once_per
             && *length > Duration::from_secs(3600)
             && let Some(name) = zone.unknown_name()
         {
-            tracing::warn!(
+            let warning = format!(
                 "this machine does not have the time zone {name:?} in TZ, so --once-per uses \
                  UTC; the names come with the package tzdata"
             );
+            // `--quiet` leaves only errors in the log.
+            if output.quiet { tracing::error!("{warning}") } else { tracing::warn!("{warning}") }
         }
     }
 

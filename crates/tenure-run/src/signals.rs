@@ -51,6 +51,14 @@ impl SignalReader {
         Ok(Self { fd: SignalFd::with_flags(&handled, flags)?, original_mask })
     }
 
+    /// Also reads SIGHUP under `nohup`, for a process that it does not stop. Linux queues a signal
+    /// that is blocked, even if it is ignored.
+    pub(crate) fn with_sighup(self) -> io::Result<Self> {
+        let handled = handled_signals().filter_map(|number| Signal::try_from(number).ok());
+        self.fd.set_mask(&handled.chain([Signal::SIGCHLD, Signal::SIGHUP]).collect())?;
+        Ok(self)
+    }
+
     /// The signals that were blocked when this process was started.
     pub(crate) fn original_mask(&self) -> u64 {
         self.original_mask
@@ -106,6 +114,8 @@ impl AsFd for SignalReader {
     }
 }
 
+/// From `tenure cron` to a job: finish a run that has begun, but begin none.
+pub(crate) const CANCEL_SIGNAL: rustix::process::Signal = rustix::process::Signal::USR2;
 /// A child has changed state.
 pub(crate) const SIGCHLD: i32 = Signal::SIGCHLD as i32;
 /// Ctrl-C.

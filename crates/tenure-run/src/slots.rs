@@ -6,7 +6,7 @@ mod parse;
 mod tests;
 mod zone;
 
-use std::ffi::OsStr;
+use std::{ffi::OsStr, time::Duration};
 
 use nix::unistd::{Uid, User};
 use tenure_command::{
@@ -24,19 +24,24 @@ pub(crate) use name::is_constant;
 pub(crate) use parse::{OncePer, once_per};
 pub(crate) use zone::Zone;
 
-use crate::options::Options;
+use crate::{options::Options, settings::Settings};
 
 /// The job of these flags, without its owner. The start time selects the slot, not the time of the
 /// election.
 pub(crate) fn job_spec(options: &Options, started_at: WallTime) -> CliResult<JobSpec> {
-    let Options { candidate, job, restart, .. } = options;
+    let Options { candidate, job, restart, timing, .. } = options;
     let invalid = |reason| {
         Failure::usage("cannot run that slot", reason, "tenure jobs NAME shows the recent slots")
     };
     let mut slot = match (&candidate.once_per, candidate.at_most_every) {
         (Some(OncePer::Name(name)), _) => Some(SlotRequest::named(name.as_str()).map_err(invalid)?),
         (Some(OncePer::Period(length, zone)), _) => {
-            Some(SlotRequest::period(*length, zone.calendar(), started_at))
+            let max_wait =
+                if timing.no_wait { Duration::ZERO } else { timing.wait.unwrap_or(Duration::MAX) };
+            Some(SlotRequest::period(*length, zone.calendar(), started_at).with_max_wait(max_wait))
+        }
+        (Some(OncePer::Schedule(schedule)), _) => {
+            options.tick.clone().or_else(|| Some(SlotRequest::tick(schedule.clone(), started_at)))
         }
         (None, interval) => interval.map(|length| SlotRequest::min_interval(length, started_at)),
     };
@@ -86,9 +91,13 @@ pub(crate) fn owner_label(candidate: &CandidateId, program: Option<&OsStr>) -> S
 }
 
 /// The flag that reruns this slot, quoted for a shell.
-pub(crate) fn rerun_flag(job: &JobSpec, slot: &str) -> String {
+pub(crate) fn rerun_flag(settings: &Settings, slot: &str) -> String {
+    let Settings { job, options, election, .. } = settings;
     let name =
         job.slot.as_ref().map_or_else(|| slot.to_owned(), |request| request.short_name(slot));
+    if options.is_cron {
+        return format!("--rerun {election} {name}");
+    }
     let is_plain = |character: char| character.is_alphanumeric() || "._-+:/@,=".contains(character);
     if name.chars().all(is_plain) && !name.starts_with('-') {
         return format!("--rerun {name}");

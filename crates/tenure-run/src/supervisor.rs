@@ -47,7 +47,7 @@ use crate::{
     process_tree::{self, WaitResult},
     report::{Event, EventLog},
     settings::Settings,
-    signals::{SIGINT, SignalReader},
+    signals::{CANCEL_SIGNAL, SIGINT, SignalReader},
     store_thread::{SharedLease, StoreCommand},
     supervisor_loss::previous_loss,
 };
@@ -68,6 +68,8 @@ struct Supervisor {
     signals: SignalReader,
     candidacy: Candidacy,
     workload: Workload,
+    /// `tenure cron` wants no further attempt to start.
+    is_cancelled: bool,
     exit_code: Option<u8>,
 }
 
@@ -119,6 +121,7 @@ impl Supervisor {
         let monitoring = &settings.options.monitoring;
         let mut event_log =
             EventLog::start(election.clone(), id.clone(), front.pid, monitoring, output)?;
+        event_log.tick = settings.options.tick.as_ref().map(|tick| tick.short_name(tick.name()));
         event_log.scope = settings.store.local_scope();
         let tenure = TenureState::new(id.clone(), election.clone());
         let mut children =
@@ -148,6 +151,7 @@ impl Supervisor {
             status,
             signals,
             workload: Workload { lease, children, addresses, front, safeguards, failure: None },
+            is_cancelled: false,
             exit_code: None,
         })
     }
@@ -189,6 +193,13 @@ impl Supervisor {
         self.poll_front();
         while let Some(event) = self.candidacy.next_event() {
             self.on_store_event(event);
+        }
+        let is_waiting = matches!(
+            self.machine.phase(),
+            Phase::Preparing | Phase::Campaigning | Phase::BackingOff { .. }
+        );
+        if self.is_cancelled && is_waiting {
+            self.handle(Input::Signal(rustix::process::Signal::TERM.as_raw()));
         }
         let now = clock::moment();
         self.workload.children.kill_overdue(now);
@@ -385,6 +396,11 @@ impl Supervisor {
     fn poll_front(&mut self) {
         loop {
             match self.workload.front.try_recv() {
+                RecvResult::Message(Message::Signal { number, .. }, _)
+                    if number == CANCEL_SIGNAL.as_raw() && self.settings.options.tick.is_some() =>
+                {
+                    self.is_cancelled = true;
+                }
                 RecvResult::Message(Message::Signal { number, from_terminal }, _) => {
                     self.workload.children.signal_from_terminal = from_terminal;
                     self.handle(Input::Signal(number));

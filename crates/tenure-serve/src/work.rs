@@ -152,12 +152,17 @@ fn job_summary(job: &Job, now: WallTime) -> Value {
         JobHealth::Running => "running",
         JobHealth::Succeeded => "succeeded",
     };
+    let gaps = job.gaps().iter().map(
+        |gap| json!({ "first": rfc3339(gap.first), "last": rfc3339(gap.last), "count": gap.count }),
+    );
     json!({
         "state": state,
         "last_run": summary_run(job).map(|last| run(last, now)),
         "backfill": job.last_run().filter(|last| last.is_backfill).map(|last| run(last, now)),
         "last_success": job.last_success().map(|last| run(last, now)),
         "expect_every_ms": job.expect_every().map(millis),
+        "missed_ticks": job.missed_ticks(),
+        "gaps": gaps.collect::<Value>(),
         "overdue_at": job.overdue_at().map(rfc3339),
     })
 }

@@ -15,7 +15,8 @@ mod pem;
 mod reloading;
 #[cfg(feature = "tls")]
 mod tcp;
-#[cfg(all(test, feature = "tls"))]
+#[cfg(test)]
+#[cfg(feature = "tls")]
 mod tests;
 #[cfg(feature = "tls")]
 mod verifier;

@@ -52,6 +52,8 @@ enum Cadence {
     Name(String),
     Period(Duration),
     MinInterval(Duration),
+    #[cfg(has = "cron")]
+    Schedule(String),
 }
 
 /// What the work is told about its run.
@@ -85,7 +87,7 @@ pub enum JobOutcome<T, E> {
     Lost,
     /// Nothing ran here: the slot has failed elsewhere, and no attempt is left.
     AlreadyFailed,
-    /// Nothing ran here: a later slot, or one of another kind, is recorded.
+    /// Nothing ran here: a later slot, or one of another kind, is recorded, or the next tick has come.
     Superseded,
 }
 
@@ -117,7 +119,15 @@ impl JobBuilder {
         Self { cadence: Some(Cadence::Period(period)), ..self }
     }
 
-    /// Sets the zone in which periods begin, such as `Europe/Berlin`. The default is UTC; other
+    /// Runs once for each tick of a cron expression, such as `0 3 * * mon-fri`. A call to
+    /// [`run`](Self::run) is for the latest tick, and does not wait for the next. Ticks without a
+    /// run are recorded as missed, and the deadline follows the schedule. Needs the feature `cron`.
+    #[cfg(has = "cron")]
+    pub fn once_per_tick(self, expression: impl Into<String>) -> Self {
+        Self { cadence: Some(Cadence::Schedule(expression.into())), ..self }
+    }
+
+    /// Sets the zone of periods and schedules, such as `Europe/Berlin`. The default is UTC; other
     /// zones need the system's tzdata.
     pub fn time_zone(self, name: impl Into<String>) -> Self {
         Self { time_zone: Some(name.into()), ..self }
@@ -160,6 +170,11 @@ impl JobBuilder {
         Self { rerun_slot: slot.map(str::to_owned), ..self }
     }
 
+    fn calendar(&self) -> Result<Calendar, String> {
+        let zone = self.time_zone.as_deref().map(TimeZone::get).transpose();
+        Ok(zone.map_err(|error| error.to_string())?.map_or(Calendar::UTC, Calendar::from))
+    }
+
     fn to_spec(&self) -> Result<JobSpec, String> {
         let JobSpec { mode, max_attempts, backoff: (min, max), .. } = self.spec;
         if max_attempts == 0 || min > max {
@@ -175,10 +190,10 @@ impl JobBuilder {
             Some(Cadence::Period(length)) if length.as_secs() == 0 => {
                 return Err("a period lasts at least a second".into());
             }
-            Some(Cadence::Period(length)) => {
-                let zone = self.time_zone.as_deref().map(TimeZone::get).transpose();
-                let zone = zone.map_err(|error| error.to_string())?;
-                SlotRequest::period(*length, zone.map_or(Calendar::UTC, Calendar::from), now)
+            Some(Cadence::Period(length)) => SlotRequest::period(*length, self.calendar()?, now),
+            #[cfg(has = "cron")]
+            Some(Cadence::Schedule(text)) => {
+                SlotRequest::tick(tenure_core::job::Schedule::cron(text, self.calendar()?)?, now)
             }
             Some(Cadence::MinInterval(length)) => SlotRequest::min_interval(*length, now),
         };

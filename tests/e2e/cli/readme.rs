@@ -23,7 +23,7 @@ fn quick_start_lines() -> Vec<String> {
 #[test]
 fn quick_start_commands_work() {
     let lines = quick_start_lines();
-    let [dev, test, install, job, service] = &lines[..] else { panic!("{lines:?}") };
+    let [dev, test, install, job, cron, service] = &lines[..] else { panic!("{lines:?}") };
     assert!(include_str!("../../../.ci/run").contains(&format!("\n{test}\n")));
     // The `cargo install` line must name this package.
     let package = install.rsplit(' ').next().unwrap();
@@ -71,6 +71,12 @@ fn quick_start_commands_work() {
     tenure_test_support::assert_safe!(run_count() == 2, "the standby started the service");
     first.request_stop(Signal::TERM);
     journal.wait(from, "the service of the second", |line| line.text("text") == "works");
+
+    let mut command = program();
+    command.args(cron.split(' ').skip(1)).current_dir(root);
+    command.env("TENURE_ELECTIONS", dir.path().join("elections"));
+    let _scheduler = Process::start("cron", command, &log, &journal);
+    journal.wait(from, "a tick", |line| line.text("text").starts_with("heartbeat for "));
     let _ = tenure("version").ok();
 }
 

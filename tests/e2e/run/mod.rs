@@ -2,6 +2,7 @@
 
 mod basics;
 mod command;
+mod cron;
 mod deaths;
 mod default_store;
 mod diagnostics;

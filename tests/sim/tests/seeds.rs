@@ -4,7 +4,7 @@
 use tenure_sim::{Report, Scenario, Store, run, run_jobs, run_seeds, run_store};
 
 const SEEDS: u64 = 150;
-const JOB_SEEDS: u64 = 200;
+const JOB_SEEDS: u64 = 400;
 
 /// Seeds that exposed bugs which have since been fixed.
 #[rustfmt::skip]

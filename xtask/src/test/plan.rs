@@ -152,8 +152,18 @@ fn build(jobs: &str, list: &Path) -> Step {
 /// once. Pairs add nothing, because tidy ensures that no `cfg` depends on two features. The xtask
 /// package is included so that every check reuses the same build of the proc macros.
 fn feature_checks(jobs: &str) -> Vec<Step> {
-    let features =
-        ["", "client", "tls", "quorum", "redis", "etcd", "zookeeper", "postgres", "kubernetes"];
+    let features = [
+        "",
+        "client",
+        "tls",
+        "quorum",
+        "cron",
+        "redis",
+        "etcd",
+        "zookeeper",
+        "postgres",
+        "kubernetes",
+    ];
     let check = |feature: &str, env| {
         let flag = format!("--features={feature}");
         let packages = ["check", "-q", "-p", "tenure", "-p", "xtask"];
@@ -211,7 +221,7 @@ mod tests {
         assert!(
             plan.tests[0].command_line.ends_with(" -E 'not (binary_id(=a) | binary_id(=a::b))'")
         );
-        assert_eq!(plan.background.len(), 12);
+        assert_eq!(plan.background.len(), 13);
         assert_eq!(plan.after.len(), PACKAGES.len());
     }
 

@@ -20,7 +20,7 @@ const BRIEF_OPTIONS: [(&str, &str); 8] = [
 
 /// The commands, grouped by task.
 const GROUPS: [(&str, &str); 6] = [
-    ("Run work in one place", "run lock address campaign agent fence"),
+    ("Run work in one place", "run cron lock address campaign agent fence"),
     ("See what happens", "ls status jobs leader history watch top check"),
     ("Operate elections", "resign transfer evict unban pause resume forget config"),
     ("Run a cluster", "dev node cluster certs doctor"),

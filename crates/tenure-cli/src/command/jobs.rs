@@ -189,7 +189,7 @@ fn jobs_table(jobs: &[JobEntry], now: WallTime, styler: Styler) -> String {
             time::format_utc(run.started, now),
             duration(run, now),
             last_success(job, now),
-            result,
+            result + &work::missed_note(job, now),
         ]
     };
     let rows: Vec<_> = jobs.iter().map(row).collect();
@@ -214,8 +214,13 @@ fn runs_table(name: &ElectionName, job: &Job, now: WallTime, styler: Styler) -> 
     };
     let rows: Vec<_> = job.runs().iter().rev().map(row).collect();
     let head = ["slot", "attempt", "host", "token", "started", "took", "result"];
+    let gaps = job.gaps().iter().rev().map(|gap| match (gap.count, time::rfc3339(gap.first)) {
+        (1, tick) => format!("\nmissed 1 tick: {tick}"),
+        (count, first) => format!("\nmissed {count} ticks: {first} to {}", time::rfc3339(gap.last)),
+    });
+    let gaps: String = gaps.collect();
     format!(
-        "{}   {state}   last success {}{}\n{}",
+        "{}   {state}   last success {}{}{gaps}\n{}",
         styler.strong(name),
         last_success(job, now),
         expected.unwrap_or_default(),

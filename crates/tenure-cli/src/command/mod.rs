@@ -50,6 +50,7 @@ pub(crate) enum Command {
     Dev(dev::DevArgs),
     #[command(flatten)]
     Job(tenure_run::Job),
+    Cron(tenure_run::CronArgs),
     Campaign(campaign::CampaignArgs),
     Leader(leader::LeaderArgs),
     Watch(watch::WatchArgs),
@@ -85,7 +86,7 @@ impl Command {
     /// The default log filter, or `None` if the command sets up logging itself.
     fn default_log_filter(&self) -> Option<&'static str> {
         match self {
-            Self::Job(_) | Self::Node(_) | Self::Dev(_) => None,
+            Self::Job(_) | Self::Cron(_) | Self::Node(_) | Self::Dev(_) => None,
             // These commands report a store's refusal as their result.
             Self::Check(_) | Self::Leader(_) => Some(log::WITHOUT_REFUSALS),
             _ => Some("warn"),
@@ -107,6 +108,7 @@ pub(crate) fn run(
     let exit = match command {
         // A job returns its child's exit code, and a check returns a Nagios code.
         Command::Job(job) => return tenure_run::run(job, global),
+        Command::Cron(args) => return tenure_run::cron(&args, global),
         Command::Check(args) => return block_on(check::run(args, global)),
         Command::Node(args) => node::run(*args, global, output),
         Command::Agent(args) => block_on(agent::run(args, global, output)),

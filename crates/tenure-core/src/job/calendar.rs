@@ -13,7 +13,7 @@ const DAY: u64 = 24 * HOUR;
 /// The periods of a time zone. The caller looks the zone up, because that reads files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Calendar {
-    tz: TimeZone,
+    pub(super) tz: TimeZone,
 }
 
 impl From<TimeZone> for Calendar {
@@ -60,6 +60,23 @@ impl Calendar {
         start.map_or(at, |start| to_wall_time(start.as_microsecond()).min(at))
     }
 
+    /// The start of the period after the one that contains `at`.
+    pub(super) fn period_end(&self, length: Duration, at: WallTime) -> WallTime {
+        let is_later = |micros| self.period_start(length, WallTime::from_micros(micros)) > at;
+        let end = self.period_start(length, at).after(length);
+        if is_later(end.as_micros()) && !is_later(end.as_micros() - 1) {
+            return end;
+        }
+        // The clocks change during this period.
+        let mut earlier = at.as_micros();
+        let mut later = at.after(length).after(Duration::from_secs(DAY)).as_micros();
+        while later - earlier > 1 {
+            let middle = earlier.midpoint(later);
+            *if is_later(middle) { &mut later } else { &mut earlier } = middle;
+        }
+        WallTime::from_micros(later)
+    }
+
     /// Formats a time in this zone with a strftime pattern.
     pub(super) fn format(&self, at: WallTime, format: &str) -> String {
         to_timestamp(at).to_zoned(self.tz.clone()).strftime(format).to_string()
@@ -97,7 +114,7 @@ fn to_timestamp(at: WallTime) -> Timestamp {
     Timestamp::from_microsecond(micros).unwrap_or(Timestamp::MAX)
 }
 
-fn to_wall_time(micros: i64) -> WallTime {
+pub(super) fn to_wall_time(micros: i64) -> WallTime {
     WallTime::from_micros(u64::try_from(micros).unwrap_or(0))
 }
 

@@ -44,6 +44,9 @@ impl SlotRequest {
                     format_duration(*length)
                 )
             }
+            (Cadence::Tick(_), Some(_)) => {
+                format!("ran for the tick of {} ({owner})", self.short_name(slot))
+            }
             _ => format!("slot {slot} was taken before ({owner})"),
         }
     }
@@ -54,7 +57,7 @@ impl SlotRequest {
         let label = self.label(slot);
         match (&self.cadence, label.split_once("T00:00:00.000")) {
             (Cadence::Period { length, .. }, Some((date, _))) if *length >= DAY => date.to_owned(),
-            (Cadence::Period { .. }, _) => label.replace(".000", ""),
+            (Cadence::Period { .. } | Cadence::Tick(_), _) => label.replace(".000", ""),
             _ => label,
         }
     }

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     Moment, Token, Value, WallTime,
     backend::{Slot, StoreError},
-    work::{Job, Run, RunReason, RunResult, WorkReport},
+    work::{Deadline, Gap, Job, Run, RunReason, RunResult, WorkReport},
 };
 
 /// A leader that just lost the election may still change the slot record, but not indefinitely.
@@ -51,12 +51,29 @@ struct Tenure {
     records: Option<EncodedRecords>,
     /// Set once the start may have been recorded.
     run: Option<Run>,
+    /// Missed slots that are still to be recorded.
+    gap: Option<Gap>,
+    /// The job has no runs yet.
+    is_first_run: bool,
+    /// The fingerprint to record with the run.
+    schedule: Option<u32>,
 }
 
 impl Tenure {
     fn new(token: Token, ttl: Duration) -> Self {
         let requests = Requests::new([], ttl);
-        Self { token, ttl, phase: Phase::Elected, requests, conflicts: 0, records: None, run: None }
+        Self {
+            token,
+            ttl,
+            phase: Phase::Elected,
+            requests,
+            conflicts: 0,
+            records: None,
+            run: None,
+            gap: None,
+            is_first_run: false,
+            schedule: None,
+        }
     }
 }
 
@@ -66,6 +83,7 @@ enum Phase {
     ReadingRuns,
     ReadingSlot(Result<Option<Job>, StoreError>),
     TakingSlot(Start),
+    RecordingGap(Start),
     RecordingStart(Start),
     Decided(Decision),
 }
@@ -85,8 +103,21 @@ impl JobMachine {
         self.spec.slot.is_some() && self.spec.mode == Mode::Scheduled
     }
 
+    /// Whether [`JobMachine::settled_by_runs`] can return a result.
+    #[must_use]
+    pub fn is_catch_up(&self) -> bool {
+        self.settled_by_runs(None).is_some()
+    }
+
+    /// The final state of a tick that is older than its schedule, without leading.
+    #[must_use]
+    pub fn settled_by_runs(&self, job: Option<&Job>) -> Option<Skip> {
+        let skip = Skip { reason: SkipReason::Done, holder: SlotHolder::default() };
+        self.memory.is_before_schedule(self.spec.slot.as_ref()?, job).then_some(skip)
+    }
+
     /// The slot's final state, from records that were read without leading. `job` is needed only if
-    /// the slot [has failed](super::has_failed).
+    /// the slot [has failed](super::has_failed), or for a [catch-up](Self::is_catch_up).
     #[must_use]
     pub fn settled(&self, slot: &Slot, job: Option<&Job>, now: WallTime) -> Option<Skip> {
         let request = self.spec.slot.as_ref().filter(|_| self.is_scheduled_slot())?;
@@ -155,6 +186,7 @@ impl JobMachine {
 
     fn remember(&mut self, run: &Run, has_succeeded: bool) {
         let token = run.token;
+        self.memory.attempted = Some(run.slot.as_str().to_owned());
         if has_succeeded {
             self.memory.succeeded = Some(token);
         }
@@ -167,7 +199,18 @@ impl JobMachine {
     }
 
     fn report(&self, run: Run) -> Request {
-        Request::Report(WorkReport::JobRun { run, deadline: self.spec.deadline })
+        let deadline = self.scheduled_deadline(&run).unwrap_or(self.spec.deadline);
+        Request::Report(WorkReport::JobRun { run, deadline })
+    }
+
+    /// A deadline counts from the last success or the first start, so only those move it.
+    fn scheduled_deadline(&self, run: &Run) -> Option<Deadline> {
+        let tick = self.spec.slot.as_ref()?.as_tick()?;
+        let is_moved = run.result == RunResult::Succeeded || self.tenure.is_first_run;
+        let interval = tick.schedule.next(run.started.max(tick.at)).since(run.started);
+        let duration = run.duration(run.started).unwrap_or_default();
+        (is_moved && self.spec.deadline == Deadline::Unchanged)
+            .then(|| Deadline::for_next_tick(interval, duration))
     }
 
     fn send(&mut self, request: Request, next: Phase) -> Phase {
@@ -202,7 +245,13 @@ impl JobMachine {
             (Phase::TakingSlot(start), Some(Ok(Response::Slot(slot)))) => {
                 self.on_taken(start, &slot, now)
             }
-            (Phase::TakingSlot(_), Some(Err(error))) => failed(StartError::Take(error)),
+            // An older cluster refuses a gap, which must not block the job.
+            (Phase::RecordingGap(start), Some(Ok(_) | Err(StoreError::Refused { .. }))) => {
+                self.start(start, None, now)
+            }
+            (Phase::TakingSlot(_) | Phase::RecordingGap(_), Some(Err(error))) => {
+                failed(StartError::Take(error))
+            }
             (Phase::RecordingStart(start), Some(Err(error)))
                 if start.attempt > 1 && self.spec.mode == Mode::Scheduled =>
             {
@@ -222,7 +271,18 @@ impl JobMachine {
         let planner = Planner::new(&self.spec, request, &self.memory, records);
         let holder = planner.holder.token;
         let is_scheduled = self.spec.mode == Mode::Scheduled;
-        let (start, names, delay, is_retry) = match (planner.plan(now.wall), job) {
+        let plan = planner.plan(now.wall);
+        self.tenure.gap = planner.gap(&plan);
+        // A rerun may be for a tick from before the schedule was edited.
+        let tick =
+            request.as_tick().filter(|tick| is_scheduled || tick.previous(records.1).is_some());
+        self.tenure.schedule = tick.map(|tick| tick.schedule.fingerprint);
+        self.tenure.is_first_run = matches!(job, Ok(None));
+        let (start, names, delay, is_retry) = match (plan, job) {
+            // The ticks that were missed before this one would go unreported.
+            (_, Err(error)) if request.as_tick().is_some() => {
+                return failed(StartError::Read(error));
+            }
             // Without the run record, only a new slot is known to be due.
             (Plan::New(start, names), _) if is_scheduled => {
                 (start, names, request.yield_delay(planner.last, now.wall), false)
@@ -237,7 +297,8 @@ impl JobMachine {
             (Plan::Skip(skip), _) => {
                 // Complete an abandoned slot record, so that others learn the result without leading.
                 let text = planner.last.and_then(|last| last.with_result(!planner.has_failed()));
-                self.tenure.requests = Requests::new(text.map(Request::TakeSlot), self.tenure.ttl);
+                let writes = text.map(Request::TakeSlot).into_iter().chain(self.take_gap());
+                self.tenure.requests = Requests::new(writes, self.tenure.ttl);
                 return Phase::Decided(Decision::Skip(skip));
             }
         };
@@ -270,7 +331,11 @@ impl JobMachine {
         self.wait_time(now)
     }
 
-    /// Takes the slot if there are `records`, and otherwise records the start.
+    fn take_gap(&mut self) -> Option<Request> {
+        self.tenure.gap.take().map(|gap| Request::Report(WorkReport::Gap(gap)))
+    }
+
+    /// Takes the slot if there are `records`, and otherwise records the gap and then the start.
     fn start(&mut self, start: Start, records: Option<EncodedRecords>, now: Now) -> Phase {
         let can_start = self.spec.start_failure.is_none();
         if let Some(records) = records.filter(|_| can_start) {
@@ -278,9 +343,12 @@ impl JobMachine {
             self.tenure.records = Some(records);
             return self.send(request, Phase::TakingSlot(start));
         }
+        if let Some(report) = self.take_gap() {
+            return self.send(report, Phase::RecordingGap(start));
+        }
         let run =
             Run::start(&start.slot, start.attempt, &self.spec.host, self.tenure.token, now.wall);
-        let run = Run { is_backfill: start.is_backfill, ..run };
+        let run = Run { is_backfill: start.is_backfill, schedule: self.tenure.schedule, ..run };
         self.tenure.run = Some(run.clone());
         if !can_start {
             return failed(StartError::CannotStart);
@@ -305,7 +373,8 @@ impl JobMachine {
     /// Only this instance knows that the work has not started, so it takes the slot over in its next
     /// tenure.
     fn on_lost(&mut self) {
-        if let Phase::TakingSlot(start) | Phase::RecordingStart(start) = &self.tenure.phase
+        if let Phase::TakingSlot(start) | Phase::RecordingGap(start) | Phase::RecordingStart(start) =
+            &self.tenure.phase
             && self.tenure.records.is_some()
         {
             self.memory.unused.push((self.tenure.token, start.attempt));

@@ -11,11 +11,13 @@
 mod calendar;
 mod describe;
 mod machine;
+mod missed;
 mod order;
 mod plan;
 mod record;
 mod recorder;
 mod requests;
+mod schedule;
 mod slot;
 #[cfg(test)]
 mod tests;
@@ -26,6 +28,7 @@ pub use machine::JobMachine;
 pub use record::{has_failed, unrecorded_success};
 pub use recorder::{Recorded, Recorder};
 pub use requests::{Machine, Now, Request, Response, Step};
+pub use schedule::Schedule;
 pub use slot::SlotRequest;
 pub use types::{
     Decision, JobSpec, Mode, RunEnd, Skip, SkipReason, SlotHolder, Start, StartError, Wait, Warning,

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     Token, WallTime,
     backend::Slot,
-    work::{Job, Run, RunReason, RunResult},
+    work::{Gap, Job, Run, RunReason, RunResult},
 };
 
 /// What an instance knows about its earlier tenures, and the records may lack.
@@ -19,8 +19,18 @@ use crate::{
 pub(super) struct Memory {
     /// The tenure in which its work succeeded.
     pub(super) succeeded: Option<Token>,
+    /// The slot of its last attempt.
+    pub(super) attempted: Option<String>,
     /// The tenures that it lost while it took the slot, each with its attempt.
     pub(super) unused: Vec<(Token, u16)>,
+}
+
+impl Memory {
+    /// Whether the request is to catch up on a tick, but the job has not run on that schedule.
+    pub(super) fn is_before_schedule(&self, request: &SlotRequest, job: Option<&Job>) -> bool {
+        let tick = request.as_tick().filter(|tick| tick.is_catch_up && self.attempted.is_none());
+        tick.is_some_and(|tick| tick.previous(job).is_none())
+    }
 }
 
 #[derive(Debug)]
@@ -110,7 +120,42 @@ impl<'a> Planner<'a> {
     }
 
     pub(super) fn plan(&self, now: WallTime) -> Plan {
+        let plan = self.plan_by_position(now);
+        let tick = self.request.as_tick().filter(|_| self.spec.mode == Mode::Scheduled);
+        let Some(tick) = tick else { return plan };
+        let reason = match &plan {
+            Plan::New(..) if now >= tick.expires_at => SkipReason::Superseded,
+            Plan::Retry(..) if now >= tick.schedule.next(tick.at) => SkipReason::Superseded,
+            _ if self.memory.is_before_schedule(self.request, self.job) => SkipReason::Done,
+            _ => return plan,
+        };
+        Plan::Skip(Skip { reason, holder: SlotHolder::default() })
+    }
+
+    /// The slots that this plan shows to be missed.
+    pub(super) fn gap(&self, plan: &Plan) -> Option<Gap> {
+        match plan {
+            Plan::New(start, _) | Plan::Retry(start, _) => {
+                self.request.as_tick()?.gap_before(&start.slot, self.last, self.job)
+            }
+            Plan::Skip(Skip { reason: SkipReason::Superseded, .. }) => {
+                self.request.overtaken(self.job?)
+            }
+            _ => None,
+        }
+    }
+
+    fn plan_by_position(&self, now: WallTime) -> Plan {
         let mode = self.spec.mode;
+        // A retry belongs to its slot, even if the interval has passed meanwhile.
+        if let Some(slot) = self.memory.attempted.as_ref().filter(|_| self.request.counts_starts())
+        {
+            return match self.has_failed() {
+                true if *slot == self.label => self.retry(now),
+                false if self.label >= *slot => self.skip(SkipReason::Done),
+                _ => self.skip(SkipReason::Unfinished),
+            };
+        }
         match (mode, self.foreign_slot()) {
             (Mode::Rerun | Mode::RerunFailed, Some(slot)) => {
                 return Plan::Refuse(StartError::ForeignSlot(slot.to_owned()));
@@ -189,7 +234,9 @@ impl<'a> Planner<'a> {
             (_, Mode::Again) => retry(1, Duration::ZERO),
             (_, Mode::Rerun | Mode::RerunFailed) => retry(count.saturating_add(1), Duration::ZERO),
             _ if count < self.spec.max_attempts => retry(count + 1, self.remaining_backoff(now)),
-            _ if self.request.counts_starts() => self.skip(SkipReason::Done),
+            _ if self.request.counts_starts() && self.memory.attempted.is_none() => {
+                self.skip(SkipReason::Done)
+            }
             _ => self.skip(SkipReason::Unfinished),
         }
     }

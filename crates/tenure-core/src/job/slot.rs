@@ -4,7 +4,7 @@ use alloc::{borrow::ToOwned, format, string::String};
 use core::{cmp::Ordering, time::Duration};
 
 use super::{
-    Calendar,
+    Calendar, Schedule,
     calendar::{self, utc_rfc3339},
     order,
     record::SlotRecord,
@@ -15,7 +15,7 @@ use crate::{Value, WallTime};
 const MAX_ELECTION_DELAY: Duration = Duration::from_secs(1);
 /// Maximum time by which cron is early or late. An instance that starts this shortly before a slot
 /// belongs to that slot.
-const MAX_CRON_SKEW: Duration = Duration::from_secs(2);
+pub(super) const MAX_CRON_SKEW: Duration = Duration::from_secs(2);
 /// After a long store outage, waiting instances run in slot order. Each yields this long for every
 /// slot that may precede its own.
 const YIELD_PER_SLOT: Duration = Duration::from_secs(1);
@@ -34,6 +34,8 @@ pub struct SlotRequest {
     /// When the instance started, which selects a slot of time.
     started_at: WallTime,
     name: String,
+    /// The instance gives up this long after its start.
+    max_wait: Duration,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +47,18 @@ pub(super) enum Cadence {
     Period { start: WallTime, length: Duration, zone: Calendar, utc_start: WallTime },
     /// At least this long after the last start.
     MinInterval(Duration),
+    /// Once for one tick of a schedule.
+    Tick(Tick),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Tick {
+    pub(super) schedule: Schedule,
+    pub(super) at: WallTime,
+    /// The first attempt must start before this.
+    pub(super) expires_at: WallTime,
+    /// The tick passed before its scheduler started.
+    pub(super) is_catch_up: bool,
 }
 
 /// Where the requested slot lies, relative to the recorded one.
@@ -60,6 +74,10 @@ pub(super) enum Position {
 }
 
 impl SlotRequest {
+    fn new(cadence: Cadence, started_at: WallTime, name: String) -> Self {
+        Self { cadence, started_at, name, max_wait: Duration::MAX }
+    }
+
     /// Once for this name.
     ///
     /// # Errors
@@ -71,7 +89,7 @@ impl SlotRequest {
                 "{name:?} is not a slot's name: it is empty, begins with a space, or contains ! or #"
             ));
         }
-        Ok(Self { cadence: Cadence::Named, started_at: WallTime::default(), name: name.to_owned() })
+        Ok(Self::new(Cadence::Named, WallTime::default(), name.to_owned()))
     }
 
     /// Once for the period that contains `started_at`.
@@ -81,13 +99,43 @@ impl SlotRequest {
         let micros = u64::try_from(length.as_micros()).unwrap_or(u64::MAX).max(1);
         let utc_start = WallTime::from_micros(started_at.as_micros() / micros * micros);
         let name = zone.to_rfc3339(start);
-        Self { cadence: Cadence::Period { start, length, zone, utc_start }, started_at, name }
+        Self::new(Cadence::Period { start, length, zone, utc_start }, started_at, name)
     }
 
     /// Only if the last start was at least this long ago.
     #[must_use]
     pub fn min_interval(length: Duration, started_at: WallTime) -> Self {
-        Self { cadence: Cadence::MinInterval(length), started_at, name: utc_rfc3339(started_at) }
+        Self::new(Cadence::MinInterval(length), started_at, utc_rfc3339(started_at))
+    }
+
+    /// Once for the schedule's latest tick, if it can start before the next one.
+    #[must_use]
+    pub fn tick(schedule: Schedule, started_at: WallTime) -> Self {
+        let at = schedule.tick_for(started_at);
+        let name = schedule.zone.to_rfc3339(at);
+        let tick = Tick { at, expires_at: schedule.next(at), schedule, is_catch_up: false };
+        Self::new(Cadence::Tick(tick), at, name)
+    }
+
+    /// Limits how late a tick may start. With `is_catch_up`, it is due only if the job has run on
+    /// this schedule before: a new or edited schedule has no past.
+    #[must_use]
+    pub fn with_max_delay(mut self, max_delay: Duration, is_catch_up: bool) -> Self {
+        if let Cadence::Tick(tick) = &mut self.cadence {
+            tick.expires_at = tick.expires_at.min(tick.at.after(max_delay));
+            tick.is_catch_up = is_catch_up;
+        }
+        self
+    }
+
+    /// For an instance that gives up after `max_wait`. It stops yielding in time to run its own slot.
+    #[must_use]
+    pub fn with_max_wait(self, max_wait: Duration) -> Self {
+        Self { max_wait, ..self }
+    }
+
+    pub(super) fn as_tick(&self) -> Option<&Tick> {
+        if let Cadence::Tick(tick) = &self.cadence { Some(tick) } else { None }
     }
 
     /// The slot of the same job that a person names: a name, or a time in the job's zone.
@@ -108,6 +156,10 @@ impl SlotRequest {
                 let at = zone.period_start(*length, parse(zone)?);
                 let started_at = if at == *start { self.started_at } else { at };
                 (Self::period(*length, zone.clone(), started_at), at.cmp(start))
+            }
+            Cadence::Tick(Tick { schedule, at: current, .. }) => {
+                let at = select_tick(schedule, text, parse(&schedule.zone)?)?;
+                (Self::tick(schedule.clone(), at), at.cmp(current))
             }
             // Such a slot is named after its start.
             Cadence::MinInterval(_) => {
@@ -140,6 +192,8 @@ impl SlotRequest {
             Cadence::Period { utc_start, .. } => {
                 (utc_rfc3339(*utc_start), utc_rfc3339(self.started_at))
             }
+            // A host that has a period instead sees a start within that period.
+            Cadence::Tick(tick) => (utc_rfc3339(tick.at), utc_rfc3339(tick.at)),
             Cadence::MinInterval(_) => (utc_rfc3339(now), utc_rfc3339(now)),
         }
     }
@@ -149,6 +203,9 @@ impl SlotRequest {
         match (&self.cadence, calendar::parse(slot)) {
             (Cadence::Period { length, zone, .. }, Some(at)) => {
                 zone.to_rfc3339(zone.period_start(*length, at))
+            }
+            (Cadence::Tick(Tick { schedule, .. }), Some(at)) => {
+                schedule.zone.to_rfc3339(schedule.tick_for(at))
             }
             _ => slot.to_owned(),
         }
@@ -162,7 +219,9 @@ impl SlotRequest {
     /// Whether this slot is older than a run's.
     pub(super) fn precedes(&self, label: &str) -> bool {
         match (&self.cadence, calendar::parse(label)) {
-            (Cadence::Period { start, .. }, at) => at > Some(*start),
+            (Cadence::Period { start, .. } | Cadence::Tick(Tick { at: start, .. }), at) => {
+                at > Some(*start)
+            }
             _ => order::compare(&self.name, label).is_lt(),
         }
     }
@@ -180,6 +239,12 @@ impl SlotRequest {
             },
             (_, None) if *self.recorded_names(now).0 < *last.slot => Position::OtherKind,
             (_, None) => Position::Newer,
+            (Cadence::Tick(tick), Some(at)) => match tick.at.cmp(&tick.schedule.tick_for(at)) {
+                Ordering::Greater => Position::Newer,
+                Ordering::Equal => Position::Same,
+                Ordering::Less if at > tick.schedule.next(now) => Position::BehindWrongClock,
+                Ordering::Less => Position::Older,
+            },
             (Cadence::Period { length, .. } | Cadence::MinInterval(length), Some(at))
                 if at.since(now) > *length =>
             {
@@ -223,7 +288,7 @@ impl SlotRequest {
             let count = (to.since(from) + *length / 2).as_micros() / length.as_micros().max(1);
             u32::try_from(count).unwrap_or(u32::MAX)
         };
-        match last.and_then(|last| calendar::parse(last.slot)) {
+        let delay = match last.and_then(|last| calendar::parse(last.slot)) {
             Some(last_started_at) => {
                 match slots_between(zone.period_start(*length, last_started_at), *start)
                     .saturating_sub(1)
@@ -237,6 +302,18 @@ impl SlotRequest {
             None => {
                 YIELD_PER_SLOT * MAX_INITIAL_YIELD_SLOTS.saturating_sub(slots_between(*start, now))
             }
-        }
+        };
+        delay.min(self.max_wait.saturating_sub(now.since(self.started_at) + 2 * MAX_ELECTION_DELAY))
     }
+}
+
+/// The tick that a person means by `text`, which is the time `at`, or a day with only one tick.
+fn select_tick(schedule: &Schedule, text: &str, at: WallTime) -> Result<WallTime, String> {
+    let first = schedule.next(at.before(Duration::from_micros(1)));
+    let is_on_day = |tick| schedule.zone.format(tick, "%F") == text;
+    let is_unique = if is_on_day(first) { !is_on_day(schedule.next(first)) } else { first == at };
+    let example = schedule.format(if is_on_day(first) { first } else { schedule.latest(at) });
+    is_unique
+        .then_some(first)
+        .ok_or_else(|| format!("{text} does not name one tick of the schedule, as {example} does"))
 }

@@ -2,6 +2,8 @@
 
 mod rules;
 mod slots;
+#[cfg(feature = "cron")]
+mod ticks;
 
 use alloc::{
     format,

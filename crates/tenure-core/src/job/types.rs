@@ -120,7 +120,8 @@ pub struct SlotHolder {
 pub struct Skip {
     /// Why not.
     pub reason: SkipReason,
-    /// The slot that was taken instead.
+    /// The slot that was taken instead. Empty for a tick that is too late ([`SkipReason::Superseded`]),
+    /// or older than its schedule ([`SkipReason::Done`]).
     pub holder: SlotHolder,
 }
 

@@ -22,12 +22,14 @@ impl Versions {
     /// Assumed for a peer that advertises no range. Every new cluster starts at this version.
     pub const FIRST: Self = Self { least: 1, most: 1 };
     /// The versions that this build supports.
-    pub const SUPPORTED: Self = Self { least: 1, most: 5 };
+    pub const SUPPORTED: Self = Self { least: 1, most: 6 };
     /// From this version on, the ledger keeps the runs of jobs and the state of services.
     pub const WORK_REPORTS: u16 = 4;
     /// From this version on, runs have reasons and may be backfills, a job keeps its deadline, idle
     /// jobs are dropped last, and a lock report describes only its own tenure.
     pub const JOB_RUNS: u16 = 5;
+    /// From this version on, runs name their schedule, and jobs keep their missed ticks.
+    pub const SCHEDULES: u16 = 6;
     /// From this version on, a campaign key may contain a negative lease id with a sign.
     pub(super) const SIGNED_LEASE_IDS: u16 = 3;
     /// From this version on, idle elections with a claimed slot are dropped last.

@@ -121,10 +121,8 @@ fn shares<'a>(
 /// The participant's rendezvous hash for this partition.
 pub(super) fn rank(participant: &CandidateId, partition: usize) -> (u64, &CandidateId) {
     // FNV-1a over the name and the number, and a finalizer (splitmix64) that spreads them.
-    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
-    for byte in participant.as_str().bytes().chain((partition as u64).to_le_bytes()) {
-        hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    }
+    let bytes = participant.as_str().bytes().chain((partition as u64).to_le_bytes());
+    let mut hash = crate::hash::fnv1a(bytes);
     hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     (hash ^ (hash >> 31), participant)

@@ -1,10 +1,13 @@
 //! The runs of a job.
 
-use alloc::{string::String, vec::Vec};
+use alloc::{boxed::Box, string::String, vec::Vec};
 use core::{fmt, time::Duration};
 use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 
-use super::{ExitStatus, MergeRules};
+use super::{
+    ExitStatus, MergeRules,
+    gaps::{Gap, Gaps},
+};
 use crate::{Token, Value, WallTime};
 
 /// The result of a run.
@@ -109,6 +112,14 @@ pub enum Deadline {
 }
 
 impl Deadline {
+    /// The deadline after a run of this `duration`, if the next tick comes `interval` after its
+    /// start. The next run may be late, and take twice as long.
+    #[must_use]
+    pub fn for_next_tick(interval: Duration, duration: Duration) -> Self {
+        let grace = (interval / 2).clamp(Duration::from_secs(60), Duration::from_secs(2 * 3600));
+        Self::Every(interval + duration + grace)
+    }
+
     /// The new value of [`Job::expect_every`], given the recorded one.
     #[must_use]
     pub fn resolve(self, recorded: Option<Duration>) -> Option<Duration> {
@@ -145,6 +156,9 @@ pub struct Run {
     /// health, last success or deadline.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_backfill: bool,
+    /// A fingerprint of the job's schedule and time zone, if it has a schedule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<u32>,
 }
 
 impl Run {
@@ -164,6 +178,7 @@ impl Run {
             result: RunResult::Running,
             reason: None,
             is_backfill: false,
+            schedule: None,
         }
     }
 
@@ -243,6 +258,8 @@ pub struct Job {
     expect_every: Option<Duration>,
     /// The start of the first run that was ever recorded, preferring one that is not a backfill.
     first_started: WallTime,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    gaps: Option<Box<Gaps>>,
 }
 
 impl Job {
@@ -253,13 +270,34 @@ impl Job {
     pub const MIN_RUNS: usize = 2;
 
     pub(super) fn new(first_started: WallTime) -> Self {
-        Self { runs: Vec::new(), last_success: None, expect_every: None, first_started }
+        Self { runs: Vec::new(), last_success: None, expect_every: None, first_started, gaps: None }
     }
 
     /// The runs, oldest first.
     #[must_use]
     pub fn runs(&self) -> &[Run] {
         &self.runs
+    }
+
+    /// The latest ticks that were missed, oldest first.
+    #[must_use]
+    pub fn gaps(&self) -> &[Gap] {
+        self.gaps.as_ref().map_or(&[], |gaps| &gaps.latest)
+    }
+
+    /// How many ticks were ever missed.
+    #[must_use]
+    pub fn missed_ticks(&self) -> u64 {
+        self.gaps.as_ref().map_or(0, |gaps| gaps.total)
+    }
+
+    pub(super) fn record_gap(&mut self, gap: Gap) {
+        self.gaps.get_or_insert_default().record(gap);
+    }
+
+    /// Whether the job's first run is still in the record.
+    pub(crate) fn has_first_run(&self) -> bool {
+        self.runs.iter().any(|run| run.started == self.first_started)
     }
 
     /// The latest run, which may be in progress or a backfill.
@@ -298,8 +336,7 @@ impl Job {
     pub fn overdue_at(&self) -> Option<WallTime> {
         let counted_from = self.last_success.as_ref().and_then(|run| run.ended);
         let counted_from = counted_from.unwrap_or(self.first_started);
-        let micros = u64::try_from(self.expect_every?.as_micros()).unwrap_or(u64::MAX);
-        Some(WallTime::from_micros(counted_from.as_micros().saturating_add(micros)))
+        Some(counted_from.after(self.expect_every?))
     }
 
     /// Whether [`Job::overdue_at`] has passed.
@@ -412,6 +449,7 @@ impl Job {
             // Only the last run can be in progress, so one of these is the last regular run.
             runs: self.latest_runs(Self::MIN_RUNS, &[self.last_run(), self.last_finished()]),
             last_success: self.last_success.clone(),
+            gaps: self.gaps.clone(),
             ..*self
         }
     }

@@ -7,6 +7,7 @@
 //! **Invariant:** merging is idempotent, and a late report never replaces a newer one.
 
 mod failures;
+mod gaps;
 mod job;
 mod service;
 #[cfg(test)]
@@ -16,6 +17,7 @@ use core::{fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 
 pub use failures::{FailureHistory, FailureReason, ServiceFailure};
+pub use gaps::Gap;
 pub use job::{Deadline, Job, JobHealth, Run, RunReason, RunResult};
 pub use service::{ServiceState, ServiceStatus};
 
@@ -77,6 +79,8 @@ pub enum WorkReport {
     },
     /// A service has failed. A cluster below version 5 refuses this report.
     ServiceFailure(ServiceFailure),
+    /// Ticks of a job were missed. A cluster below version 6 refuses this report.
+    Gap(Gap),
 }
 
 impl WorkReport {
@@ -85,7 +89,7 @@ impl WorkReport {
     pub fn run(&self) -> Option<&Run> {
         match self {
             Self::Run { run, .. } | Self::JobRun { run, .. } => Some(run),
-            Self::Service(_) | Self::ServiceFailure(_) | Self::Lock => None,
+            Self::Service(_) | Self::ServiceFailure(_) | Self::Lock | Self::Gap(_) => None,
         }
     }
 
@@ -94,11 +98,23 @@ impl WorkReport {
     #[must_use]
     pub fn min_version(&self) -> u16 {
         let has_new_fields = self.run().is_some_and(|run| run.reason.is_some() || run.is_backfill);
-        if has_new_fields || matches!(self, Self::JobRun { .. } | Self::ServiceFailure(_)) {
+        if matches!(self, Self::Gap(_)) || self.run().is_some_and(|run| run.schedule.is_some()) {
+            Versions::SCHEDULES
+        } else if has_new_fields || matches!(self, Self::JobRun { .. } | Self::ServiceFailure(_)) {
             Versions::JOB_RUNS
         } else {
             Versions::WORK_REPORTS
         }
+    }
+
+    /// The report for a cluster of version 5, which knows no schedules. `None` for a gap.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_version_5(mut self) -> Option<Self> {
+        if let Self::Run { run, .. } | Self::JobRun { run, .. } = &mut self {
+            run.schedule = None;
+        }
+        (!matches!(self, Self::Gap(_))).then_some(self)
     }
 
     /// The report for a cluster of version 4, given the job's [`Job::expect_every`] there. The
@@ -111,11 +127,11 @@ impl WorkReport {
             Self::Run { run, expect_every } => (run, expect_every.or(recorded)),
             Self::JobRun { run, deadline } => (run, deadline.resolve(recorded)),
             Self::Service(_) | Self::Lock => return Some(self),
-            Self::ServiceFailure(_) => return None,
+            Self::ServiceFailure(_) | Self::Gap(_) => return None,
         };
         // Without its reason, a failed start with a slot would count as an attempt at that slot.
         let slot = if run.took_slot() { run.slot.clone() } else { Value::default() };
-        let run = Run { slot, reason: None, ..run };
+        let run = Run { slot, reason: None, schedule: None, ..run };
         (!run.is_backfill).then_some(Self::Run { run, expect_every })
     }
 
@@ -130,7 +146,7 @@ impl WorkReport {
             Self::ServiceFailure(failure) => {
                 failure.token == token && failure.id.as_str().len() <= Run::MAX_TEXT_LEN
             }
-            Self::Lock => true,
+            Self::Lock | Self::Gap(_) => true,
         }
     }
 }
@@ -193,6 +209,7 @@ impl Work {
                 }
             }
             WorkReport::ServiceFailure(failure) => self.failures.record(failure),
+            WorkReport::Gap(gap) => self.job.iter_mut().for_each(|job| job.record_gap(gap)),
             WorkReport::Lock => self.is_lock = true,
         }
     }

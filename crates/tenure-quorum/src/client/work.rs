@@ -17,7 +17,7 @@ const VERSION_UPGRADE_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 impl Client {
-    /// Records a work report for the tenure with this token. A cluster of version 4 gets the
+    /// Records a work report for the tenure with this token. An older cluster gets the
     /// closest report that it understands.
     ///
     /// # Errors
@@ -35,8 +35,14 @@ impl Client {
             if matches!(report, WorkReport::ServiceFailure(_)) {
                 return Err(version_error(&cluster, "records no service failures"));
             }
-            let downgraded = report.for_version_4(self.recorded_deadline(&election).await?);
-            report = downgraded.ok_or_else(|| version_error(&cluster, "records no backfill"))?;
+            report = report
+                .for_version_5()
+                .ok_or_else(|| version_error(&cluster, "records no missed ticks"))?;
+            if cluster.status.version < Versions::JOB_RUNS {
+                let downgraded = report.for_version_4(self.recorded_deadline(&election).await?);
+                report =
+                    downgraded.ok_or_else(|| version_error(&cluster, "records no backfill"))?;
+            }
         }
         self.command(Command::Report { election, token, report }).await
     }

@@ -70,7 +70,7 @@ impl DiskThreads {
         let probe_file = open_probe_file(data_dir).ok();
         // This thread is detached: its unfinished work is useless after shutdown.
         Builder::new().name(String::from("tenure-snapshot")).spawn(move || {
-            run_snapshot_jobs(&jobs, &snapshots, probe_file.as_ref(), &snapshot_events)
+            run_snapshot_jobs(&jobs, &snapshots, probe_file.as_ref(), &snapshot_events);
         })?;
         let thread = Builder::new()
             .name(String::from("tenure-disk"))

@@ -22,6 +22,18 @@ impl Event {
             || matches!(self, Self::AttemptDelayed { will_wait: false, .. })
     }
 
+    /// The message under `tenure cron`, where most starts find that another replica runs the tick.
+    pub(super) fn cron_message(&self) -> Option<String> {
+        match self {
+            Self::ChildStarted { token, .. } => Some(format!("starts with token {token}")),
+            Self::ChildExited { code: Some(0), .. } => {
+                Some(String::from("the command exited with 0"))
+            }
+            Self::Unanswered { .. } => self.message(),
+            _ => self.message().filter(|_| self.is_error()),
+        }
+    }
+
     pub(super) fn message(&self) -> Option<String> {
         let format_ms = |millis: u64| time::span(Duration::from_millis(millis));
         Some(match self {
@@ -92,6 +104,9 @@ impl Event {
                 format_ms(*pause_ms),
                 if *will_wait { "" } else { ": does not wait that long" }
             ),
+            Self::SlotPassed { later, rerun, .. } if later.is_empty() => {
+                format!("it is too late to start this tick; {rerun} runs it")
+            }
             Self::SlotPassed { slot, later, rerun, reason: SkipReason::OtherKind, .. } => format!(
                 "slot {slot} is blocked: {later} is another kind of slot, and has succeeded. Nothing ran. \
                  To make up for a past slot, add {rerun} to the job's own line. To change the kind for \

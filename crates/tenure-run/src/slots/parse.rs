@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure_command::args;
-use tenure_core::Value;
+use tenure_core::{Value, job::Schedule};
 
 use super::{Zone, name};
 
@@ -46,12 +46,29 @@ pub(crate) enum OncePer {
     Period(Duration, Zone),
     /// Once for this name.
     Name(Value),
+    /// Once per tick.
+    Schedule(Schedule),
+}
+
+/// Parses a period, a name, or else a cron expression with an optional time zone.
+pub(crate) fn once_per(text: &str) -> Result<OncePer, String> {
+    let text = args::trimmed(text);
+    period_or_name(text).or_else(|error| {
+        let parts = text.rsplit_once('@').filter(|(expression, _)| !expression.is_empty());
+        let (expression, zone) =
+            parts.map_or((text, None), |(expression, zone)| (expression, Some(zone)));
+        if expression.split_whitespace().count() < 5
+            && !["@monthly", "@yearly", "@annually"].contains(&expression)
+        {
+            return Err(error);
+        }
+        Schedule::cron(expression, Zone::for_schedule(zone)?).map(OncePer::Schedule)
+    })
 }
 
 /// Parses a duration with an optional time zone, or a name. A schedule that is not a duration is
 /// rejected, because as a name it would run once and never again.
-pub(crate) fn once_per(text: &str) -> Result<OncePer, String> {
-    let text = args::trimmed(text);
+fn period_or_name(text: &str) -> Result<OncePer, String> {
     // Cron aliases start with `@`; a second `@` introduces the zone.
     let spec = text.strip_prefix('@').unwrap_or(text);
     let (length, zone) =
@@ -206,9 +223,9 @@ mod tests {
             "1d@Nowhere",
             "monthly",
             "@reboot",
-            "0 3 * * *",
-            "0 3 1 1 0",
-            "*/5 * * * *",
+            "0 3 * *",
+            "0 0 3 * * *",
+            "0 3 * * *@Nowhere",
             "*-*-* 03:00:00",
             "03:00",
             "03:00:00",
@@ -224,8 +241,10 @@ mod tests {
             assert!(once_per(invalid).is_err(), "{invalid}: {:?}", once_per(invalid));
         }
         for (text, cause) in [
-            ("0 3 * * *", "cron decides"),
-            ("@monthly", "1d in a monthly cron line"),
+            ("03:00", "cron decides"),
+            ("0 25 * * *", "hour"),
+            ("0 3 30 2 *", "never fires"),
+            ("monthly", "1d in a monthly cron line"),
             ("1mo", "1d in a monthly cron line"),
             ("86,400s", "ambiguous"),
             ("1M", "ambiguous"),
@@ -235,6 +254,14 @@ mod tests {
             // In a crontab, % ends the command.
             assert!(error.contains(cause) && !error.contains('%'), "{error}");
         }
+    }
+
+    #[test]
+    fn cron_expression_is_a_schedule_unless_it_is_a_valid_name() {
+        for text in ["0 3 * * mon-fri", "0 3 1 1 0", "*/5 * * * *@UTC", "@monthly", "@yearly@UTC"] {
+            assert!(matches!(once_per(text), Ok(OncePer::Schedule(_))), "{text}");
+        }
+        assert!(matches!(once_per("5 3 1 jan mon"), Ok(OncePer::Name(_))));
     }
 
     #[test]

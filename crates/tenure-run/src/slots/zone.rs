@@ -42,6 +42,14 @@ impl Zone {
         }
     }
 
+    /// The zone of a schedule: the named one, or else the system's, which must be known.
+    pub(crate) fn for_schedule(name: Option<&str>) -> Result<Calendar, String> {
+        let system = Self::system();
+        let zone =
+            name.or(system.unknown_name()).map(|name| Self::named(name.trim())).transpose()?;
+        Ok(zone.unwrap_or(system).calendar())
+    }
+
     /// The name in `TZ`, if that zone is unknown and this zone is the UTC fallback.
     pub(crate) fn unknown_name(&self) -> Option<&str> {
         self.unknown_name.as_deref()

@@ -6,7 +6,7 @@ use tenure_command::{
 };
 use tenure_core::{
     ElectionName,
-    job::{JobSpec, Mode, Skip, SkipReason, Start, StartError, Warning},
+    job::{Mode, Skip, SkipReason, Start, StartError, Warning},
 };
 
 use super::{candidacy::Candidacy, tenure::TenureState};
@@ -68,7 +68,7 @@ pub(super) fn early_exit_message(
         // The rollback of the slot has its own message.
         Some(_) if !tenure.has_started => "; start it again",
         Some(run) if run.has_attempts_left => "; the next instance makes another attempt",
-        Some(run) => &format!("; to repeat it, add {}", rerun_flag(&settings.job, &run.slot)),
+        Some(run) => &format!("; to repeat it, add {}", rerun_flag(settings, &run.slot)),
         // The user configured this behaviour.
         None if tenure.run.is_some() || on_lost.is_some() || lost_code.is_some() => "",
         None => "; with --forever it contends again",
@@ -86,7 +86,7 @@ pub(super) fn slot_outcome(
     let description = request.describe(holder);
     let slot = holder.slot.clone();
     let slot_token = holder.token;
-    let rerun = rerun_flag(&settings.job, &slot);
+    let rerun = rerun_flag(settings, &slot);
     let once_per = &settings.options.candidate.once_per;
     let is_constant =
         matches!(once_per, Some(OncePer::Name(name)) if slots::is_constant(name.as_str()));
@@ -101,7 +101,7 @@ pub(super) fn slot_outcome(
         _ => {
             let later = slot;
             let slot = request.name().to_owned();
-            let rerun = rerun_flag(&settings.job, &slot);
+            let rerun = rerun_flag(settings, &slot);
             (
                 Event::SlotPassed { slot, later, slot_token, reason: *reason, rerun },
                 Input::SlotSuperseded,
@@ -111,11 +111,11 @@ pub(super) fn slot_outcome(
 }
 
 /// The event for a run that is not the usual one.
-pub(super) fn start_event(job: &JobSpec, run: &Start) -> Option<Event> {
+pub(super) fn start_event(settings: &Settings, run: &Start) -> Option<Event> {
     let slot = run.slot.clone();
     Some(match run.warning.clone() {
         Some(Warning::OtherCalendar(previous)) => Event::SlotMismatch { slot, previous },
-        warning if matches!(job.mode, Mode::Rerun | Mode::RerunFailed) => {
+        warning if matches!(settings.job.mode, Mode::Rerun | Mode::RerunFailed) => {
             let warning = warning.filter(|_| !run.is_backfill).map(|warning| match warning {
                 Warning::UnknownJob => "this store has no such job: check the name and the URL",
                 _ => "it has already succeeded",
@@ -126,7 +126,7 @@ pub(super) fn start_event(job: &JobSpec, run: &Start) -> Option<Event> {
             Event::SlotAgain { slot: holder.slot, slot_token: holder.token, requested_slot: slot }
         }
         Some(Warning::SkipsFailedSlot(failed)) => {
-            Event::SlotAdvanced { slot, rerun: rerun_flag(job, &failed), failed }
+            Event::SlotAdvanced { slot, rerun: rerun_flag(settings, &failed), failed }
         }
         Some(Warning::UnknownJob) | None => return None,
     })

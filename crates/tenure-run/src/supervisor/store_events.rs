@@ -72,7 +72,7 @@ impl Supervisor {
                     let max_attempts = settings.job.max_attempts;
                     event_log.emit(&Event::Retrying { attempt: run.attempt, max_attempts });
                 }
-                event_log.emit_all(messages::start_event(&settings.job, &run));
+                event_log.emit_all(messages::start_event(settings, &run));
                 let reason = run.record_error.as_ref().map(ToString::to_string);
                 event_log.emit_all(reason.map(|reason| Event::RunNotRecorded { reason }));
                 let has_attempts_left = self.tenure.run.insert(run).has_attempts_left;
@@ -102,7 +102,7 @@ impl Supervisor {
                 let slot = self.tenure.run.as_ref().map_or(requested, |run| &run.slot).to_owned();
                 let has_attempts_left =
                     self.tenure.run.as_ref().is_some_and(|run| run.has_attempts_left);
-                let rerun = (!has_attempts_left).then(|| rerun_flag(&settings.job, &slot));
+                let rerun = (!has_attempts_left).then(|| rerun_flag(settings, &slot));
                 event_log.emit(&Event::SlotGivenBack { slot, reason: outcome.err(), rerun });
             }
             StoreEvent::VotingChanged(vote) => {

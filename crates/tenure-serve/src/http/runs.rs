@@ -18,9 +18,6 @@ use super::{candidate_request::CandidateRequest, problem::Problem, target::Reque
 
 /// Timeout for reading a job's record.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// Bounds of the time by which a scheduled run may be late.
-const MIN_GRACE: Duration = Duration::from_secs(60);
-const MAX_GRACE: Duration = Duration::from_secs(2 * 60 * 60);
 
 /// How a client says that its work ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,11 +75,8 @@ impl JobOptions {
         })
     }
 
-    /// The deadline that lets the next run be late, and take twice as long as this one.
     fn deadline_after(self, duration: Duration) -> Deadline {
-        self.next_run.map_or(self.deadline, |gap| {
-            Deadline::Every(gap + duration + (gap / 2).clamp(MIN_GRACE, MAX_GRACE))
-        })
+        self.next_run.map_or(self.deadline, |interval| Deadline::for_next_tick(interval, duration))
     }
 
     /// A deadline counts from the last success, so only a success moves it to the next tick.

@@ -1,6 +1,6 @@
 //! Metrics of jobs and services.
 
-use prometheus_client::metrics::{family::Family, gauge::Gauge};
+use prometheus_client::metrics::{counter::Counter, family::Family, gauge::Gauge};
 use tenure_core::{
     ElectionName, WallTime,
     work::{Job, RunResult, ServiceStatus},
@@ -18,6 +18,7 @@ pub(super) struct WorkMetrics {
     running_seconds: Family<Labels, FloatGauge>,
     attempt: Family<Labels, Gauge>,
     overdue_at: Family<Labels, FloatGauge>,
+    missed_ticks: Family<Labels, Counter>,
     jobs_left_out: Gauge,
     state: Family<Labels, Gauge>,
     restarting: Family<Labels, Gauge>,
@@ -40,8 +41,10 @@ impl WorkMetrics {
         group.add("tenure_job_running_seconds", help, self.running_seconds.clone());
         let help = "Attempt number of a job's latest run within its slot, starting at 1";
         group.add("tenure_job_attempt", help, self.attempt.clone());
-        let help = "When a job with --expect-every becomes overdue";
+        let help = "When a job with --expect-every or a schedule becomes overdue";
         group.add("tenure_job_overdue_timestamp_seconds", help, self.overdue_at.clone());
+        let help = "Ticks of a job that never ran, counted when a later one starts";
+        group.add("tenure_job_missed_ticks", help, self.missed_ticks.clone());
         let help = "Whether some jobs have no metrics here; failed and overdue ones are kept first";
         group.add("tenure_jobs_left_out", help, self.jobs_left_out.clone());
         let help = "1 for what the command of a service is doing: starting, running, restarting, \
@@ -72,6 +75,7 @@ impl WorkMetrics {
         for family in [&self.state, &self.restarting, &self.restarts, &self.last_exit_code] {
             family.clear();
         }
+        self.missed_ticks.clear();
         self.jobs_left_out.set(i64::from(snapshot.omits_jobs));
         for (name, job) in &snapshot.jobs {
             match job {
@@ -113,6 +117,7 @@ impl WorkMetrics {
                 family.get_or_create(&labels(name)).set(value.as_secs_f64());
             }
         };
+        self.missed_ticks.get_or_create(&labels(name)).inc_by(job.missed_ticks());
         let since_epoch = |at: WallTime| at.since(WallTime::default());
         set(&self.last_success, job.last_success().and_then(|run| run.ended).map(since_epoch));
         set(&self.overdue_at, job.overdue_at().map(since_epoch));

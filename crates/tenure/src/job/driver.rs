@@ -36,11 +36,17 @@ impl JobDriver {
         if !self.machine.is_scheduled_slot() {
             return None;
         }
+        let mut job = None;
+        if self.machine.is_catch_up() {
+            job = read_runs(&self.elector, &self.election).await.ok()?;
+            if let Some(skip) = self.machine.settled_by_runs(job.as_ref()) {
+                return Some(skip);
+            }
+        }
         let slot = self.elector.slot(self.election.as_str()).await.ok()??;
-        let job = match job::has_failed(&slot) {
-            true => self.elector.job(self.election.as_str()).await.ok()?,
-            false => None,
-        };
+        if job::has_failed(&slot) {
+            job = self.elector.job(self.election.as_str()).await.ok()?;
+        }
         self.machine.settled(&slot, job.as_ref(), system::wall_time())
     }
 

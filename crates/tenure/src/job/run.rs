@@ -74,7 +74,12 @@ impl JobBuilder {
                 (Decision::Start(_), outcome) => last_outcome = outcome,
                 (Decision::Skip(skip), _) => break skip,
                 (Decision::Wait(wait), _) => driver.wait(wait).await,
-                (Decision::Failed(error), _) => return last_outcome.ok_or_else(|| to_error(error)),
+                (Decision::Failed(error), _) => {
+                    let error = to_error(error);
+                    let Some(outcome) = last_outcome else { return Err(error) };
+                    tracing::warn!(election = candidate.election.as_str(), %error, "could not retry a run");
+                    return Ok(outcome);
+                }
             }
         };
         Ok(match skip.reason {

@@ -43,12 +43,17 @@ pub(super) async fn write(
     election: ElectionName,
     report: WorkReport,
 ) -> Result<(), StoreError> {
-    if report.run().is_none() {
+    let is_gap = matches!(report, WorkReport::Gap(_));
+    if report.run().is_none() && !is_gap {
         return Ok(());
     }
     with_timeout(async {
         for _ in 0..MAX_ATTEMPTS {
             let stored = backend.run_record(election.clone()).await?;
+            if is_gap && stored.is_none() {
+                // The job was forgotten meanwhile.
+                return Ok(());
+            }
             let record = document::merge(&election, stored.as_deref(), report.clone())?;
             if backend.replace_run_record(election.clone(), stored, record).await? {
                 return Ok(());

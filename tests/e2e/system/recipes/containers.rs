@@ -133,8 +133,8 @@ fn the_command_lines_of_the_compose_file_elect_one_worker() {
         let all = all.iter().chain(words.as_array().unwrap()).map(quoted).collect::<Vec<_>>();
         let mut line = format!("env {}{}", environment.collect::<String>(), all.join(" "));
         for volume in service["volumes"].as_array().unwrap() {
-            let path = format!("/srv/volumes/{}", volume["source"].as_str().unwrap());
-            line = line.replace(volume["target"].as_str().unwrap(), &path);
+            let path = Path::new("/srv/volumes").join(volume["source"].as_str().unwrap());
+            line = line.replace(volume["target"].as_str().unwrap(), path.to_str().unwrap());
         }
         line.replace("0.0.0.0", address).replace("$$", "$")
     };
@@ -148,6 +148,10 @@ fn the_command_lines_of_the_compose_file_elect_one_worker() {
     for replica in replicas {
         sandbox.start(replica, &script("worker", &services["worker"]["command"], ""));
     }
+    assert_eq!(services["scheduler"]["deploy"]["replicas"], 2);
+    for replica in ["c", "d"] {
+        sandbox.start(replica, &script("scheduler", &services["scheduler"]["command"], ""));
+    }
     let health_check = services["n1"]["healthcheck"]["test"].as_array().unwrap()[2..].into();
     sandbox.wait_until("a healthy node", |sandbox| {
         sandbox.sh(&script("n1", &health_check, "")).is_some()
@@ -159,6 +163,15 @@ fn the_command_lines_of_the_compose_file_elect_one_worker() {
     assert!(!is_working(&sandbox, standby));
     sandbox.signal(leader, "TERM");
     sandbox.wait_until("the other worker", |sandbox| is_working(sandbox, standby));
+
+    let heartbeats = |sandbox: &Sandbox| {
+        let logs = sandbox.log("c") + &sandbox.log("d");
+        Vec::from_iter(logs.lines().filter(|line| line.starts_with("heartbeat")).map(str::to_owned))
+    };
+    sandbox.wait_until("two heartbeats", |sandbox| heartbeats(sandbox).len() >= 2);
+    let mut ticks = heartbeats(&sandbox);
+    ticks.sort();
+    assert_safe!(ticks.windows(2).all(|pair| pair[0] != pair[1]), "a tick ran twice");
 }
 
 fn quoted(word: &Value) -> String {

@@ -8,7 +8,7 @@ use tenure_core::{
     candidate::Notice,
     job::{
         self, Decision, JobMachine, JobSpec, Machine, Now, Recorder, Request, Response, RunEnd,
-        StartError, Step, Wait,
+        Skip, SkipReason, StartError, Step, Wait,
     },
     work::{Job, RunResult},
 };
@@ -49,6 +49,8 @@ pub(super) struct Instance {
     pending: Option<u64>,
     /// The latest tenure.
     pub(super) token: Token,
+    /// The tenure of its first run.
+    first_run: Option<Token>,
     is_lost: bool,
     is_asked_to_stop: bool,
     /// Whether to contend again after this tenure.
@@ -67,6 +69,7 @@ impl Instance {
             state: State::Starting,
             pending: None,
             token: Token::default(),
+            first_run: None,
             is_lost: false,
             is_asked_to_stop: false,
             retries: false,
@@ -76,6 +79,10 @@ impl Instance {
 
     pub(super) fn awaits(&self, number: u64) -> bool {
         self.pending == Some(number)
+    }
+
+    fn is_catch_up(&self) -> bool {
+        JobMachine::new(self.spec.clone(), None).is_catch_up()
     }
 
     pub(super) fn has_exited(&self) -> bool {
@@ -204,8 +211,18 @@ impl Simulation {
 
     fn contend_unless_settled(&mut self, instance: &mut Instance, slot: &Slot, job: Option<&Job>) {
         match instance.machine.settled(slot, job, self.local_now(instance).wall) {
-            Some(skip) => self.rules.check_skip(instance.purpose, skip.reason),
+            Some(skip) => self.check_skip(instance, &skip),
             None => self.contend(instance),
+        }
+    }
+
+    fn check_skip(&mut self, instance: &Instance, skip: &Skip) {
+        if let Some(first) = instance.first_run {
+            self.rules.check_after_failure(first, Err(skip.reason));
+        }
+        let has_no_past = skip.reason == SkipReason::Done && skip.holder.slot.is_empty();
+        if !(has_no_past && instance.is_catch_up()) {
+            self.rules.check_skip(instance.purpose, skip.reason);
         }
     }
 
@@ -289,6 +306,10 @@ impl Simulation {
         self.rules.on_decision(token, decision);
         match decision {
             Decision::Start(start) => {
+                self.rules.check_after_failure(*instance.first_run.get_or_insert(token), Ok(start));
+                if instance.is_catch_up() {
+                    self.rules.check_catch_up(token);
+                }
                 let (end, duration) = self.pick_work();
                 instance.retries = start.has_attempts_left;
                 instance.state = State::Working(end);
@@ -296,7 +317,8 @@ impl Simulation {
                 self.sleep(instance, Duration::from_nanos(duration));
                 self.stop_work_if_asked(instance);
             }
-            Decision::Skip(_) => {
+            Decision::Skip(skip) => {
+                self.check_skip(instance, skip);
                 self.release(instance);
                 instance.state = State::Exited;
             }

@@ -25,7 +25,7 @@ use crate::{
 use driver::Instance;
 pub use mutant::JobMutant;
 pub(crate) use port::{HostFault, HostState, JobEvent, JobWorld, Operation, Records, Reply};
-pub(crate) use workload::{JobConfig, MAX_SKEW, Purpose, wall_time};
+pub(crate) use workload::{Cadence, JobConfig, Purpose, wall_time};
 
 /// Separates this RNG stream from the others of the same seed.
 const RNG_STREAM: u64 = 0x6a6f_6273_0000_0000;
@@ -95,12 +95,12 @@ impl Simulation {
             Some(store) => Box::new(stores::World::for_jobs(store, rng.draw(), ttl, keep_trace)),
             None => Box::new(world::World::for_jobs(rng.draw(), ttl, keep_trace)),
         };
-        let config = JobConfig::random(&mut rng, store, nanos(ttl.get()));
+        let config = JobConfig::random(&mut rng, seed, store, nanos(ttl.get()));
         let now = world.now();
         world.trace().line(now, || format!("{config:?}"));
         let new_host = |_| Host {
             generation: 0,
-            skew: rng.below(MAX_SKEW),
+            skew: rng.below(workload::MAX_SKEW),
             wakes_at: now,
             aimed_fault: None,
             instance: None,

@@ -41,6 +41,12 @@ mutants! {
     ServiceUnreported = "service-unreported" by "vacancy",
     /// A backfill counts as the job's last success.
     BackfillResetsDeadline = "backfill-resets-deadline" by "overdue_reported",
+    /// Missed ticks are not recorded.
+    GapUnrecorded = "gap-unrecorded" by "missed_reported",
+    /// A replica that starts always runs the latest tick.
+    AlwaysCatchesUp = "always-catches-up" by "no_invented_past",
+    /// A tick that has waited starts however late it is.
+    TickNeverExpires = "tick-never-expires" by "tick_in_window",
 }
 
 impl Simulation {
@@ -52,6 +58,9 @@ impl Simulation {
             Some(JobMutant::RerunTakesNextSlot) if spec.mode == Mode::RerunFailed => {
                 spec.mode = Mode::Again;
             }
+            Some(JobMutant::AlwaysCatchesUp) => {
+                spec.slot = spec.slot.map(|slot| slot.with_max_delay(Duration::MAX, false));
+            }
             _ => {}
         }
         spec
@@ -62,6 +71,11 @@ impl Simulation {
             && instance.end.is_some_and(|(ended_at, _)| self.world.now() > ended_at + 2000 * MS)
         {
             now.moment = now.moment + Duration::from_secs(3600);
+        }
+        if let (Some(JobMutant::TickNeverExpires), Purpose::Slot(_, slot)) =
+            (self.mutant, instance.purpose)
+        {
+            now.wall = super::wall_time(self.config.start_of(slot));
         }
         now
     }
@@ -93,7 +107,8 @@ impl Simulation {
             (JobMutant::FailedStartUnrecorded, Operation::Report(..)) if has_failed_to_start => {
                 return Some(Reply::Done);
             }
-            (JobMutant::ServiceUnreported, Operation::Report(_, WorkReport::Service(_))) => {
+            (JobMutant::ServiceUnreported, Operation::Report(_, WorkReport::Service(_)))
+            | (JobMutant::GapUnrecorded, Operation::Report(_, WorkReport::Gap(_))) => {
                 return Some(Reply::Done);
             }
             (mutant, Operation::Report(_, WorkReport::JobRun { run, .. })) => match mutant {

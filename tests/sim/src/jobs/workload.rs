@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use tenure_core::{
     WallTime,
-    job::{Calendar, JobSpec, Mode, RunEnd, SlotRequest},
+    job::{Calendar, JobSpec, Mode, RunEnd, Schedule, SlotRequest},
     work::{Deadline, ExitStatus, RunReason, RunResult},
 };
 use tenure_world::Rng;
@@ -12,8 +12,8 @@ use tenure_world::Rng;
 use super::{HostFault, Instance, Simulation};
 use crate::{Kind, Store, world::MS};
 
-/// Maximum difference between two wall clocks, in nanoseconds.
-pub(crate) const MAX_SKEW: u64 = 50 * MS;
+/// Maximum difference between two correct wall clocks, in nanoseconds.
+pub(super) const MAX_SKEW: u64 = 50 * MS;
 /// The wall time at true time zero, in microseconds: a midnight in UTC.
 const EPOCH: u64 = 20_000 * 86_400 * 1_000_000;
 
@@ -25,11 +25,25 @@ pub(super) const INTERRUPTED: RunEnd =
 pub(crate) enum Purpose {
     /// A run of the slot with this number.
     Slot(Mode, u64),
+    /// A run, unless the last one started within the period.
+    Interval,
     Slotless,
     Lock,
     Service,
     Pause,
     Forget,
+}
+
+/// The kind of the job's slots.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cadence {
+    Name,
+    Period,
+    /// Only odd slots are ticks, until the schedule is edited at this odd slot.
+    Schedule {
+        edited_at: u64,
+    },
+    Interval,
 }
 
 const MANUAL_COMMANDS: [Kind; 9] = [
@@ -62,8 +76,10 @@ pub(crate) struct JobConfig {
     pub(crate) store: Option<Store>,
     pub(crate) ttl: u64,
     /// The time between two slots, also if they are named.
-    pub(super) period: u64,
-    is_named: bool,
+    pub(crate) period: u64,
+    pub(crate) cadence: Cadence,
+    /// How far a wall clock may be ahead.
+    pub(crate) max_skew: u64,
     pub(crate) max_attempts: u16,
     pub(crate) backoff: (u64, u64),
     /// Maximum time between two commands of a host.
@@ -86,13 +102,22 @@ fn subset(rng: &mut Rng, kinds: &[Kind]) -> Vec<Kind> {
 }
 
 impl JobConfig {
-    pub(super) fn random(rng: &mut Rng, store: Option<Store>, ttl: u64) -> Self {
+    pub(super) fn random(rng: &mut Rng, seed: u64, store: Option<Store>, ttl: u64) -> Self {
         let backoff = rng.pick(&[ttl / 10, ttl / 2, ttl]);
+        let period = ttl * rng.pick(&[2, 4, 8]);
+        let cadence = match seed % 400 {
+            350.. => Cadence::Interval,
+            200.. => Cadence::Schedule { edited_at: rng.pick(&[1, 1, 3, 5]) },
+            _ if rng.percent(40) => Cadence::Name,
+            _ => Cadence::Period,
+        };
+        let has_wrong_clocks = matches!(cadence, Cadence::Schedule { .. }) && rng.percent(40);
         Self {
             store,
             ttl,
-            period: ttl * rng.pick(&[2, 4, 8]),
-            is_named: rng.percent(40),
+            period,
+            cadence,
+            max_skew: if has_wrong_clocks { 3 * period } else { MAX_SKEW },
             max_attempts: rng.pick(&[1, 2, 3, 4]),
             backoff: (backoff, 3 * backoff),
             max_idle: rng.pick(&[ttl / 2, 2 * ttl, 4 * ttl]),
@@ -105,7 +130,7 @@ impl JobConfig {
 
     /// Allows for the store to recover, a backoff, yielding to earlier slots, and the next slot.
     pub(super) fn recovery_bound(&self) -> u64 {
-        16 * self.ttl + 2 * self.period + 60_000 * MS
+        16 * self.ttl + 2 * self.period + self.max_skew + 60_000 * MS
     }
 
     /// The number of the slot at this time, from 1.
@@ -113,39 +138,89 @@ impl JobConfig {
         time / self.period + 1
     }
 
-    fn request_at(&self, time: u64) -> SlotRequest {
-        if self.is_named {
+    pub(crate) fn slot_of(&self, time: WallTime) -> u64 {
+        self.slot_at((time.as_micros() - EPOCH) * 1000)
+    }
+
+    pub(crate) fn start_of(&self, slot: u64) -> u64 {
+        (slot - 1) * self.period
+    }
+
+    pub(crate) fn has_schedule(&self) -> bool {
+        matches!(self.cadence, Cadence::Schedule { .. })
+    }
+
+    pub(crate) fn is_edited(&self, slot: u64) -> bool {
+        !matches!(self.cadence, Cadence::Schedule { edited_at } if slot < edited_at)
+    }
+
+    pub(crate) fn is_tick(&self, slot: u64) -> bool {
+        slot % 2 == 1 || self.is_edited(slot)
+    }
+
+    /// How late a tick's first attempt may start.
+    pub(crate) fn max_delay(&self) -> u64 {
+        self.period * 7 / 8
+    }
+
+    pub(crate) fn request_at(&self, time: u64) -> SlotRequest {
+        let (slot, period) = (self.slot_at(time), Duration::from_nanos(self.period));
+        match self.cadence {
             // From v9 to v10, the order of the names differs from that of their bytes.
-            return SlotRequest::named(&format!("v{}", 7 + self.slot_at(time))).expect("a name");
+            Cadence::Name => SlotRequest::named(&format!("v{}", 7 + slot)).expect("a name"),
+            Cadence::Period => SlotRequest::period(period, Calendar::UTC, wall_time(time)),
+            Cadence::Schedule { .. } => {
+                let length = if self.is_edited(slot) { period } else { 2 * period };
+                let schedule = Schedule::every(length, Calendar::UTC).expect("whole seconds");
+                SlotRequest::tick(schedule, wall_time(time))
+            }
+            Cadence::Interval => SlotRequest::min_interval(period, wall_time(time)),
         }
-        SlotRequest::period(Duration::from_nanos(self.period), Calendar::UTC, wall_time(time))
     }
 
     pub(crate) fn slot_name(&self, slot: u64) -> String {
-        self.request_at((slot - 1) * self.period).name().to_owned()
+        self.request_at(self.start_of(slot)).name().to_owned()
     }
 }
 
 impl Simulation {
     /// Starts the next command of an idle host.
     pub(super) fn launch(&mut self, host: usize) -> Option<Instance> {
+        if self.config.max_skew > MAX_SKEW {
+            let is_wrong = !self.faults_stopped && self.rng.percent(15);
+            self.hosts[host].skew =
+                self.rng.below(if is_wrong { self.config.max_skew } else { MAX_SKEW });
+        }
         let time = self.world.now() + self.hosts[host].skew;
         // A start just before a period may count for that period, so its slot would be ambiguous.
         if time % self.config.period >= self.config.period * 8 / 9 || self.is_finished() {
             return None;
         }
-        let purpose = self.pick_purpose(self.config.slot_at(time));
-        let line = self.config.request_at(time);
+        let slot = Some(self.config.slot_at(time)).filter(|slot| self.config.is_tick(*slot))?;
+        // Ticks are missed while no replica runs.
+        if self.config.has_schedule() && !self.faults_stopped && self.rng.percent(10) {
+            self.hosts[host].wakes_at += self.rng.below(3 * self.config.period);
+            return None;
+        }
+        let purpose = self.pick_purpose(slot);
+        let is_catch_up = self.config.has_schedule()
+            && purpose == Purpose::Slot(Mode::Scheduled, slot)
+            && !self.faults_stopped
+            && self.rng.percent(25);
+        let max_delay = Duration::from_nanos(self.config.max_delay());
+        let line = self.config.request_at(time).with_max_delay(max_delay, is_catch_up);
         let (mode, slot) = match purpose {
             Purpose::Slot(Mode::Rerun, slot) => {
                 (Mode::Rerun, Some(line.select(&self.config.slot_name(slot)).expect("a past slot")))
             }
             Purpose::Slot(mode, _) => (mode, Some(line)),
+            Purpose::Interval => (Mode::Scheduled, Some(line)),
             _ => (Mode::Scheduled, None),
         };
         let every = |periods| Deadline::Every(Duration::from_nanos(periods * self.config.period));
         let deadline = match purpose {
             Purpose::Slot(Mode::Scheduled, _) => every(2),
+            Purpose::Slot(..) if self.config.has_schedule() => every(2),
             _ if self.rng.percent(70) => Deadline::Unchanged,
             _ => self.rng.pick(&[every(3), Deadline::Never]),
         };
@@ -175,6 +250,9 @@ impl Simulation {
             self.world.fault_counts().add(Kind::JobForget);
             return Purpose::Forget;
         }
+        if self.config.cadence == Cadence::Interval {
+            return Purpose::Interval;
+        }
         if self.faults_stopped || !self.rng.percent(self.config.manual_percent) {
             return scheduled;
         }
@@ -183,9 +261,11 @@ impl Simulation {
             Kind::JobRerunFailed => Purpose::Slot(Mode::RerunFailed, slot),
             Kind::JobRerun => Purpose::Slot(Mode::Rerun, slot),
             Kind::JobBackfill if slot > 1 => {
-                Purpose::Slot(Mode::Rerun, 1 + self.rng.below(slot - 1))
+                let slot = 1 + self.rng.below(slot - 1);
+                Purpose::Slot(Mode::Rerun, slot - u64::from(!self.config.is_tick(slot)))
             }
-            Kind::JobAgain => Purpose::Slot(Mode::Again, slot),
+            // Behind a wrong clock, `--again` rewinds the job on purpose.
+            Kind::JobAgain if self.config.max_skew == MAX_SKEW => Purpose::Slot(Mode::Again, slot),
             Kind::JobSlotless => Purpose::Slotless,
             Kind::JobUsedAsLock => Purpose::Lock,
             Kind::JobUsedAsService => Purpose::Service,

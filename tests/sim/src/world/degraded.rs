@@ -143,6 +143,7 @@ impl World {
                 self.append_noop();
             }
             self.run_operator_cleanup();
+            self.wake_embedded_candidates();
             self.run_for(STEP)?;
             let workers = self.workers();
             let replicas = core.nodes.iter().filter_map(|node| self.nodes[*node].replica.as_ref());

@@ -34,6 +34,19 @@ impl World {
         }
     }
 
+    /// A node wakes its in-process client when it starts or stops lagging.
+    pub(super) fn wake_embedded_candidates(&mut self) {
+        for process in self.candidates().collect::<Vec<_>>() {
+            if let Some(node) = self.processes[process].link.embedded
+                && let Some(replica) = &self.nodes[node.index].replica
+                && node.can_leave
+                && node.is_lagging != replica.is_lagging()
+            {
+                self.drive_process(process);
+            }
+        }
+    }
+
     /// Tells a candidate's finder when its embedded node lags, and returns when that is over.
     pub(super) fn follow_embedded_node(&mut self, process: usize) {
         let link = &mut self.processes[process].link;

@@ -168,7 +168,10 @@ impl<'a> LedgerReader<'a> {
         for (name, election) in matching {
             let summary = self.summary(name, election, project_work);
             let job = summary.work.as_ref().map(|work| work.job.as_ref());
-            bytes += RUN_BYTES * job.map_or(0, |job| 1 + job.map_or(0, |job| 1 + job.runs().len()));
+            bytes += RUN_BYTES
+                * job.map_or(0, |job| {
+                    1 + job.map_or(0, |job| 1 + job.runs().len() + job.gaps().len())
+                });
             bytes += summary.sighting.view.leader().map_or(0, |leader| leader.value.as_str().len());
             bytes += summary.sighting.reason.as_ref().map_or(0, String::len);
             if bytes > MAX_PAYLOAD_BYTES {

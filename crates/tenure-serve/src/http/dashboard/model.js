@@ -37,6 +37,7 @@
  * @typedef {{
  *   election: string, state: 'failed' | 'overdue' | 'running' | 'succeeded' | 'unreadable', problem: boolean, error?: string,
  *   last_run?: Run | null, backfill?: Run | null, last_success?: Run | null, expect_every_ms?: number | null, overdue_at?: string | null,
+ *   missed_ticks?: number, gaps?: { first: string, last: string, count: number }[],
  * }} Job
  */
 /** @typedef {{state: string, problem: boolean, restarts?: number, restarting?: boolean, failing?: boolean, last_failure?: {id: string, at: string, reason: string} | null, exit_code?: number | null, signal?: number | null}} Service */

@@ -101,7 +101,7 @@ export function jobsPage(loadRuns) {
     const run = job.last_run;
     const runs = model.runs.get(job.election)?.runs ?? [];
     return { kind: job.problem ? 'ill' : undefined, cells: [
-      el('a', { href: electionUrl(job.election), title: job.election }, job.election), jobState(job),
+      el('a', { href: electionUrl(job.election), title: job.election }, job.election), el('span', {}, jobState(job), !!job.missed_ticks && `, ${job.missed_ticks} missed`),
       runs.length > 0 && el('div', { class: 'history' }, durationBars(runs).chart, runCells(job.election)),
       run?.host ?? '–', run ? timestamp(run.started) : '–', formatDuration(run?.duration_ms), run ? ago(job.last_success) : '–',
     ] };
@@ -114,7 +114,8 @@ export function jobsPage(loadRuns) {
 }
 
 /** @param {Job} job */
-export const jobStats = (job) => [stat('Last success', ago(job.last_success)), job.expect_every_ms != null && stat('Expected every', formatDuration(job.expect_every_ms))];
+export const jobStats = (job) => [stat('Last success', ago(job.last_success)), job.expect_every_ms != null && stat('Expected every', formatDuration(job.expect_every_ms)),
+  !!job.missed_ticks && stat('Missed ticks', job.missed_ticks)];
 
 /** The part of an election's page that shows its runs. @param {string} name */
 export function runsSection(name) {
@@ -125,7 +126,9 @@ export function runsSection(name) {
   const rows = [...runs].reverse().map((run) => ({ cells: [
     run.slot || '–', el('span', { class: hasFailed(run) ? 'bad' : null }, resultText(run)), run.attempt, run.host, run.token, timestamp(run.started), formatDuration(run.duration_ms),
   ] }));
-  return [el('h2', {}, 'Runs'),
+  const gaps = [...job.gaps ?? []].reverse().map((gap) => ({ cells: [gap.first, gap.last, gap.count] }));
+  const missed = gaps.length ? [el('h2', {}, 'Missed ticks'), table([['First', 'name'], ['Last', 'name'], ['Ticks', 'short']], gaps)] : [];
+  return [...missed, el('h2', {}, 'Runs'),
     el('figure', { class: 'history' }, el('figcaption', { class: 'quiet' }, `Longest run: ${formatDuration(longest)}`), chart, runCells(name)),
     table([['Slot', 'name'], ['Result', 'short'], ['Attempt', 'short'], ['Host', 'name'], ['Token', 'short'], ['Started', 'short'], ['Took', 'short']], rows)];
 }

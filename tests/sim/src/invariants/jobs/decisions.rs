@@ -7,21 +7,17 @@ use tenure_core::{
 };
 
 use super::{JobRules, Tenure};
-use crate::{
-    jobs::{MAX_SKEW, Purpose},
-    world::MS,
-};
+use crate::{jobs::Purpose, world::MS};
 
 impl JobRules {
     pub(crate) fn on_decision(&mut self, token: Token, decision: &Decision) {
         match decision {
             Decision::Start(start) => self.on_start(token, start),
-            Decision::Skip(skip) => self.check_skip(self.purposes[&token], skip.reason),
             Decision::Wait(Wait::Backoff(_)) => self.check_wait(token),
             Decision::Failed(StartError::CannotStart) => {
                 self.tenure(token).is_command_missing = true;
             }
-            Decision::Wait(_) | Decision::Failed(_) => {}
+            Decision::Skip(_) | Decision::Wait(_) | Decision::Failed(_) => {}
         }
     }
 
@@ -33,6 +29,10 @@ impl JobRules {
 
     fn on_start(&mut self, token: Token, start: &Start) {
         self.tenure(token).attempt = Some(start.attempt);
+        self.tenure(token).is_start_recorded = start.record_error.is_none();
+        if self.purposes[&token] == Purpose::Interval {
+            self.check_interval(token, start);
+        }
         let Purpose::Slot(mode, requested) = self.purposes[&token] else { return };
         let is_named = |slot: &u64| self.config.slot_name(*slot) == start.slot;
         let slot = match mode {
@@ -60,6 +60,7 @@ impl JobRules {
             self.check_not_repeated(token, slot);
         }
         if mode == Mode::Scheduled {
+            self.check_window(token, slot);
             self.check_attempts(token, slot);
             self.check_backoff(token, slot);
         }
@@ -113,7 +114,7 @@ impl JobRules {
         let backoff = (1..attempt).fold(min, |delay, _| max.min(2 * delay));
         let waited = self.now - end.at;
         // A clock may be a tenth too fast.
-        if waited + MAX_SKEW < backoff * 9 / 10 {
+        if waited + self.config.max_skew < backoff * 9 / 10 {
             let (waited, backoff) = (waited / MS, backoff / MS);
             let message =
                 format!("token {token} runs {waited} ms after {earlier} failed, not {backoff} ms");
@@ -148,9 +149,15 @@ impl JobRules {
                 let attempts = all.filter(|other| other.may_hold_slot() && other.may_be_for(slot));
                 attempts.count() >= usize::from(self.config.max_attempts)
             }
-            (Purpose::Slot(Mode::Scheduled, slot), SkipReason::Superseded) => {
-                all.any(|other| other.may_hold_slot() && other.slot.is_none_or(|own| own > slot))
+            (Purpose::Interval, SkipReason::Done | SkipReason::Unfinished) => {
+                all.any(Tenure::may_hold_slot)
             }
+            (Purpose::Slot(_, slot), SkipReason::Superseded) if self.may_have_expired(slot) => true,
+            (_, SkipReason::Blocked) if self.config.max_skew < self.config.period => false,
+            (
+                Purpose::Slot(Mode::Scheduled, slot),
+                SkipReason::Superseded | SkipReason::Blocked,
+            ) => all.any(|other| other.may_hold_slot() && other.slot.is_none_or(|own| own > slot)),
             _ => false,
         };
         if !is_true {

@@ -10,15 +10,17 @@
 //! | 6 | `true_record`, `due_slot_runs` |
 //! | 7 | `vacancy` |
 //! | 8 | `overdue_reported` |
+//! | schedules | `tick_in_window`, `missed_reported`, `no_invented_past` |
 //!
 //! Exit codes and messages (rules 1 and 2), whether a plain run counts as a job (5) and cut lists
 //! (8) are decided outside the simulated code. Each other exemption is stated at its check.
 
 mod decisions;
 mod records;
+mod ticks;
 
 use core::time::Duration;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_core::{
     Moment, Token,
@@ -35,6 +37,10 @@ struct Tenure {
     mode: Option<Mode>,
     /// The slot of its command. For a rerun of whatever failed, it is known only once that starts.
     slot: Option<u64>,
+    /// The name of its slot, with a minimum interval.
+    slot_name: String,
+    /// The store acknowledged its start before the work began.
+    is_start_recorded: bool,
     deadline: Deadline,
     elected_at: u64,
     released_at: Option<u64>,
@@ -87,6 +93,11 @@ impl Tenure {
             && self.end.is_none_or(|end| end.how.reason != Some(RunReason::StartFailed))
     }
 
+    /// Whether every later leader can know of its run.
+    fn has_recorded_run(&self) -> bool {
+        self.has_run() && self.is_start_recorded && !self.is_erased && !self.is_forgotten
+    }
+
     /// Whether it may have used up an attempt, even if it died before its work started.
     fn may_hold_slot(&self) -> bool {
         self.has_claimed && (!self.has_given_back || self.is_erased)
@@ -104,6 +115,8 @@ pub(crate) struct JobRules {
     tenures: BTreeMap<Token, Tenure>,
     purposes: BTreeMap<Token, Purpose>,
     stored: Records,
+    /// The slots that were ever reported as missed.
+    missed: BTreeSet<u64>,
     /// The deadline that was last declared.
     deadline: Option<Duration>,
     /// When the present run record got its first run that is not a backfill.
@@ -124,6 +137,7 @@ impl JobRules {
             tenures: BTreeMap::new(),
             purposes: BTreeMap::new(),
             stored: Records::default(),
+            missed: BTreeSet::new(),
             deadline: None,
             created_at: None,
             is_forget_requested: false,
@@ -141,7 +155,11 @@ impl JobRules {
     }
 
     pub(crate) fn has_success_after(&self, slot: u64) -> bool {
-        self.tenures.values().any(|tenure| tenure.slot > Some(slot) && tenure.has_succeeded())
+        self.tenures.values().filter(|tenure| tenure.has_succeeded()).any(|tenure| {
+            tenure.slot > Some(slot)
+                || (!tenure.slot_name.is_empty()
+                    && tenure.elected_at > self.config.start_of(slot + 1))
+        })
     }
 
     pub(crate) fn is_success_in_run_record_only(&self) -> bool {

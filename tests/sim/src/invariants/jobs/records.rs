@@ -10,7 +10,7 @@ use tenure_core::{
 
 use super::JobRules;
 use crate::{
-    jobs::{MAX_SKEW, Purpose, Records, nanos, wall_time},
+    jobs::{Purpose, Records, nanos, wall_time},
     world::MS,
 };
 
@@ -84,6 +84,7 @@ impl JobRules {
         }
         if let Some(job) = records.job.as_ref().filter(|_| records.job != previous.job) {
             job.runs().iter().chain(job.last_success()).for_each(|run| self.check_run(run));
+            self.check_gaps(job);
             self.check_deadline(previous.job.as_ref(), job);
         }
         if let Some(job) = records.job.as_ref().filter(|_| !records.is_paused) {
@@ -155,7 +156,7 @@ impl JobRules {
         let Some(deadline) = self.deadline else { return };
         let successes = self.tenures.values().filter(|run| run.has_succeeded() && !run.is_backfill);
         let since = successes.filter_map(|run| Some(run.end?.at)).fold(created_at, u64::max);
-        let due_at = since + nanos(deadline) + MAX_SKEW + MS;
+        let due_at = since + nanos(deadline) + self.config.max_skew + MS;
         if !job.needs_attention(false, wall_time(due_at)) {
             let message = format!("the job would not be reported at {} ms", due_at / MS);
             self.fail("overdue_reported", message);

@@ -1,0 +1,53 @@
+//! Finds the slots that never ran.
+
+use super::{
+    SlotRequest, calendar,
+    record::{RunStatus, SlotRecord},
+    slot::{Cadence, Tick},
+};
+use crate::{
+    WallTime,
+    work::{Gap, Job, Run},
+};
+
+/// The slots of time that have runs, with those runs, oldest first.
+fn timed_runs(job: &Job) -> impl DoubleEndedIterator<Item = (WallTime, &Run)> {
+    job.runs().iter().filter_map(|run| Some((calendar::parse(run.slot.as_str())?, run)))
+}
+
+impl Tick {
+    /// The latest tick with a run, if that run had this schedule.
+    pub(super) fn previous(&self, job: Option<&Job>) -> Option<WallTime> {
+        let (at, run) = timed_runs(job?).rfind(|(_, run)| !run.is_backfill)?;
+        (run.schedule == Some(self.schedule.fingerprint)).then_some(at)
+    }
+
+    /// The ticks before `slot` that neither record accounts for. A slot that was taken but has no
+    /// run is among them: its host died before the work started.
+    pub(super) fn gap_before(
+        &self,
+        slot: &str,
+        last: Option<SlotRecord<'_>>,
+        job: Option<&Job>,
+    ) -> Option<Gap> {
+        let succeeded = last.filter(|last| last.status == RunStatus::Succeeded);
+        let succeeded = succeeded.and_then(|last| calendar::parse(last.slot));
+        let reported = job?.gaps().last().map(|gap| gap.last);
+        let known = succeeded.into_iter().chain(reported).fold(self.previous(job)?, WallTime::max);
+        self.schedule.gap(known, calendar::parse(slot)?)
+    }
+}
+
+impl SlotRequest {
+    /// This period, after a later one has overtaken it, if the record shows that it has no run.
+    /// Periods without a start are not missed: a monthly job has a period of one day.
+    pub(super) fn overtaken(&self, job: &Job) -> Option<Gap> {
+        let Cadence::Period { start, length, zone, .. } = &self.cadence else { return None };
+        let reaches_back =
+            job.has_first_run() || timed_runs(job).any(|(at, run)| at < *start && !run.is_backfill);
+        let gap =
+            Gap { first: *start, last: *start, until: zone.period_end(*length, *start), count: 1 };
+        let has_run = timed_runs(job).any(|(at, _)| (gap.first..gap.until).contains(&at));
+        (reaches_back && !has_run).then_some(gap)
+    }
+}

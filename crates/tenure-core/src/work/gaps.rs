@@ -1,0 +1,56 @@
+//! The slots of a job that never ran.
+
+use alloc::vec::Vec;
+use serde::{Deserialize, Serialize};
+
+use crate::WallTime;
+
+/// Maximum number of gaps that a job keeps. Older ones stay in the total.
+const MAX_GAPS: usize = 8;
+
+/// Consecutive ticks that were missed. A gap is no run, and does not affect the job's health.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Gap {
+    /// The first missed tick.
+    pub first: WallTime,
+    /// The last missed tick.
+    pub last: WallTime,
+    /// The tick after that.
+    pub until: WallTime,
+    /// The number of missed ticks.
+    pub count: u64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Gaps {
+    /// Oldest first.
+    pub(super) latest: Vec<Gap>,
+    pub(super) total: u64,
+}
+
+impl Gaps {
+    /// Every host that was overtaken reports the same slot, which counts once.
+    pub(super) fn record(&mut self, gap: Gap) {
+        let index = self.latest.partition_point(|known| known.last < gap.first);
+        let is_known = self.latest.get(index).is_some_and(|known| known.first <= gap.last);
+        let may_be_dropped = index == 0 && self.latest.len() == MAX_GAPS;
+        if is_known || may_be_dropped {
+            return;
+        }
+        self.total = self.total.saturating_add(gap.count);
+        self.latest.insert(index, gap);
+        self.latest.dedup_by(|later, earlier| {
+            let is_adjacent = earlier.until == later.first;
+            if is_adjacent {
+                *earlier = Gap {
+                    first: earlier.first,
+                    count: earlier.count.saturating_add(later.count),
+                    ..*later
+                };
+            }
+            is_adjacent
+        });
+        self.latest.drain(..self.latest.len().saturating_sub(MAX_GAPS));
+    }
+}

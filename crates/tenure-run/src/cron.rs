@@ -1,0 +1,113 @@
+//! `tenure cron`: a timer that starts `tenure run` at each tick of a crontab.
+//!
+//! It holds no lease and keeps no state. Every replica starts every tick, and the job's slot record
+//! lets one of them run it, so there is no scheduler to fail over.
+
+mod crontab;
+mod flags;
+mod scheduler;
+mod start;
+#[cfg(test)]
+mod tests;
+
+use std::{iter, os::unix::process::CommandExt, path::PathBuf};
+
+use clap::Args;
+use serde_json::json;
+use tenure_command::{
+    error::{CliResult, Exit, Failure},
+    global::GlobalArgs,
+    help::epilogue_with_codes,
+    output::{Output, human, json},
+};
+use tenure_quorum::clock;
+
+use crontab::{Crontab, Entry};
+use start::{Reason, Start};
+
+/// How many ticks `--dry-run` shows for each job.
+const SHOWN_TICKS: usize = 3;
+
+/// Run a crontab on every replica, and each tick once
+///
+/// The file is a user crontab. Name each entry in a comment directly above it, followed by any
+/// flags of `tenure run` for jobs: `# tenure: report --time-limit 2h --attempts 3`. A tick may start
+/// late, until the next one and within its --wait (1h). Otherwise `tenure jobs` shows it as missed.
+///
+/// SIGHUP reads the file again. After SIGTERM, running jobs get their --drain-timeout (8s) to finish.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = epilogue_with_codes(
+    &[
+        ("tenure cron crontab", "on every replica"),
+        ("tenure cron crontab --dry-run", "check the file, and show the next ticks"),
+        ("tenure cron crontab --rerun report", "repeat the tick that failed"),
+        ("tenure cron crontab --rerun report 2026-12-24T03:00", "make up for this tick"),
+    ],
+    &[("0", "stopped by a signal, or the file is valid"), ("2", "the file is not valid"),
+      ("any", "with --rerun: as for tenure run")],
+))]
+pub struct CronArgs {
+    /// The crontab
+    file: PathBuf,
+    /// Check the file and show each job's next ticks, without a store
+    #[arg(long)]
+    dry_run: bool,
+    /// Run one tick of a job now: its newest if that failed, or the one at this date or time
+    #[arg(long, num_args = 1..=2, value_names = ["JOB", "SLOT"], conflicts_with = "dry_run",
+          action = clap::ArgAction::Set)]
+    rerun: Vec<String>,
+}
+
+/// Runs `tenure cron`, or one of the jobs that it starts with its own command line.
+pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
+    if let Some(start) = Start::from_env() {
+        let (name, options) = start?.prepare()?;
+        return crate::run_with_options(name, options, global);
+    }
+    if args.dry_run {
+        // The store's URL may limit the ttl, but a check needs no store.
+        let url = global.url.clone().or_else(|| Some("mem://".into()));
+        let crontab = Crontab::load(&args.file, &GlobalArgs { url, ..global.clone() })?;
+        print_ticks(&crontab, global.output())?;
+        return Ok(Exit::Success.code());
+    }
+    crate::store::find(&flags::FlagParser::new().defaults()?.member, global)?;
+    let Some((name, slot)) = args.rerun.split_first() else {
+        return scheduler::run(&args.file, global);
+    };
+    let crontab = Crontab::load(&args.file, global)?;
+    let Some(entry) = crontab.entries.iter().find(|entry| entry.name.as_str() == name) else {
+        let file = args.file.display();
+        let advice = format!("tenure cron {file} --dry-run lists the jobs");
+        return Err(Failure::usage(
+            format!("there is no job {name}"),
+            format!("{file} has no such entry"),
+            advice,
+        ));
+    };
+    let error = Start::new(&crontab, entry, Reason::Rerun(slot.first().cloned())).command().exec();
+    Err(Failure::out_of_resources("cannot start the job", error))
+}
+
+fn print_ticks(crontab: &Crontab, output: Output) -> CliResult<()> {
+    let now = clock::wall_time();
+    let next_ticks = |Entry { schedule, .. }: &Entry| {
+        let ticks = iter::successors(Some(schedule.next(now)), |tick| Some(schedule.next(*tick)));
+        ticks.take(SHOWN_TICKS).map(|tick| schedule.format(tick)).collect::<Vec<_>>()
+    };
+    let entries = crontab.entries.iter();
+    if output.json {
+        let jobs = entries.map(|entry| {
+            json!({
+                "election": entry.name, "schedule": entry.text.schedule, "zone": entry.text.zone,
+                "command": entry.text.command, "next": next_ticks(entry),
+            })
+        });
+        return output.data(&json::text(&json!({ "jobs": jobs.collect::<Vec<_>>() })));
+    }
+    let row = |entry: &Entry| {
+        vec![entry.name.to_string(), entry.text.schedule.clone(), next_ticks(entry).join("  ")]
+    };
+    let rows: Vec<_> = entries.map(row).collect();
+    output.data(&human::table(&["job", "schedule", "next ticks"], &rows, output.styler()))
+}

@@ -1,0 +1,67 @@
+//! The flags of `tenure run` in a crontab's comments.
+
+use std::time::Duration;
+
+use clap::{Args, FromArgMatches, parser::ValueSource};
+use tenure_command::error::{CliResult, Failure};
+use tenure_core::job::Schedule;
+
+use crate::{
+    options::{Options, StdinFrom},
+    slots::OncePer,
+};
+
+/// The others are for services, or would conflict between two starts of one job.
+const JOB_FLAGS: &str = "time-limit attempts backoff expect-every wait no-wait drain-timeout stop-timeout \
+    stop-signal kill-margin ttl drift realtime delay priority value cwd env clear-env cgroup check \
+    check-interval check-fail check-start-period ready-check on-promote on-demote on-loss hook-timeout \
+    events-file";
+/// How late a tick may start without `--wait`.
+const DEFAULT_MAX_DELAY: Duration = Duration::from_secs(3600);
+
+pub(super) struct FlagParser(clap::Command);
+
+impl FlagParser {
+    pub(super) fn new() -> Self {
+        let command = clap::Command::new("tenure").no_binary_name(true).disable_help_flag(true);
+        // The variables are those of `tenure cron`, or of a node beside it.
+        Self(Options::augment_args(command).mut_args(|arg| arg.env(None::<&str>)))
+    }
+
+    pub(super) fn defaults(&mut self) -> CliResult<Options> {
+        self.parse(&[])
+            .map_err(|reason| Failure::usage("cannot run jobs", reason, "tenure cron --help"))
+    }
+
+    /// The options of a job, without its command.
+    pub(super) fn job(&mut self, flags: &[String], schedule: &Schedule) -> Result<Options, String> {
+        let mut options = self.parse(flags)?;
+        options.candidate.once_per = Some(OncePer::Schedule(schedule.clone()));
+        options.is_cron = true;
+        options.child.stdin = StdinFrom::Null;
+        Ok(options)
+    }
+
+    fn parse(&mut self, flags: &[String]) -> Result<Options, String> {
+        let describe = |error: clap::Error| {
+            let text = error.to_string();
+            let summary = text.split("\n\n").next().unwrap_or_default();
+            Vec::from_iter(summary.trim_start_matches("error:").split_whitespace()).join(" ")
+        };
+        let matches = self.0.try_get_matches_from_mut(flags).map_err(describe)?;
+        let is_given = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
+        for arg in self.0.get_arguments().filter(|arg| is_given(arg.get_id().as_str())) {
+            if !JOB_FLAGS.split(' ').any(|flag| Some(flag) == arg.get_long()) {
+                return Err(format!("{arg} does not suit a job in a crontab: remove it"));
+            }
+        }
+        let mut options = Options::from_arg_matches(&matches).map_err(describe)?;
+        options.restart.has_explicit_backoff = is_given("backoff");
+        Ok(options)
+    }
+}
+
+/// How long after its tick a job may start.
+pub(super) fn max_delay(options: &Options) -> Duration {
+    options.timing.wait.filter(|wait| !wait.is_zero()).unwrap_or(DEFAULT_MAX_DELAY)
+}

@@ -1,0 +1,112 @@
+//! One start of a job: `tenure cron` repeats its own command line, and passes the job in a variable.
+//! The file may have changed by then, and its variables stay out of the process list.
+
+use std::{os::unix::process::CommandExt, process::Command, time::Duration};
+
+use rustix::process::Signal;
+use serde::{Deserialize, Serialize};
+use tenure_command::{
+    client_env,
+    error::{CliResult, Failure},
+    process::die_with_parent,
+};
+use tenure_core::{ElectionName, WallTime, job::SlotRequest};
+use tenure_quorum::clock;
+
+use super::{
+    crontab::{self, Crontab, Entry, EntryText},
+    flags::{self, FlagParser},
+};
+use crate::{front::SUPERVISOR_VAR, notify::NOTIFY_VARS, options::Options, signals};
+
+const START_VAR: &str = "TENURE_CRON_START";
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Start {
+    name: ElectionName,
+    text: EntryText,
+    variables: Vec<(String, String)>,
+    reason: Reason,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Reason {
+    Tick {
+        tick: Tick,
+        scheduler_pid: u32,
+        signal_mask: u64,
+    },
+    /// The value of `--rerun`.
+    Rerun(Option<String>),
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Tick {
+    pub(super) at: WallTime,
+    /// The tick passed before this process knew the schedule.
+    pub(super) is_catch_up: bool,
+}
+
+impl Start {
+    pub(super) fn new(crontab: &Crontab, entry: &Entry, reason: Reason) -> Self {
+        let variables = crontab.variables[..entry.variable_count].to_vec();
+        Self { name: entry.name.clone(), text: entry.text.clone(), variables, reason }
+    }
+
+    pub(super) fn command(&self) -> Command {
+        let mut command = Command::new("/proc/self/exe");
+        command.arg0(format!("tenure[{}]", self.name)).args(std::env::args_os().skip(1));
+        command.env(START_VAR, serde_json::json!(self).to_string());
+        NOTIFY_VARS.iter().for_each(|variable| _ = command.env_remove(variable));
+        client_env::pass_on(&mut command);
+        command
+    }
+
+    /// The start that this process is for, if any.
+    pub(super) fn from_env() -> Option<CliResult<Self>> {
+        Some(serde_json::from_str(&std::env::var(START_VAR).ok()?).map_err(failure))
+    }
+
+    /// Ties this process to the scheduler, and returns the arguments of `tenure run`.
+    pub(super) fn prepare(self) -> CliResult<(ElectionName, Options)> {
+        let Self { name, text, variables, reason } = self;
+        let schedule =
+            crontab::parse_schedule(&text.schedule, text.zone.as_deref()).map_err(failure)?;
+        let mut options = FlagParser::new().job(&text.flags, &schedule).map_err(failure)?;
+        let shell = crontab::variable(&variables, "SHELL").unwrap_or("/bin/sh");
+        options.command = vec![shell.into(), "-c".into(), text.command.into()];
+        options.child.env.splice(..0, variables);
+        match reason {
+            Reason::Rerun(slot) => options.job.rerun = Some(slot),
+            Reason::Tick { tick, scheduler_pid, signal_mask } => {
+                if std::env::var_os(SUPERVISOR_VAR).is_none() {
+                    // The supervisor then kills the command, and releases the lease.
+                    die_with_parent(scheduler_pid, Signal::KILL).map_err(failure)?;
+                    signals::restore_mask(signal_mask).map_err(failure)?;
+                }
+                let max_delay = flags::max_delay(&options);
+                options.tick = Some(
+                    SlotRequest::tick(schedule, tick.at)
+                        .with_max_delay(max_delay, tick.is_catch_up),
+                );
+                limit_wait(&mut options, tick.at.after(max_delay));
+                // `pkill -HUP tenure` must not reach a job, and a stop uses its `--stop-signal`.
+                options.child.forward.0.clear();
+            }
+        }
+        Ok((name, options))
+    }
+}
+
+/// A start with attempts waits until the next tick cancels it, so that it can repeat a long run that
+/// is lost. The job machine still begins no first attempt after the deadline.
+fn limit_wait(options: &mut Options, deadline: WallTime) {
+    let remaining = deadline.since(clock::wall_time()).max(Duration::from_secs(1));
+    let timing = &mut options.timing;
+    timing.no_wait |= timing.wait == Some(Duration::ZERO);
+    timing.wait = (!timing.no_wait && options.job.attempts == 1).then_some(remaining);
+}
+
+fn failure(reason: impl std::fmt::Display) -> Failure {
+    Failure::usage("cannot start a job of the crontab", reason, "restart tenure cron")
+}

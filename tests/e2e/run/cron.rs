@@ -1,0 +1,189 @@
+//! `tenure cron`, judged by the log that its commands write.
+
+use std::{collections::BTreeSet, fs, sync::Arc, thread::sleep, time::Duration};
+
+use rustix::process::Signal;
+use serde_json::Value;
+use tempfile::TempDir;
+use tenure_testkit::assert_safe;
+
+use super::records::file_url;
+use crate::support::{
+    cluster::ClusterSpec,
+    command::CliCommand,
+    process::{Process, children, program},
+    prometheus::poll_until,
+    tenure,
+};
+
+const LOG_TICK: &str = "echo $TENURE_SLOT >>ticks";
+
+/// A directory with a crontab, and its store.
+struct Site {
+    dir: TempDir,
+    url: String,
+}
+
+impl Site {
+    fn new(url: Option<String>, flags: &str, entry: &str) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let site = Self { url: url.unwrap_or_else(|| file_url(dir.path())), dir };
+        site.write("crontab", &format!("CRON_TZ=UTC\n# tenure: job {flags}\n{entry}\n"));
+        site
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        fs::write(self.dir.path().join(file), text).unwrap();
+    }
+
+    fn lines(&self, file: &str) -> Vec<String> {
+        let text = fs::read_to_string(self.dir.path().join(file)).unwrap_or_default();
+        text.lines().map(str::to_owned).collect()
+    }
+
+    fn wait_for_lines(&self, file: &str, count: usize) {
+        poll_until(file, || (self.lines(file).len() >= count).then_some(()));
+    }
+
+    fn wait_for_next_tick(&self) {
+        self.wait_for_lines("ticks", self.lines("ticks").len() + 1);
+    }
+
+    fn start(&self, name: &str) -> Process {
+        let mut command = program();
+        command.args(["cron", "crontab", "--url", &self.url]).current_dir(self.dir.path());
+        let replica = Process::start(name, command, &self.dir.path().join(name), &Arc::default());
+        wait_for_log(&replica, "schedules");
+        replica
+    }
+
+    fn tenure(&self, args: &str) -> CliCommand {
+        tenure(args).url(&self.url).dir(self.dir.path())
+    }
+
+    fn job(&self) -> Value {
+        self.tenure("jobs job --json").ok().json()
+    }
+}
+
+fn wait_for_log(replica: &Process, text: &str) {
+    poll_until(text, || replica.stderr().contains(text).then_some(()));
+}
+
+fn stop(mut replica: Process) {
+    replica.signal(Signal::TERM);
+    assert_eq!(replica.exit_code(), 0);
+}
+
+fn second(time: &str) -> i64 {
+    time.parse::<jiff::Timestamp>().unwrap().as_second()
+}
+
+#[test]
+fn each_tick_runs_once_or_is_reported_through_a_deploy_a_crash_and_an_outage() {
+    let mut cluster = ClusterSpec::new(1).without_candidates().start();
+    let site = Site::new(Some(cluster.url()), "--ttl 5s", &format!("@every 2s {LOG_TICK}"));
+    let [a, mut b] = ["a", "b"].map(|name| site.start(name));
+    site.wait_for_next_tick();
+    stop(a);
+    let c = site.start("c");
+    site.wait_for_next_tick();
+    b.kill();
+    site.wait_for_next_tick();
+    cluster.kill("n1");
+    sleep(Duration::from_secs(9));
+    poll_until("no pile of starts", || (children(c.pid()).len() <= 2).then_some(()));
+    cluster.start_node("n1");
+    site.wait_for_next_tick();
+    stop(c);
+
+    let ran = Vec::from_iter(site.lines("ticks").iter().map(|tick| second(tick)));
+    assert_safe!(ran.is_sorted_by(|a, b| a < b), "a tick ran twice: {ran:?}");
+    let job = site.job();
+    let time = |value: &Value| second(value.as_str().unwrap());
+    let gaps = job["gaps"].as_array().unwrap().iter();
+    let missed = BTreeSet::from_iter(
+        gaps.flat_map(|gap| (time(&gap["first"])..=time(&gap["last"])).step_by(2)),
+    );
+    let recorded =
+        Vec::from_iter(job["runs"].as_array().unwrap().iter().map(|run| time(&run["slot"])));
+    for tick in (ran[0]..*ran.last().unwrap()).step_by(2) {
+        assert_ne!(
+            missed.contains(&tick),
+            ran.contains(&tick) || recorded.contains(&tick),
+            "{tick} in {job}"
+        );
+    }
+    assert!(missed.len() >= 3 && job["missed_ticks"] == missed.len(), "{job}");
+    assert!(site.tenure("jobs").ok().out.contains(&format!("{} missed", missed.len())));
+}
+
+#[test]
+fn running_job_gets_no_signal_until_a_second_stop_or_its_drain_timeout() {
+    let entry = format!("@every 2s {LOG_TICK}; until [ -e gate ]; do sleep 0.1; done");
+    for (drain_timeout, action, state) in
+        [("5m", "finish", "succeeded"), ("5m", "signal", "failed"), ("1s", "wait", "failed")]
+    {
+        let site = Site::new(None, &format!("--drain-timeout {drain_timeout}"), &entry);
+        let mut replica = site.start("a");
+        site.wait_for_lines("ticks", 1);
+        replica.signal(Signal::HUP);
+        replica.signal(Signal::TERM);
+        wait_for_log(&replica, "stops once");
+        sleep(Duration::from_secs(2));
+        match action {
+            "finish" => site.write("gate", ""),
+            "signal" => replica.signal(Signal::TERM),
+            _ => {}
+        }
+        assert_eq!(replica.exit_code(), 0);
+        assert_eq!(site.job()["runs"][0]["result"], state, "{action}");
+        assert_eq!(site.lines("ticks").len(), 1);
+    }
+}
+
+#[test]
+fn job_ends_when_the_scheduler_is_killed() {
+    let site = Site::new(None, "", "@every 2s echo $$ >>pids; exec sleep 1000 >/dev/null");
+    let mut replica = site.start("a");
+    site.wait_for_lines("pids", 1);
+    replica.kill();
+    let path = format!("/proc/{}", site.lines("pids")[0]);
+    poll_until("the job ends", || (!fs::exists(&path).unwrap()).then_some(()));
+}
+
+#[test]
+fn sighup_reads_a_valid_file_and_keeps_the_jobs_otherwise() {
+    let site = Site::new(None, "", &format!("@every 2s {LOG_TICK}"));
+    let replica = site.start("a");
+    site.write("crontab", "@daily true");
+    replica.signal(Signal::HUP);
+    wait_for_log(&replica, "previous jobs stay");
+    site.wait_for_next_tick();
+    site.write("crontab", "WORD='a b'\n# tenure: other\n@every 2s echo $WORD >>other");
+    replica.signal(Signal::HUP);
+    site.wait_for_lines("other", 1);
+    stop(replica);
+    assert_eq!(site.lines("other")[0], "a b");
+}
+
+#[test]
+fn advised_rerun_repeats_the_failed_tick() {
+    let site = Site::new(None, "", &format!("0 3 * * * {LOG_TICK}; test -e gate"));
+    let failed = site.tenure("cron crontab -q --rerun job 2024-12-24").run().expect(1);
+    site.write("gate", "");
+    let advice = failed.err.trim().rsplit_once(" add ").unwrap().1;
+    let _ = site.tenure(&format!("cron crontab {advice}")).ok();
+    assert_eq!(site.lines("ticks"), ["2024-12-24T03:00:00.000Z"; 2]);
+    site.tenure("cron crontab --rerun job").run().expect(125).assert_error(&["no failed slot"]);
+}
+
+#[test]
+fn crontab_of_the_manual_is_checked_without_a_store() {
+    let page = include_str!("../../../docs/jobs.md");
+    let site = Site::new(Some("tenure://127.0.0.1:1".into()), "", "");
+    site.write("crontab", page.split("```").nth(1).unwrap().strip_prefix("crontab").unwrap());
+    let jobs = site.tenure("cron crontab --dry-run --json").ok().json()["jobs"].take();
+    assert!(jobs[0]["next"][0].as_str().unwrap().contains("T03:00:00+0"), "{jobs}");
+    assert_eq!(jobs[1]["election"], "cleanup");
+}
