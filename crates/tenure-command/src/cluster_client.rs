@@ -377,7 +377,7 @@ pub fn no_quorum_failure(reason: &str) -> Failure {
         Exit::Unavailable,
         "no quorum is reachable",
         reason,
-        "start more of its nodes; tenure leader ELECTION --all shows each node's view. If a \
+        "start more of its nodes, or ask another one; tenure leader ELECTION --all shows each node's view. If a \
          majority is permanently lost: tenure cluster recover --help",
     )
 }

@@ -399,7 +399,7 @@ impl Replica {
                     self.adaptive_timeout.record_late_wakeup(now.moment.since(scheduled_at));
                 }
             }
-            if !self.founders.is_waiting() {
+            if !self.founders.is_waiting() && !self.awaits_slow_vote(now.moment) {
                 self.consensus.tick();
             }
             if timer_fires {
@@ -488,6 +488,7 @@ impl Replica {
             "exactly the quorum leader runs lease timers"
         );
         if leader.is_none() && term > previous.term {
+            self.lag.term_started_at = now.moment;
             match role {
                 RaftRole::Follower => self.takeover.yield_to_other(now.moment),
                 _ => self.takeover.on_progress(now.moment),

@@ -142,8 +142,8 @@ pub fn witnessed(detail: &ElectionDetail) -> impl Iterator<Item = (WallTime, Opt
         };
         let last_alive_at = last_alive_at.clamp(tenure.started, tenure.ended.max(tenure.started));
         let outage = detail.outages.iter().find(|outage| {
-            tenure.started < outage.until
-                && outage.until <= tenure.ended
+            // A resignation that waited for the quorum is stamped before the outage's end.
+            (tenure.started..tenure.ended).contains(&outage.since)
                 && last_alive_at.since(outage.until) <= OUTAGE_GRACE
         });
         let Some(outage) = outage else { return (last_alive_at, None) };

@@ -1,6 +1,6 @@
 //! A node logs each operator action once, with its caller and outcome.
 
-use crate::support::{cluster::ClusterSpec, web::HttpClient};
+use crate::support::{cluster::ClusterSpec, prometheus::poll_until, web::HttpClient};
 
 #[test]
 fn operator_actions_are_logged_with_their_caller() {
@@ -25,7 +25,9 @@ fn operator_actions_are_logged_with_their_caller() {
         }
         HttpClient::of(&cluster, "n1").post("/v1/elections/demo/resume", "{}").ok();
 
-        let log = cluster.process("n1").stderr();
+        let log = poll_until("the last action in the log", || {
+            Some(cluster.process("n1").stderr()).filter(|log| log.contains("over HTTP"))
+        });
         let lines: Vec<_> = log.lines().filter(|line| line.contains("operator action")).collect();
         let expected = [
             format!(r#"action="pause" subject="demo" {caller}"#),

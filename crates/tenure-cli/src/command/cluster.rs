@@ -536,7 +536,7 @@ async fn transfer(
     Err(Failure::new(
         Exit::Unavailable,
         format!("the quorum leader did not change within {}", time::span(timeout)),
-        "the node has no vote, is a witness, lags behind, or cannot be reached",
+        "the node has no vote, is a witness, lags behind, has a slow disk, or cannot be reached",
         "tenure cluster status",
     ))
 }

@@ -168,6 +168,10 @@ mod tests {
         assert_eq!(to_json(&detail)[0]["led_until"], "1970-01-01T00:00:13.000Z");
 
         let second = |count: u64| WallTime::from_micros(count * 1_000_000);
+        // Regression: a tenure that ended during an outage hid it.
+        let outages = vec![Outage { since: second(51), until: second(56) }];
+        let resigned = table(&ElectionDetail { outages, ..detail.clone() }, now, Styler::default());
+        assert!(resigned.contains("00:00:50Z  1 s, then 5 s unknown"), "{resigned}");
         let outages = vec![Outage { since: second(11), until: second(14) }];
         let table = table(&ElectionDetail { outages, ..detail }, now, Styler::default());
         assert_eq!(table.matches("unknown").count(), 1, "{table}");

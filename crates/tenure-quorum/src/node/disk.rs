@@ -7,7 +7,7 @@ use std::{
     os::unix::fs::FileExt,
     path::Path,
     sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel},
-    thread::{Builder, JoinHandle},
+    thread::Builder,
     time::{Duration, Instant},
 };
 
@@ -20,6 +20,8 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use crate::storage::{SnapshotWriter, Storage, StorageError};
 
+/// How long a node that stops waits for its last write.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the disk gets a test write. Without it, a disk would hang unnoticed under an idle log.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -53,7 +55,8 @@ pub(super) struct DiskThreads {
     received_snapshots: SnapshotWriter,
     writes: Option<Sender<Persist>>,
     jobs_tx: Sender<SnapshotJob>,
-    thread: Option<JoinHandle<()>>,
+    /// Disconnects when the log writer has ended.
+    writer_exit: Receiver<()>,
 }
 
 impl DiskThreads {
@@ -72,10 +75,12 @@ impl DiskThreads {
         Builder::new().name(String::from("tenure-snapshot")).spawn(move || {
             run_snapshot_jobs(&jobs, &snapshots, probe_file.as_ref(), &snapshot_events);
         })?;
-        let thread = Builder::new()
-            .name(String::from("tenure-disk"))
-            .spawn(move || run_log_writer(storage, &writes_rx, &events))?;
-        Ok(Self { received_snapshots, writes: Some(writes), jobs_tx, thread: Some(thread) })
+        let (exit_tx, writer_exit) = channel();
+        Builder::new().name(String::from("tenure-disk")).spawn(move || {
+            run_log_writer(storage, &writes_rx, &events);
+            drop(exit_tx);
+        })?;
+        Ok(Self { received_snapshots, writes: Some(writes), jobs_tx, writer_exit })
     }
 
     pub(super) fn write(&self, persist: Persist) {
@@ -102,13 +107,15 @@ impl DiskThreads {
 }
 
 impl Drop for DiskThreads {
-    /// Waits for log writes, so that the directory stays locked while they run. Does not wait for a
+    /// Waits for log writes, after which the directory is unlocked. Does not wait for a
     /// snapshot, which could take a minute and on which no acknowledgement depends.
     fn drop(&mut self) {
         self.received_snapshots.close();
         self.writes = None;
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
+        if self.writer_exit.recv_timeout(STOP_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
+            tracing::warn!(
+                "stops although its disk hangs; the data directory stays locked until the write ends"
+            );
         }
     }
 }

@@ -273,7 +273,7 @@ impl Node {
         Connected { cluster, id, name, incarnation, local: true }
     }
 
-    /// Stops the node and waits for its last write. A quorum leader first hands over leadership,
+    /// Stops the node and waits up to 5 s for its last write. A quorum leader first hands over leadership,
     /// which takes at most one election timeout.
     pub fn stop(self) {
         drop(self);

@@ -23,6 +23,8 @@ pub(super) struct LagState {
     last_slow_at: Option<Moment>,
     /// When this node learned of the current quorum leader.
     pub(super) leader_known_at: Moment,
+    /// When this node entered the current term.
+    pub(super) term_started_at: Moment,
     /// The node has a quorum leader, but its state is older than a request's timeout. It then
     /// forwards no renewals: they would sustain a grant that it cannot announce to its client.
     pub(super) is_stale: bool,
@@ -85,6 +87,25 @@ impl Replica {
         if let Some(successor) = successor {
             self.transfer_unless_recent(successor, now);
         }
+    }
+
+    /// Whether this term's election still waits for a vote from a slow disk that the majority needs.
+    /// A new term would discard that vote, and so would every later one.
+    pub(super) fn awaits_slow_vote(&self, now: Moment) -> bool {
+        if self.leader().is_some() {
+            return false;
+        }
+        let max_age = 2 * self.config.election_timeout;
+        let is_live =
+            |id: &NodeId| *id == self.config.id || self.contact.is_reachable(*id, max_age, now);
+        let live_voters = self.voters.iter().copied().filter(is_live);
+        let mut latencies: Vec<_> = live_voters.map(|id| self.disk_latency_of(id, now)).collect();
+        latencies.sort_unstable();
+        let latency = latencies.get(self.voters.len() / 2).copied().unwrap_or_default();
+        // The vote may wait behind one other write.
+        latency > MIN_LAG_LIMIT
+            && self.consensus.votes_counted() < latencies.len()
+            && now.since(self.lag.term_started_at) < (2 * latency).min(self.config.write_timeout())
     }
 
     /// The eligible voter that should lead the quorum next. One with a slow disk is the last resort.

@@ -171,7 +171,7 @@ impl Replica {
         if is_candidate && voter_count > 2 && self.consensus.votes_counted() + 1 >= voter_count {
             self.takeover.on_split_vote(now.moment);
         }
-        if self.consensus.is_persisting_vote() {
+        if self.consensus.is_persisting_vote() || self.awaits_slow_vote(now.moment) {
             self.takeover.back_off(now.moment);
         }
         match self.takeover.attempt(now.moment) {

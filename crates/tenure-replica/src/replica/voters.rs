@@ -299,7 +299,7 @@ impl Replica {
         let unresponsive = unresponsive.iter().map(name).collect::<Vec<_>>().join(" and ");
         let reason = format!(
             "without {} there would be no quorum: of the {remaining_count} voters that remain, {quorum_size} are \
-             needed and {} would respond. No response from {unresponsive}: start it again, or \
+             needed and {} would respond. No response from {unresponsive}: start it again, repair its disk, or \
              remove it first (tenure cluster remove)",
             name(&id),
             live.len(),

@@ -182,7 +182,7 @@ mod tests {
     fn only_voters_report_reachable_voters() {
         let counts = |role: &str, own_id: u64, reachable_ids: &[u64]| {
             let voter = |id: u64| json!({ "id": id, "name": "n", "address": "", "role": "voter" });
-            let peer = |id: u64| json!({ "id": id, "reachable": reachable_ids.contains(&id) });
+            let peer = |id: u64| json!({ "id": id, "reachable": id == own_id || reachable_ids.contains(&id) });
             let view = json!({
                 "cluster": 1, "node": "n", "pid": 1, "software": "", "revision": 0, "sessions": 0,
                 "elections": 0, "at": 0, "refused": [], "members": [voter(1), voter(2), voter(3)],

@@ -85,3 +85,14 @@ fn removal_does_not_count_on_a_hung_disk() {
         "{response:?}"
     );
 }
+
+/// Regression: the fast voter began a new term before each vote of the slow one was durable.
+#[test]
+fn election_waits_for_a_slow_vote_that_it_needs() {
+    for millis in [900, 1500, 3000] {
+        let mut cluster = with_slow_disks(&[2], millis);
+        cluster.partitioned.extend([id(1)]);
+        cluster.run(2000 + 3 * millis);
+        assert!(cluster.is_leader(2) || cluster.is_leader(3), "{millis} ms");
+    }
+}

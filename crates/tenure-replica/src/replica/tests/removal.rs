@@ -39,7 +39,7 @@ fn removal_that_would_break_quorum_is_rejected() {
         assert_eq!(
             refusal.to_string(),
             "without n2 there would be no quorum: of the 2 voters that remain, 2 are needed and \
-             1 would respond. No response from n3: start it again, or remove it first (tenure \
+             1 would respond. No response from n3: start it again, repair its disk, or remove it first (tenure \
              cluster remove)"
         );
         assert_eq!(voters(&cluster), [1, 2, 3]);

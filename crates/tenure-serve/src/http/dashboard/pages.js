@@ -66,8 +66,8 @@ export function banner() {
   const advice = `Start ${addresses}, or check the network.`;
   if (cluster?.faults?.length) {
     const faults = [...cluster.faults, ...(unreachable.length ? [problem] : [])].join(', ');
-    const [kind, state] = spare < 0 ? ['alarm', '✕ The quorum cannot commit in time'] : ['warning', '▲ The quorum is degraded'];
-    return { kind, headline: `${state}: ${faults}.`, next: ['Repair that before you stop a node.'] };
+    const state = spare < 0 ? '✕ The quorum cannot commit in time' : '▲ The quorum is degraded';
+    return { kind: spare < 0 ? 'alarm' : 'warning', headline: `${state}: ${faults}.`, next: ['Repair that before you stop a node.'] };
   }
   if (spare < 0) return { kind: 'alarm', headline: `✕ No quorum: node ${problem}.`, next: [`${advice} If they are gone for good: `, el('code', {}, 'tenure cluster recover --help')] };
   if ([...model.elections.values()].some((election) => election.view === 'unknown')) {
