@@ -43,7 +43,7 @@ const SHOWN_TICKS: usize = 3;
         ("tenure cron crontab --rerun report", "repeat the tick that failed"),
         ("tenure cron crontab --rerun report 2026-12-24T03:00", "make up for this tick"),
     ],
-    &[("0", "stopped by a signal, or the file is valid"), ("2", "the file is not valid"),
+    &[("0", "stopped by a signal, or the file is valid"), ("2", "the file, URL or login is not valid"),
       ("any", "with --rerun: as for tenure run")],
 ))]
 pub struct CronArgs {
@@ -71,9 +71,9 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
         print_ticks(&crontab, global.output())?;
         return Ok(Exit::Success.code());
     }
-    crate::store::find(&flags::FlagParser::new().defaults()?.member, global)?;
+    let store = crate::store::find(&flags::FlagParser::new().defaults()?.member, global)?;
     let Some((name, slot)) = args.rerun.split_first() else {
-        return scheduler::run(&args.file, global);
+        return scheduler::run(&args.file, &store, global);
     };
     let crontab = Crontab::load(&args.file, global)?;
     let Some(entry) = crontab.entries.iter().find(|entry| entry.name.as_str() == name) else {

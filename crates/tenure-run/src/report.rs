@@ -228,6 +228,8 @@ struct CommonFields<'a> {
     when: time::LineTimestamp,
     election: &'a ElectionName,
     id: &'a CandidateId,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tick: Option<&'a str>,
     /// The PID of the front process, which the user started.
     pid: u32,
     /// The PID of the supervisor.
@@ -321,6 +323,7 @@ impl EventLog {
             when: time::LineTimestamp::now(),
             election: &self.election,
             id: &self.id,
+            tick: self.tick.as_deref(),
             pid: self.front_pid,
             supervisor: std::process::id(),
             dropped: self.dropped,

@@ -58,7 +58,7 @@ impl Site {
     }
 
     fn tenure(&self, args: &str) -> CliCommand {
-        tenure(args).url(&self.url).dir(self.dir.path())
+        tenure(args).url(&self.url).started_by(&format!("env -C {}", self.dir.path().display()))
     }
 
     fn job(&self) -> Value {
@@ -95,6 +95,7 @@ fn each_tick_runs_once_or_is_reported_through_a_deploy_a_crash_and_an_outage() {
     poll_until("no pile of starts", || (children(c.pid()).len() <= 2).then_some(()));
     cluster.start_node("n1");
     site.wait_for_next_tick();
+    wait_for_log(&c, "missed");
     stop(c);
 
     let ran = Vec::from_iter(site.lines("ticks").iter().map(|tick| second(tick)));
@@ -165,6 +166,32 @@ fn sighup_reads_a_valid_file_and_keeps_the_jobs_otherwise() {
     site.wait_for_lines("other", 1);
     stop(replica);
     assert_eq!(site.lines("other")[0], "a b");
+}
+
+/// Regression: the waiting start kept the command from before the edit.
+#[test]
+fn next_attempt_runs_the_edited_command() {
+    let site = Site::new(None, "--attempts 2 --backoff 3s", "@every 10s echo old >>ticks; false");
+    let replica = site.start("a");
+    site.wait_for_lines("ticks", 1);
+    site.write("crontab", &site.lines("crontab").join("\n").replace("old", "new"));
+    replica.signal(Signal::HUP);
+    site.wait_for_lines("ticks", 2);
+    assert_eq!(site.lines("ticks")[1], "new");
+}
+
+#[test]
+fn wrong_url_fails_at_startup_and_later_errors_name_their_job() {
+    let site = Site::new(Some("tenure://127.0.0.1:1".into()), "--wait 1s", "@every 3s true");
+    assert!(site.tenure("cron crontab --url bogus://x").run().expect(2).err.contains("bogus"));
+    wait_for_log(&site.start("a"), "error: job: 2");
+}
+
+#[test]
+fn new_job_says_that_it_skips_the_past_tick() {
+    let site = Site::new(None, "--wait 366d", &format!("@yearly {LOG_TICK}"));
+    wait_for_log(&site.start("a"), "the schedule is new");
+    assert!(site.lines("ticks").is_empty());
 }
 
 #[test]

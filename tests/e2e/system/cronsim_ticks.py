@@ -27,6 +27,11 @@ def field(low, high, wildcard_share, *others):
     return rng.choice([*forms, *others])
 
 
+def exists(tick):
+    """When cronsim skips to a day whose midnight does not exist, it returns that midnight."""
+    return datetime.fromtimestamp(tick.timestamp(), tick.tzinfo).hour == tick.hour
+
+
 cases = []
 for _ in range(1000):
     fields = [
@@ -41,6 +46,7 @@ for _ in range(1000):
         for change in changes:
             lead = timedelta(minutes=rng.choice([5, 70, 1600]))
             start = datetime.fromisoformat(change + "+00:00") - lead
-            ticks = islice(CronSim(expression, start.astimezone(ZoneInfo(zone))), 10)
+            ticks = CronSim(expression, start.astimezone(ZoneInfo(zone)))
+            ticks = islice(filter(exists, ticks), 10)
             cases.append([expression, zone, [int(tick.timestamp()) for tick in ticks]])
 print(json.dumps(cases))

@@ -6,12 +6,18 @@ pub mod plain;
 pub mod queue;
 pub mod time;
 
-use std::io::{self, IsTerminal, Write};
+use std::{
+    io::{self, IsTerminal, Write},
+    sync::OnceLock,
+};
 
 use clap::ValueEnum;
 
 use self::queue::{Priority, STDERR};
 use crate::error::{CliResult, Failure};
+
+/// What this process's failures are about, if it shares its log with others.
+pub static SUBJECT: OnceLock<String> = OnceLock::new();
 
 /// When to colour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -75,6 +81,10 @@ impl Output {
 
     /// Prints a failure to stderr.
     pub fn failure(self, failure: &Failure) {
+        let mut failure = failure.clone();
+        if let Some(subject) = SUBJECT.get().filter(|_| !failure.message.is_empty()) {
+            failure.message = format!("{subject}: {}", failure.message);
+        }
         let text = if self.json && !failure.message.is_empty() {
             failure.to_json() + "\n"
         } else {

@@ -72,6 +72,10 @@ pub(super) fn variable<'a>(variables: &'a [(String, String)], name: &str) -> Opt
 }
 
 impl Crontab {
+    pub(super) fn variables_of(&self, entry: &Entry) -> &[(String, String)] {
+        &self.variables[..entry.variable_count]
+    }
+
     /// Reads the file, and prints its warnings.
     pub(super) fn load(path: &Path, global: &GlobalArgs) -> CliResult<Self> {
         let name = path.display();
@@ -122,8 +126,9 @@ impl Crontab {
                 break;
             }
         }
-        if parser.errors.is_empty() && parser.crontab.entries.is_empty() {
-            parser.errors.push("it has no entries".into());
+        // It may be in the middle of being rewritten.
+        if text.trim().is_empty() {
+            parser.errors.push("it is empty; to run no jobs, put a comment into it".into());
         }
         if parser.errors.is_empty() { Ok(parser.crontab) } else { Err(parser.errors) }
     }
@@ -244,7 +249,7 @@ impl Parser<'_> {
         if name.is_empty() || name.starts_with('-') {
             // A name derived from the command would change with it, and repeat a tick in a deploy.
             return Err(
-                "the entry has no name; add this line directly above it: # tenure: NAME".into()
+                "the entry has no name; put this directly above it, with no line between: # tenure: NAME".into()
             );
         }
         let name = ElectionName::new(name).map_err(|error| error.to_string())?;

@@ -48,7 +48,13 @@ impl FlagParser {
             let summary = text.split("\n\n").next().unwrap_or_default();
             Vec::from_iter(summary.trim_start_matches("error:").split_whitespace()).join(" ")
         };
-        let matches = self.0.try_get_matches_from_mut(flags).map_err(describe)?;
+        let matches =
+            self.0.try_get_matches_from_mut(flags).map_err(|error| match error.kind() {
+                clap::error::ErrorKind::UnknownArgument => {
+                    describe(error) + "; flags such as -q and --url go to tenure cron itself"
+                }
+                _ => describe(error),
+            })?;
         let is_given = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
         for arg in self.0.get_arguments().filter(|arg| is_given(arg.get_id().as_str())) {
             if !JOB_FLAGS.split(' ').any(|flag| Some(flag) == arg.get_long()) {

@@ -14,8 +14,10 @@ use tenure_command::{
     global::GlobalArgs,
     output::{Output, human, queue},
     process::to_pid,
+    runtime,
+    store::candidate_builder,
 };
-use tenure_core::{ElectionName, Moment, WallTime};
+use tenure_core::{ElectionName, Moment, WallTime, timing::Drift};
 use tenure_quorum::clock;
 
 use super::{
@@ -26,6 +28,7 @@ use crate::{
     machine::{End, LEADER_UNKNOWN, SIGNAL_DEBOUNCE, STOP_SIGNALS},
     process_tree::{self, WaitResult},
     signals::{CANCEL_SIGNAL, SignalReader},
+    store::StoreTarget,
 };
 
 /// The wall clock may jump, so it is read at least this often.
@@ -36,6 +39,7 @@ const START_INTERVAL: Duration = Duration::from_millis(25);
 const START_BURST: u32 = 8;
 /// The delay before a tick is started again, after its process could not reach the store.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+const STORE_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where one entry is in its schedule.
 #[derive(Debug, Clone, Copy)]
@@ -72,7 +76,7 @@ struct Scheduler<'a> {
 }
 
 /// Runs until a signal stops it, and its jobs have ended.
-pub(super) fn run(file: &Path, global: &GlobalArgs) -> CliResult<u8> {
+pub(super) fn run(file: &Path, store: &StoreTarget, global: &GlobalArgs) -> CliResult<u8> {
     let signals = SignalReader::install()
         .and_then(SignalReader::with_sighup)
         .map_err(|error| Failure::out_of_resources("cannot handle signals", error))?;
@@ -86,6 +90,7 @@ pub(super) fn run(file: &Path, global: &GlobalArgs) -> CliResult<u8> {
         next_start_at: Moment::default(),
     };
     scheduler.load(file)?;
+    runtime::block_on(check_store(store, global.output()))?;
     loop {
         while let Some((signal, _)) = scheduler.signals.next() {
             if STOP_SIGNALS.contains(&signal) {
@@ -106,25 +111,42 @@ pub(super) fn run(file: &Path, global: &GlobalArgs) -> CliResult<u8> {
     }
 }
 
+/// A wrong URL or login must fail the deploy, and not the first tick. An outage may be over by then.
+async fn check_store(store: &StoreTarget, output: Output) -> CliResult<()> {
+    let connecting = store.connect(candidate_builder(), None, Drift::default(), None);
+    match tokio::time::timeout(STORE_CHECK_TIMEOUT, connecting).await {
+        Ok(Ok(_)) => {}
+        Ok(Err(failure)) if failure.exit != Exit::Unavailable => {
+            return Err(Failure { exit: Exit::Usage, ..failure });
+        }
+        _ => output.info(&format!("tenure: no response yet from {}", store.describe())),
+    }
+    Ok(())
+}
+
 impl Scheduler<'_> {
-    /// An entry keeps its timer and its waiting start while its name and schedule stay the same.
+    /// An entry keeps its timer while its name and schedule stay the same. Any edit replaces its
+    /// waiting start.
     fn load(&mut self, file: &Path) -> CliResult<()> {
         let previous = std::mem::replace(&mut self.crontab, Crontab::load(file, self.global)?);
-        let old = previous.entries.iter().zip(std::mem::take(&mut self.timers));
-        let mut old: BTreeMap<_, _> =
-            old.map(|(entry, timer)| (&entry.name, (&entry.schedule, timer))).collect();
+        let outdated = previous.entries.iter().zip(std::mem::take(&mut self.timers));
+        let mut outdated: BTreeMap<_, _> = outdated.map(|pair| (&pair.0.name, pair)).collect();
         for entry in &self.crontab.entries {
-            let is_kept =
-                old.get(&entry.name).is_some_and(|(schedule, _)| **schedule == entry.schedule);
-            let kept = is_kept.then(|| old.remove(&entry.name)).flatten();
-            self.timers.push(
-                kept.map_or_else(
-                    || Timer::new(entry, clock::wall_time(), true),
-                    |(_, timer)| timer,
-                ),
-            );
+            let same_ticks =
+                outdated.get(&entry.name).filter(|(old, _)| old.schedule == entry.schedule);
+            self.timers.push(match same_ticks.copied() {
+                Some((old, timer))
+                    if old.text == entry.text
+                        && previous.variables_of(old) == self.crontab.variables_of(entry) =>
+                {
+                    outdated.remove(&entry.name);
+                    timer
+                }
+                Some((_, timer)) => Timer { start_at: Some(Moment::default()), ..timer },
+                None => Timer::new(entry, clock::wall_time(), true),
+            });
         }
-        cancel(&mut self.children, |name| old.contains_key(name));
+        cancel(&mut self.children, |name| outdated.contains_key(name));
         let jobs = human::count(self.timers.len(), "job");
         self.global.output().info(&format!("tenure: {}: schedules {jobs}", file.display()));
         Ok(())

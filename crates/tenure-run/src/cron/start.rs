@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use tenure_command::{
     client_env,
     error::{CliResult, Failure},
+    output::SUBJECT,
     process::die_with_parent,
 };
 use tenure_core::{ElectionName, WallTime, job::SlotRequest};
@@ -49,7 +50,7 @@ pub(super) struct Tick {
 
 impl Start {
     pub(super) fn new(crontab: &Crontab, entry: &Entry, reason: Reason) -> Self {
-        let variables = crontab.variables[..entry.variable_count].to_vec();
+        let variables = crontab.variables_of(entry).to_vec();
         Self { name: entry.name.clone(), text: entry.text.clone(), variables, reason }
     }
 
@@ -84,6 +85,7 @@ impl Start {
                     die_with_parent(scheduler_pid, Signal::KILL).map_err(failure)?;
                     signals::restore_mask(signal_mask).map_err(failure)?;
                 }
+                SUBJECT.get_or_init(|| format!("{name}: {}", schedule.format(tick.at)));
                 let max_delay = flags::max_delay(&options);
                 options.tick = Some(
                     SlotRequest::tick(schedule, tick.at)

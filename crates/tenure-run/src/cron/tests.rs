@@ -66,6 +66,12 @@ fn mail_gets_a_warning() {
 }
 
 #[test]
+fn last_entry_can_be_commented_out_but_an_empty_file_is_refused() {
+    assert_eq!(parse("# tenure: a\n# @daily true").unwrap().entries, []);
+    assert!(parse("").unwrap_err()[0].contains("empty"));
+}
+
+#[test]
 fn limits_are_enforced() {
     let entries = Vec::from_iter((0..1001).map(|n| format!("# tenure: j{n}\n@daily true\n")));
     assert_eq!(parse(entries[1..].concat()).unwrap().entries.len(), 1000);

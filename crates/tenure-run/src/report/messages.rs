@@ -29,6 +29,16 @@ impl Event {
             Self::ChildExited { code: Some(0), .. } => {
                 Some(String::from("the command exited with 0"))
             }
+            Self::SlotMismatch { previous, .. } => Some(format!(
+                "the previous run, for {previous}, had another schedule. Unless you have just edited it, \
+                 give all replicas the same file and CRON_TZ"
+            )),
+            Self::SlotTaken { slot, rerun, .. } if slot.is_empty() => Some(format!(
+                "skipped, because the schedule is new; if it was due and has not run, add {rerun}"
+            )),
+            Self::SlotUndone { slot_token, rerun, .. } => Some(format!(
+                "the run with token {slot_token} did not succeed; to repeat it, add {rerun}"
+            )),
             Self::Unanswered { .. } => self.message(),
             _ => self.message().filter(|_| self.is_error()),
         }

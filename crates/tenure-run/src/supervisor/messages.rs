@@ -56,6 +56,9 @@ pub(super) fn early_exit_message(
     let has_failed = run.is_some() && tenure.has_started && code != 0;
     let summary = match cause {
         StopCause::Exited if has_failed => "the run failed",
+        StopCause::Signal(_) if has_failed && tenure.is_finished => {
+            "stopped after the run had ended"
+        }
         StopCause::Signal(_) if has_failed => "the run was interrupted",
         _ => cause.early_exit_message()?,
     };
@@ -86,7 +89,7 @@ pub(super) fn slot_outcome(
     let description = request.describe(holder);
     let slot = holder.slot.clone();
     let slot_token = holder.token;
-    let rerun = rerun_flag(settings, &slot);
+    let rerun = rerun_flag(settings, if slot.is_empty() { request.name() } else { &slot });
     let once_per = &settings.options.candidate.once_per;
     let is_constant =
         matches!(once_per, Some(OncePer::Name(name)) if slots::is_constant(name.as_str()));

@@ -116,7 +116,12 @@ async fn send(elector: &Elector, lead: &Lead, request: Request) -> Result<Respon
             Taken::Before(slot) => slot,
         }),
         Request::ReadRuns => Response::Runs(read_runs(elector, &election).await?),
-        Request::Report(report) => lead.report(report).await.map(|()| Response::Reported)?,
+        Request::Report(report) => {
+            if let WorkReport::Gap(gap) = &report {
+                tracing::warn!(job = %election, count = gap.count, "missed ticks");
+            }
+            lead.report(report).await.map(|()| Response::Reported)?
+        }
     })
 }
 

@@ -69,8 +69,11 @@ impl Expression {
 fn parse_fields(fields: [&str; 5]) -> Result<Cron, CronError> {
     // Either day field may match, unless one of them begins with `*`.
     let needs_both_days = fields[2].starts_with('*') || fields[4].starts_with('*');
+    // The same test decides whether a time is fixed, and so runs once when the clocks change.
+    let is_fixed = !fields[0].starts_with('*') && !fields[1].starts_with('*');
+    let rule = if is_fixed { FixedTimeRule::All } else { FixedTimeRule::NoWildcard };
     let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
-    let parser = parser.dom_and_dow(needs_both_days).fixed_time_rule(FixedTimeRule::NoWildcard);
+    let parser = parser.dom_and_dow(needs_both_days).fixed_time_rule(rule);
     parser.build().parse(&fields.join(" "))
 }
 
@@ -86,7 +89,10 @@ fn check_field(index: usize, field: &str) -> Result<(), String> {
     if field.split([',', '-', '/']).all(is_standard) && parse_fields(alone).is_ok() {
         return Ok(());
     }
-    Err(format!("{field:?} is not a valid {name}: use {values}, as in *, 1,3, 1-5 or */2"))
+    Err(format!(
+        "{field:?} is not a valid {name}: use {values}, as in *, 1,3, 1-5, */2 or 1-5/2. \
+         A range must rise, and a step needs * or a range"
+    ))
 }
 
 /// Connects `croner` to this version of `jiff`.

@@ -112,13 +112,13 @@ impl JobRules {
         if self.config.cadence != Cadence::Interval {
             return;
         }
+        let slot = &self.tenures[&first].slot_name;
+        let is_done = self.tenures.values().any(|it| it.slot_name >= *slot && it.has_succeeded());
         match outcome {
-            Ok(start) if start.slot != self.tenures[&first].slot_name => {
+            Ok(start) if start.slot != *slot => {
                 self.fail("attempts_bounded", format!("the instance of token {first} begins anew"));
             }
-            Err(SkipReason::Done)
-                if !self.tenures.range(first..).any(|(_, it)| it.has_succeeded()) =>
-            {
+            Err(SkipReason::Done) if !is_done => {
                 self.fail(
                     "no_false_success",
                     format!("token {first} failed, but its instance is done"),
