@@ -415,6 +415,9 @@ impl Replica {
         let timeout = self.config.patience;
         let expired_writes = self.requests.expire(now.moment, self.config.write_timeout());
         let expired_reads = self.reads.expire(now.moment, timeout);
+        if !expired_writes.is_empty() {
+            self.lag.write_expired_at = Some(now.moment);
+        }
         if !expired_writes.is_empty() || !expired_reads.is_empty() {
             let reason = self.unavailable_reason(now.moment);
             for waiter in expired_writes.into_iter().chain(expired_reads) {

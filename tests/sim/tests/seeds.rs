@@ -48,6 +48,12 @@ const REGRESSION_SEEDS: &[u64] = &[
     91_208_011,
     // A candidate with slow responses held an election forever without accepting the grant.
     5_550_246,
+    // Every write through a slow node timed out, while its renewals kept the grant.
+    7_100_626,
+    7_101_985,
+    7_102_388,
+    // The quorum leader had no route to an embedded node, whose candidate stayed with it.
+    7_100_724,
 ];
 
 /// Regression seeds for the modelled stores, each with its store.
@@ -79,6 +85,8 @@ const JOB_REGRESSION_SEEDS: &[u64] = &[
     2_000_527,
     // Simulator bug: it assumed that two reports which a node applied together were in token order.
     91_206_068,
+    // A host with the previous schedule marked a failed tick of the new one as succeeded.
+    7_100_248,
 ];
 
 #[test]

@@ -296,7 +296,7 @@ impl JobMachine {
             (Plan::Refuse(error), _) => return failed(error),
             (Plan::Skip(skip), _) => {
                 // Complete an abandoned slot record, so that others learn the result without leading.
-                let text = planner.last.and_then(|last| last.with_result(!planner.has_failed()));
+                let text = planner.completed_record();
                 let writes = text.map(Request::TakeSlot).into_iter().chain(self.take_gap());
                 self.tenure.requests = Requests::new(writes, self.tenure.ttl);
                 return Phase::Decided(Decision::Skip(skip));

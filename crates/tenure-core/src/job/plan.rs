@@ -93,6 +93,16 @@ impl<'a> Planner<'a> {
             && self.recorded_success(&self.label).is_none()
     }
 
+    /// The slot record with the result that it lacks. A host with another schedule or period cannot
+    /// tell which runs belong to that slot.
+    pub(super) fn completed_record(&self) -> Option<String> {
+        let is_other_tick = self.request.as_tick().is_some()
+            && self.request.is_of_other_calendar(&self.holder.slot);
+        self.last
+            .filter(|_| !is_other_tick && self.foreign_slot().is_none())?
+            .with_result(!self.has_failed())
+    }
+
     fn recorded_success(&self, label: &str) -> Option<SlotHolder> {
         let run =
             self.runs().find(|run| run.result == RunResult::Succeeded && is_for(run, label))?;

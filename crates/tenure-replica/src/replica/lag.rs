@@ -25,17 +25,37 @@ pub(super) struct LagState {
     pub(super) leader_known_at: Moment,
     /// When this node entered the current term.
     pub(super) term_started_at: Moment,
-    /// The node has a quorum leader, but its state is older than a request's timeout. It then
+    /// The node's state is older than a request's timeout, or its disk makes writes time out. It then
     /// forwards no renewals: they would sustain a grant that it cannot announce to its client.
     pub(super) is_stale: bool,
+    /// When a client's write last timed out.
+    pub(super) write_expired_at: Option<Moment>,
+    /// Since when the node has been stale although it hears a majority.
+    left_out_since: Option<Moment>,
+    /// That has lasted longer than an election: the quorum leader has no route to this node.
+    is_left_out: bool,
 }
 
 impl Replica {
-    /// Whether this node's disk keeps it behind a quorum of faster voters. Its clients should then
-    /// use another node.
+    /// Whether this node's disk keeps it behind a quorum of faster voters.
     #[must_use]
     pub fn is_lagging(&self) -> bool {
         self.lag.last_slow_at.is_some()
+    }
+
+    /// Whether clients in this node's process should use another node.
+    #[must_use]
+    pub fn sends_clients_away(&self) -> bool {
+        self.is_lagging() || self.lag.is_left_out
+    }
+
+    /// This node if it votes, and the other voters that it hears.
+    fn heard_voters(&self, now: Moment) -> impl Iterator<Item = NodeId> {
+        let max_age = 2 * self.config.election_timeout;
+        self.voters
+            .iter()
+            .copied()
+            .filter(move |id| *id == self.config.id || self.contact.is_reachable(*id, max_age, now))
     }
 
     /// Reports the start or end of a test write, which measures the disk while the log is idle.
@@ -69,12 +89,22 @@ impl Replica {
             self.contact.follower_contact().unwrap_or_default().max(self.lag.leader_known_at);
         self.lag.is_stale = now.since(current_at) > self.config.patience
             && (self.leader_state.is_none() || self.contact.is_behind());
+        let is_left_out =
+            self.lag.is_stale && self.heard_voters(now).count() > self.voters.len() / 2;
+        self.lag.left_out_since = is_left_out.then(|| self.lag.left_out_since.unwrap_or(now));
+        self.lag.is_left_out =
+            self.lag.left_out_since.is_some_and(|at| now.since(at) > self.config.write_timeout());
         let latency = self.disk_latency.get(now);
         self.mesh.set_disk_latency(latency);
         if latency <= self.lag_limit() {
             self.lag.last_slow_at.take_if(|at| now.since(*at) >= RECOVERY_TIME);
             return;
         }
+        // The client retries its write, which times out again within this time.
+        let is_recent = |at| now.since(at) < 2 * self.config.write_timeout();
+        self.lag.is_stale |= self.is_lagging()
+            && self.leader_state.is_none()
+            && self.lag.write_expired_at.is_some_and(is_recent);
         let is_faster = |id| self.disk_latency_of(id, now) * FASTER_FACTOR <= latency;
         let faster_count = self.voters.iter().filter(|id| is_faster(**id)).count();
         // If all disks are slow, or the quorum needs this one, another node would do no better.
@@ -95,11 +125,8 @@ impl Replica {
         if self.leader().is_some() {
             return false;
         }
-        let max_age = 2 * self.config.election_timeout;
-        let is_live =
-            |id: &NodeId| *id == self.config.id || self.contact.is_reachable(*id, max_age, now);
-        let live_voters = self.voters.iter().copied().filter(is_live);
-        let mut latencies: Vec<_> = live_voters.map(|id| self.disk_latency_of(id, now)).collect();
+        let mut latencies: Vec<_> =
+            self.heard_voters(now).map(|id| self.disk_latency_of(id, now)).collect();
         latencies.sort_unstable();
         let latency = latencies.get(self.voters.len() / 2).copied().unwrap_or_default();
         // The vote may wait behind one other write.

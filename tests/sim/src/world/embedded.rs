@@ -27,9 +27,9 @@ impl World {
             self.fault_counts.add(Kind::Embedded);
             let can_leave = (core.contains(&actor) || self.rng.percent(50))
                 && !self.has_mutant(Mutant::StaysAtEmbeddedNode);
+            self.connect_in_process(process, index);
             self.processes[process].link.embedded =
                 Some(EmbeddedNode { index, can_leave, is_lagging: false });
-            self.connect_in_process(process, index);
             self.drive_process(process);
         }
     }
@@ -40,7 +40,7 @@ impl World {
             if let Some(node) = self.processes[process].link.embedded
                 && let Some(replica) = &self.nodes[node.index].replica
                 && node.can_leave
-                && node.is_lagging != replica.is_lagging()
+                && node.is_lagging != replica.sends_clients_away()
             {
                 self.drive_process(process);
             }
@@ -53,7 +53,10 @@ impl World {
         let Some(node) = link.embedded.as_mut().filter(|node| node.can_leave) else { return };
         let Some(replica) = &self.nodes[node.index].replica else { return };
         let index = node.index;
-        match (std::mem::replace(&mut node.is_lagging, replica.is_lagging()), node.is_lagging) {
+        match (
+            std::mem::replace(&mut node.is_lagging, replica.sends_clients_away()),
+            node.is_lagging,
+        ) {
             (false, true) => link.finder.leave_in_process_node(),
             (true, false) => self.connect_in_process(process, index),
             _ => {}

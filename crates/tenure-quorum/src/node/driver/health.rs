@@ -17,8 +17,9 @@ impl Driver {
         // A lagging node is current again after each flush, which is no news.
         let has_quorum = self.voter.is_fresh() || (is_lagging && replica.leader().is_some());
         self.health_log.on_quorum(has_quorum, now, || replica.unavailable_reason(now));
-        if is_lagging != self.notifier.lag.borrow().is_some() {
-            self.notifier.lag.send_replace(is_lagging.then(|| self.other_nodes()));
+        let redirects = replica.sends_clients_away();
+        if redirects != self.notifier.lag.borrow().is_some() {
+            self.notifier.lag.send_replace(redirects.then(|| self.other_nodes()));
         }
     }
 
