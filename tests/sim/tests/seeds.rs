@@ -54,6 +54,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     7_102_388,
     // The quorum leader had no route to an embedded node, whose candidate stayed with it.
     7_100_724,
+    // A quorum leader with a slow disk stayed, because it reached only a bare majority.
+    7_207_139,
 ];
 
 /// Regression seeds for the modelled stores, each with its store.

@@ -110,7 +110,19 @@ impl Replica {
         // If all disks are slow, or the quorum needs this one, another node would do no better.
         let is_outpaced = self.contact.time_behind(now) > self.lag_limit()
             && faster_count > self.voters.len() / 2;
-        let successor = self.choose_successor(|id| is_outpaced && is_faster(id), now);
+        // Behind broken links, this leader may need its own disk although another voter would not.
+        let hears_faster_majority = |id| {
+            let heard = self.mesh.heard_by(id, now).unwrap_or_default();
+            let majority = self
+                .voters
+                .iter()
+                .filter(|other| (**other == id || heard.contains(other)) && is_faster(**other));
+            latency > crate::SLOW_DISK && majority.count() > self.voters.len() / 2
+        };
+        let successor = self.choose_successor(
+            |id| is_faster(id) && (is_outpaced || hears_faster_majority(id)),
+            now,
+        );
         if is_outpaced || self.is_lagging() {
             self.lag.last_slow_at = Some(now);
         }
