@@ -3,6 +3,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod case;
+mod cron;
 mod etcd;
 mod failover;
 mod lock;
@@ -36,6 +37,8 @@ enum Task {
     /// Time to take and release an uncontended lock: the command, the Rust library and ShedLock,
     /// each beside its peer
     Lock(lock::LockArgs),
+    /// `tenure cron`: the delay from a tick to its command, and the idle cost of 1000 entries
+    Cron(report::CommonArgs),
     /// Clusters of 3 to 1000 processes: time to form, idle cost, failover time
     Scale(scale::ScaleArgs),
     /// The same etcd clients against Tenure and etcd: cost of a put, a transaction, a renewal and a
@@ -66,6 +69,7 @@ fn run(task: &Task) -> Outcome {
     match task {
         Task::Failover(args) => failover::run(args),
         Task::Lock(args) => lock::run(args),
+        Task::Cron(args) => cron::run(args),
         Task::Scale(args) => scale::run(args),
         Task::Port(args) => port::run(args),
         Task::Peers(args) => peers::run(args),
