@@ -144,8 +144,8 @@ def _() -> object: return tenure.apscheduler.BlockingScheduler
 def _() -> object: return tenure.apscheduler.leadership
 def _() -> tenure.Leadership: return tenure.apscheduler.leadership()
 def _() -> object: return tenure.apscheduler.once_per_tick
-def _(scheduler: typing.Any, name: str, trigger: typing.Any, **options: typing.Any) -> typing.Callable[[T], T]: return tenure.apscheduler.once_per_tick(scheduler, name, trigger, **options)
-def _(scheduler: typing.Any, name: str, trigger: typing.Any, **options: typing.Any) -> typing.Callable[[T], T]: return tenure.apscheduler.once_per_tick(scheduler=scheduler, name=name, trigger=trigger, **options)
+def _(scheduler: typing.Any, name: str, trigger: typing.Any, **options: typing.Any) -> typing.Callable[[typing.Any], typing.Any]: return tenure.apscheduler.once_per_tick(scheduler, name, trigger, **options)
+def _(scheduler: typing.Any, name: str, trigger: typing.Any, **options: typing.Any) -> typing.Callable[[typing.Any], typing.Any]: return tenure.apscheduler.once_per_tick(scheduler=scheduler, name=name, trigger=trigger, **options)
 def _() -> object: return tenure.apscheduler.scheduled_time
 def _() -> datetime.datetime: return tenure.apscheduler.scheduled_time()
 def _() -> object: return tenure.asgi.lifespan

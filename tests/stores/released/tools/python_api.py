@@ -56,7 +56,9 @@ class Module(ast.NodeTransformer):
         if isinstance(binding, str) and binding.partition(".")[0] in sys.stdlib_module_names:
             return ast.Name(binding.removeprefix("builtins."))
         if isinstance(binding, ast.Call) and ast.unparse(binding.func) == "TypeVar":
-            return ast.Name("T")
+            # `T` would not satisfy a bound.
+            is_bound = any(keyword.arg == "bound" for keyword in binding.keywords)
+            return ast.Name("typing.Any" if is_bound else "T")
         if isinstance(binding, ast.Subscript):
             return ast.Name(module.annotation(binding))
         return ast.Name(self.paths.get(binding, "typing.Any"))

@@ -20,6 +20,16 @@ def exported_names(source: str) -> list[str]:
     return [entry.split()[-1] for entry in lists.split(",") if entry.strip()] + declared
 
 
+def external_imports(source: str) -> list[str]:
+    """One statement for each imported name, because two modules may import the same one."""
+    statements = []
+    for clause, package in re.findall(r"^import (.*) from (['\"][^.].*)", source, re.MULTILINE):
+        prefix, brace, names = clause.removesuffix("}").partition("{")
+        clauses = [f"{prefix}{{ {name.strip()} }}" for name in names.split(",")] if brace else [clause]
+        statements += [f"import {single} from {package}" for single in clauses]
+    return statements
+
+
 def main(directory: Path, modules: dict[str, str]) -> None:
     # In the package, the ES modules only re-export the others.
     files = sorted(directory.glob("*.d.ts")) or sorted(directory.glob("*.d.mts"))
@@ -30,7 +40,7 @@ def main(directory: Path, modules: dict[str, str]) -> None:
     public = {name for _, name in exports}
     for module, path in modules.items():
         print(f"import * as {module.replace('-', '_')} from '{path}';")
-        print("".join(re.findall(r"^import .* from ['\"][^.].*\n", sources[module], re.MULTILINE)), end="")
+    print(*sorted({line for module in modules for line in external_imports(sources[module])}), sep="\n")
     for module, name in exports:
         match = declarations[name]
         text = re.sub(r"^ +(#private|private ).*\n", "", match.string.removeprefix("export "), flags=re.MULTILINE)
