@@ -273,10 +273,7 @@ impl JobMachine {
         let is_scheduled = self.spec.mode == Mode::Scheduled;
         let plan = planner.plan(now.wall);
         self.tenure.gap = planner.gap(&plan);
-        // A rerun may be for a tick from before the schedule was edited.
-        let tick =
-            request.as_tick().filter(|tick| is_scheduled || tick.previous(records.1).is_some());
-        self.tenure.schedule = tick.map(|tick| tick.schedule.fingerprint);
+        self.tenure.schedule = planner.schedule(&plan);
         self.tenure.is_first_run = matches!(job, Ok(None));
         let (start, names, delay, is_retry) = match (plan, job) {
             // The ticks that were missed before this one would go unreported.

@@ -155,6 +155,18 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// The fingerprint of the schedule that was in force at the plan's slot, if that is known. A
+    /// rerun may be for a tick from before an edit, so it needs an earlier run as evidence.
+    pub(super) fn schedule(&self, plan: &Plan) -> Option<u32> {
+        let (Plan::New(start, _) | Plan::Retry(start, _) | Plan::Extra(start)) = plan else {
+            return None;
+        };
+        let tick = self.request.as_tick()?;
+        let is_known = self.spec.mode == Mode::Scheduled
+            || tick.previous(self.job)? <= calendar::parse(&start.slot)?;
+        is_known.then_some(tick.schedule.fingerprint)
+    }
+
     fn plan_by_position(&self, now: WallTime) -> Plan {
         let mode = self.spec.mode;
         // A retry belongs to its slot, even if the interval has passed meanwhile.

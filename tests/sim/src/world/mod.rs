@@ -39,7 +39,7 @@ mod versions;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_core::ElectionName;
-use tenure_protocol::rejoin::PeerReport;
+use tenure_protocol::rejoin::{EmptyNode, PeerReport};
 use tenure_world::{Rng, Schedule};
 
 use crate::{
@@ -92,6 +92,8 @@ pub(crate) struct World {
     rejoins: bool,
     /// The report of another cluster's node, which responds at the address of its namesake.
     twin_report: Option<PeerReport>,
+    /// The empty node that has last asked to join, with its host.
+    joining_node: Option<(usize, Box<EmptyNode>)>,
     pub(crate) net: Net,
     pub(crate) nodes: Vec<Node>,
     pub(crate) processes: Vec<Process>,

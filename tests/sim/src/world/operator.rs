@@ -258,13 +258,10 @@ impl World {
         write: &WriteRequest,
         outcome: &Outcome,
     ) {
-        let (
-            WriteRequest::Member(MemberRequest::Add { name, directory, .. }),
-            Outcome::Member { id },
-        ) = (write, outcome)
-        else {
+        let WriteRequest::Member(MemberRequest::Add { name, directory, .. }) = write else {
             return;
         };
+        let Outcome::Member { id } = outcome else { return self.on_join_refused(name) };
         if self.node_with(*id).is_none() {
             let host = self.add_host();
             self.add_node_on_host(*id, name.clone(), None, host, *directory);

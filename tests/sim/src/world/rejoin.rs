@@ -22,6 +22,8 @@ use crate::{
 /// All simulated clusters are founded with the same peers.
 const CLUSTER: ClusterId = ClusterId::new(1);
 const SURVEY_INTERVAL: u64 = 500 * MS;
+/// `RestartSec=` of the packaged unit.
+const RESTART_DELAY: u64 = 1000 * MS;
 /// Without other faults, a wiped node votes again within this time.
 const REJOIN_BOUND: u64 = 10_000 * MS;
 
@@ -82,7 +84,8 @@ impl World {
         let Decision::Join(founding) = decision else {
             return self.schedule(SURVEY_INTERVAL, Event::Survey { host, node });
         };
-        let EmptyNode { name, address, .. } = *node;
+        let (name, address) = (node.name.clone(), node.address.clone());
+        self.joining_node = Some((host, node));
         if Some(founding) != self.founding_id() {
             self.invariants.machine_runs.record(self.now, format!("{name} joins another cluster"));
         }
@@ -91,6 +94,13 @@ impl World {
         let speaks = Versions::SUPPORTED;
         let request = MemberRequest::Add { name, address, directory, zone: None, speaks };
         self.submit_as_operator(WriteRequest::Member(request));
+    }
+
+    /// A node whose request to join is refused exits, and its service manager starts it again.
+    pub(super) fn on_join_refused(&mut self, name: &NodeName) {
+        if let Some((host, node)) = self.joining_node.take_if(|(_, node)| node.name == *name) {
+            self.schedule(RESTART_DELAY, Event::Survey { host, node });
+        }
     }
 
     pub(super) fn wipe_disks(&mut self) -> Result<RecoveryStats, Violation> {

@@ -190,6 +190,7 @@ impl World {
             founder_check: false,
             rejoins: false,
             twin_report: None,
+            joining_node: None,
             net: Net::default(),
             nodes: Vec::new(),
             processes: Vec::new(),

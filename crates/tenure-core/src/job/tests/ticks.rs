@@ -58,6 +58,21 @@ fn new_or_edited_schedule_has_no_past() {
     assert_eq!(store.job().missed_ticks(), 0);
 }
 
+/// Regression: the rerun counted as a run on the new schedule, which then had missed ticks.
+#[test]
+fn rerun_of_a_tick_from_before_an_edit_invents_no_past() {
+    let mut store = Store::default();
+    let hourly = |started: &str| spec(tick("@hourly", started));
+    store.run(&noon(&day(11)), &day(11), FAILED).unwrap();
+    let unstarted = RunEnd { result: FAILED, reason: Some(crate::work::RunReason::StartFailed) };
+    store.run(&hourly(&day(13)), &day(13), unstarted).unwrap();
+    // This host's clock is behind.
+    store.run(&JobSpec { mode: Mode::RerunFailed, ..hourly(&day(12)) }, &day(12), OK).unwrap();
+    store.run(&hourly(&day(14)), &day(14), OK).unwrap();
+    let gaps = store.job().gaps().to_vec();
+    assert!(gaps.iter().all(|gap| gap.first >= at(&day(13))), "{gaps:?}");
+}
+
 #[test]
 fn weekday_job_is_quiet_on_sunday_and_overdue_on_monday() {
     let (mut store, friday) = (Store::default(), day(18));
