@@ -119,7 +119,8 @@ fn find_cluster(global: &GlobalArgs) -> CliResult<Cluster> {
             "this command needs a quorum of Tenure nodes",
             "other stores report only who leads: they keep no history and accept no operator \
              commands",
-            "run, lock, campaign, leader, ls, status, watch, top, jobs and forget work on every store",
+            "to hand over, send SIGTERM to the leader's process; run, lock, campaign, leader, ls, \
+             status, watch, top, jobs and forget work on every store",
         )),
         Some(url) => Cluster::parse(url, global.certificates()),
         None => match single_node_socket(global) {

@@ -44,6 +44,8 @@ pub(crate) enum ChildKind {
     Check,
     /// The `--ready-check`, which must pass before campaigning.
     ReadyCheck,
+    /// The `--eligible-check`, which must pass while campaigning.
+    EligibleCheck,
 }
 
 impl ChildKind {
@@ -54,7 +56,7 @@ impl ChildKind {
             Self::Promote => "promote",
             Self::Demote => "demote",
             Self::Background(event) => event,
-            Self::Check | Self::ReadyCheck => "check",
+            Self::Check | Self::ReadyCheck | Self::EligibleCheck => "check",
         }
     }
 }
@@ -194,6 +196,7 @@ impl Children {
             ChildKind::Background(_) => hooks.loss.as_ref(),
             ChildKind::Check => hooks.check.as_ref(),
             ChildKind::ReadyCheck => hooks.ready_check.as_ref(),
+            ChildKind::EligibleCheck => hooks.eligible_check.as_ref(),
         }
     }
 
@@ -227,7 +230,7 @@ impl Children {
         let setup = (self.cgroup.clone(), self.inherited.signal_mask);
         let command = hook_command(&self.settings, &self.id, self.hook(kind)?, context, setup);
         Some(command.and_then(|mut command| {
-            if !matches!(kind, ChildKind::Check | ChildKind::ReadyCheck) {
+            if kind.event() != ChildKind::Check.event() {
                 let token = context.token.map(|token| token.to_string()).unwrap_or_default();
                 command.args([context.event, context.role(), context.election.as_str(), &token]);
             }
@@ -251,6 +254,13 @@ impl Children {
     /// Removes a child that has exited, and returns its kind.
     pub(crate) fn on_exit(&mut self, pid: u32) -> Option<ChildKind> {
         self.running.remove(&pid).map(|child| child.kind)
+    }
+
+    /// Kills the children of this kind. Their exits are not reported.
+    pub(crate) fn discard(&mut self, kind: ChildKind) {
+        for (pid, _) in self.running.extract_if(.., |_, child| child.kind == kind) {
+            signal_group(pid, Signal::KILL);
+        }
     }
 
     /// The kernel reports no children, so all tracked ones have exited.

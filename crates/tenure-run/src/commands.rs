@@ -140,7 +140,7 @@ impl Job {
     }
 
     /// Decides whether `--url` or `--peers` selects the store, and rejects flags that would then
-    /// have no effect. Also notes whether `--backoff` was given. `matches` belongs to this subcommand.
+    /// have no effect. Also notes which other flags were given. `matches` belongs to this subcommand.
     pub fn resolve_store_flags(
         &mut self,
         global: &mut GlobalArgs,
@@ -153,6 +153,7 @@ impl Job {
         };
         options.restart.has_explicit_backoff =
             matches.value_source("backoff") == Some(ValueSource::CommandLine);
+        options.flag_warnings = crate::unused_flags::warnings(options, matches);
         options.member.resolve_store_flags(global, matches)
     }
 

@@ -45,6 +45,7 @@ pub(crate) struct Hooks {
     pub(crate) loss: Option<Hook>,
     pub(crate) check: Option<Hook>,
     pub(crate) ready_check: Option<Hook>,
+    pub(crate) eligible_check: Option<Hook>,
 }
 
 /// Resolves the hooks and checks on the command line.
@@ -72,6 +73,7 @@ pub(super) fn find(options: &Options) -> CliResult<Hooks> {
         loss: hook("--on-loss", hooks.on_loss)?,
         check: check("--check", health.check)?,
         ready_check: check("--ready-check", health.ready_check)?,
+        eligible_check: check("--eligible-check", health.eligible_check)?,
     })
 }
 

@@ -66,6 +66,7 @@ mod store_thread;
 mod supervisor;
 mod supervisor_loss;
 mod systemd;
+mod unused_flags;
 
 use std::{os::unix::process::CommandExt, process::ExitCode};
 

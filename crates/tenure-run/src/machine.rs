@@ -8,7 +8,10 @@
 //! every process that could act as the leader is dead.
 //!
 //! **Invariant:** nothing is started unless there is time left to stop it.
+//!
+//! **Invariant:** a grant is accepted only if an eligibility check that began after it has passed.
 
+mod eligibility;
 mod exit;
 mod restart;
 #[cfg(test)]
@@ -21,7 +24,9 @@ use std::{collections::VecDeque, time::Duration};
 use tenure_core::Moment;
 
 use exit::NextStep;
-pub(crate) use exit::{ALARM, End, FAILED, LEADER_UNKNOWN, LOST, LOST_KILLED, StopCause};
+pub(crate) use exit::{
+    ALARM, End, FAILED, INELIGIBLE, LEADER_UNKNOWN, LOST, LOST_KILLED, StopCause,
+};
 use restart::Failures;
 pub(crate) use types::{Config, Effect, Input, OnExit, Phase};
 
@@ -54,6 +59,8 @@ pub(crate) struct StateMachine {
     alarm_raised: bool,
     /// Another candidate is known to lead.
     has_other_leader: bool,
+    /// A grant waits for the result of the eligibility check.
+    has_pending_grant: bool,
     /// Why the current tenure, or the wait for it, is ending.
     cause: Option<StopCause>,
     /// The user requested an exit, which overrides other causes.
@@ -96,6 +103,7 @@ impl StateMachine {
             was_killed: false,
             alarm_raised: false,
             has_other_leader: false,
+            has_pending_grant: false,
             cause: None,
             exit_request: None,
             first_signal_at: None,
@@ -170,10 +178,9 @@ impl StateMachine {
     /// Handles one input.
     pub(crate) fn handle(&mut self, input: Input, now: Moment) {
         match input {
-            Input::Prepared if self.phase == Phase::Preparing => {
-                self.phase = Phase::Campaigning;
-                self.emit(Effect::Campaign);
-            }
+            Input::Prepared if self.phase == Phase::Preparing => self.on_prepared(),
+            Input::Eligible(is_eligible) => self.on_eligibility(is_eligible),
+            Input::Granted if self.phase == Phase::Campaigning => self.on_granted(),
             Input::AttemptsLeft(has_attempts_left) => {
                 self.is_job = true;
                 self.has_attempts_left = has_attempts_left;
@@ -406,11 +413,16 @@ impl StateMachine {
     }
 
     fn release(&mut self) {
-        debug_assert!(!self.has_processes, "leadership is released only when no process is left");
+        debug_assert!(
+            !self.has_processes || self.deadline.is_none(),
+            "an accepted tenure is released only when no process is left"
+        );
+        self.has_pending_grant = false;
         (self.deadline, self.last_kill_at, self.kill_count) = (None, None, 0);
         self.phase = Phase::Releasing;
         let has_new_priority = self.update_priority();
         let may_contend = !self.config.has_checks
+            && !self.config.has_eligible_check
             && !has_new_priority
             && self.cause != Some(StopCause::AddressLost)
             && !self.steps_aside();
@@ -428,6 +440,11 @@ impl StateMachine {
             NextStep::Exit(code) => {
                 self.phase = Phase::Done;
                 self.emit(Effect::Exit(code));
+            }
+            // The ready check is not asked again: it may fail exactly when the leader has died.
+            NextStep::CampaignAgain if self.cause == Some(StopCause::Ineligible) => {
+                self.reset_tenure();
+                self.phase = Phase::Ineligible;
             }
             NextStep::CampaignAgain => {
                 if self.work_started {

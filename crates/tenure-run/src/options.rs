@@ -33,6 +33,9 @@ pub(crate) struct Options {
     /// The tick for which `tenure cron` has started this process.
     #[arg(skip)]
     pub(crate) tick: Option<SlotRequest>,
+    /// One warning for each flag that has no effect.
+    #[arg(skip)]
+    pub(crate) flag_warnings: Vec<String>,
     #[command(flatten)]
     pub(crate) candidate: CandidateArgs,
     #[command(flatten)]
@@ -77,10 +80,11 @@ pub(crate) struct CandidateArgs {
     /// Text that observers see beside the leader's id, such as its address [default: the id]
     #[arg(long, env = "TENURE_VALUE", value_name = "TEXT")]
     pub(crate) value: Option<Value>,
-    /// The waiting candidate with the highest priority leads next
+    /// The waiting candidate with the highest priority leads next (only in a quorum of Tenure nodes)
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) priority: u8,
-    /// Ask a leader of lower priority to hand over (only in a quorum of Tenure nodes)
+    /// Ask a leader of lower priority to hand over, unless an operator has moved the lead from here
+    /// to there (only in a quorum of Tenure nodes)
     #[arg(long)]
     pub(crate) preempt: bool,
     /// Allow N leaders at once: contend for ELECTION/0 to ELECTION/N-1, and keep the first one won
@@ -258,6 +262,10 @@ pub(crate) struct HealthArgs {
     /// Do not contend until this check succeeds
     #[arg(long, value_name = "CMD|URL", value_parser = check::parse)]
     pub(crate) ready_check: Option<Check>,
+    /// Contend only while this check succeeds, and ask it once more when elected. It never stops a
+    /// leader, and must succeed while the leader is dead. Each partition has its own result
+    #[arg(long, value_name = "CMD|URL", value_parser = check::parse)]
+    pub(crate) eligible_check: Option<Check>,
 }
 
 /// Hooks: programs with arguments, separated by spaces, quoted as for a shell; no shell.

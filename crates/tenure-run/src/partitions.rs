@@ -6,11 +6,15 @@
 //! the partition in [`PARTITION_VAR`]. So every guarantee of `tenure run` holds for each command.
 //! If this process is killed, the kernel sends the holders SIGTERM.
 
-mod ready;
+mod checks;
 mod signals;
 
 use std::{
-    collections::BTreeMap, io, os::unix::process::CommandExt, process::Stdio, time::Instant,
+    collections::BTreeMap,
+    io,
+    os::unix::process::CommandExt,
+    process::Stdio,
+    time::{Duration, Instant},
 };
 
 use rustix::process::{Signal, getpid, kill_process, set_child_subreaper};
@@ -18,12 +22,13 @@ use tenure::{Elector, Error, ShareAction, Shares};
 use tenure_command::{
     args,
     error::{CliResult, Exit, Failure},
+    name::random_id,
     output::{Output, queue},
     process::{self, to_pid},
     realtime,
 };
 use tenure_core::{
-    CandidateId, ElectionName, View, partitions::partition_name, work::ServiceStatus,
+    CandidateId, ElectionName, Sighting, partitions::partition_name, work::ServiceStatus,
 };
 use tokio::{
     process::{Child, Command},
@@ -35,17 +40,22 @@ use tracing::{info, warn};
 use crate::{
     connection,
     environment::candidate_id,
-    machine::{SIGNAL_DEBOUNCE, STOP_SIGNALS},
+    machine::{INELIGIBLE, SIGNAL_DEBOUNCE, STOP_SIGNALS},
     notify::{self, Notify, ServiceManager},
     process_tree::{self, WaitResult},
     report::{Event, EventLog},
     settings::Settings,
     signals::is_read_by,
 };
+use checks::FailingChecks;
 use signals::{SignalRequest, Signals};
+
+pub(crate) use checks::CheckPermit;
 
 /// A holder's partition and parent PID, as in `7:4711`. Not passed on to the command.
 const PARTITION_VAR: &str = "TENURE_RUN_PARTITION";
+/// A holder that has released its partition gets this long to exit, and so to say why.
+const EXIT_GRACE: Duration = Duration::from_secs(1);
 
 /// The partition of this process, if it is a holder.
 ///
@@ -76,6 +86,8 @@ pub(super) fn own_partition() -> CliResult<Option<u32>> {
 enum HolderEvent {
     /// The store shows the holder as the leader.
     Elected,
+    /// Afterwards, it shows another instance.
+    Replaced,
     Exited(io::Result<std::process::ExitStatus>),
 }
 
@@ -98,6 +110,8 @@ struct Coordinator {
     shares: Shares,
     /// A holder restarts its command, and exits only to step aside.
     is_forever: bool,
+    /// With `--eligible-check`: the name of the holders' [`CheckPermit`]s.
+    permits_name: Option<String>,
     /// Stops a holder, which passes it on to its command.
     stop_signal: Signal,
     holders: BTreeMap<u32, Holder>,
@@ -147,14 +161,21 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
     let monitoring = &settings.options.monitoring;
     let mut event_log = EventLog::start(name, id.clone(), std::process::id(), monitoring, output)?;
     tokio::select! {
-        ready = ready::wait(&settings, &id, &mut event_log) => ready?,
+        ready = checks::wait_until_ready(&settings, &id, &mut event_log) => ready?,
         () = signals.stopped() => {
             event_log.finish();
             return Ok(Exit::Success.code());
         }
     }
+    let (results_tx, mut check_results) = tokio::sync::mpsc::unbounded_channel();
+    let participant = checks::add_eligible_check(participant, &settings, &id, results_tx);
+    let mut failing_checks = FailingChecks::default();
+    let mut report_timer = tokio::time::interval(settings.options.health.check_interval);
+    let permits_name =
+        settings.hooks.eligible_check.as_ref().map(|_| random_id(std::process::id()));
     let mut coordinator = Coordinator {
         event_log,
+        permits_name: permits_name.transpose()?.map(|name| format!("tenure/{name}")),
         partitions,
         shares: participant.settle(args.settle).shares(),
         is_forever: settings.options.restart.forever,
@@ -205,6 +226,12 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
                     coordinator.apply(&action);
                 }
             }
+            Some((partition, passed)) = check_results.recv() => {
+                failing_checks.record(partition, passed);
+            }
+            _ = report_timer.tick(), if coordinator.permits_name.is_some() => {
+                coordinator.event_log.emit_all(failing_checks.report());
+            }
             Some(event) = coordinator.events.join_next() => {
                 // An aborted observer task has no result.
                 if let Ok((partition, pid, event)) = event {
@@ -253,13 +280,7 @@ impl Coordinator {
             Ok(child) => {
                 let pid = child.id().unwrap_or_default();
                 self.events.spawn(wait_for_exit(child, partition, pid));
-                let observer = self.events.spawn(wait_for_leadership(
-                    self.elector.clone(),
-                    self.base_election.clone(),
-                    self.id.clone(),
-                    partition,
-                    pid,
-                ));
+                let observer = self.observe(partition, pid, HolderEvent::Elected);
                 self.holders.insert(
                     partition,
                     Holder { pid, started_at: Instant::now(), is_stopping: false, observer },
@@ -270,6 +291,31 @@ impl Coordinator {
                 self.shares.failed(partition);
             }
         }
+    }
+
+    /// Reports `event` once the store shows it for this holder.
+    fn observe(&mut self, partition: u32, pid: u32, event: HolderEvent) -> AbortHandle {
+        let (elector, id) = (self.elector.clone(), self.id.clone());
+        let election = partition_name(self.base_election.as_str(), partition);
+        self.events.spawn(async move {
+            let expects_self = matches!(event, HolderEvent::Elected);
+            if let Ok(election) = election
+                && let Ok(mut observer) = elector.observe(election.as_str()).await
+            {
+                let is_shown = |sighting: &Sighting| {
+                    sighting.view.leader().is_some_and(|leader| (leader.id == id) == expects_self)
+                };
+                while let Some(sighting) = observer.changed().await {
+                    if is_shown(&sighting) && !expects_self {
+                        tokio::time::sleep(EXIT_GRACE).await;
+                    }
+                    if is_shown(&observer.latest()) {
+                        return (partition, pid, event);
+                    }
+                }
+            }
+            core::future::pending().await
+        })
     }
 
     fn start(&self, partition: u32) -> io::Result<Child> {
@@ -283,6 +329,7 @@ impl Coordinator {
         command.env_remove(super::environment::EVENT_VAR);
         notify::NOTIFY_VARS.iter().for_each(|variable| _ = command.env_remove(variable));
         command.env(PARTITION_VAR, format!("{partition}:{}", std::process::id()));
+        command.envs(self.permits_name.iter().map(|name| (checks::PERMITS_VAR, name)));
         // Terminal signals and stdin stay with this process.
         command.process_group(0).stdin(Stdio::null());
         Command::from(command).spawn()
@@ -325,8 +372,15 @@ impl Coordinator {
                 if !self.shares.granted(partition) {
                     self.stop_holder(partition);
                 }
+                let observer = self.observe(partition, pid, HolderEvent::Replaced);
+                self.holders.entry(partition).and_modify(|holder| holder.observer = observer);
             }
+            // With `--forever` the holder would wait in the queue, and the plan would go on counting
+            // the partition as this instance's.
+            HolderEvent::Replaced => self.stop_holder(partition),
             HolderEvent::Exited(status) => {
+                let code = status.as_ref().ok().and_then(std::process::ExitStatus::code);
+                let is_ineligible = self.permits_name.is_some() && code == Some(INELIGIBLE.into());
                 let is_stopping = holder.is_stopping;
                 let ran_stably = holder.started_at.elapsed() >= ServiceStatus::STABLE_AFTER;
                 holder.observer.abort();
@@ -338,7 +392,9 @@ impl Coordinator {
                     Err(error) => warn!("partition {partition}: {error}"),
                     Ok(_) => {}
                 }
-                if is_stopping {
+                if is_ineligible {
+                    self.shares.ineligible(partition);
+                } else if is_stopping {
                     self.shares.ended(partition, false);
                 } else if self.is_forever {
                     self.shares.step_aside(partition);
@@ -375,24 +431,4 @@ async fn reap_all_children() -> io::Result<()> {
 
 async fn wait_for_exit(mut child: Child, partition: u32, pid: u32) -> (u32, u32, HolderEvent) {
     (partition, pid, HolderEvent::Exited(child.wait().await))
-}
-
-/// Waits until the store shows this instance as the leader of a partition.
-async fn wait_for_leadership(
-    elector: Elector,
-    base_election: ElectionName,
-    id: CandidateId,
-    partition: u32,
-    pid: u32,
-) -> (u32, u32, HolderEvent) {
-    if let Ok(election) = partition_name(base_election.as_str(), partition)
-        && let Ok(mut observer) = elector.observe(election.as_str()).await
-    {
-        while let Some(observation) = observer.changed().await {
-            if matches!(&observation.view, View::Led(leader) if leader.id == id) {
-                return (partition, pid, HolderEvent::Elected);
-            }
-        }
-    }
-    core::future::pending().await
 }

@@ -5,16 +5,23 @@ use std::time::Duration;
 use tenure::Elector;
 use tenure_core::{
     CandidateId, ElectionName, Token,
-    ledger::{Command, Outcome, Refusal},
+    ledger::{Command, EndReason, Outcome, Refusal},
 };
+use tenure_quorum::client::Client;
 use tenure_replica::WriteRequest;
 use tokio::task::JoinHandle;
 
 /// Retry delay if the request failed, or the candidate is not queued yet.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Sends one preempt request per observed leader. The quorum compares the priorities.
-pub(crate) async fn preempt(elector: Elector, election: ElectionName, candidate: CandidateId) {
+/// Sends one preempt request per observed leader. The quorum compares the priorities. `was_refused`
+/// means that this candidate has waited out a ban, which has set the eviction's length.
+pub(crate) async fn preempt(
+    elector: Elector,
+    election: ElectionName,
+    candidate: CandidateId,
+    was_refused: bool,
+) {
     let Some(client) = elector.client() else { return };
     let Ok(mut observer) = elector.observe(election.as_str()).await else { return };
     let mut preempted_token: Option<Token> = None;
@@ -22,6 +29,19 @@ pub(crate) async fn preempt(elector: Elector, election: ElectionName, candidate:
         let Some(leader) = observation.view.leader() else { continue };
         if leader.id == candidate || preempted_token == Some(leader.token) {
             continue;
+        }
+        preempted_token = Some(leader.token);
+        match own_end_before_leader(client, &election, &candidate).await {
+            Some(EndReason::Evicted) if was_refused => {}
+            Some(EndReason::Transferred | EndReason::Evicted) => {
+                tracing::warn!(
+                    "{election}: the lead was moved to {} on request, so --preempt leaves it \
+                     there; to take it back: tenure transfer {election} --to {candidate}",
+                    leader.id
+                );
+                continue;
+            }
+            _ => {}
         }
         loop {
             let command =
@@ -33,7 +53,21 @@ pub(crate) async fn preempt(elector: Elector, election: ElectionName, candidate:
                 Ok(_) => break,
             }
         }
-        preempted_token = Some(leader.token);
+    }
+}
+
+/// How this candidate's tenure ended, if it was the last one before the current leader's.
+async fn own_end_before_leader(
+    client: &Client,
+    election: &ElectionName,
+    candidate: &CandidateId,
+) -> Option<EndReason> {
+    loop {
+        if let Ok(detail) = client.brief(election).await {
+            let previous = detail?.history.pop()?;
+            return (previous.candidate == *candidate).then_some(previous.reason);
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 

@@ -56,6 +56,8 @@ pub(crate) enum Event {
     },
     /// This instance may not campaign or lead for now.
     Refused { reason: String },
+    /// `--eligible-check` fails for exactly these partitions.
+    Ineligible { partitions: Vec<u32> },
     /// The embedded node is not voting.
     VoteMissing { reason: String },
     /// The embedded node is voting again.

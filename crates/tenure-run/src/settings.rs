@@ -158,6 +158,7 @@ impl Settings {
         }
         options.monitoring.web.check().map_err(to_start_error)?;
         let mut warnings = Vec::from_iter(budget.warning(&options.timing, &defaults));
+        warnings.append(&mut options.flag_warnings);
         let has_timeout_flag =
             global.timeout.is_some() && std::env::var_os("TENURE_TIMEOUT").is_none();
         if has_slot && has_timeout_flag && options.job.time_limit.is_none() {
@@ -283,6 +284,7 @@ impl Settings {
             hook_timeout: self.options.hooks.hook_timeout,
             holds_address: !self.options.address.is_empty(),
             has_checks: self.hooks.check.is_some() || self.hooks.ready_check.is_some(),
+            has_eligible_check: self.hooks.eligible_check.is_some(),
         }
     }
 
@@ -342,7 +344,7 @@ impl Options {
 }
 
 impl RestartArgs {
-    fn restarts(&self) -> bool {
+    pub(crate) fn restarts(&self) -> bool {
         self.forever || self.on_exit == args::OnExit::Restart
     }
 

@@ -9,6 +9,8 @@
 //! *thread* that forked, and the main thread lives as long as the process.
 
 mod candidacy;
+mod checks;
+mod eligibility;
 mod front;
 mod messages;
 mod safeguards;
@@ -27,19 +29,18 @@ use tenure_command::{
     error::{CliResult, Failure},
     output::{Output, queue, time},
 };
-use tenure_core::Moment;
 use tenure_quorum::clock;
 
 use self::{
-    candidacy::Candidacy, front::FrontHandle, safeguards::Safeguards, tenure::TenureState,
-    workload::Workload,
+    candidacy::Candidacy, eligibility::Eligibility, front::FrontHandle, safeguards::Safeguards,
+    tenure::TenureState, workload::Workload,
 };
 use crate::{
-    address::{Addresses, no_link_message},
+    address::Addresses,
     children::{ChildKind, Children, KillOutcome, grow_descriptor_table},
     environment::{HookContext, candidate_id},
     front::is_terminal_stop,
-    health::{CheckOutcome, Health, NOT_READY},
+    health::Health,
     http::SharedStatus,
     ipc::{Message, RecvResult},
     lease_watch::LeaseWatch,
@@ -63,6 +64,7 @@ struct Supervisor {
     tenure: TenureState,
     lease_watch: LeaseWatch,
     health: Health,
+    eligibility: Eligibility,
     event_log: EventLog,
     status: SharedStatus,
     signals: SignalReader,
@@ -145,6 +147,7 @@ impl Supervisor {
             ),
             lease_watch: LeaseWatch::new(&settings.budget, settings.verbose),
             health: Health::new(&settings),
+            eligibility: Eligibility::default(),
             settings,
             tenure,
             event_log,
@@ -161,6 +164,7 @@ impl Supervisor {
         let mut deadlines: Vec<_> = self.machine.next_deadline().into_iter().collect();
         deadlines.extend(self.workload.children.next_deadline());
         deadlines.extend(self.health.next_deadline(self.machine.phase()));
+        deadlines.extend(self.next_eligible_check_at());
         deadlines.extend(self.waits_for_link().then(|| now + LINK_POLL_INTERVAL));
         let deadline = self.workload.lease.deadline();
         if self.workload.safeguards.is_armed() || deadline.is_some() {
@@ -196,7 +200,7 @@ impl Supervisor {
         }
         let is_waiting = matches!(
             self.machine.phase(),
-            Phase::Preparing | Phase::Campaigning | Phase::BackingOff { .. }
+            Phase::Preparing | Phase::Ineligible | Phase::Campaigning | Phase::BackingOff { .. }
         );
         if self.is_cancelled && is_waiting {
             self.handle(Input::Signal(rustix::process::Signal::TERM.as_raw()));
@@ -204,6 +208,7 @@ impl Supervisor {
         let now = clock::moment();
         self.workload.children.kill_overdue(now);
         self.start_check(now);
+        self.start_eligible_check(now);
         if self.waits_for_link() {
             self.campaign_if_link_up();
         }
@@ -244,6 +249,8 @@ impl Supervisor {
                 }
                 self.workload.front.notify("READY=1\nSTATUS=waits to lead");
             }
+            Effect::Recheck => self.reset_eligible_check(),
+            Effect::Accept => _ = self.eligibility.accept_tx.take().map(|tx| tx.send(())),
             Effect::Promote => self.start_work(ChildKind::Promote),
             Effect::Demote => self.start_work(ChildKind::Demote),
             Effect::Start => self.start_work(ChildKind::Command),
@@ -299,15 +306,6 @@ impl Supervisor {
                 self.workload.front.notify("STOPPING=1");
                 self.exit_code = Some(code);
             }
-        }
-    }
-
-    fn prepare(&mut self) {
-        if !self.machine.waits_for_failed_check() {
-            self.health.clear_failures();
-        }
-        if self.health.next_deadline(Phase::Preparing).is_none() {
-            self.campaign_if_link_up();
         }
     }
 
@@ -371,6 +369,7 @@ impl Supervisor {
         }
         let end = self.tenure.run_end(&self.machine);
         self.tenure.token = None;
+        self.eligibility.accept_tx = None;
         if !self.candidacy.is_connected {
             // Nothing is held, and the store thread may be busy connecting for a while.
             return self.handle(Input::Released);
@@ -481,6 +480,7 @@ impl Supervisor {
                 self.event_log.emit(&Event::HookEnded { hook, code, signal });
             }
             ChildKind::Check | ChildKind::ReadyCheck => self.on_check_result(kind, succeeded),
+            ChildKind::EligibleCheck => self.on_eligible_check_result(succeeded),
         }
     }
 
@@ -492,52 +492,6 @@ impl Supervisor {
         self.finish_run();
         self.handle(Input::TreeEmpty);
         self.event_log.emit_all(self.tenure.restart_event(&self.machine));
-    }
-
-    /// Starts campaigning, unless an `--address` device has no link; then it waits for the link.
-    fn campaign_if_link_up(&mut self) {
-        let link_error = self.workload.addresses.device_without_link().map(no_link_message);
-        let was_reported = std::mem::replace(&mut self.health.link_down, link_error.is_some());
-        match link_error {
-            None => self.handle(Input::Prepared),
-            Some(reason) if !was_reported => {
-                self.event_log.emit(&self.candidacy.on_refused(reason, false));
-            }
-            Some(_) => {}
-        }
-    }
-
-    fn waits_for_link(&self) -> bool {
-        self.health.link_down && self.machine.phase() == Phase::Preparing
-    }
-
-    fn start_check(&mut self, now: Moment) {
-        let phase = self.machine.phase();
-        let Some(deadline) = self.health.start_if_due(phase, now) else { return };
-        let kind = self.health.kind(phase);
-        let mut context = self.hook_context(kind.event(), phase != Phase::Preparing);
-        context.explains_failure |= self.event_log.prints_text && self.health.would_report(kind);
-        match self.workload.children.start_hook(kind, &context, Some(deadline)) {
-            Some(Ok(_)) => self.handle(Input::HookStarted),
-            // A check that cannot start has failed.
-            _ => self.on_check_result(kind, false),
-        }
-    }
-
-    fn on_check_result(&mut self, kind: ChildKind, succeeded: bool) {
-        match self.health.on_result(kind, self.machine.phase(), succeeded, clock::moment()) {
-            None => {}
-            Some(CheckOutcome::Ready) => self.campaign_if_link_up(),
-            Some(CheckOutcome::NotReady) => {
-                self.event_log.emit(&self.candidacy.on_refused(NOT_READY.into(), false));
-            }
-            Some(CheckOutcome::Failures(failures)) => {
-                self.event_log.emit(&Event::CheckFailed { failures });
-                if self.health.has_failed() {
-                    self.handle(Input::CheckFailed);
-                }
-            }
-        }
     }
 
     /// Starts the next background hook, except while stopping, during the promote and demote hooks,

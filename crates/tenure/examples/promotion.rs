@@ -1,8 +1,9 @@
 //! Promotes a database replica, but only if it is up to date.
 //!
 //! `cargo run -p tenure --example promotion [URL] [NAME] [LAG]`. A replica that lags too far behind
-//! does not contend. Among the others, a store with a queue prefers the one that was furthest ahead
-//! when it started its campaign. The elected replica rechecks its lag before promoting.
+//! does not contend. Among the others, Tenure's nodes prefer the one that was furthest ahead when
+//! it started its campaign; other stores ignore that rank. The elected replica rechecks its lag
+//! before promoting.
 #![allow(clippy::print_stdout)] // examples print their results
 
 use std::time::Duration;

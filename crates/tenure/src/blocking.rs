@@ -182,6 +182,7 @@ impl Candidate {
     }
 
     /// Sets the priority. A candidate with a higher priority is preferred as successor. Default 0.
+    /// Only a Tenure quorum honours it; other stores cause a warning.
     pub fn priority(self, priority: i32) -> Self {
         Self(self.0.priority(priority))
     }

@@ -1,7 +1,7 @@
 //! One election, and its candidates.
 
 use core::time::Duration;
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use tenure_core::{
     CandidateId, ElectionName, Sighting, Token, Value,
@@ -240,14 +240,15 @@ impl Candidate {
     }
 
     /// Sets the priority. A candidate with a higher priority is preferred as successor. Default 0.
-    /// Stores without a queue ignore the priority and elect the first candidate that asks.
+    /// Only a Tenure quorum honours it. On other stores, [`Candidate::start`] logs a warning.
     pub fn priority(mut self, priority: i32) -> Self {
         self.standing.priority = priority;
         self
     }
 
     /// Sets the rank, for example a replication position. Among equal priorities, a higher rank is
-    /// preferred. The rank is fixed when the campaign starts.
+    /// preferred. The rank is fixed when the campaign starts. Like the priority, it counts only at
+    /// a Tenure quorum.
     pub fn rank(mut self, rank: u64) -> Self {
         self.standing.rank = rank;
         self
@@ -280,10 +281,21 @@ impl Candidate {
     /// # Errors
     /// [`Error::Name`] for an invalid name, id or value; [`Error::Closed`] if the elector is
     /// closed.
+    #[cfg_attr(not(has = "client"), allow(irrefutable_let_patterns))]
     pub fn start(self) -> Result<Campaign, Error> {
         let election = ElectionName::new(self.election)?;
         let candidate = CandidateId::new(self.id)?;
         let value = Value::new(self.value)?;
+        if let StoreHandle::Store(backend, ..) = self.elector.store()
+            && self.standing != Standing::default()
+            && !self.elector.shared().has_warned_of_standing.swap(true, Ordering::Relaxed)
+        {
+            tracing::warn!(
+                "{election}: {} ignores priority and rank; only a quorum of Tenure nodes chooses \
+                 the successor by them",
+                backend.capabilities().store
+            );
+        }
         let (updates_tx, updates_rx) = mpsc::unbounded_channel();
         let campaign_id = self.elector.next_campaign_id();
         self.elector.send_command(WorkerCommand::Campaign(CampaignRequest {

@@ -34,6 +34,8 @@ pub(crate) struct ElectorState {
     pub(crate) events: EventDispatcher,
     /// The store, when it is `mem://`.
     pub(crate) mem_store: OnceLock<MemStoreHandle>,
+    /// The application was told that this store ignores priorities and ranks.
+    pub(crate) has_warned_of_standing: AtomicBool,
     /// Whether another elector may resume this elector's tenure. See [`Lead::ticket`].
     is_ticket_issued: AtomicBool,
     commands: WeakUnboundedSender<WorkerCommand>,
@@ -45,8 +47,17 @@ impl ElectorState {
     pub(crate) fn new(lease: SessionLease, commands: WeakUnboundedSender<WorkerCommand>) -> Self {
         let timers = Timers::default();
         let events = EventDispatcher::default();
-        let (mem_store, is_ticket_issued, leads) = Default::default();
-        Self { lease, timers, events, mem_store, is_ticket_issued, commands, leads }
+        let (mem_store, has_warned_of_standing, is_ticket_issued, leads) = Default::default();
+        Self {
+            lease,
+            timers,
+            events,
+            mem_store,
+            has_warned_of_standing,
+            is_ticket_issued,
+            commands,
+            leads,
+        }
     }
 
     pub(crate) fn is_ticket_issued(&self) -> bool {

@@ -51,3 +51,40 @@ async fn new_count_waits_for_a_partition_of_the_old_one() {
     drop(leadership);
     assert_eq!(with_timeout(shares.next()).await.unwrap().len(), 2);
 }
+
+#[tokio::test]
+async fn participant_leads_only_partitions_whose_check_passes_after_the_grant() {
+    let url = "mem://eligible";
+    let (started_tx, mut started_rx) = unbounded_channel();
+    let join = async |id: &'static str, passes: fn(u32, bool) -> bool| {
+        let elector = Elector::connect(url).await.unwrap();
+        let family = elector.partitions("family", 4).unwrap();
+        let participant = family.participant(id).unwrap();
+        let check = move |partition| {
+            let election = family.election(partition).unwrap();
+            async move {
+                let view = election.leader().await.unwrap().view;
+                passes(partition, view.leader().is_some_and(|leader| leader.id.as_str() == id))
+            }
+        };
+        let started_tx = started_tx.clone();
+        tokio::spawn(participant.eligible_check(Duration::from_secs(1), check).run(
+            move |partition, _| {
+                let _ = started_tx.send((id, partition));
+                core::future::pending::<Result<(), Error>>()
+            },
+        ))
+    };
+    // Partition 3 falls behind whenever this participant wins it.
+    let _first =
+        join("one", |partition, is_granted| partition < 2 || (partition == 3 && !is_granted)).await;
+    let mut started = BTreeSet::new();
+    for _ in 0..2 {
+        started.insert(with_timeout(started_rx.recv()).await.unwrap());
+    }
+    let _second = join("two", |partition, _| partition >= 2).await;
+    for _ in 0..2 {
+        started.insert(with_timeout(started_rx.recv()).await.unwrap());
+    }
+    assert_eq!(started, [("one", 0), ("one", 1), ("two", 2), ("two", 3)].into());
+}

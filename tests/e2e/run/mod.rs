@@ -6,6 +6,7 @@ mod cron;
 mod deaths;
 mod default_store;
 mod diagnostics;
+mod eligibility;
 mod failures;
 mod files;
 mod job_rules;

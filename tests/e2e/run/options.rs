@@ -284,6 +284,41 @@ fn higher_priority_preempts_lower() {
     tenure(&file).run().expect(125).assert_error(&["--preempt", "priorities"]);
 }
 
+/// Regression: the preferred instance took the lead back within milliseconds.
+#[test]
+fn preempt_does_not_undo_an_operators_action() {
+    let cluster = cluster();
+    let start = |id: &str, args: &str| {
+        Wrapper::with_args(&cluster, id, &format!("--forever {args}"), SLEEPER)
+    };
+    let best = start("best", "--priority 9 --preempt");
+    best.wait_for_output("runs");
+    let spare = start("spare", "");
+    spare.wait_for("standby");
+    let run = |line: &str| tenure(&line.replace("NAME", DEMO)).url(&cluster.url()).ok();
+    let actions = ["transfer NAME --to spare", "resign NAME", "evict NAME --yes"];
+    for (count, action) in actions.into_iter().enumerate() {
+        run(action);
+        crate::stores::kubernetes::poll_condition("the notice", || {
+            best.process.stderr().matches("--preempt leaves it there").count() > count
+        });
+        assert_eq!(run("leader NAME -q").out.trim(), "spare", "{action}");
+        let from = cluster.journal.position();
+        run("transfer NAME --to best");
+        spare.wait_from(from, "standby");
+    }
+    let from = cluster.journal.position();
+    run("evict NAME --yes --ban 1s");
+    best.wait_from(from, "elected");
+    spare.wait_from(from, "standby");
+    let second = start("second", "--priority 5");
+    second.wait_for("standby");
+    assert!(run("transfer NAME --to spare").err.contains("second has a higher priority"));
+    for wrapper in [&best, &second, &spare] {
+        wrapper.process.request_stop(Signal::TERM);
+    }
+}
+
 #[test]
 fn verbose_reports_renewals_and_renewal_failures() {
     let mut cluster = cluster();

@@ -99,6 +99,7 @@ pub(super) fn reading_commands_work(writer: &str, reader: &str) {
     let denied = tenure("forget report --yes").url(reader).run();
     assert!(denied.code == Some(5) && !denied.err.contains("GRANT SELECT ON"), "{denied:?}");
     tenure("forget report --yes").url(writer).ok();
+    super::features::features_match_the_manual(writer);
 }
 
 #[tokio::main(flavor = "current_thread")]

@@ -2,6 +2,7 @@
 
 mod conformance;
 mod databases;
+mod features;
 pub(crate) mod kubernetes;
 mod maintenance;
 pub(crate) mod outages;

@@ -80,7 +80,7 @@ pub(crate) struct CampaignArgs {
     /// Text that observers see beside the leader's id [default: the id]
     #[arg(long, env = "TENURE_VALUE", value_name = "TEXT")]
     pub(crate) value: Option<Value>,
-    /// The waiting candidate with the highest priority leads next
+    /// The waiting candidate with the highest priority leads next (only in a quorum of Tenure nodes)
     #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
     priority: i32,
     /// Length of the lease. A range like 300ms..5s adapts to round trips and stalls [default:

@@ -4,7 +4,7 @@ mod lease;
 
 use clap::Args;
 use tenure_command::{
-    error::{CliResult, Exit},
+    error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     help::{client_exits, epilogue},
     output::Output,
@@ -43,7 +43,18 @@ pub(crate) struct ResignArgs {
 /// Runs the command.
 pub(crate) async fn run(args: &ResignArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let if_token = args.if_token.map(Token::new);
-    if let Some(url) = targets::store_url(global).filter(|url| store::is_kubernetes(url)) {
+    if let Some(url) = targets::store_url(global) {
+        if !store::is_kubernetes(url) {
+            return Err(Failure::usage(
+                "tenure resign needs a quorum of Tenure nodes, or Kubernetes",
+                "this store cannot pass a request on to the leader",
+                format!(
+                    "send SIGTERM to the leader's process, or restart its service: it hands over \
+                     at once. `tenure leader {}` names it",
+                    args.election
+                ),
+            ));
+        }
         lease::resign(url, &args.election, if_token, global).await?.show(output)?;
         return Ok(Exit::Success);
     }

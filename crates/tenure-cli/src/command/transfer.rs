@@ -58,6 +58,7 @@ pub(crate) async fn run(args: &TransferArgs, global: &GlobalArgs, output: Output
         }
         return Ok(Exit::Success);
     }
+    let waiting = client.summary(election).await.map(|detail| detail.waiting).unwrap_or_default();
     let request = SuccessionRequest::hand_over(election.clone(), Some(to.clone()), if_token);
     let succession = match request.execute(global).await {
         Ok(succession) => succession,
@@ -65,7 +66,19 @@ pub(crate) async fn run(args: &TransferArgs, global: &GlobalArgs, output: Output
     };
     succession.show(output)?;
     match &succession.new_leader {
-        Some(leader) if leader.id == *to => Ok(Exit::Success),
+        Some(leader) if leader.id == *to => {
+            let chosen = waiting.iter().find(|candidate| candidate.id == *to);
+            if let Some((first, chosen)) = waiting.first().zip(chosen)
+                && first.priority > chosen.priority
+            {
+                output.info(&format!(
+                    "{} has a higher priority than {to}: if it runs with --preempt, it takes over \
+                     at once. To prevent that, stop it first",
+                    first.id
+                ));
+            }
+            Ok(Exit::Success)
+        }
         _ => Err(Failure::new(
             Exit::Conflict,
             format!("a candidate other than {to} was elected"),

@@ -1,15 +1,17 @@
 //! Spreads the numbered elections of one family, its partitions, evenly over the participants.
 //!
 //! There is no coordinator. Each participant holds a *seat*: a separate election whose value is the
-//! participant's capacity. Seats show who is present, and partitions show who leads what. From
-//! both, every participant computes the same [`plan`], contends for the partitions assigned to it
-//! and hands over the others. Temporarily inconsistent views affect balance, never safety: each
-//! partition is an election with a lease and a token.
+//! participant's capacity, with its [`EligibleSet`] if it may lead only some partitions. Seats show
+//! who is present, and partitions show who leads what. From both, every participant computes the
+//! same [`plan`], contends for the partitions assigned to it and hands over the others. Temporarily
+//! inconsistent views affect balance, never safety: each partition is an election with a lease and
+//! a token.
 //!
 //! **Invariant:** nothing here decides who leads. It only decides who contends, and when a leader
 //! hands over.
 
 mod count;
+mod eligible;
 mod health;
 mod plan;
 mod sharing;
@@ -21,6 +23,7 @@ use alloc::{
 };
 
 pub use count::PartitionCount;
+pub use eligible::EligibleSet;
 pub use plan::{Capacity, plan};
 pub use sharing::{Action, PartitionBalancer};
 

@@ -6,7 +6,7 @@ use alloc::{collections::BTreeMap, vec, vec::Vec};
 use core::time::Duration;
 
 use super::{
-    Capacity, PartitionCount,
+    Capacity, EligibleSet, PartitionCount, eligible,
     health::HealthTracker,
     plan, seats,
     standby::{STEP_ASIDE_DELAY, Standby},
@@ -48,12 +48,17 @@ pub struct PartitionBalancer {
     settle_time: Duration,
     /// This process holds a seat. A seat with its id may also belong to an earlier incarnation.
     is_seated: bool,
+    unseated_capacity: Option<Capacity>,
     is_leaving: bool,
     partition_count: PartitionCount,
     /// A pending notice for the user.
     notice: Option<Action>,
     /// The participant on each seat. The outer `None` means not yet reported.
     seats: Vec<Option<Option<(CandidateId, Capacity)>>>,
+    /// The sets that participants have published, by seat.
+    published_sets: BTreeMap<usize, EligibleSet>,
+    /// The partitions that this participant may lead, unless it may lead all.
+    eligible: Option<EligibleSet>,
     /// The leader of each partition. The outer `None` means not yet reported.
     leaders: Vec<Option<Option<CandidateId>>>,
     states: Vec<PartitionState>,
@@ -72,10 +77,13 @@ impl PartitionBalancer {
             id,
             settle_time,
             is_seated: false,
+            unseated_capacity: None,
             is_leaving: false,
             partition_count: PartitionCount::new(partitions, settle_time),
             notice: None,
             seats: vec![None; seats],
+            published_sets: BTreeMap::new(),
+            eligible: None,
             leaders: vec![None; count],
             states: vec![PartitionState::None; count],
             health: HealthTracker::default(),
@@ -88,7 +96,44 @@ impl PartitionBalancer {
     pub fn observe_seat(&mut self, seat: u32, participant: Option<(CandidateId, Capacity)>) {
         if let Some(entry) = self.seats.get_mut(index(seat)) {
             *entry = Some(participant);
+            self.published_sets.remove(&index(seat));
         }
+    }
+
+    /// Like [`Self::observe_seat`], with the value that the participant has published.
+    pub fn observe_seat_value(&mut self, seat: u32, participant: Option<(CandidateId, Value)>) {
+        let set = participant.as_ref().and_then(|(_, value)| EligibleSet::from_value(value));
+        self.observe_seat(seat, participant.map(|(id, value)| (id, Capacity::from_value(&value))));
+        self.published_sets.extend(set.map(|set| (index(seat), set)));
+    }
+
+    /// Records the result of a partition's eligibility check, and returns whether it has changed.
+    /// From the first call on, this participant contends only for partitions whose check passed. It
+    /// stays eligible for those that it leads.
+    pub fn set_eligible(&mut self, partition: u32, is_eligible: bool) -> bool {
+        let is_eligible = is_eligible || self.is_leading(partition);
+        let set = self.eligible.get_or_insert_default();
+        let has_changed = set.contains(partition) != is_eligible;
+        set.set(partition, is_eligible);
+        has_changed
+    }
+
+    /// The value for this participant's seat.
+    #[must_use]
+    pub fn seat_value(&self, capacity: Capacity) -> Value {
+        self.eligible.as_ref().map_or_else(|| capacity.to_value(), |set| set.to_value(capacity))
+    }
+
+    /// Sets the capacity with which this participant leads partitions for which no seated one is
+    /// eligible. Pass it while this participant waits for a seat, and otherwise `None`.
+    pub fn set_unseated_capacity(&mut self, capacity: Option<Capacity>) {
+        self.unseated_capacity = capacity;
+    }
+
+    /// The published sets, by participant.
+    fn eligible_sets(&self) -> BTreeMap<&CandidateId, &EligibleSet> {
+        let occupant = |seat: &usize| Some(&self.seats.get(*seat)?.as_ref()?.as_ref()?.0);
+        self.published_sets.iter().filter_map(|(seat, set)| Some((occupant(seat)?, set))).collect()
     }
 
     /// Records this partition's leader, if any. Do not call this while the leader is unknown.
@@ -191,13 +236,24 @@ impl PartitionBalancer {
         (0..).zip(self.states.iter().map(|state| *state != PartitionState::None))
     }
 
-    /// Whether the other participants have capacity for all partitions.
+    /// Whether the other participants can lead every partition that this one may lead.
     fn others_have_capacity(&self) -> bool {
         let mut others = self.participants();
         others.remove(&self.id);
-        let active = others.values().filter(|capacity| capacity.weight > 0);
-        let maxima = active.map(|capacity| capacity.max.map_or(u64::MAX, u64::from));
-        maxima.fold(0, u64::saturating_add) >= self.states.len() as u64
+        let mut planned = (0..).zip(self.plan(&others, &self.current_leaders()));
+        planned.all(|(partition, owner)| owner.is_some() || !allows(&self.eligible, partition))
+    }
+
+    /// The plan that all participants compute.
+    fn plan(
+        &self,
+        participants: &BTreeMap<CandidateId, Capacity>,
+        leaders: &[Option<CandidateId>],
+    ) -> Vec<Option<CandidateId>> {
+        match self.eligible_sets() {
+            sets if sets.is_empty() => plan(participants, leaders),
+            sets => eligible::plan(participants, &sets, leaders),
+        }
     }
 
     /// Sets whether this participant holds a seat. Without one it takes no new partitions, but
@@ -263,14 +319,14 @@ impl PartitionBalancer {
 
     /// Partitions that this participant leads.
     pub fn leads(&self) -> impl Iterator<Item = u32> {
-        let leads = |state: &PartitionState| {
-            matches!(
-                state,
-                PartitionState::Leading | PartitionState::Surplus(_) | PartitionState::HandingOver
-            )
-        };
-        let states = self.states.iter().enumerate().filter(move |(_, state)| leads(state));
-        states.filter_map(|(position, _)| u32::try_from(position).ok())
+        (0..).take(self.states.len()).filter(|partition| self.is_leading(*partition))
+    }
+
+    /// Whether this participant leads the partition.
+    #[must_use]
+    pub fn is_leading(&self, partition: u32) -> bool {
+        use PartitionState::{HandingOver, Leading, Surplus};
+        matches!(self.states.get(index(partition)), Some(Leading | Surplus(_) | HandingOver))
     }
 
     /// When [`PartitionBalancer::decide`] must be called at the latest.
@@ -304,7 +360,8 @@ impl PartitionBalancer {
         let handover_delay = self.handover_delay();
         let may_release = self.is_leaving || is_count_conflicting;
         for (number, (state, planned)) in (0..).zip(self.states.iter_mut().zip(planned)) {
-            let is_mine = planned.as_ref() == Some(&self.id);
+            // The plan lags behind a check that has just failed.
+            let is_mine = planned.as_ref() == Some(&self.id) && allows(&self.eligible, number);
             let (next, action) = match *state {
                 PartitionState::None if is_mine => {
                     (PartitionState::Contending, Some(Action::Contend(number)))
@@ -340,17 +397,45 @@ impl PartitionBalancer {
         actions
     }
 
-    /// The plan that all participants compute, with this one's takeovers.
+    /// The common plan, with this participant's takeovers.
     fn amended_plan(&mut self, now: Moment) -> Vec<Option<CandidateId>> {
         let participants = self.participants();
         let leaders = self.current_leaders();
-        let mut planned = plan(&participants, &leaders);
+        let mut planned = self.plan(&participants, &leaders);
+        if let Some(capacity) = self.unseated_capacity.filter(|_| !self.is_seated) {
+            self.fill_gaps(&mut planned, capacity, &leaders);
+        }
         // During the outage of a shared dependency nobody's work runs, so nothing moves.
         let is_working = self.leads().any(|partition| self.health.is_stable(partition, now));
-        let may_take_over =
-            |partition| is_working && !self.health.has_failed_recently(partition, now);
+        let may_take_over = |partition| {
+            is_working
+                && allows(&self.eligible, partition)
+                && !self.health.has_failed_recently(partition, now)
+        };
         self.standby.amend(&mut planned, &self.id, &participants, &leaders, may_take_over, now);
         planned
+    }
+
+    /// Assigns to this unseated participant the partitions that no seated one can lead. A family
+    /// has no more seats than partitions, so the only eligible participant may get none.
+    fn fill_gaps(
+        &self,
+        planned: &mut [Option<CandidateId>],
+        capacity: Capacity,
+        leaders: &[Option<CandidateId>],
+    ) {
+        if capacity.weight == 0 || self.eligible_sets().is_empty() {
+            return;
+        }
+        let max = capacity.max.map_or(usize::MAX, index);
+        let is_gap = |partition: &u32| {
+            (&planned[index(*partition)], &leaders[index(*partition)]) == (&None, &None)
+                && allows(&self.eligible, *partition)
+        };
+        let gaps = (0..).take(planned.len()).filter(is_gap);
+        for partition in Vec::from_iter(gaps.take(max.saturating_sub(self.leads().count()))) {
+            planned[index(partition)] = Some(self.id.clone());
+        }
     }
 
     /// How long an assignment must be stable before a led partition is handed over.
@@ -367,6 +452,10 @@ impl PartitionBalancer {
         });
         reported.collect()
     }
+}
+
+fn allows(eligible: &Option<EligibleSet>, partition: u32) -> bool {
+    eligible.as_ref().is_none_or(|set| set.contains(partition))
 }
 
 fn index(number: u32) -> usize {

@@ -14,8 +14,8 @@ use crate::{
 /// The others are for services, or would conflict between two starts of one job.
 const JOB_FLAGS: &str = "time-limit attempts backoff expect-every wait no-wait drain-timeout stop-timeout \
     stop-signal kill-margin ttl drift realtime delay priority value cwd env clear-env cgroup check \
-    check-interval check-fail check-start-period ready-check on-promote on-demote on-loss hook-timeout \
-    events-file";
+    check-interval check-fail check-start-period ready-check eligible-check on-promote on-demote on-loss \
+    hook-timeout events-file";
 /// How late a tick may start without `--wait`.
 const DEFAULT_MAX_DELAY: Duration = Duration::from_secs(3600);
 

@@ -8,6 +8,9 @@ use super::{OnExit, StateMachine};
 pub(crate) const TIME_LIMIT: u8 = 118;
 /// A later `--once-per` slot was already taken, so this one may never have run.
 pub(crate) const SLOT_SUPERSEDED: u8 = 119;
+/// The holder of a partition has passed its grant on. Only its parent sees this code, and a
+/// partition has no slots.
+pub(crate) const INELIGIBLE: u8 = SLOT_SUPERSEDED;
 /// Leadership was lost, and the command had stopped in time.
 pub(crate) const LOST: u8 = 120;
 /// Leadership was lost, and the command had to be killed.
@@ -44,6 +47,8 @@ pub(crate) enum StopCause {
     CheckFailed,
     /// This host cannot keep the address of the leader.
     AddressLost,
+    /// The eligibility check failed, before any work had started.
+    Ineligible,
     /// The promote hook failed.
     PromoteFailed,
     /// The campaign failed permanently.
@@ -97,6 +102,7 @@ impl StopCause {
             Self::Handover => "handover",
             Self::CheckFailed => "check_failed",
             Self::AddressLost => "address_lost",
+            Self::Ineligible => "ineligible",
             Self::PromoteFailed => "promote_failed",
             Self::Failed => "failed",
             Self::TimedOut => "timed_out",
@@ -144,6 +150,8 @@ impl StateMachine {
             }
             // Nothing was started, so keep waiting.
             Some(StopCause::Lost) if !self.work_started => NextStep::CampaignAgain,
+            Some(StopCause::Ineligible) if self.config.is_partition => NextStep::Exit(INELIGIBLE),
+            Some(StopCause::Ineligible) => NextStep::CampaignAgain,
             Some(StopCause::SlotDone) => NextStep::Exit(0),
             Some(StopCause::SlotLost) => exit_without_run(self.loss_code()),
             Some(StopCause::SlotSuperseded) => exit_without_run(SLOT_SUPERSEDED),

@@ -220,9 +220,11 @@ impl StateMachine {
             Phase::Stopping { .. } | Phase::Demoting { .. } | Phase::Releasing => {
                 state_while_stopping
             }
-            Phase::Preparing | Phase::Campaigning | Phase::BackingOff { .. } | Phase::Done => {
-                return None;
-            }
+            Phase::Preparing
+            | Phase::Ineligible
+            | Phase::Campaigning
+            | Phase::BackingOff { .. }
+            | Phase::Done => return None,
         })
     }
 

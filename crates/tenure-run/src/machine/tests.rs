@@ -52,6 +52,7 @@ fn default_config() -> Config {
         hook_timeout: ms(200),
         holds_address: false,
         has_checks: false,
+        has_eligible_check: false,
     }
 }
 

@@ -23,7 +23,7 @@ impl StateMachine {
             | Phase::RestartPending { until }
             | Phase::BackingOff { until } => Some(until),
             Phase::Running => self.time_limit_at(),
-            Phase::Preparing | Phase::Campaigning => {
+            Phase::Preparing | Phase::Ineligible | Phase::Campaigning => {
                 self.config.wait_timeout.map(|wait| self.wait_started_at + wait)
             }
             Phase::Stopping { .. } | Phase::Demoting { .. } => Some(self.next_kill_at()),
@@ -87,7 +87,7 @@ impl StateMachine {
         }
         match self.phase {
             Phase::Renewing if !at_risk => self.start_work(now),
-            Phase::Preparing | Phase::Campaigning
+            Phase::Preparing | Phase::Ineligible | Phase::Campaigning
                 if self
                     .config
                     .wait_timeout

@@ -53,6 +53,8 @@ pub(crate) struct Config {
     pub(crate) holds_address: bool,
     /// A check must pass before each campaign, so a release also leaves the queue.
     pub(crate) has_checks: bool,
+    /// This instance contends only while `--eligible-check` passes.
+    pub(crate) has_eligible_check: bool,
 }
 
 /// What to do when the command exits by itself.
@@ -71,6 +73,10 @@ pub(crate) enum OnExit {
 pub(crate) enum Input {
     /// This instance is ready to campaign.
     Prepared,
+    /// The eligibility check has passed, or failed.
+    Eligible(bool),
+    /// The store has granted the election, and the store thread waits for [`Effect::Accept`].
+    Granted,
     /// A run of a job begins. Says whether its slot is run again if it does not succeed.
     AttemptsLeft(bool),
     /// This process leads, with this deadline.
@@ -130,6 +136,10 @@ pub(crate) enum Effect {
     Prepare,
     /// Start a campaign.
     Campaign,
+    /// Discard a running eligibility check, and start another at once.
+    Recheck,
+    /// Let the store thread take the slot, and report [`Input::Elected`].
+    Accept,
     /// Run the promote hook.
     Promote,
     /// Start the command.
@@ -157,6 +167,8 @@ pub(crate) enum Effect {
 pub(crate) enum Phase {
     /// Checking readiness.
     Preparing,
+    /// Out of the queue until the eligibility check passes.
+    Ineligible,
     /// In the queue.
     Campaigning,
     /// Elected, but waiting for a renewal: after a store outage, too little of the lease remains to

@@ -66,6 +66,12 @@ impl Event {
                 format!("the leader is {leader}")
             }
             Self::Refused { reason } => format!("refused for now: {reason}"),
+            Self::Ineligible { partitions } if partitions.is_empty() => {
+                String::from("--eligible-check passes for every partition")
+            }
+            Self::Ineligible { partitions } => {
+                format!("--eligible-check fails for partitions {}", format_ranges(partitions))
+            }
             Self::VoteMissing { reason } => {
                 format!("lost its vote, and is retrying: {reason}")
             }
@@ -227,4 +233,13 @@ impl Event {
             _ => return None,
         })
     }
+}
+
+/// Formats ascending numbers as `0-3, 7`.
+fn format_ranges(numbers: &[u32]) -> String {
+    let ranges = numbers.chunk_by(|number, next| number + 1 == *next).map(|range| match range {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => range[0].to_string(),
+    });
+    Vec::from_iter(ranges).join(", ")
 }

@@ -17,7 +17,7 @@ use tenure_core::{
 };
 use tenure_serve::http::Leads;
 use tokio::{
-    sync::{mpsc::UnboundedReceiver, watch::Receiver},
+    sync::{mpsc::UnboundedReceiver, oneshot, watch::Receiver},
     task::JoinSet,
 };
 
@@ -115,7 +115,9 @@ impl Campaigner {
             let preempt_task = may_preempt.then(|| {
                 let elector = self.elector.clone();
                 let election = self.settings.election.clone();
-                AbortOnDrop(tokio::spawn(preempt(elector, election, self.candidate.clone())))
+                let task =
+                    preempt(elector, election, self.candidate.clone(), last_reason.is_some());
+                AbortOnDrop(tokio::spawn(task))
             });
             let outcome = self.wait(commands).await;
             drop(preempt_task);
@@ -336,7 +338,8 @@ impl Campaigner {
         None
     }
 
-    /// Takes the socket lock and the slot before the supervisor learns of the election.
+    /// Takes the socket lock, waits for the eligibility check and takes the slot, before the
+    /// supervisor learns of the election.
     async fn on_elected(&mut self, leadership: &Leadership) -> Result<StoreEvent, Retry> {
         if !is_count_published(&self.elector, &self.settings).await {
             return Err(Retry::After(COUNT_RETRY_DELAY));
@@ -362,6 +365,14 @@ impl Campaigner {
             }
         }
         self.lock_conflict_reported = false;
+        if self.settings.hooks.eligible_check.is_some() {
+            let (accept_tx, accept_rx) = oneshot::channel();
+            self.events.send(StoreEvent::Granted(leadership.token(), accept_tx));
+            if accept_rx.await.is_err() {
+                // The supervisor's release follows.
+                core::future::pending::<()>().await;
+            }
+        }
         let elected = StoreEvent::Elected(election, leadership.token(), lock);
         self.job.begin(leadership, elected).await.map_err(Retry::Job)
     }

@@ -13,7 +13,10 @@ use tenure_core::{
     CandidateId, ElectionName, Sighting, Token,
     job::{RunEnd, Skip, Start, StartError},
 };
-use tokio::{sync::mpsc::UnboundedSender, task::JoinHandle};
+use tokio::{
+    sync::{mpsc::UnboundedSender, oneshot},
+    task::JoinHandle,
+};
 
 /// After this long without a response from the store, the user is told what is being awaited.
 pub(super) const SLOW_STORE_THRESHOLD: Duration = Duration::from_secs(1);
@@ -33,6 +36,8 @@ pub(crate) enum StoreEvent {
     Unreachable(Failure),
     /// Another candidate leads. Holds the queue position, and whether the store has a queue.
     Waiting(u32, bool),
+    /// With `--eligible-check`: the election is won. Nothing follows until the sender is used.
+    Granted(Token, oneshot::Sender<()>),
     /// This process leads. Includes the file lock, if any, which can outlive this process.
     Elected(ElectionName, Token, Option<OwnedFd>),
     /// The coming tenure is this run of a job.

@@ -8,7 +8,7 @@ use super::{Supervisor, messages};
 use crate::{
     environment::HookContext,
     ipc::Message,
-    machine::{Input, Phase},
+    machine::{Input, Phase, StopCause},
     report::Event,
     slots::rerun_flag,
     store_thread::StoreEvent,
@@ -57,6 +57,13 @@ impl Supervisor {
                 self.workload.children.queue_hook(self.hook_context("standby", false));
                 self.update_other_leader();
             }
+            StoreEvent::Granted(token, accept_tx) => {
+                candidacy.leader_tracker.on_elected(token);
+                self.eligibility.accept_tx = Some(accept_tx).filter(|_| is_campaigning);
+                self.handle(Input::Granted);
+            }
+            // The release is under way, and this instance must not keep the tenure's lock.
+            StoreEvent::Elected(..) if self.machine.cause() == Some(StopCause::Ineligible) => {}
             StoreEvent::Elected(election, token, lock) => {
                 candidacy.leader_tracker.on_elected(token);
                 candidacy.is_handing_over = false;

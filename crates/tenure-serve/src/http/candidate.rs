@@ -166,6 +166,10 @@ impl CandidateTask {
         {
             promise.add_to(&mut first_line, received_at, self.id_guard.state.drift);
         }
+        if elector.client().is_none() && (self.request.priority, self.request.rank) != (0, 0) {
+            let store = elector.capabilities().store;
+            first_line["warning"] = json!(format!("{store} ignores priority and rank"));
+        }
         self.lines.send(&first_line);
         let mut pending_leadership = initial_leadership;
         let next_step = loop {

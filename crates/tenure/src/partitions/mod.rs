@@ -3,23 +3,30 @@
 //! A *family* is the set of partitions. Each participant announces its membership by holding an
 //! extra election, its *seat*. Its *share* is the set of partitions that is assigned to it.
 
+mod checks;
+mod claim;
 mod drain;
 mod run;
 mod shares;
 
 use core::time::Duration;
+use std::sync::Arc;
+
 use tenure_core::{
     CandidateId, ElectionName, Value,
     partitions::{Capacity, MAX_PARTITIONS, count_name, partition_name, seat_name},
 };
 
 use crate::{Candidate, Election, Elector, Error, Observer};
+use checks::EligibleCheck;
 
 pub use shares::Shares;
 pub use tenure_core::partitions::Action as ShareAction;
 
 /// How long an assignment must be stable before a led partition moves.
 const DEFAULT_SETTLE_TIME: Duration = Duration::from_secs(1);
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(1);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 impl Elector {
     /// Creates a family of `count` elections, `NAME/0` to `NAME/(count-1)`, that are distributed
@@ -72,11 +79,15 @@ impl Family {
     /// [`Error::Name`] for an invalid id.
     pub fn participant(&self, id: impl Into<String>) -> Result<Participant, Error> {
         let id = CandidateId::new(id.into())?;
-        let capacity = Capacity::default();
-        let family = self.clone();
-        let value = String::new();
-        let grace = Duration::ZERO;
-        Ok(Participant { family, id, value, capacity, settle_time: DEFAULT_SETTLE_TIME, grace })
+        Ok(Participant {
+            family: self.clone(),
+            id,
+            value: String::new(),
+            capacity: Capacity::default(),
+            settle_time: DEFAULT_SETTLE_TIME,
+            grace: Duration::ZERO,
+            eligible_check: None,
+        })
     }
 
     /// The number of partitions.
@@ -138,6 +149,7 @@ pub struct Participant {
     capacity: Capacity,
     settle_time: Duration,
     grace: Duration,
+    eligible_check: Option<EligibleCheck>,
 }
 
 impl Participant {
@@ -174,6 +186,38 @@ impl Participant {
     /// zero.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
+        self
+    }
+
+    /// Leads only partitions for which `check` returns true, such as those with an in-sync copy on
+    /// this host.
+    ///
+    /// The check is repeated every `interval` (1 ms to a day) for each partition that this
+    /// participant does not lead, and [`Participant::run`] asks once more after the grant. It never
+    /// stops running work, and must pass while the partition's leader is dead. At most eight checks
+    /// run at once. One that takes longer than `interval` is dropped, and has failed.
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use tenure::{Elector, Error, Lead};
+    /// # async fn lag_of(_partition: u32) -> u64 { 0 }
+    /// # async fn serve(_partition: u32, _lead: Lead) -> Result<(), Error> { Ok(()) }
+    /// # async fn broker(elector: Elector) -> Result<(), Error> {
+    /// let is_in_sync = |partition| async move { lag_of(partition).await < 1024 };
+    /// let broker = elector.partitions("orders", 12)?.participant("host-a")?;
+    /// broker.eligible_check(Duration::from_secs(2), is_in_sync).run(serve).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn eligible_check<F, C>(mut self, interval: Duration, check: F) -> Self
+    where
+        F: Fn(u32) -> C + Send + Sync + 'static,
+        C: Future<Output = bool> + Send + 'static,
+    {
+        self.eligible_check = Some(EligibleCheck::new(
+            interval.clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL),
+            Arc::new(move |partition| Box::pin(check(partition))),
+        ));
         self
     }
 

@@ -90,6 +90,8 @@ enum TaskResult<E> {
     /// least sent.
     Ended(Option<Result<(), E>>),
     Refused(u64, Error),
+    /// The eligibility check has failed after the grant, which was passed on.
+    Ineligible(u64),
 }
 
 /// The state of a running participant.
@@ -181,21 +183,26 @@ where
         self.campaign_counter += 1;
         let campaign_id = self.campaign_counter;
         let mut is_count_published = self.shares.is_count_published.subscribe();
+        let check = self.shares.checks.as_ref().map(|checks| checks.check(partition));
+        let contend = async move {
+            let mut campaign = candidate.start()?;
+            let leadership = campaign.elected().await?;
+            // After an outage, another count may be about to take over.
+            is_count_published.wait_for(|it| *it).await.map_err(|_| Error::Closed)?;
+            if let Some(check) = check
+                && !check.await
+            {
+                drop(leadership);
+                campaign.withdraw(WITHDRAW_TIMEOUT).await;
+                return Ok(TaskResult::Ineligible(campaign_id));
+            }
+            Ok(TaskResult::Granted(campaign_id, campaign, leadership))
+        };
         let task = self.tasks.spawn(async move {
-            let task_result = match candidate.start() {
-                Ok(mut campaign) => match campaign.elected().await {
-                    // After an outage, another count may be about to take over.
-                    Ok(leadership) => {
-                        match is_count_published.wait_for(|is_published| *is_published).await {
-                            Ok(_) => TaskResult::Granted(campaign_id, campaign, leadership),
-                            Err(_) => TaskResult::Refused(campaign_id, Error::Closed),
-                        }
-                    }
-                    Err(error) => TaskResult::Refused(campaign_id, error),
-                },
-                Err(error) => TaskResult::Refused(campaign_id, error),
-            };
-            (partition, task_result)
+            (
+                partition,
+                contend.await.unwrap_or_else(|error| TaskResult::Refused(campaign_id, error)),
+            )
         });
         self.partitions.insert(partition, PartitionState::Contending(campaign_id, task));
         Ok(())
@@ -215,6 +222,12 @@ where
             TaskResult::Ended(outcome) => {
                 self.partitions.remove(&partition);
                 self.shares.ended(partition, outcome.is_some());
+            }
+            TaskResult::Ineligible(campaign_id) => {
+                if self.is_current_campaign(partition, campaign_id) {
+                    self.partitions.remove(&partition);
+                    self.shares.ineligible(partition);
+                }
             }
             TaskResult::Refused(_, Error::Closed) => return Err(Error::Closed.into()),
             TaskResult::Refused(campaign_id, _) => {

@@ -6,24 +6,23 @@
 
 use core::time::Duration;
 use tenure_core::{
-    CandidateId, ElectionName, Leader, Moment, Sighting, Value, View,
-    partitions::{Action, Capacity, PartitionBalancer, seats},
+    ElectionName, Leader, Moment, Sighting, Value, View,
+    partitions::{Action, PartitionBalancer, seats},
 };
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
 };
 
-use super::{Participant, drain};
-use crate::{Campaign, Elector, Error, Leadership, system};
+use super::{Participant, checks::CheckRunner, claim::ElectionClaim, drain};
+use crate::{Elector, Error, system};
 
 /// How long a leaving participant waits for others to queue for its partitions.
 const HANDOVER_DELAY: Duration = Duration::from_millis(250);
 /// How long to wait for the store to confirm a withdrawal.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(1);
-/// Delay before retrying a claim that was refused, or replaced by another participant of the same
-/// elector.
-const CLAIM_BACKOFF: Duration = Duration::from_secs(1);
+/// How long the results of eligibility checks are collected before they are published together.
+const PUBLISH_DELAY: Duration = Duration::from_millis(250);
 /// Delay before retrying a failed subscription to an election.
 const OBSERVE_RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -44,6 +43,14 @@ pub struct Shares {
     pub(super) participant: Participant,
     sharing: PartitionBalancer,
     seat_claim: ElectionClaim,
+    /// The value for the seat. With an eligibility check, there is none until a check has passed.
+    seat_value: Option<Value>,
+    /// Most stores cannot change a leader's value, so a new value takes another seat. The old one
+    /// is kept until then: otherwise the others would contend for this participant's partitions.
+    previous_seat: ElectionClaim,
+    /// When to publish the changed results of the checks.
+    publish_at: Option<Moment>,
+    pub(super) checks: Option<CheckRunner>,
     /// The claim on the election that publishes the partition count.
     count_claim: ElectionClaim,
     /// Whether some participant publishes the count.
@@ -79,9 +86,14 @@ impl Shares {
         if let Ok(election) = participant.count_election() {
             watch_tasks.spawn(follow(elector.clone(), election, updates_tx, FamilyUpdate::Count));
         }
+        let checks = participant.eligible_check.clone().map(|check| CheckRunner::new(check, count));
         Self {
             sharing: PartitionBalancer::new(participant.id.clone(), count, participant.settle_time),
             seat_claim: ElectionClaim::None,
+            seat_value: checks.is_none().then(|| participant.capacity.to_value()),
+            previous_seat: ElectionClaim::None,
+            publish_at: None,
+            checks,
             count_claim: ElectionClaim::None,
             count_has_leader: false,
             is_count_published: watch::Sender::new(false),
@@ -102,7 +114,9 @@ impl Shares {
     /// Safe: the next call returns any pending actions.
     pub async fn next(&mut self) -> Result<Vec<Action>, Error> {
         loop {
+            self.publish_eligibility();
             self.reconcile_claims()?;
+            self.release_previous_seat();
             let now = system::moment();
             if self.leave_at.take_if(|deadline| *deadline <= now).is_some() {
                 self.sharing.leave();
@@ -113,14 +127,26 @@ impl Shares {
             }
             let retries = self.retry_times().into_iter().flatten();
             let wake_at = self.sharing.next_deadline(now).into_iter().chain(self.leave_at);
-            let wake_at = wake_at.chain(retries).min();
+            let wake_at = wake_at.chain(retries).chain(self.publish_at).min();
             let wait = async {
                 match wake_at {
                     Some(deadline) => tokio::time::sleep(deadline.since(now)).await,
                     None => core::future::pending().await,
                 }
             };
+            let Self { checks, sharing, .. } = self;
+            // Most results change nothing, and must not cost a new plan.
+            let eligibility_changed = async {
+                let Some(checks) = checks else { return core::future::pending().await };
+                loop {
+                    let (partition, passed) = checks.next(|it| sharing.is_leading(it)).await;
+                    if sharing.set_eligible(partition, passed) {
+                        return;
+                    }
+                }
+            };
             tokio::select! {
+                () = eligibility_changed => self.schedule_publication(),
                 event = self.updates.recv() => self.on_update(event.ok_or(Error::Closed)?),
                 holds_seat = self.seat_claim.changed() => self.sharing.set_seated(holds_seat?),
                 result = self.count_claim.changed() => {
@@ -146,6 +172,15 @@ impl Shares {
     pub fn ended(&mut self, partition: u32, pause: bool) {
         let retry_at = pause.then(|| system::moment() + self.participant.settle_time);
         self.sharing.ended(partition, retry_at);
+    }
+
+    /// Like [`Shares::ended`], when the eligibility check has failed after the grant. That is no
+    /// failure of the work: the participant contends again once its check passes.
+    pub fn ineligible(&mut self, partition: u32) {
+        self.ended(partition, true);
+        if self.checks.is_some() && self.sharing.set_eligible(partition, false) {
+            self.schedule_publication();
+        }
     }
 
     /// Like [`Shares::ended`], but for failed work, which is retried after a delay. If all of this
@@ -194,6 +229,39 @@ impl Shares {
     /// retried while another participant holds it.
     fn retry_times(&self) -> [Option<Moment>; 2] {
         [self.seat_claim.retry_at(), self.count_claim.retry_at().filter(|_| !self.count_has_leader)]
+    }
+
+    fn schedule_publication(&mut self) {
+        self.publish_at.get_or_insert(system::moment() + PUBLISH_DELAY);
+    }
+
+    /// Gives up a seat with an outdated value, for [`Self::reconcile_claims`] to take another.
+    fn publish_eligibility(&mut self) {
+        if self.publish_at.take_if(|at| *at <= system::moment()).is_none() {
+            return;
+        }
+        let value = Some(self.sharing.seat_value(self.participant.capacity));
+        if core::mem::replace(&mut self.seat_value, value) == self.seat_value {
+            return;
+        }
+        match core::mem::replace(&mut self.seat_claim, ElectionClaim::None) {
+            held @ ElectionClaim::Held(..) => self.previous_seat = held,
+            ElectionClaim::Pending(..) => {}
+            other => self.seat_claim = other,
+        }
+    }
+
+    /// Keeps the previous seat only while the claim for another one is pending.
+    fn release_previous_seat(&mut self) {
+        let claims = (&self.previous_seat, &self.seat_claim);
+        if !matches!(claims, (ElectionClaim::Held(old, ..), ElectionClaim::Pending(new, _)) if old != new)
+        {
+            // Without a free seat, this participant gives up its only one.
+            if matches!(claims, (ElectionClaim::Held(..), _)) {
+                self.sharing.set_seated(matches!(self.seat_claim, ElectionClaim::Held(..)));
+            }
+            self.previous_seat = ElectionClaim::None;
+        }
     }
 
     /// Starts the claims that this participant should have, and drops those that it should not.
@@ -246,18 +314,16 @@ impl Shares {
             }
             _ => {}
         }
-        if self.sharing.division().is_joined()
+        let needs_seat = self.sharing.division().is_joined()
             && !is_suspended
-            && matches!(self.seat_claim, ElectionClaim::None)
-            && let Some(seat) = self.sharing.free_seat()
-        {
+            && matches!(self.seat_claim, ElectionClaim::None);
+        let value = self.seat_value.as_ref().filter(|_| needs_seat);
+        let seat = value.and_then(|_| self.sharing.free_seat());
+        let waits_for_seat = value.is_some() && seat.is_none();
+        self.sharing.set_unseated_capacity(waits_for_seat.then_some(participant.capacity));
+        if let Some((seat, value)) = seat.zip(value) {
             let election = participant.seat_election(seat)?;
-            self.seat_claim = ElectionClaim::start(
-                seat,
-                participant,
-                &election,
-                &participant.capacity.to_value(),
-            )?;
+            self.seat_claim = ElectionClaim::start(seat, participant, &election, value)?;
         }
         Ok(())
     }
@@ -286,99 +352,10 @@ impl Shares {
             FamilyUpdate::Seat(number, sighting) => {
                 self.seat_claim.on_seat_update(number, &sighting, &self.participant.id);
                 if let Some(leader) = known_leader(sighting) {
-                    let holder =
-                        leader.map(|leader| (leader.id, Capacity::from_value(&leader.value)));
-                    self.sharing.observe_seat(number, holder);
+                    let holder = leader.map(|leader| (leader.id, leader.value));
+                    self.sharing.observe_seat_value(number, holder);
                 }
             }
-        }
-    }
-}
-
-/// A campaign that publishes information to the family: a seat announces a participant, and the
-/// count election announces the number of partitions.
-#[derive(Debug)]
-enum ElectionClaim {
-    None,
-    /// A new count waits for the partitions of the previous one.
-    Draining(JoinSet<()>),
-    Drained,
-    Pending(u32, Campaign),
-    Held(u32, Campaign, Leadership),
-    /// The claim was refused, or replaced by another participant of the same elector. An elector
-    /// has one campaign per election, so without a backoff the two would replace each other
-    /// forever. Contains the time of the next attempt.
-    Backoff(Moment),
-    Released,
-}
-
-impl ElectionClaim {
-    fn start(
-        number: u32,
-        participant: &Participant,
-        election: &ElectionName,
-        value: &Value,
-    ) -> Result<Self, Error> {
-        let campaign = participant.candidate(election).value(value.as_str()).start()?;
-        Ok(Self::Pending(number, campaign))
-    }
-
-    /// Waits until the claim changes, and returns whether it is now held.
-    ///
-    /// Cancel safety: safe.
-    async fn changed(&mut self) -> Result<bool, Error> {
-        match self {
-            Self::Pending(_, campaign) => {
-                let elected = campaign.elected().await;
-                *self = match (elected, std::mem::replace(self, Self::None)) {
-                    (Ok(leadership), Self::Pending(number, campaign)) => {
-                        Self::Held(number, campaign, leadership)
-                    }
-                    (Err(Error::Closed), _) => return Err(Error::Closed),
-                    (Err(error), _) => Self::after_error(&error, system::moment()),
-                    _ => Self::None,
-                };
-            }
-            Self::Held(_, _, leadership) => {
-                leadership.lost().await;
-                if let Self::Held(number, campaign, _) = std::mem::replace(self, Self::None) {
-                    // The campaign contends again by itself.
-                    *self = Self::Pending(number, campaign);
-                }
-            }
-            Self::Draining(task) => {
-                task.join_next().await.and_then(Result::ok).ok_or(Error::Closed)?;
-                *self = Self::Drained;
-            }
-            Self::None | Self::Drained | Self::Backoff(_) | Self::Released => {
-                core::future::pending::<()>().await;
-            }
-        }
-        Ok(matches!(self, Self::Held(..)))
-    }
-
-    /// The state after a failed campaign. Another seat might be available, but the same seat may be
-    /// picked and refused again, so back off.
-    fn after_error(error: &Error, now: Moment) -> Self {
-        match error {
-            Error::Left | Error::Refused(_) => Self::Backoff(now + CLAIM_BACKOFF),
-            _ => Self::None,
-        }
-    }
-
-    fn retry_at(&self) -> Option<Moment> {
-        match self {
-            Self::Backoff(retry_at) => Some(*retry_at),
-            _ => None,
-        }
-    }
-
-    /// Drops a pending claim if another participant has taken that seat.
-    fn on_seat_update(&mut self, seat: u32, sighting: &Sighting, own_id: &CandidateId) {
-        let taken_by_other = sighting.view.leader().is_some_and(|leader| leader.id != *own_id);
-        if taken_by_other && matches!(self, Self::Pending(pending_seat, _) if *pending_seat == seat)
-        {
-            *self = Self::None;
         }
     }
 }
@@ -414,22 +391,5 @@ async fn follow(
             Err(Error::Closed) => return,
             Err(_) => tokio::time::sleep(OBSERVE_RETRY_DELAY).await,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tenure_core::ledger::Refusal;
-
-    use super::*;
-
-    /// Regression: a participant that was banned from its seat retried in a tight loop.
-    #[test]
-    fn refused_claim_is_retried_after_backoff() {
-        let election = ElectionName::new("orders/seat/0").expect("a name");
-        let candidate = CandidateId::new("host-a").expect("a name");
-        let refused = Error::Refused(Refusal::Banned { election, candidate });
-        let now = Moment::from_nanos(1);
-        assert_eq!(ElectionClaim::after_error(&refused, now).retry_at(), Some(now + CLAIM_BACKOFF));
     }
 }

@@ -1,5 +1,7 @@
 //! Tests of partition balancing and failure handling.
 
+mod eligibility;
+
 use alloc::collections::BTreeSet;
 
 use super::*;
@@ -29,6 +31,8 @@ struct World {
     broken_partitions: BTreeSet<usize>,
     /// Pairs of a participant and a partition whose work fails there.
     local_failures: BTreeSet<(usize, usize)>,
+    /// Participants that ignore published sets, as releases up to 0.1.4 do.
+    earlier_releases: BTreeSet<usize>,
 }
 
 impl World {
@@ -45,6 +49,7 @@ impl World {
             failing_participants: BTreeSet::new(),
             broken_partitions: BTreeSet::new(),
             local_failures: BTreeSet::new(),
+            earlier_releases: BTreeSet::new(),
         }
     }
 
@@ -119,13 +124,18 @@ impl World {
 
     /// One participant observes the world and acts.
     fn step(&mut self, number: usize) {
-        let seated_ids = self.participants.iter().filter(|(_, participant)| participant.is_seated);
-        let seated_ids: Vec<usize> = seated_ids.map(|(number, _)| *number).collect();
+        let seated = self.participants.values().filter(|participant| participant.is_seated);
+        let seated: Vec<_> =
+            seated.map(|it| (it.id.clone(), it.seat_value(Capacity::default()))).collect();
         let Some(participant) = self.participants.get_mut(&number) else { return };
         for seat in 0..seats(PARTITIONS) {
-            let occupant =
-                seated_ids.get(index(seat)).map(|other| (id(*other), Capacity::default()));
-            participant.observe_seat(seat, occupant);
+            let occupant = seated.get(index(seat)).cloned();
+            if self.earlier_releases.contains(&number) {
+                let occupant = occupant.map(|(id, value)| (id, Capacity::from_value(&value)));
+                participant.observe_seat(seat, occupant);
+            } else {
+                participant.observe_seat_value(seat, occupant);
+            }
         }
         for (partition, (leader, token)) in (0..).zip(self.leaders.iter().zip(&self.tokens)) {
             participant.observe_leader(

@@ -76,6 +76,16 @@ fn partition() {
 }
 
 #[test]
+fn eligible_check() {
+    let config = Config { has_eligible_check: true, standby_after_loss: true, ..base_config() };
+    check("eligible service", config.clone(), false);
+    check("eligible partition", Config { is_partition: true, ..config.clone() }, false);
+    let bug = Some(Bug::EarlierCheckCounts);
+    let counterexample = explore(System::new(config, false, bug)).unwrap_err();
+    assert_eq!(counterexample.violation, model::STALE_LEADER, "{counterexample}");
+}
+
+#[test]
 fn job_with_slots_and_attempts() {
     // A loss gets the exit code of a killed command, which merges many states.
     check("slots", Config { lost_code: Some(137), ..base_config() }, true);

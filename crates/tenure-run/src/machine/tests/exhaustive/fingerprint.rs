@@ -27,6 +27,7 @@ pub(super) fn fingerprint(machine: &StateMachine, now: Moment) -> u64 {
         was_killed,
         alarm_raised,
         has_other_leader,
+        has_pending_grant,
         cause,
         exit_request,
         first_signal_at,
@@ -70,6 +71,7 @@ pub(super) fn fingerprint(machine: &StateMachine, now: Moment) -> u64 {
             age(*started_at, cap.max(config.time_limit.unwrap_or_default()))
         }
         Phase::Preparing
+        | Phase::Ineligible
         | Phase::Campaigning
         | Phase::Renewing
         | Phase::Holding
@@ -108,6 +110,7 @@ pub(super) fn fingerprint(machine: &StateMachine, now: Moment) -> u64 {
         was_killed,
         alarm_raised,
         has_other_leader,
+        has_pending_grant,
         work_started,
         stays_queued,
         ran_stably,

@@ -29,6 +29,7 @@ pub(super) const UNGUARDED: &str = "work is alive, and the safeguards lack its d
 pub(super) const LATE_SOFT_STOP: &str = "the command is not asked to stop in time";
 pub(super) const LATE_KILL: &str = "work is not killed before the lease ends";
 pub(super) const PREEMPTS: &str = "an instance that has failed campaigns with its priority";
+pub(super) const STALE_LEADER: &str = "a grant is accepted without a check that began after it";
 pub(super) const NO_RECOVERY: &str = "the instance neither runs its command nor exits";
 
 /// A bug in the code around the machine.
@@ -50,6 +51,8 @@ pub(super) enum Bug {
     AlwaysPreempts,
     /// A service must pass its failed check before it campaigns again.
     WaitsForFailedCheck,
+    /// An eligibility check that began before the grant keeps running.
+    EarlierCheckCounts,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -77,6 +80,17 @@ enum Request {
     Release,
 }
 
+/// A grant that the store thread holds back for the eligibility check.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+enum Grant {
+    #[default]
+    None,
+    Unchecked,
+    Checking,
+    Passed,
+    Accepted,
+}
+
 /// The true state, which the machine knows only from its inputs.
 #[derive(Clone, Default, Hash)]
 struct Environment {
@@ -84,6 +98,7 @@ struct Environment {
     lease_left: Option<u32>,
     is_lost: bool,
     pending: Option<Request>,
+    grant: Grant,
     command: Tree,
     /// The promote or demote hook. Checks and background hooks do not act as the leader.
     hook: Tree,
@@ -108,6 +123,10 @@ impl Environment {
         let ticks_until = |at: Moment| (at.since(now).as_secs() / TICK.as_secs()) as u32;
         match input {
             Input::Prepared | Input::Released => self.pending = None,
+            Input::Granted if self.pending == Some(Request::Campaign) => {
+                self.grant = Grant::Unchecked;
+            }
+            Input::Eligible(true) if self.grant == Grant::Checking => self.grant = Grant::Passed,
             // A pending release also ends a tenure that begins meanwhile.
             Input::Elected(deadline) if self.pending == Some(Request::Campaign) => {
                 self.pending = None;
@@ -145,6 +164,11 @@ impl Environment {
         match effect {
             Effect::Prepare => self.pending = Some(Request::Prepare),
             Effect::Campaign => self.pending = Some(Request::Campaign),
+            Effect::Recheck => self.grant = Grant::Checking,
+            Effect::Accept => {
+                require(self.grant == Grant::Passed, STALE_LEADER)?;
+                self.grant = Grant::Accepted;
+            }
             Effect::Promote | Effect::Start => {
                 require(self.lease_left > Some(SOFT_STOP_LEFT) && !self.is_lost, LATE_START)?;
                 require(!self.exit_requested, "work starts after a request to exit")?;
@@ -171,6 +195,7 @@ impl Environment {
                 require(!self.has_work(), EARLY_RELEASE)?;
                 self.lease_left = None;
                 self.is_lost = false;
+                self.grant = Grant::None;
                 self.pending = Some(Request::Release);
             }
             Effect::Exit(_) => {
@@ -250,6 +275,9 @@ impl System {
 
     fn execute_effects(&mut self) -> Result<(), String> {
         while let Some(effect) = self.machine.poll() {
+            if (self.bug, effect) == (Some(Bug::EarlierCheckCounts), Effect::Recheck) {
+                continue;
+            }
             self.environment.execute(effect)?;
             self.check_failed_service(effect)?;
         }
@@ -272,6 +300,10 @@ impl System {
             Effect::Start => {
                 environment.has_failed = false;
                 environment.is_check_failing = false;
+            }
+            Effect::Release { stay_queued } if machine.cause() == Some(StopCause::Ineligible) => {
+                require(!stay_queued, "an ineligible instance keeps its place in the queue")?;
+                require(!machine.steps_aside(), "an ineligible instance counts as failed")?;
             }
             Effect::Release { stay_queued } if has_failed => {
                 require(!stay_queued, "a failed instance keeps its place in the queue")?;
@@ -319,6 +351,11 @@ impl System {
         is_settled && !exit_requested && !self.is_timer_due()
     }
 
+    /// Whether the store thread may not report an election yet.
+    fn holds_back_grant(&self) -> bool {
+        self.machine.config.has_eligible_check && self.environment.grant != Grant::Accepted
+    }
+
     /// The next event when nothing fails. Processes still ignore the stop signal.
     fn next_healthy_input(&self) -> Option<Input> {
         let environment = &self.environment;
@@ -334,6 +371,12 @@ impl System {
                 return None;
             }
             Some(Request::Prepare) => Input::Prepared,
+            _ if self.machine.phase() == Phase::Ineligible => Input::Eligible(true),
+            Some(Request::Campaign) if self.holds_back_grant() => match environment.grant {
+                Grant::None => Input::Granted,
+                _ if self.machine.needs_eligibility() => Input::Eligible(true),
+                _ => return None,
+            },
             Some(Request::Campaign) => Input::Elected(self.after_ticks(LEASE)),
             Some(Request::Release) => Input::Released,
             None => return None,
@@ -361,9 +404,12 @@ impl Model for System {
         let is_stopping = matches!(phase, Phase::Stopping { .. } | Phase::Demoting { .. });
         steps_for_every_input! {
             Prepared if pending == Some(Request::Prepare) => [Prepared];
+            Eligible if config.has_eligible_check => [Eligible(true), Eligible(false)];
+            // The store thread may give an accepted grant back, and win again.
+            Granted if config.has_eligible_check && is_campaigning => [Granted];
             AttemptsLeft if self.has_slots && is_campaigning =>
                 [AttemptsLeft(true), AttemptsLeft(false)];
-            Elected if is_campaigning => [
+            Elected if is_releasing || (is_campaigning && !self.holds_back_grant()) => [
                 Elected(self.after_ticks(LEASE)),
                 Elected(self.after_ticks(SOFT_STOP_LEFT)),
                 Elected(Moment::default())

@@ -1,0 +1,138 @@
+//! Participants that may lead only some partitions.
+
+use super::*;
+
+impl World {
+    /// Sets the results of a participant's checks: one bit for each partition.
+    fn check(&mut self, number: usize, passing: u32) {
+        let Some(participant) = self.participants.get_mut(&number) else { return };
+        for partition in 0..PARTITIONS {
+            participant.set_eligible(partition, passing & (1 << partition) != 0);
+        }
+    }
+
+    /// Whether exactly those partitions are led that a live participant may lead.
+    fn leads_all_eligible(&self) -> bool {
+        (0..).zip(&self.leaders).all(|(partition, leader)| {
+            let may_lead =
+                |participant: &PartitionBalancer| allows(&participant.eligible, partition);
+            match leader {
+                Some(leader) => may_lead(&self.participants[leader]),
+                None => !self.participants.values().any(may_lead),
+            }
+        })
+    }
+
+    fn shares(&self) -> Vec<usize> {
+        self.participants.values().map(|participant| participant.leads().count()).collect()
+    }
+}
+
+#[test]
+fn two_copies_of_each_partition_survive_any_death() {
+    let copies = [0x00_ffff, 0xff_ff00, 0xff_00ff];
+    for dead in 0..3 {
+        let mut world = World::new();
+        for (number, passing) in copies.into_iter().enumerate() {
+            world.join(number);
+            world.check(number, passing);
+            world.settle(&[]);
+        }
+        assert_eq!(world.shares(), [8, 8, 8]);
+        world.kill(dead);
+        (0..3).for_each(|number| world.step(number));
+        assert!(world.leaders.iter().all(Option::is_some), "{:?}", world.leaders);
+        world.settle(&[]);
+        assert_eq!((world.shares(), world.leads_all_eligible()), (vec![12, 12], true));
+    }
+}
+
+#[test]
+fn failing_check_moves_no_led_partition() {
+    let mut world = World::balanced(2);
+    let grants = world.grants;
+    (0..2).for_each(|number| world.check(number, u32::MAX));
+    world.settle(&[]);
+    world.check(0, 0);
+    world.run_past_stability_window();
+    assert_eq!(world.grants, grants);
+}
+
+#[test]
+fn participant_without_a_seat_leads_what_no_seated_one_can() {
+    let mut world = World::new();
+    for (number, passing) in [0x00_ffff, u32::MAX].into_iter().enumerate() {
+        world.join(number);
+        world.check(number, passing);
+    }
+    let unseated = world.participants.get_mut(&1).expect("a participant");
+    unseated.set_seated(false);
+    unseated.set_unseated_capacity(Some(Capacity::default()));
+    world.step(0);
+    let seated = (id(0), world.participants[&0].seat_value(Capacity::default()));
+    let unseated = world.participants.get_mut(&1).expect("a participant");
+    for number in 0..PARTITIONS {
+        unseated.observe_seat_value(number, Some(seated.clone()).filter(|_| number == 0));
+        unseated.set_leader(number, world.leaders[index(number)].map(id));
+    }
+    assert_eq!(unseated.decide(world.now), Vec::from_iter((16..24).map(Action::Contend)));
+}
+
+#[test]
+fn only_copy_does_not_stand_aside() {
+    let mut world = World::new();
+    for (number, passing) in [0x00_0fff, 0xff_f000].into_iter().enumerate() {
+        world.join(number);
+        world.check(number, passing);
+    }
+    world.run_past_stability_window();
+    world.inject_failures(&[0], &[]);
+    world.run_past_stability_window();
+    world.failing_participants.clear();
+    world.settle(&[]);
+    assert!(world.leads_all_eligible(), "{:?}", world.leaders);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    /// Participants join, die, and change their results. Some have no check.
+    #[test]
+    fn eligible_partitions_are_led_and_then_nothing_moves(
+        events in proptest::collection::vec((0usize..5, proptest::option::of(any::<u32>())), 1..10),
+        order in proptest::collection::vec(0usize..5, 0..8),
+    ) {
+        let mut world = World::new();
+        for (number, passing) in events {
+            match passing {
+                None => world.kill(number),
+                Some(_) if !world.participants.contains_key(&number) => world.join(number),
+                Some(_) => {}
+            }
+            passing.filter(|_| number > 0).inspect(|passing| world.check(number, *passing));
+            world.settle(&order);
+            prop_assert!(world.leads_all_eligible(), "{:?}", world.leaders);
+            let grants = world.grants;
+            world.settle(&order);
+            prop_assert_eq!(world.grants, grants);
+        }
+    }
+
+    /// An earlier release computes another plan, so partitions are led only after takeovers.
+    #[test]
+    fn mix_with_an_earlier_release_ends_up_leading_everything(
+        checks in proptest::collection::vec(any::<u32>(), 1..3),
+        earlier_count in 1usize..3,
+    ) {
+        let mut world = World::new();
+        world.earlier_releases.extend(0..earlier_count);
+        (0..earlier_count).for_each(|number| world.join(number));
+        world.run_past_stability_window();
+        for (number, passing) in (earlier_count..).zip(checks) {
+            world.join(number);
+            world.check(number, passing);
+        }
+        (0..8).for_each(|_| world.run_past_stability_window());
+        prop_assert!(world.leads_all_eligible(), "{:?}", world.leaders);
+    }
+}

@@ -1,0 +1,181 @@
+//! Runs `--ready-check` and `--eligible-check` for `--partitions`.
+
+use std::{
+    collections::BTreeSet,
+    io,
+    os::{
+        linux::net::SocketAddrExt,
+        unix::net::{SocketAddr, UnixDatagram},
+    },
+    sync::Arc,
+};
+
+use rustix::process::Signal;
+use tenure::Participant;
+use tenure_command::error::CliResult;
+use tenure_core::CandidateId;
+use tokio::{
+    process::{Child, Command},
+    sync::mpsc::UnboundedSender,
+    time::{Instant, sleep_until, timeout_at},
+};
+
+use crate::{
+    children,
+    environment::HookContext,
+    health::NOT_READY,
+    hooks::Hook,
+    report::{Event, EventLog},
+    settings::Settings,
+    signals,
+};
+
+/// The name that an instance's holders share for their permits. Not passed on to the command.
+pub(super) const PERMITS_VAR: &str = "TENURE_RUN_PERMITS";
+/// How many holders of one instance run their check after the grant at once.
+const PERMIT_COUNT: u32 = 8;
+
+/// The right to run one eligibility check. Without it, an instance that wins a thousand partitions
+/// would run a thousand checks at once.
+///
+/// A permit is the name of an abstract unix socket, which the kernel frees if its holder dies.
+pub(crate) struct CheckPermit {
+    _socket: Option<UnixDatagram>,
+}
+
+impl CheckPermit {
+    /// `None` while the holder of another partition has the permit.
+    pub(crate) fn try_acquire(settings: &Settings) -> Option<Self> {
+        let name = settings.partition.zip(std::env::var(PERMITS_VAR).ok());
+        let name =
+            name.map(|((partition, _), name)| format!("{name}/{}", partition % PERMIT_COUNT));
+        let bind = |name| UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name)?);
+        match name.map(bind) {
+            Some(Err(error)) if error.kind() == io::ErrorKind::AddrInUse => None,
+            socket => Some(Self { _socket: socket.and_then(Result::ok) }),
+        }
+    }
+}
+
+/// Waits until `--ready-check` succeeds. Each partition's process runs the check too, but that is
+/// too late: once this instance has joined the group, other instances hand over partitions that
+/// would then have no leader.
+///
+/// Cancel safety: a running check is killed.
+pub(super) async fn wait_until_ready(
+    settings: &Settings,
+    id: &CandidateId,
+    event_log: &mut EventLog,
+) -> CliResult<()> {
+    // The check may expect `$TENURE_PARTITION` to be set.
+    let settings = settings.clone().for_partition(0)?;
+    let Some(check) = &settings.hooks.ready_check else { return Ok(()) };
+    let mut reported = false;
+    loop {
+        let next_check_at = Instant::now() + settings.options.health.check_interval;
+        let check = run_check(&settings, id, check, event_log.prints_text && !reported);
+        if timeout_at(next_check_at, check).await == Ok(true) {
+            return Ok(());
+        }
+        if !std::mem::replace(&mut reported, true) {
+            event_log.emit(&Event::Refused { reason: String::from(NOT_READY) });
+        }
+        sleep_until(next_check_at).await;
+    }
+}
+
+/// Gives the participant its `--eligible-check`, and sends each result to `results`.
+pub(super) fn add_eligible_check(
+    participant: Participant,
+    settings: &Settings,
+    id: &CandidateId,
+    results: UnboundedSender<(u32, bool)>,
+) -> Participant {
+    let Some(check) = settings.hooks.eligible_check.clone() else { return participant };
+    let shared = Arc::new((settings.clone(), id.clone(), check));
+    participant.eligible_check(settings.options.health.check_interval, move |partition| {
+        let shared = Arc::clone(&shared);
+        let mut result = CheckResult { partition, passed: false, results: results.clone() };
+        async move {
+            let (settings, id, check) = &*shared;
+            let Ok(settings) = settings.clone().for_partition(partition) else { return false };
+            result.set(run_check(&settings, id, check, false).await)
+        }
+    })
+}
+
+/// Reports its result when dropped, as the check is at its time limit.
+struct CheckResult {
+    partition: u32,
+    passed: bool,
+    results: UnboundedSender<(u32, bool)>,
+}
+
+impl CheckResult {
+    fn set(&mut self, passed: bool) -> bool {
+        self.passed = passed;
+        passed
+    }
+}
+
+impl Drop for CheckResult {
+    fn drop(&mut self) {
+        let _ = self.results.send((self.partition, self.passed));
+    }
+}
+
+/// The partitions whose check fails, for the log.
+#[derive(Default)]
+pub(super) struct FailingChecks {
+    current: BTreeSet<u32>,
+    reported: BTreeSet<u32>,
+}
+
+impl FailingChecks {
+    pub(super) fn record(&mut self, partition: u32, passed: bool) {
+        _ = if passed { self.current.remove(&partition) } else { self.current.insert(partition) };
+    }
+
+    /// The event for the failing partitions, if they have changed.
+    pub(super) fn report(&mut self) -> Option<Event> {
+        (self.current != self.reported).then(|| {
+            self.reported.clone_from(&self.current);
+            Event::Ineligible { partitions: self.current.iter().copied().collect() }
+        })
+    }
+}
+
+/// Kills the process group of a check that is dropped before it has exited.
+struct RunningCheck(Child);
+
+impl Drop for RunningCheck {
+    fn drop(&mut self) {
+        self.0.id().inspect(|pid| children::signal_group(*pid, Signal::KILL));
+    }
+}
+
+async fn run_check(
+    settings: &Settings,
+    id: &CandidateId,
+    check: &Hook,
+    explains_failure: bool,
+) -> bool {
+    let context = HookContext {
+        event: "check",
+        is_leader: false,
+        election: settings.election.clone(),
+        token: None,
+        leader: None,
+        previous_leader: None,
+        reason: None,
+        attempt: None,
+        exit_code: None,
+        explains_failure,
+    };
+    let setup = (None, signals::current_mask());
+    let command = children::hook_command(settings, id, check, &context, setup);
+    let child = command.and_then(|command| Command::from(command).spawn());
+    // A check that cannot start has failed.
+    let Ok(mut check) = child.map(RunningCheck) else { return false };
+    check.0.wait().await.is_ok_and(|status| status.success())
+}

@@ -1,0 +1,70 @@
+//! Runs the health and ready checks, and waits for the link of an address.
+
+use tenure_core::Moment;
+use tenure_quorum::clock;
+
+use super::Supervisor;
+use crate::{
+    address::no_link_message,
+    children::ChildKind,
+    health::{CheckOutcome, NOT_READY},
+    machine::{Input, Phase},
+    report::Event,
+};
+
+impl Supervisor {
+    pub(super) fn prepare(&mut self) {
+        if !self.machine.waits_for_failed_check() {
+            self.health.clear_failures();
+        }
+        if self.health.next_deadline(Phase::Preparing).is_none() {
+            self.campaign_if_link_up();
+        }
+    }
+
+    /// Starts campaigning, unless an `--address` device has no link; then it waits for the link.
+    pub(super) fn campaign_if_link_up(&mut self) {
+        let link_error = self.workload.addresses.device_without_link().map(no_link_message);
+        let was_reported = std::mem::replace(&mut self.health.link_down, link_error.is_some());
+        match link_error {
+            None => self.handle(Input::Prepared),
+            Some(reason) if !was_reported => {
+                self.event_log.emit(&self.candidacy.on_refused(reason, false));
+            }
+            Some(_) => {}
+        }
+    }
+
+    pub(super) fn waits_for_link(&self) -> bool {
+        self.health.link_down && self.machine.phase() == Phase::Preparing
+    }
+
+    pub(super) fn start_check(&mut self, now: Moment) {
+        let phase = self.machine.phase();
+        let Some(deadline) = self.health.start_if_due(phase, now) else { return };
+        let kind = self.health.kind(phase);
+        let mut context = self.hook_context(kind.event(), phase != Phase::Preparing);
+        context.explains_failure |= self.event_log.prints_text && self.health.would_report(kind);
+        match self.workload.children.start_hook(kind, &context, Some(deadline)) {
+            Some(Ok(_)) => self.handle(Input::HookStarted),
+            // A check that cannot start has failed.
+            _ => self.on_check_result(kind, false),
+        }
+    }
+
+    pub(super) fn on_check_result(&mut self, kind: ChildKind, succeeded: bool) {
+        match self.health.on_result(kind, self.machine.phase(), succeeded, clock::moment()) {
+            None => {}
+            Some(CheckOutcome::Ready) => self.campaign_if_link_up(),
+            Some(CheckOutcome::NotReady) => {
+                self.event_log.emit(&self.candidacy.on_refused(NOT_READY.into(), false));
+            }
+            Some(CheckOutcome::Failures(failures)) => {
+                self.event_log.emit(&Event::CheckFailed { failures });
+                if self.health.has_failed() {
+                    self.handle(Input::CheckFailed);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Runs `--eligible-check` while the state machine needs its result.
+
+use std::time::Duration;
+
+use tenure_core::Moment;
+use tokio::sync::oneshot;
+
+use super::Supervisor;
+use crate::{children::ChildKind, ipc::Message, machine::Input, partitions::CheckPermit};
+
+/// How often the holder of a partition tries to get its permit.
+const PERMIT_RETRY_DELAY: Duration = Duration::from_millis(20);
+const NOT_ELIGIBLE: &str = "--eligible-check fails, so this instance does not contend";
+const PASSED_ON: &str = "--eligible-check fails, so this instance passes the election on";
+
+/// The state of the eligibility check.
+#[derive(Default)]
+pub(super) struct Eligibility {
+    next_check_at: Moment,
+    /// Set while a check runs.
+    permit: Option<CheckPermit>,
+    /// The last check has failed, and that was reported.
+    is_failing: bool,
+    /// Lets the store thread go on with a grant.
+    pub(super) accept_tx: Option<oneshot::Sender<()>>,
+}
+
+impl Supervisor {
+    pub(super) fn next_eligible_check_at(&self) -> Option<Moment> {
+        let Eligibility { next_check_at, permit, .. } = &self.eligibility;
+        (permit.is_none() && self.machine.needs_eligibility()).then_some(*next_check_at)
+    }
+
+    /// Discards a running check, and makes the next one due.
+    pub(super) fn reset_eligible_check(&mut self) {
+        self.workload.children.discard(ChildKind::EligibleCheck);
+        (self.eligibility.permit, self.eligibility.next_check_at) = (None, Moment::default());
+    }
+
+    pub(super) fn start_eligible_check(&mut self, now: Moment) {
+        if self.next_eligible_check_at().is_none_or(|at| at > now) {
+            return;
+        }
+        self.eligibility.permit = CheckPermit::try_acquire(&self.settings);
+        if self.eligibility.permit.is_none() {
+            self.eligibility.next_check_at = now + PERMIT_RETRY_DELAY;
+            return;
+        }
+        let kind = ChildKind::EligibleCheck;
+        let deadline = now + self.settings.options.health.check_interval;
+        self.eligibility.next_check_at = deadline;
+        let mut context = self.hook_context(kind.event(), false);
+        context.explains_failure = self.event_log.prints_text && !self.eligibility.is_failing;
+        match self.workload.children.start_hook(kind, &context, Some(deadline)) {
+            Some(Ok(_)) => self.handle(Input::HookStarted),
+            // A check that cannot start has failed.
+            _ => self.on_eligible_check_result(false),
+        }
+    }
+
+    pub(super) fn on_eligible_check_result(&mut self, passed: bool) {
+        self.eligibility.permit = None;
+        if !self.machine.needs_eligibility() {
+            return;
+        }
+        if !std::mem::replace(&mut self.eligibility.is_failing, !passed) && !passed {
+            let reason =
+                if self.eligibility.accept_tx.is_some() { PASSED_ON } else { NOT_ELIGIBLE };
+            self.event_log.emit(&self.candidacy.on_refused(reason.into(), false));
+            // A replica that is catching up has started.
+            self.workload.front.send(&Message::Standby);
+            self.workload.front.notify("READY=1\nSTATUS=is not eligible to lead");
+        }
+        self.handle(Input::Eligible(passed));
+    }
+}
