@@ -27,6 +27,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          # The Debian package's test upgrades from the units of an earlier release.
+          fetch-depth: 0
       - name: Let the container's user read the checkout with git
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-go@v5

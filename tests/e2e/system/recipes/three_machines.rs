@@ -21,6 +21,7 @@ const NODES: &str = "3. Start the nodes";
 const SERVICE: &str = "4. Run a service";
 const JOB: &str = "5. Run a nightly job";
 const METRICS: &str = "6. Get metrics and alerts";
+const USER: &str = "Run the service as another user";
 const REPLACE: &str = "Replace a machine";
 const RENEW: &str = "Renew the certificates";
 const UPGRADE: &str = "Upgrade";
@@ -160,6 +161,21 @@ fn prometheus_has_metrics_and_alerts(machines: &Machines) {
     assert!(machines.sh("prometheus", "curl -fs http://10.0.0.1:7480/metrics").is_err());
 }
 
+/// Regression: systemd gave the node's data to the service's user.
+fn service_changes_its_user_and_the_nodes_keep_their_data(machines: &Machines) {
+    let mut user = step(USER);
+    let drop_in = user.take_file("/etc/systemd/system/tenure-run@web.service.d/override.conf");
+    let restart = user.next_block();
+    let (token, _) = wait_for_service(machines, 0);
+    for host in HOSTS {
+        machines.run_lines(host, "id app || useradd --system --user-group app");
+        machines.save(host, drop_in);
+        machines.run_lines(host, &format!("systemctl daemon-reload\n{restart}"));
+        assert_eq!(machines.run_lines(host, "find /var/lib/tenure ! -user tenure"), "");
+    }
+    wait_for_service(machines, token);
+}
+
 fn each_node_loses_its_data_and_the_service_keeps_its_token(machines: &Machines) {
     let before = wait_for_service(machines, 0);
     for host in HOSTS {
@@ -250,7 +266,7 @@ fn units_survive_rename_broken_binary_and_removal(machines: &Machines) {
 
 #[test]
 fn three_machines_guide_works_as_documented() {
-    let all = [CERTIFICATES, INSTALL, NODES, SERVICE, JOB, METRICS, REPLACE, RENEW, UPGRADE];
+    let all = [CERTIFICATES, INSTALL, NODES, SERVICE, JOB, METRICS, USER, REPLACE, RENEW, UPGRADE];
     assert_eq!(titles(PAGE).collect::<Vec<_>>(), all);
     assert!(!PAGE.split("\n## ").next().unwrap().contains("```"), "lines before the first step");
     let Some(mut machines) = Machines::new() else { return };
@@ -266,6 +282,7 @@ fn three_machines_guide_works_as_documented() {
 
     one_host_runs_the_nightly_job_and_none_sends_mail(&machines);
     prometheus_has_metrics_and_alerts(&machines);
+    service_changes_its_user_and_the_nodes_keep_their_data(&machines);
     each_node_loses_its_data_and_the_service_keeps_its_token(&machines);
     host3_is_replaced(&mut machines, resign);
     renewed_certificates_reach_every_host(&machines);
