@@ -14,10 +14,11 @@ mod netlink;
 
 use std::{fmt, io, net::IpAddr, process::ExitCode, str::FromStr};
 
+use rustix::io::Errno;
 use tenure_command::error::{CliResult, Exit, Failure};
 use tenure_core::Moment;
 
-use crate::budget::Budget;
+use crate::{budget::Budget, front::SUPERVISOR_VAR};
 use announce::Announcer;
 use lifetime::Lifetime;
 use netlink::NetlinkSocket;
@@ -87,15 +88,20 @@ pub(crate) fn check(addresses: &[Address], budget: &Budget) -> CliResult<()> {
     let permanent_addresses =
         netlink.permanent_addresses().map_err(|error| network_error(&error))?;
     for address in addresses {
-        Announcer::find(&address.device).map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => Failure::new(
-                Exit::NotFound,
-                format!("there is no network device {}", address.device),
-                format!("--address assigns {} to that device", address.ip),
-                "ip link shows the devices",
-            ),
-            _ => network_error(&error),
-        })?;
+        match Announcer::find(&address.device) {
+            Ok(_) => {}
+            Err(error) if !is_device_unavailable(&error) => return Err(network_error(&error)),
+            // The front process has seen the device, so its name is right and it may come back.
+            Err(_) if std::env::var_os(SUPERVISOR_VAR).is_some() => {}
+            Err(_) => {
+                return Err(Failure::new(
+                    Exit::NotFound,
+                    format!("there is no network device {}", address.device),
+                    format!("--address assigns {} to that device", address.ip),
+                    "ip link shows the devices",
+                ));
+            }
+        }
         if permanent_addresses.contains(&address.ip) {
             return Err(Failure::new(
                 Exit::Conflict,
@@ -111,8 +117,18 @@ pub(crate) fn check(addresses: &[Address], budget: &Budget) -> CliResult<()> {
     Ok(())
 }
 
+/// Whether the error means that a device is down or missing, which is temporary.
+pub(crate) fn is_device_unavailable(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NetworkDown | io::ErrorKind::NotFound)
+        || Errno::from_io_error(error) == Some(Errno::NODEV)
+}
+
 fn network_error(error: &io::Error) -> Failure {
     let summary = "the network of this host cannot be changed";
+    if Errno::from_io_error(error) == Some(Errno::AFNOSUPPORT) {
+        let advice = "in a unit, add: RestrictAddressFamilies=AF_NETLINK AF_PACKET";
+        return Failure::io(summary, error, advice);
+    }
     if error.kind() != io::ErrorKind::PermissionDenied {
         return Failure::io(summary, error, "fix the cause above, then try again");
     }
@@ -120,7 +136,8 @@ fn network_error(error: &io::Error) -> Failure {
         Exit::Denied,
         summary,
         "--address needs CAP_NET_ADMIN to set addresses, and CAP_NET_RAW to announce them",
-        "run it as root; in a unit: AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW",
+        "run it as root; in a unit: AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW, and the same \
+         for CapabilityBoundingSet=",
     )
 }
 
@@ -171,8 +188,22 @@ impl Addresses {
             return Ok(false);
         }
         let announcers = self.addresses.iter().map(|address| Announcer::find(&address.device));
-        let announcers = announcers.collect::<io::Result<_>>()?;
-        let netlink = NetlinkSocket::open()?;
+        let announcers: Vec<_> = announcers.collect::<io::Result<_>>()?;
+        let mut netlink = NetlinkSocket::open()?;
+        let permanent_addresses = netlink.permanent_addresses()?;
+        for (address, announcer) in self.addresses.iter().zip(&announcers) {
+            // It was configured after `check`. A lifetime would take it from the host.
+            if permanent_addresses.contains(&address.ip) {
+                return Err(io::Error::other(format!("this host has {} permanently", address.ip)));
+            }
+            // If this address becomes the first of its subnet, the kernel would otherwise delete the
+            // later ones when it is removed or expires.
+            if address.ip.is_ipv4()
+                && let Err(error) = netlink.promote_secondaries(announcer.index())
+            {
+                tracing::warn!(%error, %address, "cannot turn on promote_secondaries");
+            }
+        }
         let lifetime = Lifetime::default();
         self.assignment = Some(Assignment { netlink, announcers, lifetime, renewal_count: 0 });
         let result = match self.renew(deadline, now) {
@@ -248,7 +279,8 @@ pub(crate) fn remove(addresses: &[Address]) {
 /// The message for a device whose link is down.
 pub(crate) fn no_link_message(device: &str) -> String {
     format!(
-        "the network device {device} has no link: its cable is unplugged, or the device is down"
+        "the network device {device} has no link: its cable is unplugged, or the device is down or \
+         missing"
     )
 }
 

@@ -14,11 +14,11 @@ use rustix::{
     io::Errno,
     process::{Pid, Signal, kill_process_group, test_kill_process},
 };
-use tenure_command::process::{from_pid, to_pid};
+use tenure_command::process::to_pid;
 use tenure_core::{CandidateId, Moment};
 
 use crate::{
-    cgroup,
+    cgroup, claim,
     environment::{self, HookContext},
     hooks::Hook,
     launch::LaunchSpec,
@@ -86,7 +86,8 @@ pub(crate) struct InheritedState {
     /// Standard input is a terminal, and the front process's group is in its foreground.
     pub(crate) is_on_terminal: bool,
     pub(crate) front_pid: u32,
-    pub(crate) front_group: u32,
+    /// `None` if that group is outside this PID namespace.
+    pub(crate) front_group: Option<Pid>,
     /// Signals that are blocked.
     pub(crate) signal_mask: u64,
 }
@@ -167,14 +168,18 @@ impl Children {
             StdinFrom::Null => Stdio::null(),
         };
         command.stdin(stdin);
-        let group = if child_args.foreground { self.inherited.front_group } else { 0 };
-        command.process_group(i32::try_from(group).unwrap_or(0));
+        if self.has_own_group() {
+            command.process_group(0);
+        } else if let Some(group) = self.inherited.front_group {
+            command.process_group(group.as_raw_nonzero().get());
+        }
         if let Some(dir) = &child_args.cwd {
             command.current_dir(dir);
         }
         self.exec_error = Some(exec_error);
         let pid = self.spawn(command, ChildKind::Command, None)?;
         self.command_group = to_pid(pid);
+        claim::report_clash(&self.settings);
         Ok(pid)
     }
 
@@ -304,7 +309,7 @@ impl Children {
         // A stopped command cannot exit.
         let resume_signal = STOP_SIGNALS.contains(&signal).then_some(Signal::CONT);
         let Some(signal) = Signal::from_named_raw(signal) else { return };
-        if !self.settings.options.child.foreground {
+        if self.has_own_group() {
             if signal == Signal::CONT {
                 self.give_terminal(pid);
             }
@@ -332,7 +337,7 @@ impl Children {
         let work_has_exited = !self.is_running(|kind| {
             matches!(kind, ChildKind::Command | ChildKind::Promote | ChildKind::Demote)
         });
-        if work_has_exited || self.settings.options.child.foreground {
+        if work_has_exited || !self.has_own_group() {
             // Anything missed here is killed later.
             let _ = process_tree::signal_all(std::process::id(), &[], signal);
             let _ = process_tree::signal_all(std::process::id(), &[], Signal::CONT);
@@ -386,15 +391,16 @@ impl Children {
         };
         if self.inherited.is_on_terminal
             && rustix::termios::tcgetpgrp(&self.inherited.stdin).is_ok_and(is_ours)
-            && let Some(front_pid) = to_pid(self.inherited.front_group)
+            && let Some(front_group) = self.inherited.front_group
         {
-            let _ = rustix::termios::tcsetpgrp(&self.inherited.stdin, front_pid);
+            let _ = rustix::termios::tcsetpgrp(&self.inherited.stdin, front_group);
         }
     }
 
-    /// Whether the command has its own process group, rather than the front process's.
+    /// Whether the command has its own process group, rather than the front process's. If that
+    /// one is outside this PID namespace, the front process decides, by leaving this process in it.
     pub(crate) fn has_own_group(&self) -> bool {
-        !self.settings.options.child.foreground
+        !self.settings.options.child.foreground && process_tree::own_group().is_some()
     }
 
     /// Whether the front process was started on a terminal.
@@ -404,7 +410,7 @@ impl Children {
 
     /// Whether the command was given the terminal.
     pub(crate) fn has_terminal(&self) -> bool {
-        self.inherited.is_on_terminal && !self.settings.options.child.foreground
+        self.inherited.is_on_terminal && self.has_own_group()
     }
 
     fn give_terminal(&self, command: u32) {
@@ -418,7 +424,7 @@ impl Children {
 
     fn front_has_terminal(&self) -> bool {
         let group = rustix::termios::tcgetpgrp(&self.inherited.stdin);
-        group.is_ok_and(|group| from_pid(group) == self.inherited.front_group)
+        group.is_ok_and(|group| Some(group) == self.inherited.front_group)
     }
 }
 

@@ -1,10 +1,24 @@
-//! Ensures one leader among a user's processes, even if they do not share a file system.
+//! Finds this host's other candidates. That ensures one leader among a user's processes, even if
+//! they do not share a file system, and shows when an address competes with a service.
 //!
 //! A service with a private `/var/tmp` (`PrivateTmp=`), or a container on the host's network, locks
 //! files that other processes cannot see. An abstract unix socket name is unique in its network
 //! namespace regardless of mounts, and the kernel frees it when its owner dies.
 
-use std::{ffi::OsString, io, os::unix::ffi::OsStringExt, path::PathBuf, time::Duration};
+use std::{
+    ffi::OsString,
+    fmt::Display,
+    io,
+    os::{
+        linux::net::SocketAddrExt,
+        unix::{
+            ffi::OsStringExt,
+            net::{SocketAddr, UnixDatagram},
+        },
+    },
+    path::PathBuf,
+    time::Duration,
+};
 
 use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use rustix::process::geteuid;
@@ -14,6 +28,8 @@ use tokio::{
     net::{UnixListener, UnixStream},
     time::{Instant, sleep},
 };
+
+use crate::settings::{Settings, WorkKind};
 
 /// How long to wait for the previous leader's socket to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
@@ -63,12 +79,46 @@ pub(crate) async fn lock_election(election: &ElectionName) -> Result<Option<Sock
     ))
 }
 
+/// Makes a service or a bare address visible to the other kind, until the socket is dropped.
+pub(crate) fn advertise(settings: &Settings) -> Option<UnixDatagram> {
+    let socket = UnixDatagram::bind_addr(&role_addresses(settings)?.0).ok();
+    report_clash(settings);
+    socket
+}
+
+/// Logs an error if this host has both a service and a bare address in the election. It refuses
+/// nothing: the two may use different stores, and any user can bind these names.
+pub(crate) fn report_clash(settings: &Settings) {
+    let Some((_, other)) = role_addresses(settings) else { return };
+    if UnixDatagram::unbound().and_then(|socket| socket.connect_addr(&other)).is_ok() {
+        tracing::error!(
+            "this host has both a service and an address named {}. In one store only one of them \
+             leads, so either the service runs nowhere or nobody has the address. Rename the \
+             address's election, or give the service --address instead",
+            settings.election
+        );
+    }
+}
+
+/// The socket names of this candidate's role, and of the other role.
+fn role_addresses(settings: &Settings) -> Option<(SocketAddr, SocketAddr)> {
+    let options = &settings.options;
+    let has_command = !options.command.is_empty() || options.child.shell.is_some();
+    let (own, other) = if has_command { ("service", "address") } else { ("address", "service") };
+    let address = |role| SocketAddr::from_abstract_name(socket_name(role, &settings.election)).ok();
+    address(own).zip(address(other)).filter(|_| settings.work_kind() == WorkKind::Service)
+}
+
 fn socket_address(election: &ElectionName) -> PathBuf {
+    let name = format!("\0{}", socket_name(geteuid().as_raw(), election));
+    PathBuf::from(OsString::from_vec(name.into_bytes()))
+}
+
+fn socket_name(scope: impl Display, election: &ElectionName) -> String {
     // Hash with FNV-1a: election names can be longer than a socket name.
     let mix = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     let hash = election.as_str().bytes().fold(0xcbf2_9ce4_8422_2325, mix);
-    let name = format!("\0tenure/{}/{hash:016x}", geteuid().as_raw());
-    PathBuf::from(OsString::from_vec(name.into_bytes()))
+    format!("tenure/{scope}/{hash:016x}")
 }
 
 #[cfg(test)]

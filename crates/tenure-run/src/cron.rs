@@ -71,6 +71,9 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
         print_ticks(&crontab, global.output())?;
         return Ok(Exit::Success.code());
     }
+    if !crate::process_tree::proc_matches_namespace() {
+        return Err(Failure { exit: Exit::Usage, ..crate::foreign_proc_error() });
+    }
     let store = crate::store::find(&flags::FlagParser::new().defaults()?.member, global)?;
     let Some((name, slot)) = args.rerun.split_first() else {
         return scheduler::run(&args.file, &store, global);

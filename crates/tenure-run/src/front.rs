@@ -17,7 +17,7 @@
 //! freeze longer than the lease.
 
 use std::{
-    io,
+    io::{self, IsTerminal},
     os::fd::{AsFd, OwnedFd},
     os::unix::net::UnixDatagram,
     process::{Command, Stdio},
@@ -44,7 +44,7 @@ use crate::{
     address::{self, Address},
     backstop::Backstop,
     budget::Budget,
-    cgroup, deadman,
+    cgroup, claim, deadman,
     ipc::{IpcSocket, Message, RecvResult},
     machine::{ALARM, End, FAILED, LOST_KILLED, STOP_SIGNALS},
     notify::ServiceManager,
@@ -114,6 +114,8 @@ struct Front {
     kill_interval: Duration,
     manager: ServiceManager,
     is_on_terminal: bool,
+    /// The supervisor stays in this process's group, for the command to inherit it.
+    shares_group: bool,
     /// A command that exits may be started again, so Ctrl-C must stop this instance, too.
     may_restart: bool,
     output: Output,
@@ -127,7 +129,15 @@ pub(crate) fn run(manager: ServiceManager, settings: &Settings, output: Output) 
     predecessor::wait_for_exit(settings, &signals, output);
     set_child_subreaper(Some(getpid()))
         .map_err(|error| Failure::out_of_resources("cannot adopt orphans", error))?;
-    let is_on_terminal = tcgetpgrp(io::stdin()).is_ok_and(|group| own_group() == Some(group));
+    let _advertisement = claim::advertise(settings);
+    // A group outside this PID namespace has no id here. The command can only inherit it, and could
+    // not give the terminal back to it.
+    let is_on_terminal = match own_group() {
+        Some(group) => tcgetpgrp(io::stdin()) == Ok(group),
+        None => io::stdin().is_terminal(),
+    };
+    let shares_group =
+        own_group().is_none() && (is_on_terminal || settings.options.child.foreground);
     let timer =
         timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)
             .map_err(|error| Failure::out_of_resources("cannot create a timer", error))?;
@@ -135,7 +145,7 @@ pub(crate) fn run(manager: ServiceManager, settings: &Settings, output: Output) 
         .map_err(|error| Failure::out_of_resources("cannot share memory", error))?;
     let hello = Message::Hello { is_on_terminal, signal_mask: signals.original_mask() };
     let mut front = Front {
-        helpers: Helpers::start(&manager, &hello, None, &shm)?,
+        helpers: Helpers::start(&manager, &hello, None, &shm, shares_group)?,
         shm,
         signals,
         timer,
@@ -147,6 +157,7 @@ pub(crate) fn run(manager: ServiceManager, settings: &Settings, output: Output) 
         kill_interval: MIN_KILL_INTERVAL,
         manager,
         is_on_terminal,
+        shares_group,
         may_restart: settings.may_restart(),
         output,
     };
@@ -163,6 +174,7 @@ impl Helpers {
         hello: &Message,
         loss: Option<&str>,
         shm: &SharedDeadline,
+        shares_group: bool,
     ) -> CliResult<Self> {
         let (ipc, peer) = IpcSocket::pair()
             .map_err(|error| Failure::out_of_resources("cannot create a socket", error))?;
@@ -178,7 +190,7 @@ impl Helpers {
             .map_err(|error| Failure::out_of_resources("cannot reach the backstop", error))?;
         // The backstop must see EOF when the supervisor dies, so close this copy.
         drop(pipe);
-        let supervisor = spawn_supervisor(peer, manager, loss)
+        let supervisor = spawn_supervisor(peer, manager, loss, shares_group)
             .map_err(|error| Failure::out_of_resources("cannot start the supervisor", error))?;
         let armed = None;
         let lock = None;
@@ -189,13 +201,20 @@ impl Helpers {
 }
 
 /// Re-executes this program as the supervisor, with the same arguments.
-fn spawn_supervisor(ipc: OwnedFd, manager: &ServiceManager, loss: Option<&str>) -> io::Result<u32> {
+fn spawn_supervisor(
+    ipc: OwnedFd,
+    manager: &ServiceManager,
+    loss: Option<&str>,
+    shares_group: bool,
+) -> io::Result<u32> {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_else(|| "tenure".into());
     let mut command = Command::new("/proc/self/exe");
     std::os::unix::process::CommandExt::arg0(&mut command, name);
-    // Keep terminal signals and signals to this process group from reaching the supervisor.
-    std::os::unix::process::CommandExt::process_group(&mut command, 0);
+    if !shares_group {
+        // Keep terminal signals and signals to this process group from reaching the supervisor.
+        std::os::unix::process::CommandExt::process_group(&mut command, 0);
+    }
     command
         .args(arguments)
         .stdin(Stdio::from(ipc))
@@ -249,7 +268,13 @@ impl Front {
                     let is_on_terminal = self.is_on_terminal;
                     let signal_mask = self.signals.original_mask();
                     let hello = Message::Hello { is_on_terminal, signal_mask };
-                    self.helpers = Helpers::start(&self.manager, &hello, Some(&loss), &self.shm)?;
+                    self.helpers = Helpers::start(
+                        &self.manager,
+                        &hello,
+                        Some(&loss),
+                        &self.shm,
+                        self.shares_group,
+                    )?;
                     is_closed = false;
                 }
             }
@@ -522,8 +547,11 @@ impl Front {
         if let Some(group) = &group {
             let _ = std::fs::remove_dir(group);
         }
-        // The addresses would expire on their own, but their lifetime ignores suspended time.
-        address::remove(&self.addresses);
+        // The addresses would expire on their own, but their lifetime ignores suspended time. A
+        // standby has added none: they may belong to another instance on this host.
+        if self.helpers.armed.is_some() {
+            address::remove(&self.addresses);
+        }
         is_late
     }
 

@@ -12,7 +12,7 @@
 
 use std::{
     ffi::OsString,
-    io,
+    io, iter,
     os::unix::process::CommandExt,
     process::{Child, Command, ExitCode, Stdio},
     time::{Duration, Instant},
@@ -153,7 +153,17 @@ fn listen(command_pid: u32, front_pid: u32, reports_each: bool, output: Output) 
     let signals = SignalReader::install()?;
     process::die_with_parent(front_pid, Signal::KILL)?;
     let pid = to_pid(command_pid).ok_or(io::ErrorKind::NotFound)?;
-    let command_pidfd = pidfd_open(pid, PidfdFlags::empty())?;
+    let command_pidfd = match pidfd_open(pid, PidfdFlags::empty()) {
+        Ok(pidfd) => pidfd,
+        // Ctrl-C may have killed the command while this process was starting. The signal is pending
+        // then, because this process inherited a mask that blocks it.
+        Err(error) => {
+            let is_pressed =
+                iter::from_fn(|| signals.next()).any(|next| next == (signals::SIGINT, true));
+            let code = if reports_each { PRESSED } else { PRESSED_EARLIER };
+            return if is_pressed { Ok(code) } else { Err(error.into()) };
+        }
+    };
     let mut last_press_at: Option<Instant> = None;
     let mut final_code = NOT_PRESSED;
     loop {

@@ -46,7 +46,10 @@ impl SignalReader {
         let mut handled: SigSet =
             HANDLED_SIGNALS.into_iter().filter(|signal| ignored & bit(*signal) == 0).collect();
         handled.add(Signal::SIGCHLD);
-        blocked_signals().collect::<SigSet>().thread_block()?;
+        // The command may share a group outside this PID namespace with the supervisor, which must
+        // not stop when the command reads the terminal from the background.
+        let terminal_input = crate::process_tree::own_group().is_none().then_some(Signal::SIGTTIN);
+        blocked_signals().chain(terminal_input).collect::<SigSet>().thread_block()?;
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
         Ok(Self { fd: SignalFd::with_flags(&handled, flags)?, original_mask })
     }
@@ -75,13 +78,19 @@ impl SignalReader {
 /// Undoes [`SignalReader::install`], because the mask is inherited across exec. Signals in
 /// `original_mask` stay blocked.
 pub(crate) fn restore_mask(original_mask: u64) -> io::Result<()> {
-    let unblock: SigSet =
-        blocked_signals().filter(|signal| original_mask & bit(*signal) == 0).collect();
+    let unblock: SigSet = blocked_signals()
+        .chain([Signal::SIGTTIN])
+        .filter(|signal| original_mask & bit(*signal) == 0)
+        .collect();
     Ok(unblock.thread_unblock()?)
 }
 
-/// Terminates this process by a signal that it blocks or handles.
+/// Terminates this process by a signal that it blocks or handles. Returns in process 1, which cannot
+/// die that way, and would crash in the attempt.
 pub(crate) fn terminate_by(signal: Signal) {
+    if std::process::id() == 1 {
+        return;
+    }
     tenure_command::output::queue::flush();
     let _ = SigSet::from(signal).thread_unblock();
     let _ = signal_hook::low_level::emulate_default_handler(signal as i32);

@@ -1,6 +1,9 @@
 //! `tenure cron`, judged by the log that its commands write.
 
-use std::{collections::BTreeSet, fs, sync::Arc, thread::sleep, time::Duration};
+use std::{
+    collections::BTreeSet, fs, path::Path, process::Command, sync::Arc, thread::sleep,
+    time::Duration,
+};
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -11,9 +14,9 @@ use super::records::file_url;
 use crate::support::{
     cluster::ClusterSpec,
     command::CliCommand,
-    process::{Process, children, program},
+    process::{PidFd, Process, children, program, program_at},
     prometheus::poll_until,
-    tenure,
+    skip_test, tenure,
 };
 
 const LOG_TICK: &str = "echo $TENURE_SLOT >>ticks";
@@ -166,6 +169,50 @@ fn sighup_reads_a_valid_file_and_keeps_the_jobs_otherwise() {
     site.wait_for_lines("other", 1);
     stop(replica);
     assert_eq!(site.lines("other")[0], "a b");
+}
+
+#[test]
+fn process_1_reaps_orphans_reloads_and_drains() {
+    let container = ["-Urpf", "--kill-child", "--mount-proc"];
+    if !Command::new("unshare").args(container).arg("true").status().is_ok_and(|s| s.success()) {
+        return skip_test("no container can be started: unshare -Urpf fails");
+    }
+    let site = Site::new(None, "", &format!("@every 2s {LOG_TICK}"));
+    let start = |flags: &[&str], name: &str| {
+        let mut command = program_at(Path::new("unshare"));
+        command.args(flags).args([env!("CARGO_BIN_EXE_tenure"), "cron", "crontab"]);
+        command.args(["--url", &site.url]).current_dir(site.dir.path());
+        Process::start(name, command, &site.dir.path().join(name), &Arc::default())
+    };
+    // Regression: with the host's /proc it started, and then every tick failed.
+    let mut without_proc = start(&container[..2], "without-proc");
+    wait_for_log(&without_proc, "--mount-proc");
+    assert!(without_proc.exit_code() != 0 && !without_proc.stderr().contains("schedules"));
+
+    let mut replica = start(&container, "a");
+    site.wait_for_next_tick();
+    let pid = children(replica.pid())[0];
+    let init = PidFd::new(pid);
+
+    // Like `docker exec` with a background process.
+    let mut exec = Command::new("nsenter");
+    exec.args(["--preserve-credentials", "-U", "-p", "-t", &pid.to_string()]);
+    assert!(exec.args(["sh", "-c", "sleep 1000 &"]).status().unwrap().success());
+    let is_sleep = |child: &u32| {
+        fs::read_to_string(format!("/proc/{child}/comm")).is_ok_and(|name| name == "sleep\n")
+    };
+    let orphan = poll_until("the orphan", || children(pid).into_iter().find(is_sleep));
+    PidFd::new(orphan).signal(Signal::KILL);
+    poll_until("no zombie", || (!is_sleep(&orphan)).then_some(()));
+
+    let entry = "@every 2s echo >>other; until [ -e gate ]; do sleep 0.1; done; echo >>done";
+    site.write("crontab", &format!("# tenure: other --drain-timeout 5m\n{entry}"));
+    init.signal(Signal::HUP);
+    site.wait_for_lines("other", 1);
+    init.signal(Signal::TERM);
+    wait_for_log(&replica, "stops once");
+    site.write("gate", "");
+    assert_eq!((replica.exit_code(), site.lines("done").len()), (0, 1));
 }
 
 /// Regression: the waiting start kept the command from before the edit.

@@ -94,9 +94,10 @@ fn ctrl_c_stops_the_calling_script_unless_the_command_handles_it() {
     let lock = format!("{} lock demo --", env!("CARGO_BIN_EXE_tenure"));
     let up = "until pgrep -g 0 -f __ea[r] >/dev/null; do sleep 0.02; done; echo up";
     let forever = "while :; do sleep 0.02; done";
+    // Each script has its own file, because dash skips the trap when a signal kills it.
     let behind_holder = format!(
-        "{lock} sh -c 'touch $0.held; while [ -e $0.held ]; do sleep 0.02; done' $0 </dev/null &
-         trap 'rm $0.held' EXIT; until [ -e $0.held ]; do sleep 0.02; done; {lock} true"
+        "held=$0.$$; {lock} sh -c 'touch $0; while [ -e $0 ]; do sleep 0.02; done' $held </dev/null &
+         trap 'rm $held' EXIT; until [ -e $held ]; do sleep 0.02; done; {lock} true"
     );
     for shell in ["sh", "bash"] {
         for (line, prompt, goes_on) in [
@@ -110,6 +111,48 @@ fn ctrl_c_stops_the_calling_script_unless_the_command_handles_it() {
             let command = format!("exec {shell} {}", script.display());
             let (_, transcript) = run_shell_on_terminal(&command, keys.as_slice());
             assert_eq!(transcript.contains("went on"), goes_on, "{shell}: {line}: {transcript}");
+        }
+    }
+}
+
+/// Regression: a watcher that was still starting when Ctrl-C killed the command reported nothing.
+#[test]
+fn ctrl_c_is_reported_by_a_watcher_that_starts_after_the_command_has_died() {
+    // Like the front process, this blocks SIGINT before it starts the watcher.
+    let late_watcher = format!(
+        "import os, signal, subprocess, time
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT]); print('up', flush=True)
+while not signal.sigpending(): time.sleep(0.02)
+command = subprocess.Popen('true'); command.wait()
+os.execv('{}', ['tenure', '__ear', str(command.pid), str(os.getppid())])",
+        env!("CARGO_BIN_EXE_tenure")
+    );
+    let line = format!("exec python3 -c \"{late_watcher}\"");
+    let (code, transcript) = run_shell_on_terminal(&line, &[("up", "\u{3}")]);
+    assert_eq!(code, Some(4), "{transcript}");
+}
+
+/// Regression: the command was in a background group, so it got no input, and with `--foreground` no
+/// Ctrl-C. As process 1, the front process crashed after Ctrl-C.
+#[test]
+fn command_has_the_terminal_in_a_pid_namespace() {
+    if run_shell_on_terminal("unshare -Urpf --mount-proc true", &[]).0 != Some(0) {
+        return crate::support::skip_test("no container can be started: unshare -Urpf fails");
+    }
+    let forever = "while :; do sleep 0.02; done";
+    for flag in ["", "--foreground"] {
+        for (script, keys, expected) in [
+            ("echo up; read code; exit $code".to_owned(), "7\n", 7),
+            (format!("trap \"exit 5\" INT; echo up; {forever}"), "\u{3}", 5),
+            (format!("echo up; {forever}"), "\u{3}", 130),
+        ] {
+            let line = format!(
+                "exec unshare -Urpf --mount-proc --kill-child {} -q run demo {flag} \
+                 --time-limit 30s -- sh -c '{script}'",
+                env!("CARGO_BIN_EXE_tenure")
+            );
+            let (code, transcript) = run_shell_on_terminal(&line, &[("up", keys)]);
+            assert_eq!(code, Some(expected), "{flag} {script}: {transcript}");
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::support::{
     journal::{Entry, Journal},
     lan::{Lan, SWITCH},
     process::{PidFd, Process, children},
+    prometheus::poll_until,
     skip_test, tenure,
 };
 
@@ -277,6 +278,120 @@ fn address_is_removed_after_its_device_is_renamed() {
     let remaining = hosts.ip("a", "-o address show");
     assert!(ADDRESSES.iter().all(|address| !remaining.contains(address)), "{remaining}");
     a.wait();
+}
+
+/// Hosts that reach their node through a socket file, whatever happens to their devices.
+struct Site {
+    _node: Process,
+    hosts: Lan,
+    journal: Arc<Journal>,
+    dir: tempfile::TempDir,
+}
+
+impl Site {
+    fn new() -> Option<Self> {
+        let dir = tempfile::tempdir().unwrap();
+        let journal = Arc::new(Journal::default());
+        let hosts = Lan::new(&["a", "b"], &journal, dir.path().join("log"))?;
+        Some(Self { _node: start_quorum(&hosts, &journal, dir.path()), hosts, journal, dir })
+    }
+
+    /// Starts `tenure SUBCOMMAND web ARGS`, and waits for the event.
+    fn start(&self, host: &str, subcommand: &str, args: &str, event: &str) -> Process {
+        let url = format!("tenure+unix://{}/n1/node.sock", self.dir.path().display());
+        let args = format!("{subcommand} web {TTL} --events-fd 1 --url {url} {args}");
+        let process = self.hosts.tenure(host, &args);
+        self.wait_for(&process, 0, event);
+        process
+    }
+
+    fn start_address(&self, host: &str, event: &str) -> Process {
+        self.start(host, "address", "10.77.0.9/24@eth0", event)
+    }
+
+    #[track_caller]
+    fn wait_for(&self, process: &Process, from: usize, event: &str) -> Entry {
+        let pid = process.pid();
+        self.journal.wait(from, event, |line| line.pid == pid && line.event == event)
+    }
+
+    /// Kills the supervisor that reported `event`, and waits for the next one to report `next`.
+    fn kill_supervisor(&self, process: &Process, event: &str, next: &str) {
+        let supervisor = self.wait_for(process, 0, event).number("warden");
+        let from = self.journal.position();
+        PidFd::new(u32::try_from(supervisor).unwrap()).signal(Signal::KILL);
+        self.wait_for(process, from, next);
+    }
+
+    fn has(&self, host: &str, address: &str) -> bool {
+        self.hosts.ip(host, "-o address show").contains(&format!(" {address}/"))
+    }
+}
+
+/// Regression: the kernel deletes a subnet's later addresses together with its first.
+#[test]
+fn own_address_survives_the_removal_and_expiry_of_an_earlier_floating_one() {
+    let Some(site) = Site::new() else { return };
+    for (host, signal) in [("a", Signal::TERM), ("b", Signal::KILL)] {
+        let mut reset = Command::new("sh");
+        reset.args(["-c", "echo 0 | tee /proc/sys/net/ipv4/conf/*/promote_secondaries"]);
+        assert!(site.hosts.command_on(host, &reset).output().unwrap().status.success());
+        site.hosts.ip(host, "-4 address flush dev eth0");
+        let holder = site.start_address(host, "child_started");
+        site.hosts.ip(host, "address add 10.77.0.20/24 dev eth0");
+        let all: Vec<_> = descendants(holder.pid()).into_iter().map(PidFd::new).collect();
+        if signal == Signal::KILL {
+            all.iter().for_each(|process| process.signal(Signal::STOP));
+            all.iter().rev().for_each(|process| process.signal(signal));
+        } else {
+            holder.request_stop(signal);
+        }
+        poll_until("the address is gone", || (!site.has(host, ADDRESSES[0])).then_some(()));
+        assert!(site.has(host, "10.77.0.20"), "{signal:?}");
+    }
+}
+
+/// Regression: a standby removed the address when its supervisor died, and took over a permanent one.
+#[test]
+fn standby_leaves_an_address_that_it_did_not_add() {
+    let Some(site) = Site::new() else { return };
+    let a = site.start_address("a", "address_taken");
+    let mut elected = site.start_address("b", "standby");
+    let mut killed = site.start_address("b", "standby");
+    site.hosts.ip("b", "address add 10.77.0.9/24 dev eth0");
+    let supervisor = site.wait_for(&killed, 0, "standby").number("warden");
+    PidFd::new(u32::try_from(supervisor).unwrap()).signal(Signal::KILL);
+    poll_until("the next supervisor refuses", || (!killed.is_running()).then_some(()));
+    a.request_stop(Signal::TERM);
+    assert_eq!(elected.exit_code(), 125);
+    assert!(site.hosts.ip("b", "-o address show permanent").contains(" 10.77.0.9/"));
+}
+
+/// Regression: it exited when it was elected, and when its supervisor was restarted.
+#[test]
+fn standby_waits_for_its_missing_device() {
+    let Some(site) = Site::new() else { return };
+    let a = site.start_address("a", "address_taken");
+    let b = site.start_address("b", "standby");
+    site.hosts.ip("b", "link delete eth0");
+    a.request_stop(Signal::TERM);
+    site.kill_supervisor(&b, "refused", "refused");
+    site.hosts.ip("b", "link add eth0 up type veth peer name wire");
+    site.hosts.ip("b", "link set wire up");
+    site.wait_for(&b, 0, "address_taken");
+}
+
+/// Regression: the address displaced the service, and nothing said so.
+#[test]
+fn address_and_service_of_one_name_are_reported_on_a_host_that_has_both() {
+    const CLASH: &str = "both a service and an address named web";
+    let Some(site) = Site::new() else { return };
+    let service = site.start("a", "run", "--forever -- sleep 1000", "child_started");
+    drop([site.start_address("b", "standby"), site.start("a", "run", "-- true", "standby")]);
+    // All processes share one log.
+    assert!(!service.stderr().contains(CLASH), "{}", service.stderr());
+    let address = site.start_address("a", "standby");
+    poll_until("the report", || address.stderr().contains(CLASH).then_some(()));
 }
 
 /// Regression: the backstop, the helper process that cleans up if the supervisor dies, still

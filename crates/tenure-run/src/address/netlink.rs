@@ -17,6 +17,7 @@ const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
 const RTM_NEWLINK: u16 = 16;
 const RTM_GETLINK: u16 = 18;
+const RTM_SETLINK: u16 = 19;
 const RTM_NEWADDR: u16 = 20;
 const RTM_DELADDR: u16 = 21;
 const RTM_GETADDR: u16 = 22;
@@ -33,6 +34,10 @@ const AF_INET6: u8 = 10;
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
 const IFA_CACHEINFO: u16 = 6;
+// Device attributes, each nested in the one before.
+const IFLA_AF_SPEC: u16 = 26;
+const IFLA_INET_CONF: u16 = 1;
+const IPV4_DEVCONF_PROMOTE_SECONDARIES: u16 = 20;
 /// Address flag: skip duplicate address detection, so the address is usable at once.
 const IFA_F_NODAD: u8 = 0x02;
 /// Device flag: it is up and has a carrier.
@@ -83,11 +88,22 @@ impl NetlinkSocket {
         self.request(RTM_DELADDR, 0, &encode_address(address, index))
     }
 
+    /// Turns on a device's `promote_secondaries`. Unlike `/proc/sys`, netlink is writable in a
+    /// container and under `ProtectKernelTunables=`.
+    pub(super) fn promote_secondaries(&mut self, index: u32) -> io::Result<()> {
+        let mut value = 1u32.to_ne_bytes().to_vec();
+        for kind in [IPV4_DEVCONF_PROMOTE_SECONDARIES, IFLA_INET_CONF, AF_INET.into()] {
+            let inner = std::mem::take(&mut value);
+            push_attribute(&mut value, kind, &inner);
+        }
+        let mut body = ifinfomsg(index);
+        push_attribute(&mut body, IFLA_AF_SPEC, &value);
+        self.request(RTM_SETLINK, 0, &body)
+    }
+
     /// Whether a device is up and has a carrier.
     pub(super) fn has_link(&mut self, index: u32) -> io::Result<bool> {
-        // `ifinfomsg`: family and type, index, flags, change mask.
-        let body = [0, index, 0, 0].map(u32::to_ne_bytes).concat();
-        self.send(RTM_GETLINK, 0, &body)?;
+        self.send(RTM_GETLINK, 0, &ifinfomsg(index))?;
         for (kind, body) in split_messages(&self.recv()?) {
             match (kind, body.get(8..).and_then(<[u8]>::first_chunk)) {
                 (NLMSG_ERROR, _) => check_ack(body)?,
@@ -157,6 +173,11 @@ impl NetlinkSocket {
 fn check_ack(body: &[u8]) -> io::Result<()> {
     let code = body.first_chunk().map_or(0, |code| i32::from_ne_bytes(*code));
     if code == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(-code)) }
+}
+
+/// Family and type, index, flags, change mask.
+fn ifinfomsg(index: u32) -> Vec<u8> {
+    [0, index, 0, 0].map(u32::to_ne_bytes).concat()
 }
 
 fn ifaddrmsg(family: u8, length: u8, flags: u8, index: u32) -> Vec<u8> {

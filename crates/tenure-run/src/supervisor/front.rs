@@ -8,7 +8,7 @@ use rustix::{
 };
 use tenure_command::{
     error::{CliResult, Exit, Failure},
-    process::from_pid,
+    process::{from_pid, to_pid},
 };
 
 use crate::{
@@ -56,8 +56,7 @@ impl FrontHandle {
             _ => None,
         });
         let pid = from_pid(parent);
-        // A group outside this PID namespace cannot be joined: with 0, the command gets its own.
-        let front_group = process_tree::group_of(pid).unwrap_or(0);
+        let front_group = process_tree::group_of(pid).and_then(to_pid);
         let inherited =
             InheritedState { stdin, is_on_terminal, front_pid: pid, front_group, signal_mask };
         Ok((

@@ -12,7 +12,7 @@ use tenure_quorum::clock;
 
 use super::{front::FrontHandle, safeguards::Safeguards};
 use crate::{
-    address::Addresses,
+    address::{Addresses, is_device_unavailable},
     children::{ChildKind, Children},
     environment::HookContext,
     ipc::Message,
@@ -124,11 +124,9 @@ impl Workload {
                 Ok(())
             }
             Err(_) if is_too_late => Err(Input::StartFailed(LOST)),
-            Err(error) if error.kind() == io::ErrorKind::NetworkDown => {
-                Err(self.lose_addresses(&error))
-            }
+            Err(error) if is_device_unavailable(&error) => Err(self.lose_addresses(&error)),
             Err(error) => {
-                let advice = "check the device (ip link), then start it again";
+                let advice = "check the device (ip address), then start it again";
                 let summary = "this host cannot have the address of the leader";
                 self.failure = Some(Failure::io(summary, &error, advice));
                 Err(Input::StartFailed(FAILED))
