@@ -425,7 +425,7 @@ impl Supervisor {
                     let is_command = self.workload.children.command_pid() == Some(pid);
                     if is_command
                         && is_terminal_stop(signal)
-                        && self.workload.children.has_terminal()
+                        && self.workload.children.is_on_terminal()
                     {
                         self.workload.front.send(&Message::Stopped);
                     }

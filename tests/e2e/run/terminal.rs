@@ -173,6 +173,18 @@ fn ctrl_z_stops_the_calling_script_too() {
     assert_eq!(code, Some(7), "{transcript}");
 }
 
+/// Regression: only the command stopped, so the shell never took the terminal back.
+#[test]
+fn ctrl_z_stops_tenure_too_with_foreground() {
+    let program = env!("CARGO_BIN_EXE_tenure");
+    let start =
+        format!("{program} run demo --foreground -- sh -c 'echo up; read line; exit $line'\n");
+    let dialogue = [("", start.as_str()), ("up\r\n", "\u{1a}"), ("topped", "fg; exit $?\n7\n")];
+    let (code, transcript) =
+        run_shell_on_terminal("exec timeout --foreground -s KILL 60 sh -i", &dialogue);
+    assert_eq!(code, Some(7), "{transcript}");
+}
+
 /// Regression: a job that exited in the background took the terminal from the shell, which then
 /// exited too.
 #[test]
