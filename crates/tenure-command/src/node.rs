@@ -58,7 +58,14 @@ pub fn local_peer(peers: &[(NodeName, String)], flag: &str) -> CliResult<NodeNam
                 Some(_) => String::from("several of their addresses are on this machine"),
                 None => format!("none is called {host_name}, and no address is on this machine"),
             },
-            format!("give its name with {flag}"),
+            if first.is_none() && peers.iter().any(|(_, address)| is_host_name(address)) {
+                format!(
+                    "make its host name resolve to this machine, in DNS or /etc/hosts; or give its \
+                     name with {flag}"
+                )
+            } else {
+                format!("give its name with {flag}")
+            },
         )),
     }
 }
@@ -88,7 +95,7 @@ pub fn start_failure(error: &NodeError) -> Failure {
             failure(Exit::Conflict, "give its new address: --advertise HOST:PORT")
         }
         NodeError::Storage(source) => storage_failure(source),
-        NodeError::Bind(source) => failure(bind_exit(source), bind_advice(source)),
+        NodeError::Bind(source) => failure(bind_exit(source), &bind_advice(source)),
         NodeError::Join { source, .. }
             if cluster_client::client_failure(source).exit == Exit::Denied =>
         {
@@ -115,16 +122,31 @@ fn bind_exit(error: &BindError) -> Exit {
     }
 }
 
-fn bind_advice(error: &BindError) -> &'static str {
-    match (error, bind_exit(error)) {
+fn bind_advice(error: &BindError) -> String {
+    let advice = match (error, bind_exit(error)) {
         (BindError::Tcp { .. }, Exit::Conflict) => {
             "stop the process that uses that port, or give another one with --listen"
         }
         (BindError::Tcp { .. }, Exit::Denied) => "give a port above 1023 with --listen",
+        (BindError::Tcp { address, .. }, _) if is_host_name(address) => {
+            return format!(
+                "make {} resolve to this machine, in DNS or /etc/hosts, and start the node again; or \
+                 give an address of this machine with --listen",
+                host(address)
+            );
+        }
         (BindError::Tcp { .. }, _) => "give an address of this machine with --listen",
         (_, Exit::Conflict) => "stop that process first",
         (_, _) => "give another data directory with --data-dir",
-    }
+    };
+    advice.to_owned()
+}
+
+/// Whether this is `NAME:PORT`, rather than an IP address or a malformed one.
+fn is_host_name(address: &str) -> bool {
+    address.split_once(':').is_some_and(|(host, port)| {
+        !host.is_empty() && host.parse::<IpAddr>().is_err() && port.parse::<u16>().is_ok()
+    })
 }
 
 fn storage_failure(error: &StorageError) -> Failure {

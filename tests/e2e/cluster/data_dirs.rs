@@ -438,3 +438,22 @@ fn directory_named_like_a_log_file_is_reported_as_a_directory() {
     let (_, stderr) = cluster.wait_for_exit("n1");
     assert!(stderr.contains("move that directory away"), "{stderr}");
 }
+
+/// Regression: a node whose own name was missing or stale was only told about `--listen` or `--id`.
+#[test]
+fn node_whose_name_does_not_resolve_points_to_the_resolver() {
+    let probe = Command::new("unshare").args(["-Urn", "true"]).status();
+    if !probe.is_ok_and(|status| status.success()) {
+        return crate::support::skip_test("lookups cannot be isolated: unshare -Urn fails");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    for (args, advice) in [
+        ("--id n1 --peers n1=missing.invalid:7400", "next: make missing.invalid resolve"),
+        ("--peers n1=missing.invalid:7400", "next: make its host name resolve"),
+        ("--id n1 --peers n1=[fd00::1]:7400", "next: give an address of this machine"),
+    ] {
+        let node = format!("node {args} --insecure-listen --data-dir {}", dir.path().display());
+        let stderr = tenure(&node).started_by("unshare -Urn").run().err;
+        assert!(stderr.contains(advice), "{stderr}");
+    }
+}
