@@ -43,3 +43,18 @@ fn operator_actions_are_logged_with_their_caller() {
         assert!(!log.contains("secret"), "{log}");
     }
 }
+
+/// Regression: each retry had a line of its own.
+#[test]
+fn action_that_is_retried_during_an_outage_is_logged_once() {
+    let mut cluster = ClusterSpec::new(2).without_candidates().start();
+    super::work_views::wait_for_work_reports(&|args| cluster.tenure(args));
+    cluster.kill("n2");
+    // A node gives up on a write after a few seconds, and the client sends it again.
+    cluster.tenure_at("n1", "config set first value --timeout 8s").run();
+    cluster.tenure_at("n1", "config set second value --timeout 2s").run();
+    let log = poll_until("the second action in the log", || {
+        Some(cluster.process("n1").stderr()).filter(|log| log.contains(r#"subject="second""#))
+    });
+    assert_eq!(log.matches(r#"subject="first""#).count(), 1, "{log}");
+}

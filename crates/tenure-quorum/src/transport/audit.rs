@@ -2,13 +2,17 @@
 //! to.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
 };
 
-use tenure_core::ledger::{
-    Command, Outcome, Refusal,
-    records::{Condition, Operation},
+use tenure_core::{
+    RequestId,
+    ledger::{
+        Command, Outcome, Refusal,
+        records::{Condition, Operation},
+    },
 };
 use tenure_replica::{MemberRequest, WriteRequest};
 
@@ -17,6 +21,27 @@ use crate::wire::{ClientFrame, ClientRequest, NodeFrame, Reply};
 
 /// Maximum number of one client's actions that wait for their outcome.
 const MAX_PENDING: usize = 64;
+/// For this long, a retry is logged only if it has a new outcome.
+const RETRY_WINDOW: Duration = Duration::from_secs(60);
+
+/// The request, action, subject and outcome of a line. A retry may have another client address.
+type LineKey = (RequestId, String, String, &'static str);
+
+/// The latest lines of all connections, oldest first.
+static RECENT_LINES: Mutex<VecDeque<(Instant, LineKey)>> = Mutex::new(VecDeque::new());
+
+/// Remembers a line. Returns `false` if it repeats a recent one.
+fn is_new_line(key: LineKey) -> bool {
+    let mut lines = RECENT_LINES.lock().unwrap_or_else(PoisonError::into_inner);
+    if lines.iter().any(|(at, known)| *known == key && at.elapsed() < RETRY_WINDOW) {
+        return false;
+    }
+    if lines.len() >= MAX_PENDING {
+        lines.pop_front();
+    }
+    lines.push_back((Instant::now(), key));
+    true
+}
 
 /// An operator action in progress. It is logged when it is dropped, so a caller cannot hide it by
 /// disconnecting.
@@ -25,6 +50,8 @@ pub struct OperatorAction {
     action: String,
     subject: String,
     caller: String,
+    /// The id that a client's retries share.
+    request: Option<RequestId>,
     /// `None` if the request was not submitted, and the client will repeat it.
     outcome: Option<&'static str>,
 }
@@ -37,6 +64,7 @@ impl OperatorAction {
             action: action.to_owned(),
             subject: subject.to_owned(),
             caller: caller.to_owned(),
+            request: None,
             outcome: Some("unknown"),
         }
     }
@@ -60,7 +88,9 @@ impl OperatorAction {
 
 impl Drop for OperatorAction {
     fn drop(&mut self) {
-        if let Self { action, subject, caller, outcome: Some(outcome) } = &*self {
+        if let Self { action, subject, caller, request, outcome: Some(outcome) } = &*self
+            && request.is_none_or(|id| is_new_line((id, action.clone(), subject.clone(), outcome)))
+        {
             tracing::info!(target: "tenure::audit", action, subject, caller, outcome, "operator action");
         }
     }
@@ -75,7 +105,10 @@ impl PendingActions {
         if let Some((action, subject)) = describe(&frame.question)
             && !is_own_process(conn)
         {
-            let action = OperatorAction::begin(action, &subject, &caller(conn));
+            let mut action = OperatorAction::begin(action, &subject, &caller(conn));
+            if let ClientRequest::Wish { request, .. } = frame.question {
+                action.request = Some(request);
+            }
             let mut pending = self.lock();
             pending.insert(frame.number, action);
             if pending.len() > MAX_PENDING {
