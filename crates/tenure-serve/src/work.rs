@@ -101,14 +101,21 @@ pub fn field(work: Option<WorkView<'_>>, now: WallTime) -> Value {
 }
 
 /// A job in a list of jobs. An error is the reason why its record is unreadable.
-pub fn job(name: &ElectionName, job: Result<&Job, &str>, with_runs: bool, now: WallTime) -> Value {
+pub fn job(
+    name: &ElectionName,
+    job: Result<&Job, &str>,
+    is_paused: bool,
+    with_runs: bool,
+    now: WallTime,
+) -> Value {
     let job = match job {
         Ok(job) => job,
         Err(error) => {
             return json!({ "election": name, "state": "unreadable", "problem": true, "error": error });
         }
     };
-    let head = json!({ "election": name, "problem": job.health(now).is_problem() });
+    let head =
+        json!({ "election": name, "problem": job.health(now).is_problem(), "paused": is_paused });
     let mut value = with(head, job_summary(job, now));
     if with_runs {
         value["runs"] = job.runs().iter().map(|record| run(record, now)).collect();

@@ -11,6 +11,7 @@ use tokio::{runtime::Builder, task::JoinSet};
 
 use super::work_views::one_node;
 use crate::support::{
+    DEMO,
     browser::Browser,
     prometheus::poll_until,
     web::HttpClient,
@@ -109,6 +110,37 @@ fn pause_excuses_a_vacancy_and_an_overdue_job_but_no_failure() {
         tenure("resume").ok();
         tenure("check").run().expect(2);
     }
+}
+
+/// Regression: `jobs` said "succeeded", `check` said OK for a service that was down, and a lock
+/// with `-n` waited for seconds and then blamed the store.
+#[test]
+fn every_view_names_a_pause() {
+    let cluster = one_node();
+    cluster.tenure("run report --once-per v1 -- true").ok();
+    cluster.tenure("lock import -- true").ok();
+    let service = Wrapper::with_args(&cluster, "w", "--forever", SLEEPER);
+    service.wait_for_output("runs");
+    for name in ["report", "import", DEMO] {
+        cluster.tenure(&format!("pause {name}")).ok();
+    }
+
+    for args in ["jobs", "jobs report"] {
+        let text = cluster.tenure(args).ok().out;
+        assert!(text.contains(", paused"), "{text}");
+    }
+    let web = HttpClient::of(&cluster, "n1");
+    assert_eq!(cluster.tenure("jobs --json").ok().json()[0]["paused"], true);
+    assert_eq!(web.get("/v1/jobs").ok()["jobs"][0]["paused"], true);
+    assert_eq!(web.get("/v1/jobs/report").ok()["paused"], true);
+
+    let refused = cluster.tenure("lock import -n -- true").run().expect(123);
+    refused.assert_error(&["import is paused", "tenure resume import"]);
+
+    cluster.tenure(&format!("evict {DEMO} --yes")).ok();
+    service.wait_for("refused");
+    let check = cluster.tenure(&format!("check {DEMO}")).run().expect(1).out;
+    assert!(check.contains("is paused and has lost its leader"), "{check}");
 }
 
 #[test]

@@ -40,7 +40,8 @@ const EXITS: [(&str, &str); 4] = [
 ///
 /// Prints one line, with performance data after a `|`, and exits with a Nagios code. Without an
 /// election it checks the quorum. A job is OK after a success and during a run, and a lock also
-/// while it is free. A paused election may be vacant or overdue.
+/// while it is free. A paused job may be overdue. A paused service is a warning while its
+/// instances wait without a leader.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue_with_codes(
     &[
@@ -286,10 +287,17 @@ fn evaluate_leadership(info: &ElectionInfo<'_>, args: &CheckArgs, now: WallTime)
     perf_data.extend(sighting.view.leader().map(|leader| metric("token", leader.token.get())));
     perf_data.extend(standby_count.map(|waiting| metric("standbys", waiting)));
     perf_data.extend(ended_count.map(|ended| metric("changes", ended)));
+    // Starts of a job are meant to wait during a pause.
+    let is_awaited = detail.is_some_and(|detail| detail.line.candidates > 0)
+        && !info.work.is_some_and(WorkView::is_intermittent);
     let (state, text) = match &sighting.view {
         View::Unknown => {
             let reason = sighting.reason.as_deref().unwrap_or("no quorum answers");
             (CheckState::Unknown, format!("who leads {election} is not known: {reason}"))
+        }
+        View::Vacant if paused && is_awaited => {
+            let advice = format!("its candidates wait for tenure resume {election}");
+            (CheckState::Warning, format!("{election} is paused and has lost its leader: {advice}"))
         }
         View::Vacant if paused => {
             (CheckState::Ok, format!("nobody leads {election}, and it is paused"))

@@ -1,5 +1,7 @@
 //! `tenure jobs`: the last result of every job, or the runs of one.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use tenure_command::{
     cluster::Cluster,
@@ -68,10 +70,11 @@ pub(crate) async fn run(args: &JobsArgs, global: &GlobalArgs, output: Output) ->
 async fn show_all(prefix: &str, global: &GlobalArgs, output: Output) -> CliResult<()> {
     let mut objects = Vec::new();
     for target in targets::all(global)? {
+        let mut paused = BTreeSet::new();
         let mut jobs = match &target {
             Target::Store(url) => work::list(url, prefix, global).await?.into_iter().collect(),
             Target::Cluster(cluster) => {
-                let Some(jobs) = list(cluster, prefix, global).await? else {
+                let Some(jobs) = list(cluster, prefix, &mut paused, global).await? else {
                     output.info(NOT_UPGRADED);
                     continue;
                 };
@@ -82,8 +85,8 @@ async fn show_all(prefix: &str, global: &GlobalArgs, output: Output) -> CliResul
         shared::sort_jobs(&mut jobs, now);
         if output.json {
             objects.extend(jobs.iter().map(|(name, record)| {
-                let mut job =
-                    shared::job(name, record.as_ref().map_err(String::as_str), false, now);
+                let record = record.as_ref().map_err(String::as_str);
+                let mut job = shared::job(name, record, paused.contains(name), false, now);
                 json::insert_target(&mut job, target.json_label(global).as_deref());
                 job
             }));
@@ -93,7 +96,7 @@ async fn show_all(prefix: &str, global: &GlobalArgs, output: Output) -> CliResul
         if jobs.is_empty() {
             output.info("no jobs yet; tenure run NAME --once-per 1d -- COMMAND runs one");
         } else {
-            output.data(&jobs_table(&jobs, now, output.styler()))?;
+            output.data(&jobs_table(&jobs, &paused, now, output.styler()))?;
         }
         for error in jobs.iter().filter_map(|(_, record)| record.as_ref().err()) {
             output.info(error);
@@ -105,10 +108,11 @@ async fn show_all(prefix: &str, global: &GlobalArgs, output: Output) -> CliResul
     Ok(())
 }
 
-/// None if the cluster is too old to keep run records.
+/// None if the cluster is too old to keep run records. Adds the paused jobs to `paused`.
 async fn list(
     cluster: &Cluster,
     prefix: &str,
+    paused: &mut BTreeSet<ElectionName>,
     global: &GlobalArgs,
 ) -> CliResult<Option<Vec<JobEntry>>> {
     let client = ClusterClient::connect(cluster, global.request_timeout()).await?;
@@ -120,6 +124,7 @@ async fn list(
         let (summaries, has_more) = page.map_err(|error| cluster_client::client_failure(&error))?;
         query.after = summaries.last().map(|summary| summary.election.clone());
         for summary in summaries {
+            paused.extend(summary.paused.then(|| summary.election.clone()));
             jobs.extend(record_of(&summary)?.map(|record| (summary.election, record)));
         }
         if !has_more || query.after.is_none() {
@@ -141,12 +146,13 @@ fn record_of(summary: &ElectionSummary) -> CliResult<Option<JobRecord>> {
 
 async fn show_one(name: &ElectionName, global: &GlobalArgs, output: Output) -> CliResult<()> {
     let target = targets::resolve(name, global).await?;
-    let record = match &target {
-        Target::Store(url) => work::read(url, name, global).await?,
+    let (record, is_paused) = match &target {
+        Target::Store(url) => (work::read(url, name, global).await?, false),
         Target::Cluster(cluster) => {
             let client = ClusterClient::connect(cluster, global.request_timeout()).await?;
             client.confirm_with_quorum().await?;
-            record_of(&client.summary(name).await?.line)?
+            let summary = client.summary(name).await?.line;
+            (record_of(&summary)?, summary.paused)
         }
     };
     let record = record.ok_or_else(|| {
@@ -156,17 +162,23 @@ async fn show_one(name: &ElectionName, global: &GlobalArgs, output: Output) -> C
     })?;
     let now = clock::wall_time();
     if output.json {
-        let mut job = shared::job(name, record.as_ref().map_err(String::as_str), true, now);
+        let mut job =
+            shared::job(name, record.as_ref().map_err(String::as_str), is_paused, true, now);
         json::insert_target(&mut job, target.json_label(global).as_deref());
         return output.data(&json::text(&job));
     }
     match &record {
-        Ok(job) => output.data(&runs_table(name, job, now, output.styler())),
+        Ok(job) => output.data(&runs_table(name, job, is_paused, now, output.styler())),
         Err(error) => output.data(&escape_invisible(error)),
     }
 }
 
-fn jobs_table(jobs: &[JobEntry], now: WallTime, styler: Styler) -> String {
+fn jobs_table(
+    jobs: &[JobEntry],
+    paused: &BTreeSet<ElectionName>,
+    now: WallTime,
+    styler: Styler,
+) -> String {
     let row = |(name, record): &JobEntry| {
         let last = record.as_ref().ok().and_then(|job| Some((job, shared::summary_run(job)?)));
         let Some((job, run)) = last else {
@@ -189,15 +201,22 @@ fn jobs_table(jobs: &[JobEntry], now: WallTime, styler: Styler) -> String {
             time::format_utc(run.started, now),
             duration(run, now),
             last_success(job, now),
-            result + &work::missed_note(job, now),
+            result + &work::missed_note(job, now) + &paused_note(paused.contains(name), styler),
         ]
     };
     let rows: Vec<_> = jobs.iter().map(row).collect();
     human::table(&["job", "host", "started", "took", "last success", "result"], &rows, styler)
 }
 
-fn runs_table(name: &ElectionName, job: &Job, now: WallTime, styler: Styler) -> String {
-    let state = WorkSummary::new(WorkView::Job(job), now).styled(styler);
+fn runs_table(
+    name: &ElectionName,
+    job: &Job,
+    is_paused: bool,
+    now: WallTime,
+    styler: Styler,
+) -> String {
+    let state =
+        WorkSummary::new(WorkView::Job(job), now).styled(styler) + &paused_note(is_paused, styler);
     let expected =
         job.expect_every().map(|every| format!("   expected every {}", time::span(every)));
     let row = |run: &Run| {
@@ -226,6 +245,10 @@ fn runs_table(name: &ElectionName, job: &Job, now: WallTime, styler: Styler) -> 
         expected.unwrap_or_default(),
         human::table(&head, &rows, styler)
     )
+}
+
+fn paused_note(is_paused: bool, styler: Styler) -> String {
+    if is_paused { format!(", {}", styler.warning("paused")) } else { String::new() }
 }
 
 fn format_result(run: &Run, styler: Styler) -> String {
@@ -283,11 +306,12 @@ mod tests {
         .map(|(name, record)| (name.parse().unwrap(), record))
         .into();
         shared::sort_jobs(&mut jobs, minute(30));
-        insta::assert_snapshot!(jobs_table(&jobs, minute(30), Styler::default()), @r"
+        let paused = BTreeSet::from(["b-late".parse().unwrap()]);
+        insta::assert_snapshot!(jobs_table(&jobs, &paused, minute(30), Styler::default()), @r"
         job        host  started    took   last success  result
         d-foreign  -     -          -      -             unreadable
         c-failed   db1   00:20:00Z  1m 0s  19m 0s ago    failed with code 3
-        b-late     db1   00:10:00Z  1m 0s  19m 0s ago    overdue
+        b-late     db1   00:10:00Z  1m 0s  19m 0s ago    overdue, paused
         a-good     db1   00:10:00Z  1m 0s  19m 0s ago    succeeded
         ");
     }

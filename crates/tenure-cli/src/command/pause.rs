@@ -11,9 +11,11 @@ use tenure_command::{
 };
 use tenure_core::{ElectionName, ledger::Command};
 
-/// Stop electing new leaders; the current one stays
+/// Stop electing new leaders, even if the current one fails
 ///
-/// A paused election raises no alert for being vacant or overdue.
+/// The current leader keeps its tenure. If it loses that, for example in a quorum outage or a crash
+/// loop, nobody leads until `tenure resume`, not even the same instance. `tenure check` then warns,
+/// but a paused election raises no alert for being vacant or overdue.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[("tenure pause billing", "until tenure resume billing")],

@@ -1,6 +1,9 @@
 //! Turns events from the store thread into state machine inputs and messages for the user.
 
-use tenure_command::{error::Exit, output::time};
+use tenure_command::{
+    error::{Exit, Failure},
+    output::time,
+};
 use tenure_core::{Sighting, View, job::Mode};
 use tenure_quorum::clock;
 
@@ -44,11 +47,21 @@ impl Supervisor {
             StoreEvent::ReleaseUnacknowledged if phase == Phase::Releasing => {
                 event_log.emit(&candidacy.outage_event());
             }
-            // A `--no-wait` instance reports the reason at exit instead.
             StoreEvent::Paused if is_campaigning && will_wait => {
                 let election = &settings.election;
                 let reason = format!("the election is paused; run tenure resume {election}");
                 event_log.emit(&Event::Refused { reason });
+            }
+            // The slots are elections of their own, which may be free.
+            StoreEvent::Paused if is_campaigning && !candidacy.leader_tracker.has_slots => {
+                let election = &settings.election;
+                let failure = Failure::new(
+                    Exit::Unavailable,
+                    "not elected: nothing ran",
+                    format!("{election} is paused"),
+                    format!("tenure resume {election}"),
+                );
+                self.on_store_event(StoreEvent::Failed(failure));
             }
             StoreEvent::Unresponsive | StoreEvent::ReleaseUnacknowledged | StoreEvent::Paused => {}
             StoreEvent::Waiting(position, has_queue) => {

@@ -1,5 +1,7 @@
 //! `/v1/jobs` and `/v1/services`: the state of the jobs and services that run under elections.
 
+use std::collections::BTreeSet;
+
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use tenure_core::{ElectionName, View, work::Job};
@@ -33,24 +35,34 @@ pub(super) async fn list(
         now: clock::wall_time(),
         with_runs: target.non_empty_value("runs")?.unwrap_or(false),
     };
-    let (jobs, has_more) = find(source, &query, 1).await?;
+    let JobList { jobs, paused, has_more } = find(source, &query, 1).await?;
     let next_cursor =
         jobs.iter().map(|(name, _)| name).max().filter(|_| has_more && query.limit.is_none());
     let jobs = jobs.iter().map(|(name, job)| {
-        work::job(name, job.as_ref().map_err(String::as_str), query.with_runs, query.now)
+        let job = job.as_ref().map_err(String::as_str);
+        work::job(name, job, paused.contains(name), query.with_runs, query.now)
     });
     Ok(json!({ "jobs": jobs.collect::<Vec<_>>(), "more": has_more, "after": next_cursor }))
 }
 
-/// The jobs that match, problems first, and whether any were left out. Jobs that may raise an alert
-/// can fill up to `max_pages` pages of the query's limit.
+/// The result of [`find`].
+pub(super) struct JobList {
+    /// Problems first.
+    pub(super) jobs: Vec<JobEntry>,
+    paused: BTreeSet<ElectionName>,
+    pub(super) has_more: bool,
+}
+
+/// The jobs that match. Those that may raise an alert can fill up to `max_pages` pages of the
+/// query's limit.
 pub(super) async fn find(
     source: &ElectionSource,
     query: &JobQuery,
     max_pages: usize,
-) -> Result<(Vec<JobEntry>, bool), Problem> {
+) -> Result<JobList, Problem> {
     let is_optional = |(_, job): &JobEntry| job.as_ref().is_ok_and(|job| !job.may_alert(query.now));
     let mut jobs = Vec::new();
+    let mut paused = BTreeSet::new();
     let mut has_more = false;
     match source {
         ElectionSource::Quorum(client) => {
@@ -62,6 +74,7 @@ pub(super) async fn find(
                 query.after = summaries.last().map(|summary| summary.election.clone());
                 for summary in summaries {
                     ensure_current(&summary)?;
+                    paused.extend(summary.paused.then(|| summary.election.clone()));
                     let job = work::job_of(&summary).cloned();
                     jobs.extend(job.map(|job| (summary.election, Ok(job))));
                 }
@@ -84,12 +97,12 @@ pub(super) async fn find(
     let limit = alerting.min(page_len.saturating_mul(max_pages)).max(page_len);
     has_more |= jobs.len() > limit;
     jobs.truncate(limit);
-    Ok((jobs, has_more))
+    Ok(JobList { jobs, paused, has_more })
 }
 
 /// One job with all its runs.
 pub(super) async fn get(source: &ElectionSource, name: &ElectionName) -> Result<Value, Problem> {
-    let job = read(source, name).await?.ok_or_else(|| {
+    let (job, is_paused) = read(source, name).await?.ok_or_else(|| {
         Problem::new(
             StatusCode::NOT_FOUND,
             "no_job",
@@ -98,26 +111,27 @@ pub(super) async fn get(source: &ElectionSource, name: &ElectionName) -> Result<
             "GET /v1/jobs lists the jobs",
         )
     })?;
-    Ok(work::job(name, job.as_ref().map_err(String::as_str), true, clock::wall_time()))
+    Ok(work::job(name, job.as_ref().map_err(String::as_str), is_paused, true, clock::wall_time()))
 }
 
-/// The record of one job, or why it is unreadable. None if the election is not a job.
+/// The record of one job or why it is unreadable, and whether the job is paused. None if the
+/// election is not a job.
 pub(super) async fn read(
     source: &ElectionSource,
     name: &ElectionName,
-) -> Result<Option<Result<Job, String>>, Problem> {
+) -> Result<Option<(Result<Job, String>, bool)>, Problem> {
     match source {
         ElectionSource::Quorum(client) => {
             let Some(detail) = client.brief(name).await? else { return Ok(None) };
             ensure_current(&detail.line)?;
-            Ok(work::job_of(&detail.line).cloned().map(Ok))
+            Ok(work::job_of(&detail.line).map(|job| (Ok(job.clone()), detail.line.paused)))
         }
         ElectionSource::External(elector, _) => {
             match with_timeout(elector.job(name.as_str())).await? {
-                Ok(job) => Ok(job.map(Ok)),
+                Ok(job) => Ok(job.map(|job| (Ok(job), false))),
                 Err(tenure::Error::Work(
                     error @ tenure_core::backend::StoreError::Refused { .. },
-                )) => Ok(Some(Err(error.to_string()))),
+                )) => Ok(Some((Err(error.to_string()), false))),
                 Err(error) => Err(Problem::no_quorum(error)),
             }
         }

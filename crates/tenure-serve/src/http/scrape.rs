@@ -120,14 +120,15 @@ async fn read_jobs(
     snapshot.omits_jobs = true;
     if names.is_empty() {
         let query = JobQuery { limit: Some(MAX_JOBS), now: snapshot.now, ..JobQuery::default() };
-        if let Ok((jobs, has_more)) = jobs::find(source, &query, MAX_JOB_PAGES).await {
-            snapshot.jobs = jobs;
-            snapshot.omits_jobs = has_more;
+        if let Ok(list) = jobs::find(source, &query, MAX_JOB_PAGES).await {
+            snapshot.jobs = list.jobs;
+            snapshot.omits_jobs = list.has_more;
         }
         return;
     }
     for name in names {
         let Ok(record) = jobs::read(source, name).await else { return };
+        let record = record.map(|(record, _)| record);
         // The user of a service may have no right to read run records.
         let record = record.filter(|record| record.is_ok() || requested_elections.contains(name));
         snapshot.jobs.extend(record.map(|record| (name.clone(), record)));
