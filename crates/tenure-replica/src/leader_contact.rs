@@ -18,24 +18,16 @@ pub(crate) struct LeaderContact {
     last_contact: Moment,
     /// The term of the votes received, and the latest leader contact among those voters.
     voters_last_contact: Option<(u64, Moment)>,
-    /// Whether `last_contact` is a contact with a quorum leader, and not just this node's start.
-    had_contact: bool,
 }
 
 impl LeaderContact {
     pub(crate) fn new(start: Moment) -> Self {
-        Self { last_contact: start, voters_last_contact: None, had_contact: false }
+        Self { last_contact: start, voters_last_contact: None }
     }
 
     /// Called on a message from a quorum leader, or when this node stops being the leader.
     pub(crate) fn record_contact(&mut self, now: Moment) {
         self.last_contact = now;
-        self.had_contact = true;
-    }
-
-    /// The time since the last contact with a quorum leader. None if there was none since the start.
-    pub(crate) fn since_contact(&self, now: Moment) -> Option<Duration> {
-        self.had_contact.then(|| self.elapsed(now))
     }
 
     /// The time since the last contact, which this node sends with its vote.
@@ -75,9 +67,7 @@ mod tests {
     fn latest_leader_contact_of_any_voter_is_used() {
         let ms = Duration::from_millis;
         let mut contact = LeaderContact::new(at(100));
-        assert_eq!(contact.since_contact(at(200)), None);
         contact.record_contact(at(1_000));
-        assert_eq!(contact.since_contact(at(1_500)), Some(ms(500)));
         assert_eq!(contact.elapsed(at(1_500)), ms(500));
         contact.record_vote(7, Some(ms(400)), at(1_500));
         assert_eq!(contact.latest_before_election(7, at(1_500)), at(1_100));

@@ -8,6 +8,7 @@ mod handover;
 mod io;
 mod lag;
 mod leader;
+mod outage;
 mod pacing;
 mod peers;
 mod report;
@@ -51,6 +52,7 @@ use handover::Handover;
 pub use io::{Input, Now, Output, ReplicaRequest, ReplicaResponse, StartError};
 use lag::LagState;
 use leader::LeaderState;
+use outage::Availability;
 pub use snapshots::PendingSnapshot;
 use snapshots::SnapshotPolicy;
 
@@ -69,6 +71,7 @@ pub struct Replica {
     voters: Vec<NodeId>,
     mesh: Mesh,
     contact: QuorumContact,
+    availability: Availability,
     disk_latency: DiskLatency,
     lag: LagState,
     adaptive_timeout: AdaptiveTimeout,
@@ -159,6 +162,7 @@ impl Replica {
             apply_budget: config.changes_at_once,
             voters: Vec::new(),
             contact: QuorumContact::default(),
+            availability: Availability::default(),
             disk_latency: DiskLatency::default(),
             lag: LagState::default(),
             adaptive_timeout: AdaptiveTimeout::new(
@@ -388,6 +392,8 @@ impl Replica {
             // that a peer is down. Count only one tick, so that they are read before any timeout.
             self.next_tick = now.moment;
             self.adaptive_timeout.reset_leader_contact();
+            self.end_outage(now);
+            self.record_outage(now);
         }
         while self.next_tick <= now.moment {
             let timer_fires = self.consensus.ticks_until_action() == 1;

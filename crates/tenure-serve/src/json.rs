@@ -5,10 +5,13 @@ use std::{collections::BTreeMap, time::Duration};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tenure_core::{
-    ElectionName, Leader, Sighting, View, WallTime,
+    ElectionName, Leader, Sighting, Token, View, WallTime,
     ledger::{Event, EventKind},
+    work::EndCause,
 };
 use tenure_quorum::wire::{ClusterView, ElectionDetail, MemberView, Push};
+
+use crate::history::{Ending, downtime_before, endings};
 
 /// Merges two JSON objects.
 pub fn with(mut base: Value, other: Value) -> Value {
@@ -112,8 +115,7 @@ pub fn succession(detail: &ElectionDetail) -> Value {
         let since = ban.since.map(rfc3339);
         json!({ "id": ban.candidate, "length_ms": millis(ban.length), "since": since })
     });
-    let idle =
-        detail.line.sighting.view.leader().and_then(|leader| detail.idle_before(leader.token));
+    let token = detail.line.sighting.view.leader().map(|leader| leader.token);
     json!({
         "handover": detail.handover.as_ref().map(|to| json!({ "to": to })),
         "revoked": detail.revoked,
@@ -121,49 +123,29 @@ pub fn succession(detail: &ElectionDetail) -> Value {
         "banned": detail.banned,
         "bans": bans.collect::<Vec<_>>(),
         "gap_ms": detail.gap.map(millis),
-        "idle_ms": idle.map(millis),
+        "gap_cause": token.and_then(|token| gap_cause(detail, token)),
+        "idle_ms": token.and_then(|token| detail.idle_before(token)).map(millis),
     })
 }
 
-/// A tenure that ends within this time after an outage did not survive the outage.
-const OUTAGE_GRACE: Duration = Duration::from_secs(30);
-
-/// For each past tenure: the last time at which its holder is known to have led, and how long no
-/// node observed the election after that time. The quorum ends a tenure later, once its lease has
-/// certainly expired.
-pub fn witnessed(detail: &ElectionDetail) -> impl Iterator<Item = (WallTime, Option<Duration>)> {
-    let current = detail.line.sighting.view.leader().map(|leader| (leader.since, detail.gap));
-    let successors = detail.history.iter().skip(1).map(|next| (next.started, next.gap));
-    let successors = successors.chain(current).map(Some).chain(std::iter::repeat(None));
-    detail.history.iter().zip(successors).map(|(tenure, successor)| {
-        let last_alive_at = match successor {
-            Some((started, Some(gap))) => started.before(gap),
-            _ => tenure.ended,
-        };
-        let last_alive_at = last_alive_at.clamp(tenure.started, tenure.ended.max(tenure.started));
-        let outage = detail.outages.iter().find(|outage| {
-            // A resignation that waited for the quorum is stamped before the outage's end.
-            (tenure.started..tenure.ended).contains(&outage.since)
-                && last_alive_at.since(outage.until) <= OUTAGE_GRACE
-        });
-        let Some(outage) = outage else { return (last_alive_at, None) };
-        let led_until = outage.since.clamp(tenure.started, last_alive_at);
-        (led_until, Some(last_alive_at.max(outage.until).since(led_until)))
-    })
+fn gap_cause(detail: &ElectionDetail, token: Token) -> Option<EndCause> {
+    downtime_before(detail, token).map(|(cause, _)| cause)
 }
 
 /// Past tenures, oldest first.
 pub fn history(detail: &ElectionDetail) -> impl Iterator<Item = Value> {
-    detail.history.iter().zip(witnessed(detail)).map(|(tenure, (led_until, unobserved_time))| {
+    endings(detail).into_iter().map(|Ending { tenure, led_until, unknown, cause, .. }| {
         json!({
             "led_until": rfc3339(led_until),
-            "unknown_ms": unobserved_time.map(millis),
+            "unknown_ms": unknown.map(millis),
             "id": tenure.candidate,
             "token": tenure.token,
             "started": rfc3339(tenure.started),
             "ended": rfc3339(tenure.ended),
             "reason": tenure.reason.as_str(),
+            "cause": cause,
             "gap_ms": tenure.gap.map(millis),
+            "gap_cause": gap_cause(detail, tenure.token),
             "idle_ms": detail.idle_before(tenure.token).map(millis),
         })
     })

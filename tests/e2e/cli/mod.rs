@@ -6,6 +6,7 @@ mod client_env;
 mod dev;
 mod directory;
 mod fence;
+mod history;
 mod interrupted;
 pub(crate) mod job_alerts;
 mod lab;

@@ -95,7 +95,9 @@ pub(super) fn status_json(
     record: Option<&JobRecord>,
 ) -> serde_json::Value {
     let mut line = to_json(election, sighting, record);
-    for key in ["handover", "waiting", "banned", "bans", "gap_ms", "idle_ms", "history"] {
+    for key in
+        ["handover", "waiting", "banned", "bans", "gap_ms", "gap_cause", "idle_ms", "history"]
+    {
         line[key] = serde_json::Value::Null;
     }
     line["revoked"] = json!(false);

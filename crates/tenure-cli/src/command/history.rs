@@ -17,14 +17,16 @@ use tenure_command::{
 };
 use tenure_core::{ElectionName, WallTime};
 use tenure_quorum::{clock, wire::ElectionDetail};
+use tenure_serve::history::{downtime_before, endings};
 
 use super::external_store;
 
 /// List an election's former leaders, and why each one ended
 ///
-/// If a leader stopped responding, its tenure is counted until it was last seen. `unknown` marks
-/// time that no node witnessed, because the quorum was lost or all nodes were down. `idle` marks
-/// time in which no candidate was ready to lead; this does not count as failover.
+/// If a leader stopped responding, its tenure is counted until it was last seen. The fault that
+/// ended a tenure is in brackets: a quorum outage, a crash loop, or a failed check or hook.
+/// `unknown` marks time without a quorum, and is part of the next gap. `idle` marks time in which
+/// no candidate was ready to lead, for no known fault; this does not count as failover.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
@@ -82,23 +84,25 @@ pub(super) fn to_json(detail: &ElectionDetail) -> Vec<serde_json::Value> {
 }
 
 fn table(detail: &ElectionDetail, now: WallTime, styler: Styler) -> String {
-    let past: Vec<_> = detail.history.iter().zip(tenure_serve::json::witnessed(detail)).collect();
-    let rows: Vec<_> = past
-        .into_iter()
+    let rows: Vec<_> = endings(detail)
+        .iter()
         .rev()
-        .map(|(past, (led_until, unobserved_time))| {
-            let unobserved_time =
-                unobserved_time.map(|length| format!(", then {} unknown", time::span(length)));
+        .map(|ending| {
+            let past = ending.tenure;
+            let unknown =
+                ending.unknown.map(|length| format!(", then {} unknown", time::span(length)));
+            let idle = detail.idle_before(past.token).filter(|idle| !idle.is_zero());
             vec![
                 past.token.to_string(),
                 past.candidate.to_string(),
                 time::format_utc(past.started, now),
-                time::span(led_until.since(past.started)) + &unobserved_time.unwrap_or_default(),
-                match detail.idle_before(past.token).filter(|idle| !idle.is_zero()) {
-                    Some(idle) => format!("idle {}", time::span(idle)),
-                    None => past.gap.map_or_else(|| String::from("-"), time::span),
+                time::span(ending.led_until.since(past.started)) + &unknown.unwrap_or_default(),
+                match (downtime_before(detail, past.token), idle) {
+                    (Some((_, gap)), _) => time::span(gap),
+                    (None, Some(idle)) => format!("idle {}", time::span(idle)),
+                    (None, None) => past.gap.map_or_else(|| String::from("-"), time::span),
                 },
-                past.reason.as_str().to_owned(),
+                ending.describe(),
             ]
         })
         .collect();
@@ -172,6 +176,11 @@ mod tests {
         let outages = vec![Outage { since: second(51), until: second(56) }];
         let resigned = table(&ElectionDetail { outages, ..detail.clone() }, now, Styler::default());
         assert!(resigned.contains("00:00:50Z  1 s, then 5 s unknown"), "{resigned}");
+        assert!(resigned.contains("resigned (quorum outage)"), "{resigned}");
+        // Regression: a tenure that outlived a short outage counted as ended by it.
+        let outages = vec![Outage { since: second(50), until: second(52) }];
+        let survived = table(&ElectionDetail { outages, ..detail.clone() }, now, Styler::default());
+        assert!(!survived.contains("unknown"), "{survived}");
         let outages = vec![Outage { since: second(11), until: second(14) }];
         let table = table(&ElectionDetail { outages, ..detail }, now, Styler::default());
         assert_eq!(table.matches("unknown").count(), 1, "{table}");

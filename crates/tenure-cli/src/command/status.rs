@@ -19,13 +19,13 @@ use tenure_command::{
     targets::{self, Target},
 };
 use tenure_core::{
-    CandidateId, ElectionName, View, WallTime,
-    ledger::{Ban, PastTenure},
-    partitions::partition_name,
-    work::Job,
+    CandidateId, ElectionName, View, WallTime, ledger::Ban, partitions::partition_name, work::Job,
 };
 use tenure_quorum::{clock, wire::ElectionDetail};
-use tenure_serve::work::WorkView;
+use tenure_serve::{
+    history::{Ending, endings},
+    work::WorkView,
+};
 
 use super::{external_store, history, ls};
 use crate::work::{self, WorkSummary};
@@ -165,12 +165,11 @@ pub(crate) fn to_text(detail: &ElectionDetail, now: WallTime, styler: Styler) ->
         });
         lines.push(format!("  banned    {}", names.collect::<Vec<_>>().join(", ")));
     }
-    let recent_tenures: Vec<_> = detail
-        .history
+    let recent_tenures: Vec<_> = endings(detail)
         .iter()
         .rev()
         .take(MAX_RECENT_TENURES)
-        .map(|past| format_past_tenure(past, now))
+        .map(|ending| format_past_tenure(ending, now))
         .collect();
     if !recent_tenures.is_empty() {
         lines.push(format!(
@@ -210,13 +209,13 @@ fn format_ban(id: &CandidateId, ban: Option<&Ban>, now: WallTime) -> String {
     format!("{id}{}{}", length.unwrap_or_default(), since.unwrap_or_default())
 }
 
-fn format_past_tenure(past: &PastTenure, now: WallTime) -> String {
+fn format_past_tenure(ending: &Ending<'_>, now: WallTime) -> String {
     format!(
         "{} {} until {} {}",
-        past.token,
-        past.candidate,
-        time::format_utc(past.ended, now),
-        past.reason.as_str()
+        ending.tenure.token,
+        ending.tenure.candidate,
+        time::format_utc(ending.led_until, now),
+        ending.describe()
     )
 }
 
@@ -224,7 +223,11 @@ fn format_past_tenure(past: &PastTenure, now: WallTime) -> String {
 mod tests {
     use super::*;
     use std::time::Duration;
-    use tenure_core::{Leader, Revision, Sighting, Token, Value, ledger::EndReason, timing::Ttl};
+    use tenure_core::{
+        Leader, Revision, Sighting, Token, Value,
+        ledger::{EndReason, PastTenure},
+        timing::Ttl,
+    };
     use tenure_quorum::wire::{ElectionSummary, WaitingCandidate};
 
     const NOW: u64 = 1_795_240_990_000_000;
@@ -292,7 +295,7 @@ mod tests {
         billing   led by b (10.0.0.2:8080)   token 42   for 3 s   lease 5 s
           waiting   c   priority 0   rank 0
           banned    d for 1h 0m since 06:03:05Z
-          before    41 a until 06:03:07Z expired
+          before    41 a until 06:03:06Z expired
         ");
     }
 

@@ -60,11 +60,29 @@ pub struct PastTenure {
 /// A period in which the cluster may have had no quorum, so leadership was not observed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outage {
-    /// The last time at which a quorum is known to have worked. After a restart of all nodes that
-    /// is the time of the last log entry, because renewals are not written.
+    /// The last time at which a quorum is known to have worked.
     pub since: WallTime,
     /// When the next quorum leader took over.
     pub until: WallTime,
+}
+
+impl Outage {
+    const MAX_GRACE: Duration = Duration::from_secs(30);
+
+    /// Whether this tenure ended in the outage. Its leader was last heard from at `last_alive_at`.
+    ///
+    /// A leader that has lost its lease says so once it has reconnected, which looks like any other
+    /// resignation. The longer the outage, the longer that may take, and the less likely the lease
+    /// has survived. A leader that hands over afterwards still had its lease.
+    #[must_use]
+    pub fn has_ended(&self, tenure: &PastTenure, last_alive_at: WallTime) -> bool {
+        let grace = match tenure.reason {
+            EndReason::Transferred | EndReason::Evicted => Duration::ZERO,
+            _ => (self.until.since(self.since) / 2).min(Self::MAX_GRACE),
+        };
+        (tenure.started..tenure.ended).contains(&self.since)
+            && last_alive_at.since(self.until) <= grace
+    }
 }
 
 /// The past tenures of one election, oldest first. Histories take up most of a large ledger.

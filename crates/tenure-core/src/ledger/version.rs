@@ -30,6 +30,8 @@ impl Versions {
     pub const JOB_RUNS: u16 = 5;
     /// From this version on, runs name their schedule, and jobs keep their missed ticks.
     pub const SCHEDULES: u16 = 6;
+    /// From this version on, a gap includes the outage that caused it, and its cause is kept.
+    pub(super) const END_CAUSES: u16 = 6;
     /// From this version on, a campaign key may contain a negative lease id with a sign.
     pub(super) const SIGNED_LEASE_IDS: u16 = 3;
     /// From this version on, idle elections with a claimed slot are dropped last.

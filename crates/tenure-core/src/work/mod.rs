@@ -6,6 +6,7 @@
 //! **Invariant:** a record never decides who leads.
 //! **Invariant:** merging is idempotent, and a late report never replaces a newer one.
 
+mod downtime;
 mod failures;
 mod gaps;
 mod job;
@@ -16,6 +17,7 @@ mod tests;
 use core::{fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 
+pub use downtime::{Downtime, EndCause};
 pub use failures::{FailureHistory, FailureReason, ServiceFailure};
 pub use gaps::Gap;
 pub use job::{Deadline, Job, JobHealth, Run, RunReason, RunResult};
@@ -179,6 +181,10 @@ pub struct Work {
     /// The latest failures of a service.
     #[serde(default, skip_serializing_if = "FailureHistory::is_empty")]
     pub failures: FailureHistory,
+    /// Why tenures ended, and how long the election had no leader afterwards.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Downtime::is_empty")]
+    pub downtime: Downtime,
 }
 
 impl Work {
@@ -250,6 +256,7 @@ impl Work {
             is_lock: self.is_lock,
             was_lock: self.was_lock,
             failures: self.failures.clone(),
+            downtime: self.downtime.summary(),
         }
     }
 }

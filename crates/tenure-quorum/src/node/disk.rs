@@ -6,11 +6,16 @@ use std::{
     io,
     os::unix::fs::FileExt,
     path::Path,
-    sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+        mpsc::{Receiver, RecvTimeoutError, Sender, channel},
+    },
     thread::Builder,
     time::{Duration, Instant},
 };
 
+use tenure_core::WallTime;
 use tenure_replica::{DecodedSnapshot, PendingSnapshot, Persist, Snapshot, SnapshotTransfer};
 use thread_priority::{
     NormalThreadSchedulePolicy, ThreadPriority, ThreadPriorityOsValue, ThreadSchedulePolicy,
@@ -24,6 +29,9 @@ use crate::storage::{SnapshotWriter, Storage, StorageError};
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the disk gets a test write. Without it, a disk would hang unnoticed under an idle log.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// The target of the test writes. It holds [`tenure_replica::Replica::last_available`] in
+/// microseconds, as eight little-endian bytes. Only the history depends on it.
+const PROBE_FILE: &str = "last-quorum";
 
 /// Results from the background threads.
 #[derive(Debug)]
@@ -57,6 +65,7 @@ pub(super) struct DiskThreads {
     jobs_tx: Sender<SnapshotJob>,
     /// Disconnects when the log writer has ended.
     writer_exit: Receiver<()>,
+    probe: Arc<Probe>,
 }
 
 impl DiskThreads {
@@ -70,17 +79,28 @@ impl DiskThreads {
         let snapshots = storage.snapshot_writer();
         let snapshot_events = events.clone();
         let received_snapshots = storage.received_snapshot_writer();
-        let probe_file = open_probe_file(data_dir).ok();
+        let probe = Arc::new(Probe::open(data_dir));
+        let snapshot_probe = Arc::clone(&probe);
         // This thread is detached: its unfinished work is useless after shutdown.
         Builder::new().name(String::from("tenure-snapshot")).spawn(move || {
-            run_snapshot_jobs(&jobs, &snapshots, probe_file.as_ref(), &snapshot_events);
+            run_snapshot_jobs(&jobs, &snapshots, &snapshot_probe, &snapshot_events);
         })?;
         let (exit_tx, writer_exit) = channel();
         Builder::new().name(String::from("tenure-disk")).spawn(move || {
             run_log_writer(storage, &writes_rx, &events);
             drop(exit_tx);
         })?;
-        Ok(Self { received_snapshots, writes: Some(writes), jobs_tx, writer_exit })
+        Ok(Self { received_snapshots, writes: Some(writes), jobs_tx, writer_exit, probe })
+    }
+
+    /// At first, the value that the previous run has saved.
+    pub(super) fn last_available(&self) -> WallTime {
+        WallTime::from_micros(self.probe.last_available.load(Ordering::Relaxed))
+    }
+
+    /// The next test write saves this value.
+    pub(super) fn set_last_available(&self, at: WallTime) {
+        self.probe.last_available.store(at.as_micros(), Ordering::Relaxed);
     }
 
     pub(super) fn write(&self, persist: Persist) {
@@ -136,26 +156,39 @@ fn leave_real_time() {
     }
 }
 
-/// Opens a file without a name on the log's file system.
-fn open_probe_file(data_dir: &Path) -> io::Result<File> {
-    let path = data_dir.join("probe.tmp");
-    let file = File::create(&path)?;
-    fs::remove_file(path)?;
-    Ok(file)
+/// Test writes to [`PROBE_FILE`].
+#[derive(Debug)]
+struct Probe {
+    file: Option<File>,
+    last_available: AtomicU64,
 }
 
-/// Measures only the time. Errors are left to the log, whose writes matter.
-fn probe(file: Option<&File>, events: &UnboundedSender<DiskEvent>) {
-    let _ = events.send(DiskEvent::Probing(true));
-    let _ = file.map(|file| file.write_all_at(&[1], 0).and_then(|()| file.sync_data()));
-    let _ = events.send(DiskEvent::Probing(false));
+impl Probe {
+    fn open(data_dir: &Path) -> Self {
+        let path = data_dir.join(PROBE_FILE);
+        let saved = fs::read(&path).ok().and_then(|bytes| bytes.try_into().ok()).unwrap_or([0; 8]);
+        // The old file may belong to another user.
+        let _ = fs::remove_file(&path);
+        let file = File::create_new(&path).ok();
+        let _ = file.as_ref().map(|file| file.write_all_at(&saved, 0));
+        Self { file, last_available: u64::from_le_bytes(saved).into() }
+    }
+
+    /// Measures only the time. Errors are left to the log, whose writes matter.
+    fn run(&self, events: &UnboundedSender<DiskEvent>) {
+        let bytes = self.last_available.load(Ordering::Relaxed).to_le_bytes();
+        let write = |file: &File| file.write_all_at(&bytes, 0).and_then(|()| file.sync_data());
+        let _ = events.send(DiskEvent::Probing(true));
+        let _ = self.file.as_ref().map(write);
+        let _ = events.send(DiskEvent::Probing(false));
+    }
 }
 
 /// Also probes the disk, here so that no log write waits for a probe.
 fn run_snapshot_jobs(
     jobs: &Receiver<SnapshotJob>,
     snapshots: &SnapshotWriter,
-    probe_file: Option<&File>,
+    probe: &Probe,
     events: &UnboundedSender<DiskEvent>,
 ) {
     leave_real_time();
@@ -163,7 +196,7 @@ fn run_snapshot_jobs(
         let job = match jobs.recv_timeout(PROBE_INTERVAL) {
             Ok(job) => job,
             Err(RecvTimeoutError::Timeout) => {
-                probe(probe_file, events);
+                probe.run(events);
                 continue;
             }
             Err(RecvTimeoutError::Disconnected) => return,

@@ -127,13 +127,14 @@ impl Driver {
             ..Config::new(identity.node, identity.directory)
         };
         let seed = getrandom::u64().unwrap_or(identity.directory);
-        let replica = Replica::start(replica_config, restored, founding, seed, clock::now())
+        let mut replica = Replica::start(replica_config, restored, founding, seed, clock::now())
             .map_err(|source| NodeError::Log { directory: config.data_dir.clone(), source })?;
         let timer = Timer::new().map_err(|source| NodeError::Thread { source })?;
         let metadata_writer = storage.metadata_writer();
         let (disk_tx, disk_events) = unbounded_channel();
         let disk = DiskThreads::start(storage, &config.data_dir, disk_tx)
             .map_err(|source| NodeError::Thread { source })?;
+        replica.restore_last_available(disk.last_available());
         let mut driver = Self {
             replica,
             voter: Voter::new(clients, config.election_timeout),

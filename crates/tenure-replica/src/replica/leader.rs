@@ -1,9 +1,6 @@
 //! The quorum leader's duties: proposals, lease timers, read-index rounds and membership changes.
 
-use std::{
-    collections::{BTreeSet, VecDeque},
-    time::Duration,
-};
+use std::collections::{BTreeSet, VecDeque};
 
 use tenure_core::{
     Moment, NodeId, RequestId, WallTime,
@@ -53,6 +50,8 @@ pub(super) struct LeaderState {
     pub(super) peer_versions: PeerVersions,
     /// The outage that this term has ended, until it is proposed.
     pub(super) outage: Option<Outage>,
+    /// Writes are not stamped earlier than this, however long they have waited for a quorum.
+    pub(super) available_since: WallTime,
 }
 
 /// Write requests that this leader has appended but not yet committed.
@@ -91,6 +90,11 @@ impl UncommittedWrites {
 }
 
 impl LeaderState {
+    /// Whether writes have to wait, because an outage must precede them in the log.
+    pub(super) fn awaits_outage(&self) -> bool {
+        self.outage.is_some() && !self.has_applied_own_term
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Moment> {
         let timers = self.timers.next_deadline().filter(|_| self.has_applied_own_term);
         timers.into_iter().chain(self.close_queue.next_deadline()).min()
@@ -101,21 +105,15 @@ impl LeaderState {
 /// Renewals arrive every quarter of the TTL, so with a shorter TTL two of them would wait for the
 /// same heartbeat.
 const SHORT_LEASE_HEARTBEATS: u32 = 8;
-/// A shorter time without a quorum leader is an ordinary election, not an outage.
-const MIN_OUTAGE: Duration = Duration::from_secs(5);
 
 impl Replica {
     pub(super) fn start_leading(&mut self, now: Now) {
         self.adaptive_timeout.on_elected();
         let last_leader_contact =
             self.leader_contact.latest_before_election(self.raft_state.term, now.moment);
-        let outage = match self.leader_contact.since_contact(now.moment) {
-            Some(elapsed) if elapsed < MIN_OUTAGE => None,
-            Some(elapsed) => Some(Outage { since: now.wall.before(elapsed), until: now.wall }),
-            None => Some(Outage { since: WallTime::default(), until: now.wall }),
-        };
         self.leader_state = Some(LeaderState {
-            outage,
+            outage: None,
+            available_since: now.wall,
             timers: LeaseTimers::start(
                 self.config.drift,
                 &self.ledger,
@@ -133,10 +131,12 @@ impl Replica {
             voter_state: VoterState::start(now.moment),
             peer_versions: PeerVersions::default(),
         });
+        self.end_outage(now);
     }
 
     /// Runs the quorum leader's pending work.
     pub(super) fn run_leader_tasks(&mut self, now: Now) {
+        self.record_outage(now);
         let Some(leader_state) = &mut self.leader_state else { return };
         leader_state.revocations.on_applied(self.consensus.applied());
         let mut due = if leader_state.has_applied_own_term {
@@ -153,26 +153,8 @@ impl Replica {
         for command in other_commands {
             self.propose_or_retry(command, now);
         }
-        self.record_outage(now);
         self.drive_read_rounds(now);
         self.change_members(now);
-    }
-
-    /// Records the outage for the history. This is best effort: no decision depends on it.
-    fn record_outage(&mut self, now: Now) {
-        let Some(leader_state) =
-            self.leader_state.as_mut().filter(|leader_state| leader_state.has_applied_own_term)
-        else {
-            return;
-        };
-        leader_state.outage.take_if(|_| self.ledger.sessions().next().is_none());
-        // A cluster that went down right after bootstrap has to raise its version first.
-        let is_supported = |outage: &mut Outage| {
-            Command::RecordOutage(*outage).min_version() <= self.ledger.version()
-        };
-        if let Some(outage) = leader_state.outage.take_if(is_supported) {
-            self.propose(None, now.wall, Command::RecordOutage(outage));
-        }
     }
 
     fn ends_a_tenure(&self, command: &Command) -> bool {
@@ -239,7 +221,7 @@ impl Replica {
     /// Proposes the queued client writes as one append.
     pub(super) fn propose_writes(&mut self) {
         let Some(leader_state) = &mut self.leader_state else { return };
-        if leader_state.proposals.is_empty() {
+        if leader_state.proposals.is_empty() || leader_state.awaits_outage() {
             return;
         }
         let proposals = std::mem::take(&mut leader_state.proposals);
@@ -266,6 +248,7 @@ impl Replica {
     pub(super) fn on_write_request(&mut self, from: NodeId, write: ForwardedWrite, now: Now) {
         let Some(leader_state) = &mut self.leader_state else { return };
         let ForwardedWrite { request, at, wish: write } = write;
+        let at = at.max(leader_state.available_since);
         match write {
             WriteRequest::Command(command) => {
                 let proposal = Proposal { request: Some(request), at, command };

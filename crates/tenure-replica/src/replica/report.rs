@@ -169,5 +169,6 @@ impl Replica {
             self.contact.on_quorum_confirmed(at, self.consensus.committed());
         }
         self.contact.on_applied(self.consensus.applied());
+        self.track_availability(now);
     }
 }

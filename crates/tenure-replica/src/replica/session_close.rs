@@ -93,6 +93,9 @@ impl Replica {
             return;
         }
         leader_state.close_queue.retry_at = None;
+        if leader_state.awaits_outage() {
+            return;
+        }
         let limit = IN_FLIGHT_FACTOR * self.config.changes_at_once;
         let applied = self.consensus.applied();
         let (batch, elections) = leader_state.close_queue.take_batch(applied, limit, &self.ledger);

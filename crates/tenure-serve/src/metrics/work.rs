@@ -1,13 +1,16 @@
 //! Metrics of jobs and services.
 
+use std::sync::atomic::AtomicU64;
+
 use prometheus_client::metrics::{counter::Counter, family::Family, gauge::Gauge};
 use tenure_core::{
-    ElectionName, WallTime,
-    work::{Job, RunResult, ServiceStatus},
+    ElectionName, View, WallTime,
+    work::{EndCause, Job, RunResult, ServiceStatus, Work},
 };
+use tenure_quorum::wire::ElectionSummary;
 
 use super::{FloatGauge, Labels, MetricGroup, ScrapeSnapshot, label};
-use crate::work::WorkView;
+use crate::{http::UNKNOWN_CANDIDATES, work::WorkView};
 
 /// The gauges, which are set anew for each scrape.
 #[derive(Debug, Default)]
@@ -26,6 +29,7 @@ pub(super) struct WorkMetrics {
     restarts: Family<Labels, Gauge>,
     last_exit_code: Family<Labels, Gauge>,
     intermittent: Family<Labels, Gauge>,
+    downtime: Family<Labels, Counter<f64, AtomicU64>>,
 }
 
 impl WorkMetrics {
@@ -61,6 +65,9 @@ impl WorkMetrics {
         group.add("tenure_service_last_exit_code", help, self.last_exit_code.clone());
         let help = "1 for a job or lock that is in use; these change their leader often";
         group.add("tenure_election_intermittent", help, self.intermittent.clone());
+        let help = "Time without a leader by cause, counted when the next one is elected: \
+                    quorum_outage, crash_loop, crashed, check_failed or promote_failed";
+        group.add("tenure_downtime_seconds", help, self.downtime.clone());
     }
 
     pub(super) fn set(&self, snapshot: &ScrapeSnapshot) {
@@ -76,6 +83,7 @@ impl WorkMetrics {
             family.clear();
         }
         self.missed_ticks.clear();
+        self.downtime.clear();
         self.jobs_left_out.set(i64::from(snapshot.omits_jobs));
         for (name, job) in &snapshot.jobs {
             match job {
@@ -88,6 +96,7 @@ impl WorkMetrics {
             self.set_service(name, status, snapshot.now);
         }
         for summary in &snapshot.elections {
+            self.set_downtime(summary);
             let name = &summary.election;
             let is_own = snapshot.own_service.as_ref().is_some_and(|(own, _)| own == name);
             match WorkView::of(summary, snapshot.now) {
@@ -108,6 +117,22 @@ impl WorkMetrics {
             && snapshot.own_failures.is_failing(snapshot.now)
         {
             self.failing.get_or_create(&labels(name)).set(1);
+        }
+    }
+
+    /// The totals are in the ledger, so they are the same on every node and survive its restart.
+    fn set_downtime(&self, summary: &ElectionSummary) {
+        let work = summary.work.as_deref();
+        let is_recorded =
+            summary.candidates != UNKNOWN_CANDIDATES && !work.is_some_and(Work::is_intermittent);
+        // A node that has just started is still replaying its log.
+        if !is_recorded || summary.sighting.view == View::Unknown {
+            return;
+        }
+        for cause in EndCause::ALL {
+            let total = work.map(|work| work.downtime.total(cause)).unwrap_or_default();
+            let labels = [labels(&summary.election), vec![label("cause", cause.as_str())]].concat();
+            self.downtime.get_or_create(&labels).inc_by(total.as_secs_f64());
         }
     }
 
@@ -155,8 +180,6 @@ fn set_one(family: &Family<Labels, Gauge>, name: &ElectionName, key: &'static st
 
 #[cfg(test)]
 mod tests {
-    use tenure_core::work::Work;
-
     use super::{super::Metrics, *};
     use crate::work::tests::{NOW, add_run};
 

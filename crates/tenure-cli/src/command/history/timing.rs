@@ -14,8 +14,9 @@ use tenure_command::{
         json, time,
     },
 };
-use tenure_core::{ElectionName, NodeName, Token};
+use tenure_core::{ElectionName, NodeName, Token, work::EndCause};
 use tenure_quorum::wire::{ElectionDetail, FailoverTiming};
+use tenure_serve::history::downtime_before;
 
 use crate::command::each_node;
 
@@ -32,6 +33,8 @@ struct LeaderChange<'a> {
     reason: &'static str,
     /// How long no candidate was ready to take over; zero in a failover.
     idle_time: Duration,
+    /// The fault that left the election without a leader, and for how long.
+    downtime: Option<(EndCause, Duration)>,
     /// `None` for a node that was not running at the time.
     by_node: BTreeMap<NodeName, Option<FailoverTiming>>,
 }
@@ -103,6 +106,7 @@ fn collect_changes(reports: &[(NodeName, ElectionDetail)]) -> Vec<LeaderChange<'
                 previous_leader,
                 reason,
                 idle_time,
+                downtime: downtime_before(latest, token),
                 by_node,
             });
         }
@@ -129,6 +133,7 @@ fn to_json<'a>(change: &'a LeaderChange<'a>) -> impl Iterator<Item = Value> + 'a
             "previous": change.previous_leader,
             "reason": change.reason,
             "gap_ms": time::precise_millis(timing.gap),
+            "gap_cause": change.downtime.map(|(cause, _)| cause),
             "idle_ms": time::precise_millis(change.idle_time),
             "node": node,
         });
@@ -140,7 +145,8 @@ fn to_json<'a>(change: &'a LeaderChange<'a>) -> impl Iterator<Item = Value> + 'a
 }
 
 fn format_change(change: &LeaderChange<'_>, styler: Styler) -> String {
-    let LeaderChange { token, leader, previous_leader, reason, idle_time, by_node } = change;
+    let LeaderChange { token, leader, previous_leader, reason, idle_time, downtime, by_node } =
+        change;
     let first_timing = by_node.values().flatten().next();
     let mut gap = first_timing.map(|timing| time::span(timing.gap)).unwrap_or_default();
     if *reason == "expired" && by_node.values().flatten().any(|timing| timing.quorum_led.is_some())
@@ -163,13 +169,15 @@ fn format_change(change: &LeaderChange<'_>, styler: Styler) -> String {
         [vec![node.to_string()], times.to_vec()].concat()
     });
     let table = human::table(&head, &rows.collect::<Vec<_>>(), styler);
+    let summary = match downtime {
+        Some((cause, gap)) => format!("{} without a leader ({cause})", time::span(*gap)),
+        None if idle_time.is_zero() => format!("{gap} without a leader"),
+        None => format!("no failover, idle for {}", time::span(*idle_time)),
+    };
     if idle_time.is_zero() {
-        format!("{title}: {gap} without a leader\n{table}")
+        format!("{title}: {summary}\n{table}")
     } else {
-        format!(
-            "{title}: no failover, idle for {}; times count from when {leader} was ready\n{table}",
-            time::span(*idle_time)
-        )
+        format!("{title}: {summary}; times count from when {leader} was ready\n{table}")
     }
 }
 

@@ -7,10 +7,10 @@ use super::Applier;
 use crate::{
     CandidateId, ElectionName, Leader, Revision, SessionId, Token, WallTime,
     ledger::{
-        Ban, Candidate, Election, EndReason, Event, EventKind, PastTenure, Session, Tenure,
-        copy_on_write::CopyOnWrite,
+        Ban, Candidate, Election, EndReason, Event, EventKind, Outage, PastTenure, Session, Tenure,
+        Versions, copy_on_write::CopyOnWrite,
     },
-    work::MergeRules,
+    work::{EndCause, MergeRules},
 };
 
 /// A grant that is given back this soon was not used, and leaves a lock a lock. A semaphore's
@@ -27,6 +27,8 @@ pub(super) struct ElectionMut<'a> {
     revision: &'a mut Revision,
     now: WallTime,
     rules: MergeRules,
+    /// The cluster's outages. `None` if its version records no causes.
+    outages: Option<&'a [Outage]>,
     events: &'a mut Vec<Event>,
 }
 
@@ -38,12 +40,23 @@ impl Applier<'_> {
     ) -> Option<ElectionMut<'a>> {
         let Self { ledger, events } = self;
         let rules = ledger.merge_rules();
+        let outages = (ledger.version() >= Versions::END_CAUSES).then_some(&*ledger.outages);
         let election = ledger.elections.get_mut(name)?;
         let sessions = &mut ledger.sessions;
         let idle_sets = [&mut ledger.idle, &mut ledger.kept];
         let revision = &mut ledger.revision;
         let now = ledger.now;
-        Some(ElectionMut { name, election, sessions, idle_sets, revision, now, rules, events })
+        Some(ElectionMut {
+            name,
+            election,
+            sessions,
+            idle_sets,
+            revision,
+            now,
+            rules,
+            outages,
+            events,
+        })
     }
 
     /// See [`ElectionMut::end_tenure`].
@@ -113,21 +126,23 @@ impl ElectionMut<'_> {
     ) -> Option<Option<CandidateId>> {
         let election = &mut *self.election;
         let tenure = election.tenure.take_if(|tenure| tenure.session == session)?;
-        election.vacant_since = Some(last_alive_at.max(tenure.since));
         election.was_lease = tenure.session.is_lease();
         if let Some(work) = election.work.as_mut().filter(|work| work.was_lock) {
             work.was_lock = false;
             work.is_lock |= matches!(reason, EndReason::Resigned | EndReason::Closed)
                 && self.now.since(tenure.since) < MAX_UNUSED_TENURE;
         }
-        election.push_history(PastTenure {
+        let past = PastTenure {
             candidate: tenure.candidate.clone(),
             token: tenure.token,
             started: tenure.since,
             ended: self.now,
             reason,
             gap: tenure.gap,
-        });
+        };
+        let vacant_since = self.record_cause(&past, last_alive_at);
+        self.election.vacant_since = Some(vacant_since.max(tenure.since));
+        self.election.push_history(past);
         self.emit(EventKind::Ended {
             election: self.name.clone(),
             candidate: tenure.candidate.clone(),
@@ -139,6 +154,27 @@ impl ElectionMut<'_> {
             self.ban(tenure.candidate, revocation.ban);
         }
         Some(tenure.handover.and_then(|handover| handover.to))
+    }
+
+    /// Records the fault that ended a tenure, if any. Returns until when its leader could work.
+    fn record_cause(&mut self, past: &PastTenure, last_alive_at: WallTime) -> WallTime {
+        let Some(outages) = self.outages else { return last_alive_at };
+        let is_voluntary = matches!(past.reason, EndReason::Resigned | EndReason::Closed);
+        let work = self.election.work().filter(|_| is_voluntary);
+        let mut cause = work.and_then(|work| work.failure_at_end(past.token));
+        let worked_until = cause.and_then(|_| work?.downtime.worked_until(past.token));
+        let mut led_until = worked_until.unwrap_or(last_alive_at);
+        // A quorum may come back only for a moment.
+        for outage in outages.iter().rev() {
+            if !outage.has_ended(past, led_until) {
+                break;
+            }
+            (cause, led_until) = (Some(EndCause::QuorumOutage), led_until.min(outage.since));
+        }
+        if let Some(cause) = cause {
+            self.election.work.get_or_insert_default().downtime.record_end(past.token, cause);
+        }
+        led_until
     }
 
     /// Grants a vacant election to the next candidate, unless the election is paused.
@@ -171,6 +207,8 @@ impl ElectionMut<'_> {
         };
         let gap = election.vacant_since.map(|vacant_since| self.now.since(vacant_since));
         let previous = election.history.as_slice().last();
+        let cause = previous.and_then(|past| election.work()?.downtime.cause_of(past.token));
+        let downtime = cause.filter(|_| election.expects_leader()).zip(gap);
         let previous = previous.map(|past| (past.candidate.clone(), past.reason));
         // The grant has its own revision, so the token is unique.
         let token = Token::from(self.revision.next());
@@ -196,6 +234,9 @@ impl ElectionMut<'_> {
             "a token is the ledger's highest revision"
         );
         self.election.vacant_since = None;
+        if let Some((cause, gap)) = downtime {
+            self.election.work.get_or_insert_default().downtime.record_gap(cause, gap);
+        }
         if self.rules == MergeRules::Current
             && let Some(work) = self.election.work.as_mut().filter(|work| work.is_lock)
         {

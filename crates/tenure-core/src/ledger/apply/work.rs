@@ -34,7 +34,12 @@ impl Applier<'_> {
             ));
         }
         let rules = self.ledger.merge_rules();
+        let (now, records_causes) =
+            (self.ledger.now, self.ledger.version() >= Versions::END_CAUSES);
         self.ledger.update_work(name, |work| {
+            if records_causes && let WorkReport::Service(status) = &report {
+                work.track_restarts(status, now);
+            }
             let was_lock = work.is_lock;
             work.merge(report, Job::MAX_RUNS, rules);
             if rules == MergeRules::Current && latest_token != Some(token) {
@@ -89,9 +94,12 @@ mod tests {
     use super::*;
     use crate::{
         Incarnation, SessionId, Value, WallTime,
-        ledger::{Command, SessionEnd, Standing},
+        ledger::{Command, Outage, SessionEnd, Standing},
         timing::Ttl,
-        work::{RunResult, ServiceState, ServiceStatus},
+        work::{
+            EndCause, ExitStatus, FailureReason, RunResult, ServiceFailure, ServiceState,
+            ServiceStatus,
+        },
     };
 
     const NOW: WallTime = WallTime::from_micros(1_000_000);
@@ -193,6 +201,97 @@ mod tests {
             failures: 0,
             last_exit,
         })
+    }
+
+    fn second(count: u64) -> WallTime {
+        WallTime::from_micros(count * 1_000_000)
+    }
+
+    /// Ends the tenure at this second, and elects another. Returns the recorded cause, the gap, and
+    /// the downtime of all causes, in seconds.
+    fn resign_at(
+        ledger: &mut Ledger,
+        (session, run): (SessionId, Run),
+        at: u64,
+    ) -> (Option<EndCause>, u64, u64) {
+        let resign = Command::Resign { session, election: name("job"), token: run.token };
+        ledger.apply(None, second(at), resign);
+        elect(ledger, "job");
+        let election = ledger.election(&name("job")).expect("it is led");
+        let downtime = election.work().map(|work| work.downtime.clone()).unwrap_or_default();
+        let gap = election.tenure().and_then(|tenure| tenure.gap).expect("it follows another");
+        let total = EndCause::ALL.map(|cause| downtime.total(cause).as_secs()).iter().sum();
+        (downtime.cause_of(run.token), gap.as_secs(), total)
+    }
+
+    /// Regression: a resignation that had waited for the quorum counted as a sign of life.
+    #[test]
+    fn gap_includes_the_outages_that_ended_a_tenure_from_version_6() {
+        let outage = Some(EndCause::QuorumOutage);
+        for (version, is_lock, resigned_at, expected) in [
+            (6, false, 41, (outage, 31, 31)),
+            (6, true, 41, (outage, 31, 0)),
+            (6, false, 55, (None, 0, 0)),
+            (5, false, 41, (None, 0, 0)),
+        ] {
+            let mut ledger = ledger_at(version);
+            let tenure = elect(&mut ledger, "job");
+            if is_lock {
+                send(&mut ledger, "job", tenure.1.token, WorkReport::Lock);
+            }
+            // The tenure survives the first outage.
+            for (since, until) in [(2, 4), (10, 19), (20, 40)] {
+                let outage = Outage { since: second(since), until: second(until) };
+                ledger.apply(None, outage.until, Command::RecordOutage(outage));
+            }
+            assert_eq!(resign_at(&mut ledger, tenure, resigned_at), expected);
+        }
+    }
+
+    #[test]
+    fn cause_is_the_failure_for_which_the_leader_resigned() {
+        use {FailureReason as Reason, ServiceState as State};
+        for (state, code, reason, cause) in [
+            (State::Restarting, 1, Some(Reason::Crashed), Some(EndCause::CrashLoop)),
+            (State::Restarting, 0, None, Some(EndCause::CrashLoop)),
+            (State::Restarting, 0, Some(Reason::CheckFailed), Some(EndCause::CheckFailed)),
+            (State::Stopping, 0, Some(Reason::PromoteFailed), Some(EndCause::PromoteFailed)),
+            (State::Exited, 1, None, Some(EndCause::Crashed)),
+            (State::Exited, 0, None, None),
+            (State::Running, 1, Some(Reason::Crashed), None),
+        ] {
+            let mut ledger = ledger_at(6);
+            let tenure = elect(&mut ledger, "job");
+            let token = tenure.1.token;
+            let WorkReport::Service(status) = service(token) else { unreachable!() };
+            let status = ServiceStatus { state, last_exit: Some(ExitStatus::Code(code)), ..status };
+            send(&mut ledger, "job", token, WorkReport::Service(status));
+            if let Some(reason) = reason {
+                let failure = ServiceFailure::new(token, 1, "a", NOW, reason);
+                send(&mut ledger, "job", token, WorkReport::ServiceFailure(failure));
+            }
+            assert_eq!(resign_at(&mut ledger, tenure, 9).0, cause, "{state:?}, {reason:?}");
+        }
+    }
+
+    #[test]
+    fn gap_after_a_crash_loop_begins_when_the_command_last_worked() {
+        let mut ledger = ledger_at(6);
+        let tenure = elect(&mut ledger, "job");
+        let token = tenure.1.token;
+        let WorkReport::Service(status) = service(token) else { unreachable!() };
+        // The command runs from 1 to 5, from 6 to 20, and then twice for a second.
+        let states = [ServiceState::Running, ServiceState::Restarting].into_iter().cycle();
+        for ((sequence, at), state) in (1..).zip([1, 5, 6, 20, 22, 23, 27, 28]).zip(states) {
+            let status = ServiceStatus { sequence, state, since: second(at), ..status.clone() };
+            let report = WorkReport::Service(status);
+            ledger.apply(
+                None,
+                second(at),
+                Command::Report { election: name("job"), token, report },
+            );
+        }
+        assert_eq!(resign_at(&mut ledger, tenure, 28), (Some(EndCause::CrashLoop), 8, 8));
     }
 
     fn is_watched(ledger: &Ledger) -> bool {

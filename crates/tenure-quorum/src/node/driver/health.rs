@@ -12,6 +12,7 @@ impl Driver {
     pub(super) fn report_health(&mut self) {
         let now = clock::moment();
         let replica = &self.replica;
+        self.disk.set_last_available(replica.last_available(clock::now()));
         let is_lagging = replica.is_lagging();
         self.health_log.on_disk(is_lagging || replica.is_disk_slow(self.identity.node, now));
         // A lagging node is current again after each flush, which is no news.

@@ -2,7 +2,7 @@
 // Client-side state of the dashboard.
 
 /** @typedef {{id: string, value: string, token: number, ttl_ms: number, since: string}} Leader */
-/** @typedef {{id: string, token: number, started: string, ended: string | null, reason: string | null, gap_ms: number | null, idle_ms: number | null, led_until?: string, unknown_ms?: number | null}} PastTenure */
+/** @typedef {{id: string, token: number, started: string, ended: string | null, reason: string | null, gap_ms: number | null, idle_ms: number | null, cause?: string | null, gap_cause?: string | null, led_until?: string, unknown_ms?: number | null}} PastTenure */
 /** @typedef {{id: string, value: string, eligible: boolean, priority: number, rank: number}} Candidate */
 /** @typedef {{token: number, gap_ms: number, noticed_ms: number | null, quorum_led_ms: number | null, granted_ms: number, told_ms: number | null}} Timing */
 /**
@@ -15,7 +15,7 @@
  */
 /**
  * @typedef {Election & {
- *   handover: {to: string | null} | null, revoked: boolean, waiting: Candidate[], banned: string[], gap_ms: number | null, idle_ms: number | null,
+ *   handover: {to: string | null} | null, revoked: boolean, waiting: Candidate[], banned: string[], gap_ms: number | null, gap_cause?: string | null, idle_ms: number | null,
  *   history: PastTenure[], timings: Timing[], work: {kind: string} | null,
  * }} Detail
  */
@@ -35,7 +35,7 @@
  */
 /**
  * @typedef {{
- *   election: string, state: 'failed' | 'overdue' | 'running' | 'succeeded' | 'unreadable', problem: boolean, error?: string,
+ *   election: string, state: 'failed' | 'overdue' | 'running' | 'succeeded' | 'unreadable', problem: boolean, paused?: boolean, error?: string,
  *   last_run?: Run | null, backfill?: Run | null, last_success?: Run | null, expect_every_ms?: number | null, overdue_at?: string | null,
  *   missed_ticks?: number, gaps?: { first: string, last: string, count: number }[],
  * }} Job

@@ -2,7 +2,7 @@
 // The elections, nodes and operators pages.
 
 import { CONDITIONS, commandLine, condition, hasProblem, unreachableVoters, model } from './model.js';
-import { timestamp, stat, gantt, gapBefore, leaseStatus, electionUrl, longestGap, el, connectivityMatrix, historyTimeline, elapsed, formatDuration, failoverSteps, table, windowFor } from './pictures.js';
+import { timestamp, stat, gantt, ending, gapBefore, leaseStatus, electionUrl, longestGap, el, connectivityMatrix, historyTimeline, elapsed, formatDuration, failoverSteps, table, windowFor } from './pictures.js';
 import { jobStats, runCells, runsSection, workState } from './work.js';
 
 /** @typedef {import('./model.js').Election} Election */
@@ -225,7 +225,7 @@ export function electionPage(name, { loadDetail, loadRuns, confirmAction }) {
   const former = [...detail.history].reverse().map((tenure) => ({ cells: [
     tenure.id, tenure.token, timestamp(tenure.started),
     formatDuration(Date.parse(tenure.led_until ?? tenure.ended ?? '') - Date.parse(tenure.started)) + (tenure.unknown_ms ? `, then ${formatDuration(tenure.unknown_ms)} unknown` : ''),
-    tenure.reason, gapBefore(tenure),
+    ending(tenure), gapBefore(tenure),
   ] }));
   const row = (/** @type {import('./model.js').Candidate} */ candidate) => ({ cells: [
     candidate.id, candidate.value === candidate.id ? '' : candidate.value, candidate.priority, candidate.rank, candidate.eligible ? 'may lead' : el('span', { class: 'bad' }, 'may not lead now'),

@@ -92,7 +92,7 @@ export function table(headers, rows, kind) {
 
 /**
  * Tenures with their start, end and following failover. A failover starts at the previous leader's last
- * sign of life. A gap in which no candidate was ready is not a failover.
+ * sign of life. A gap in which no candidate was ready is not a failover, unless a fault caused it.
  *
  * @param {Detail} detail
  * @returns {Tenure[]}
@@ -100,19 +100,23 @@ export function table(headers, rows, kind) {
 function tenuresOf(detail) {
   const leader = detail.leader;
   /** @type {PastTenure[]} */
-  const current = leader ? [{ id: leader.id, token: leader.token, started: leader.since, ended: null, reason: null, gap_ms: detail.gap_ms, idle_ms: detail.idle_ms }] : [];
+  const current = leader ? [{ id: leader.id, token: leader.token, started: leader.since, ended: null, reason: null, gap_ms: detail.gap_ms, gap_cause: detail.gap_cause, idle_ms: detail.idle_ms }] : [];
   const all = [...detail.history, ...current];
   return all.map((tenure, index) => {
     const from = Date.parse(tenure.started);
     const next = all[index + 1];
     const to = tenure.ended ? Date.parse(tenure.led_until ?? tenure.ended) : Date.now();
-    const gap = next?.gap_ms ?? 0;
-    return { ...tenure, from, to: Math.max(from, to), gap, failover: next?.idle_ms === 0 ? gap : 0 };
+    const unknown = tenure.unknown_ms ?? 0;
+    const gap = Math.max(next?.gap_ms ?? 0, unknown);
+    return { ...tenure, from, to: Math.max(from, to), gap, failover: next?.idle_ms === 0 || next?.gap_cause ? gap - unknown : 0 };
   });
 }
 
+/** Why a tenure ended, in the words of `tenure history`. @param {PastTenure} tenure */
+export const ending = ({ reason, cause }) => (cause ? `${reason} (${cause.replaceAll('_', ' ')})` : reason);
+
 /** The gap or idle time before a tenure. @param {PastTenure} tenure */
-export const gapBefore = ({ gap_ms: gap, idle_ms: idle }) => (idle ? el('span', { class: 'quiet', title: 'No candidate was ready to lead' }, `idle ${formatDuration(idle)}`) : formatDuration(gap));
+export const gapBefore = ({ gap_ms: gap, gap_cause: cause, idle_ms: idle }) => (idle && !cause ? el('span', { class: 'quiet', title: 'No candidate was ready to lead' }, `idle ${formatDuration(idle)}`) : formatDuration(gap));
 
 /**
  * A timeline of bars from `begin` until now.
@@ -137,7 +141,7 @@ const ledBar = (tenure) => ({
   kind: 'led',
   from: tenure.from,
   to: tenure.to,
-  title: `${tenure.id} led for ${formatDuration(tenure.to - tenure.from)} with token ${tenure.token}${tenure.reason ? `: ${tenure.reason}` : ''}`,
+  title: `${tenure.id} led for ${formatDuration(tenure.to - tenure.from)} with token ${tenure.token}${tenure.reason ? `: ${ending(tenure)}` : ''}`,
 });
 
 /** When the gap after a tenure began. @param {Tenure} tenure */
@@ -145,14 +149,14 @@ const gapStart = (tenure) => tenure.to + (tenure.unknown_ms ?? 0);
 
 /** @param {Tenure[]} tenures */
 const gapBars = (tenures) => tenures.filter((tenure) => tenure.failover >= MIN_HIGHLIGHTED_FAILOVER_MS)
-  .map((tenure) => ({ kind: 'gap', from: gapStart(tenure), to: gapStart(tenure) + tenure.failover, title: `the failover took ${formatDuration(tenure.failover)}` }));
+  .map((tenure) => ({ kind: 'gap', from: gapStart(tenure), to: gapStart(tenure) + tenure.failover, title: `${formatDuration(tenure.failover)} without a leader after ${tenure.id} ${ending(tenure)}` }));
 
 /** Bars for periods that no node observed. @param {Tenure[]} tenures */
 const unknownBars = (tenures) => tenures.filter((tenure) => tenure.unknown_ms)
   .map((tenure) => ({ kind: 'unknown', from: tenure.to, to: gapStart(tenure), title: `unknown for ${formatDuration(tenure.unknown_ms)}: no node witnessed this time` }));
 
 /** The tenures that, including the following gap, extend past `begin`. @param {Detail} detail @param {number} begin */
-const tenuresSince = (detail, begin) => tenuresOf(detail).filter((tenure) => gapStart(tenure) + tenure.gap >= begin);
+const tenuresSince = (detail, begin) => tenuresOf(detail).filter((tenure) => tenure.to + tenure.gap >= begin);
 
 /** The shortest time range that covers the history of these elections, at most a day. @param {Detail[]} details */
 export function windowFor(details) {
@@ -179,14 +183,13 @@ export function longestGap(details, begin) {
     const isContinuous = detail.work ? detail.work.kind === 'service' : detail.leader;
     const tenures = tenuresSince(detail, begin);
     return tenures.flatMap((tenure, index) => {
-      if (tenure.unknown_ms) return [Infinity];
+      if (tenure.unknown_ms && isContinuous) return [tenure.gap];
       const next = tenures[index + 1];
       return next && (isContinuous || next.idle_ms === 0) ? [tenure.gap] : [];
     });
   });
   if (!gaps.length) return '–';
   const longest = Math.max(...gaps);
-  if (longest === Infinity) return 'unknown';
   return longest > 0 ? formatDuration(longest) : '< 1 ms';
 }
 

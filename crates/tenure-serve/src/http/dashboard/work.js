@@ -49,11 +49,11 @@ function jobState(job) {
 function serviceState(service) {
   if (service.state === 'stopped') return el('span', { class: 'bad' }, '✕ stopped');
   const showsExit = service.problem || service.state === 'exited';
-  const details = [showsExit && exitStatus(service), service.restarts && `${service.restarts} ${service.restarts === 1 ? 'restart' : 'restarts'}`].filter(Boolean);
+  const details = [showsExit && exitStatus(service) && `last exit with ${exitStatus(service)}`, service.restarts && `${service.restarts} ${service.restarts === 1 ? 'restart' : 'restarts'}`].filter(Boolean);
   const failure = service.last_failure;
   if (service.failing) details.push('repeated failures');
   if (failure && Date.now() - Date.parse(failure.at) < FAILURE_SHOWN_MS) details.push(`${failure.reason.replace('_', ' ')} on ${failure.id}`);
-  const text = [service.restarting ? '↻ restarting' : service.state, ...details].join(', ');
+  const text = [service.restarting ? `↻ ${service.state === 'running' ? 'running again' : 'restarting'}` : service.state, ...details].join(', ');
   return el('span', { class: service.problem ? 'bad' : 'quiet', title: text }, text);
 }
 
@@ -101,7 +101,7 @@ export function jobsPage(loadRuns) {
     const run = job.last_run;
     const runs = model.runs.get(job.election)?.runs ?? [];
     return { kind: job.problem ? 'ill' : undefined, cells: [
-      el('a', { href: electionUrl(job.election), title: job.election }, job.election), el('span', {}, jobState(job), !!job.missed_ticks && `, ${job.missed_ticks} missed`),
+      el('a', { href: electionUrl(job.election), title: job.election }, job.election), el('span', {}, jobState(job), !!job.missed_ticks && `, ${job.missed_ticks} missed`, job.paused && ', paused'),
       runs.length > 0 && el('div', { class: 'history' }, durationBars(runs).chart, runCells(job.election)),
       run?.host ?? '–', run ? timestamp(run.started) : '–', formatDuration(run?.duration_ms), run ? ago(job.last_success) : '–',
     ] };
