@@ -1,4 +1,4 @@
-//! `cargo xtask fuzz`: runs the fuzz targets with fresh seeds, each in a process with a memory cap.
+//! `cargo xtask fuzz`: runs the fuzz targets under libFuzzer.
 //!
 //! A target is a test named `fuzz_NAME`; see `tests/fuzz`.
 
@@ -6,8 +6,8 @@ use std::fs;
 use std::num::NonZero;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
-use std::time::SystemTime;
-use std::{io, thread};
+use std::sync::Mutex;
+use std::{io, iter, thread};
 
 use clap::Args;
 use serde_json::Value;
@@ -17,24 +17,26 @@ use xtask::install;
 use crate::tidy;
 
 const FUZZER_PACKAGE: &str = "tenure-fuzz";
-/// Selecting these packages too enables the features of the whole workspace, so that the build is
-/// shared with the other tests.
-const TOP_LEVEL_PACKAGES: [&str; 4] = ["tenure-cli", "tenure-testkit", "tenure-bench", "xtask"];
-/// The limit on each target's data segment.
-const MEMORY_CAP_KIB: u32 = 512 << 10;
+/// Coverage instrumentation, as cargo-fuzz sets it up. Without a sanitizer it works on stable Rust,
+/// and the workspace has no unsafe code for one to check.
+const RUSTFLAGS: &str = "--cfg fuzzing_libfuzzer -Cpasses=sancov-module \
+    -Cllvm-args=-sanitizer-coverage-level=3 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters \
+    -Cllvm-args=-sanitizer-coverage-pc-table -Cllvm-args=-sanitizer-coverage-trace-compares";
+/// An input hangs if it takes a minute.
+const LIBFUZZER_OPTIONS: &str = "-dict=dictionary -max_len=65536 -rss_limit_mb=1024 -timeout=60";
 
 /// Options of `cargo xtask fuzz`.
 #[derive(Args)]
 pub(crate) struct FuzzArgs {
-    /// Run only these targets [default: all, at the same time]
+    /// Run only these targets [default: all]
     #[arg(value_name = "TARGET")]
     targets: Vec<String>,
-    /// Minutes of CPU time for each target
-    #[arg(long, default_value_t = 10)]
+    /// Minutes for each target
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
     minutes: u64,
-    /// Print and replay the input of one seed
-    #[arg(long, requires = "targets", conflicts_with = "minutes")]
-    seed: Option<u64>,
+    /// Replay an input that has failed
+    #[arg(long, value_name = "FILE", requires = "targets", conflicts_with = "minutes")]
+    input: Option<PathBuf>,
 }
 
 struct Target {
@@ -62,15 +64,21 @@ pub(crate) fn run(args: &FuzzArgs) -> Outcome {
         return Err(Failure::new("cannot fuzz", format!("there is no target {unknown}"), next));
     }
     targets.retain(|target| args.targets.is_empty() || args.targets.contains(&target.name));
-    if args.seed.is_none() {
+    let cores = thread::available_parallelism().map_or(1, NonZero::get);
+    if args.input.is_none() {
         let (count, minutes) = (targets.len(), args.minutes);
-        let cores = thread::available_parallelism().map_or(1, NonZero::get).min(count);
-        let total = minutes.saturating_mul(count as u64).div_ceil(cores.max(1) as u64);
-        println!("==> fuzzing {count} targets, {minutes} CPU minutes each: about {total} minutes");
+        let total = minutes.saturating_mul(count.div_ceil(cores) as u64);
+        println!("==> fuzzing {count} targets, {minutes} minutes each: about {total} minutes");
     }
+    let queue = Mutex::new(targets.iter());
+    let next_target = || queue.lock().ok()?.next();
+    let work = || Vec::from_iter(iter::from_fn(next_target).filter_map(|it| it.run(args).err()));
     let replay_commands: Vec<String> = thread::scope(|scope| {
-        let runs: Vec<_> = targets.iter().map(|target| scope.spawn(|| target.run(args))).collect();
-        runs.into_iter().filter_map(|run| run.join().expect("a run does not panic").err()).collect()
+        let workers: Vec<_> = (0..cores).map(|_| scope.spawn(work)).collect();
+        workers
+            .into_iter()
+            .flat_map(|worker| worker.join().expect("a run does not panic"))
+            .collect()
     });
     if replay_commands.is_empty() {
         return Ok(());
@@ -82,7 +90,7 @@ pub(crate) fn run(args: &FuzzArgs) -> Outcome {
     ))
 }
 
-/// Builds the test programs that may contain targets.
+/// Builds the test programs that may contain targets, with instrumentation.
 fn build() -> Outcome<Vec<PathBuf>> {
     let metadata = tidy::metadata()
         .map_err(|reason| Failure::new("cannot read the manifests", reason, "fix them"))?;
@@ -94,8 +102,10 @@ fn build() -> Outcome<Vec<PathBuf>> {
     let packages = packages.filter_map(|package| package["name"].as_str());
     let mut cargo = install::cargo();
     cargo.args(["test", "--no-run", "--quiet", "--lib", "--test", "parsers"]);
+    // With an explicit target, build scripts and macros are not instrumented.
+    cargo.args(["--profile=fuzz", "--target=host-tuple"]).env("RUSTFLAGS", RUSTFLAGS);
     cargo.arg("--message-format=json-render-diagnostics").current_dir(install::workspace());
-    for package in packages.chain([FUZZER_PACKAGE]).chain(TOP_LEVEL_PACKAGES) {
+    for package in packages.chain([FUZZER_PACKAGE]) {
         cargo.args(["--package", package]);
     }
     let test_program = |line: &str| {
@@ -121,42 +131,40 @@ impl Target {
     /// Prints the target's result. The error is the command that replays its failure.
     fn run(&self, args: &FuzzArgs) -> Result<(), String> {
         let name = &self.name;
-        match self.execute(args) {
-            Ok(Output { status, stdout, stderr }) => {
-                let output = String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned();
-                if status.success() {
-                    let summary = output.split_once("fuzzed ").unwrap_or_default().1;
-                    let summary = summary.lines().next().unwrap_or_default();
-                    println!("{name:16} {}", if args.seed.is_some() { &output } else { summary });
-                    return Ok(());
-                }
-                println!("==> {name} failed ({status}):\n{output}");
-            }
-            Err(error) => println!("==> {name} did not start: {error}"),
+        let (has_passed, log) = match self.execute(args) {
+            Ok(output) => (output.status.success(), String::from_utf8_lossy(&output.stderr).into()),
+            Err(error) => (false, error.to_string()),
+        };
+        if has_passed {
+            // "#1234 DONE cov: 567 ft: ...": the inputs, and the edges that they have covered.
+            let summary = log.lines().find(|line| line.contains("DONE")).unwrap_or("passed");
+            println!("{name:16} {summary}");
+            return Ok(());
         }
-        // A stack overflow or a failed allocation aborts the process before it can print its seed.
-        let seed = fs::read(self.progress_file()).ok().and_then(|bytes| bytes.try_into().ok());
-        let seed = seed.map(|seed| format!(" --seed {}", u64::from_le_bytes(seed)));
-        Err(format!("cargo xtask fuzz {name}{}", seed.unwrap_or_default()))
+        let lines = log.lines().filter(|line| !line.starts_with('#'));
+        println!("==> {name} failed:\n{}", Vec::from_iter(lines).join("\n"));
+        let saved = log.lines().find_map(|line| line.split_once("Test unit written to "));
+        let input = saved.map(|(_, file)| format!(" --input {}", self.dir().join(file).display()));
+        Err(format!("cargo xtask fuzz {name}{}", input.unwrap_or_default()))
     }
 
     fn execute(&self, args: &FuzzArgs) -> io::Result<Output> {
-        let progress_file = self.progress_file();
-        progress_file.parent().map_or(Ok(()), fs::create_dir_all)?;
-        fs::write(&progress_file, "")?;
-        let mut command = Command::new("sh");
-        command.arg("-c").arg(format!("ulimit -d {MEMORY_CAP_KIB} && exec \"$@\"")).arg("sh");
-        command.arg(&self.program).args(["--exact", "--nocapture", &self.test]);
-        // Seeds advance more slowly than microseconds, so no run repeats those of an earlier one.
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
-        command.env("TENURE_FUZZ_SEED", args.seed.map_or(now, u128::from).to_string());
-        if args.seed.is_none() {
-            command.env("TENURE_FUZZ_SECONDS", args.minutes.saturating_mul(60).to_string());
-        }
-        command.env("TENURE_FUZZ_PROGRESS", progress_file).output()
+        let dir = self.dir();
+        fs::create_dir_all(dir.join("corpus"))?;
+        // bolero splits the options at spaces, so they name files relative to the directory.
+        let inputs = match &args.input {
+            Some(input) => fs::write(dir.join("replay"), fs::read(input)?).map(|()| "replay")?,
+            None => "corpus",
+        };
+        let seconds = args.minutes.saturating_mul(60);
+        let options = format!("{LIBFUZZER_OPTIONS} -max_total_time={seconds} {inputs}");
+        let mut command = Command::new(&self.program);
+        command.args(["--exact", "--nocapture", &self.test]).current_dir(&dir);
+        command.env("TENURE_FUZZ_DIR", &dir).env("BOLERO_LIBFUZZER_ARGS", options).output()
     }
 
-    fn progress_file(&self) -> PathBuf {
-        install::target().join("fuzz").join(&self.name)
+    /// Keeps the target's corpus between runs, and the inputs that have failed.
+    fn dir(&self) -> PathBuf {
+        install::target().join("fuzz-data").join(&self.name)
     }
 }

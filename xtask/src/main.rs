@@ -41,7 +41,7 @@ enum Task {
     Explore(explore::ExploreArgs),
     /// Check with cargo-mutants that the tests notice changes to the safety rules
     Mutants(mutants::MutantsArgs),
-    /// Fuzz the parsers with fresh seeds
+    /// Fuzz the parsers with libFuzzer
     Fuzz(fuzz::FuzzArgs),
     /// Compile the library with the oldest Rust version that it supports
     Msrv,

@@ -262,7 +262,7 @@ pub(crate) fn annotate(object: &mut Json, name: &str, text: Option<String>) {
 #[cfg(test)]
 mod tests {
     use tenure_core::backend::Bid;
-    use tenure_fuzz::{Format, Fuzzer};
+    use tenure_fuzz::Fuzzer;
 
     use super::*;
 
@@ -396,23 +396,21 @@ mod tests {
         object["metadata"]["managedFields"] = json!([{"time": "2026-12-25T12:00:20Z"}]);
         let corpus =
             edits.iter().map(|edit| apply_edit(&object, "x", edit, now).unwrap().to_string());
-        Fuzzer::new(Format::Text, corpus).dictionary(&["{}", "[]", "7"]).quick_inputs(500).run(
-            |input| {
-                let parse = |object| parse_lease(object, &election, Some(Timestamp::MAX));
-                let Ok(Ok(lease)) = serde_json::from_slice(input).map(parse) else { return false };
-                let _ = full_name(&lease.document);
-                for edit in &edits {
-                    let Ok(edited) = apply_edit(&lease.document, "x", edit, now) else { continue };
-                    let edited = parse(edited).unwrap();
-                    if let LeaseEdit::Grant(bid, token) = edit {
-                        let Holder::Candidate(session, leader) = edited.holder else {
-                            panic!("{edited:?}")
-                        };
-                        assert_eq!((session, leader.token), (bid.session, *token));
-                    }
+        Fuzzer::new(corpus).dictionary(&["{}", "[]", "7"]).quick_inputs(500).run(|input| {
+            let parse = |object| parse_lease(object, &election, Some(Timestamp::MAX));
+            let Ok(Ok(lease)) = serde_json::from_slice(input).map(parse) else { return false };
+            let _ = full_name(&lease.document);
+            for edit in &edits {
+                let Ok(edited) = apply_edit(&lease.document, "x", edit, now) else { continue };
+                let edited = parse(edited).unwrap();
+                if let LeaseEdit::Grant(bid, token) = edit {
+                    let Holder::Candidate(session, leader) = edited.holder else {
+                        panic!("{edited:?}")
+                    };
+                    assert_eq!((session, leader.token), (bid.session, *token));
                 }
-                true
-            },
-        );
+            }
+            true
+        });
     }
 }

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use tenure_core::backend::StoreUrl;
 
-use crate::{Format, Fuzzer};
+use crate::Fuzzer;
 
 /// The password to use in a corpus.
 const PASSWORD: &str = "hunter2";
@@ -47,7 +47,7 @@ const DICTIONARY: &[&str] = &[
 /// Fuzzes a URL parser. If the password of a URL contains `hunter2`, neither the URL nor the
 /// parser's error may display it.
 pub fn fuzz_store_urls<T, E: Display>(corpus: &[&str], parse: impl Fn(&StoreUrl) -> Result<T, E>) {
-    Fuzzer::new(Format::Text, corpus.iter().copied()).dictionary(DICTIONARY).run(|input| {
+    Fuzzer::new(corpus.iter().copied()).dictionary(DICTIONARY).run(|input| {
         let text = String::from_utf8_lossy(input);
         let url = StoreUrl::from(&*text);
         let result = parse(&url);

@@ -3,7 +3,7 @@
 use clap::{Args, FromArgMatches};
 use tenure_command::global::GlobalArgs;
 use tenure_core::WallTime;
-use tenure_fuzz::{Format, Fuzzer};
+use tenure_fuzz::Fuzzer;
 
 use super::crontab::Crontab;
 
@@ -86,7 +86,7 @@ fn fuzz_crontab() {
     let dictionary =
         ["*", "/0", "-", ",", "%", "@every ", "CRON_TZ=", "# tenure: ", " --ttl ", "256"];
     let now = WallTime::from_micros(1_800_000_000_000_000);
-    Fuzzer::new(Format::Text, corpus).dictionary(&dictionary).run(|input| {
+    Fuzzer::new(corpus).dictionary(&dictionary).run(|input| {
         let Ok(crontab) = parse(input) else { return false };
         for schedule in crontab.entries.iter().map(|entry| &entry.schedule) {
             let next = schedule.next(now);

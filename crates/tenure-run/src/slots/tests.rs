@@ -8,7 +8,7 @@ use tenure_core::{
     job::{Calendar, JobMachine, Machine, Now, Request, Response, SkipReason, Step},
     work::RunResult,
 };
-use tenure_fuzz::{Format, Fuzzer};
+use tenure_fuzz::Fuzzer;
 
 use super::*;
 
@@ -46,7 +46,7 @@ fn fuzz_slot_record() {
         |slot| [1, 2, 4].map(|status| format!("{slot} #{token}{status} me !{token}>{slot}"));
     let corpus: Vec<_> = slots.into_iter().flat_map(records).collect();
     let dictionary = [" !", " #", "=", ">", "~", token, "9999", "-009999"];
-    Fuzzer::new(Format::Text, corpus).dictionary(&dictionary).run(|input| {
+    Fuzzer::new(corpus).dictionary(&dictionary).run(|input| {
         // The library passes on only valid values.
         let Ok(text) = Value::new(String::from_utf8_lossy(input)) else { return false };
         let _ = once_per(text.as_str());

@@ -7,7 +7,7 @@ use tenure_core::{
     ClusterId, RequestId,
     ledger::{Command, Ledger, MemberChange},
 };
-use tenure_fuzz::{Format, Fuzzer};
+use tenure_fuzz::Fuzzer;
 use tenure_quorum::storage::Backup;
 use tenure_replica::{Proposal, RecoveredState, decode, encode};
 
@@ -34,7 +34,7 @@ fn ledgers() -> Vec<Ledger> {
 fn fuzz_ledger() {
     let ledgers = ledgers();
     let commands = corpus::commands(&ledgers[0]);
-    Fuzzer::new(Format::MessagePack, ledgers.iter().map(encode)).quick_inputs(1000).run(|input| {
+    Fuzzer::new(ledgers.iter().map(encode)).quick_inputs(1000).run(|input| {
         let Ok(mut ledger) = decode::<Ledger>(input) else { return false };
         assert_round_trip(&ledger);
         // Start anywhere in the list, so that each command is sometimes the first.
@@ -62,7 +62,7 @@ fn fuzz_log_entry() {
     let corpus = (commands.iter().cloned().chain(corpus::setup_commands()))
         .chain(member_changes.map(Command::Member))
         .map(|command| encode(&Proposal { request, at: WALL_TIME, command }));
-    Fuzzer::new(Format::MessagePack, corpus).run(|input| {
+    Fuzzer::new(corpus).run(|input| {
         let Ok(proposal) = decode::<Proposal>(input) else { return false };
         assert_round_trip(&proposal);
         let hash = crc32fast::hash(input) as usize;
@@ -92,7 +92,7 @@ fn fuzz_backup_file() {
     backup.write(&path).unwrap();
     let file = fs::read(&path).unwrap();
     let (header, body) = file.split_at(8);
-    let fuzzer = Fuzzer::new(Format::MessagePack, [body])
+    let fuzzer = Fuzzer::new([body])
         .envelope(|body| [&header[..4], &crc32fast::hash(body).to_le_bytes(), body].concat());
     fuzzer.quick_inputs(500).run(|input| {
         fs::write(&path, input).unwrap();

@@ -5,7 +5,7 @@ use tenure_core::{
     backend::{PemKind, normalize_pem},
     work::{ExitStatus, Job, RunResult, Work},
 };
-use tenure_fuzz::{Format, Fuzzer, fuzz_store_urls, is_local_url};
+use tenure_fuzz::{Fuzzer, fuzz_store_urls, is_local_url};
 use tenure_quorum::client::QuorumUrl;
 
 use crate::corpus::{WALL_TIME, run_report};
@@ -46,7 +46,7 @@ fn fuzz_pem() {
     let indented = pem.repeat(2).replace('\n', "\r\n  ");
     let corpus = [der, utf16, pem.into_bytes(), key.into_bytes(), indented.into_bytes()];
     let dictionary = ["-----BEGIN", "-----", "ENCRYPTED", "PRIVATE KEY", "\r"];
-    Fuzzer::new(Format::Text, corpus).dictionary(&dictionary).quick_inputs(1000).run(|input| {
+    Fuzzer::new(corpus).dictionary(&dictionary).quick_inputs(1000).run(|input| {
         let results = [PemKind::Certificates, PemKind::Key].map(|kind| {
             let pem = normalize_pem(input, kind).ok()?;
             assert!(normalize_pem(&pem, kind).is_ok(), "the output is rejected");
@@ -65,7 +65,7 @@ fn fuzz_run_record() {
         work.apply(run_report(Token::new(token), result), Job::MAX_RUNS);
         serde_json::to_vec(&work.job).unwrap()
     });
-    Fuzzer::new(Format::Text, corpus).dictionary(&["[]", "{}", "lost"]).run(|input| {
+    Fuzzer::new(corpus).dictionary(&["[]", "{}", "lost"]).run(|input| {
         let Ok(mut job) = serde_json::from_slice::<Job>(input) else { return false };
         assert_eq!(serde_json::from_slice::<Job>(&serde_json::to_vec(&job).unwrap()).unwrap(), job);
         let _ = job.health(WALL_TIME);

@@ -7,7 +7,7 @@ use tenure_core::{
     ClusterId,
     ledger::{Location, Versions},
 };
-use tenure_fuzz::{Format, Fuzzer};
+use tenure_fuzz::Fuzzer;
 use tenure_quorum::{
     transport::framing::{FrameReader, ReadTimeout},
     wire::{
@@ -31,7 +31,7 @@ fn fuzz_frames<T: Serialize + DeserializeOwned + PartialEq + Debug>(
     mut handle: impl FnMut(T),
 ) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-    let fuzzer = Fuzzer::new(Format::MessagePack, corpus.iter().map(encode))
+    let fuzzer = Fuzzer::new(corpus.iter().map(encode))
         .envelope(|body| [&(body.len() as u32).to_be_bytes(), body].concat());
     fuzzer.quick_inputs(quick_inputs).run(|input| {
         let mut reader = FrameReader::new(input, max_len, ReadTimeout::Whole(HELLO_TIMEOUT));

@@ -1,6 +1,6 @@
 //! Fuzz targets for log segments and snapshot files.
 
-use tenure_fuzz::{Format, Fuzzer, split_values};
+use tenure_fuzz::{Fuzzer, split_values};
 use tenure_replica::{HardState, Persist};
 
 use super::{entries, entry, fake_disk::FakeDisk, node_dir, snapshot, vote};
@@ -63,7 +63,7 @@ fn fuzz_log_file() {
         payloads.extend_from_slice(payload);
         offset = end;
     }
-    let fuzzer = Fuzzer::new(Format::MessagePack, [payloads]).envelope(|payloads| {
+    let fuzzer = Fuzzer::new([payloads]).envelope(|payloads| {
         // Each frame fills a sector, so limit their number.
         let batches = (1..=16).zip(split_values(payloads));
         batches.flat_map(|(sequence, payload)| frame::from_payload(sequence, payload)).collect()
@@ -77,7 +77,7 @@ fn fuzz_snapshot_file() {
     let name = numbered_name(SNAPSHOT_PREFIX, SNAPSHOT_INDEX);
     let file = read_file(&disk, &name);
     let (header, body) = file.split_at(20);
-    let fuzzer = Fuzzer::new(Format::MessagePack, [body]).envelope(|body| {
+    let fuzzer = Fuzzer::new([body]).envelope(|body| {
         let length = (body.len() as u64).to_le_bytes();
         let fields = [&header[..4], &length, &crc32fast::hash(body).to_le_bytes()].concat();
         [&fields[..], &crc32fast::hash(&fields).to_le_bytes(), body].concat()

@@ -4,7 +4,7 @@ use http_body_util::Empty;
 use hyper::{HeaderMap, Request, body::Bytes, client::conn::http1};
 use hyper_util::rt::TokioIo;
 use prost::Message as _;
-use tenure_fuzz::{Format, Fuzzer};
+use tenure_fuzz::Fuzzer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
@@ -69,7 +69,7 @@ fn fuzz_grpc_body() {
     let mut corpus = transactions().map(|request| request.encode_to_vec()).to_vec();
     // Repeating a list element is the cheapest way to make the decoder allocate.
     corpus.push(json::read::<TxnRequest>(br#"{"success": [{}, {}]}"#).unwrap().encode_to_vec());
-    let fuzzer = Fuzzer::new(Format::Binary, corpus)
+    let fuzzer = Fuzzer::new(corpus)
         .envelope(|message| [&[0], &(message.len() as u32).to_be_bytes()[..], message].concat());
     fuzz_body(Encoding::Grpc, fuzzer);
 }
@@ -80,5 +80,5 @@ fn fuzz_etcd_json_body() {
     let watch = br#"{"createRequest": {"key": "aw==", "startRevision": 3, "filters": ["NOPUT"]}}"#;
     corpus.push(to_json(&json::read::<WatchRequest>(watch).unwrap()));
     let dictionary = ["{}", "[]", "{},", "=", "true", "1e400"];
-    fuzz_body(Encoding::Json, Fuzzer::new(Format::Text, corpus).dictionary(&dictionary));
+    fuzz_body(Encoding::Json, Fuzzer::new(corpus).dictionary(&dictionary));
 }
