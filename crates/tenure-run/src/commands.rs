@@ -153,8 +153,10 @@ impl Job {
         };
         options.restart.has_explicit_backoff =
             matches.value_source("backoff") == Some(ValueSource::CommandLine);
-        options.flag_warnings = crate::unused_flags::warnings(options, matches);
-        options.member.resolve_store_flags(global, matches)
+        options.member.resolve_store_flags(global, matches)?;
+        let has_external_store = tenure_command::targets::store_url(global).is_some();
+        options.flag_warnings = crate::unused_flags::warnings(options, has_external_store, matches);
+        Ok(())
     }
 
     /// The election name and the options.

@@ -6,7 +6,11 @@ use clap::{ArgMatches, parser::ValueSource};
 use crate::options::{OnExit, OnLost, Options};
 
 /// One warning for each flag on the command line that would be ignored.
-pub(crate) fn warnings(options: &Options, matches: &ArgMatches) -> Vec<String> {
+pub(crate) fn warnings(
+    options: &Options,
+    has_external_store: bool,
+    matches: &ArgMatches,
+) -> Vec<String> {
     let Options { candidate, job, timing, restart, health, hooks, .. } = options;
     let has_check = [&health.check, &health.ready_check, &health.eligible_check]
         .into_iter()
@@ -19,6 +23,7 @@ pub(crate) fn warnings(options: &Options, matches: &ArgMatches) -> Vec<String> {
     let never_exits = restart.forever || restart.on_lost == Some(OnLost::Standby);
     let has_partitions = candidate.partitions.is_some();
     let rules = [
+        ("certs", has_external_store, "on this store, which takes its TLS settings from the URL"),
         ("priority", has_partitions, "with --partitions, whose shares follow --weight"),
         ("check-interval", !has_check, "without a check"),
         ("check-fail", health.check.is_none(), "without --check"),
@@ -49,13 +54,15 @@ mod tests {
 
     fn warnings_for(line: &str) -> Vec<String> {
         let command = Options::augment_args(clap::Command::new("run").no_binary_name(true));
+        let command = command.arg(clap::Arg::new("certs").long("certs"));
         let matches = command.get_matches_from(line.split(' '));
-        warnings(&Options::from_arg_matches(&matches).unwrap(), &matches)
+        warnings(&Options::from_arg_matches(&matches).unwrap(), true, &matches)
     }
 
     #[test]
     fn flag_is_reported_only_where_it_has_no_effect() {
         let cases = [
+            ("--certs dir", "--forever"),
             ("--priority 1 --partitions 2", "--priority 1"),
             ("--check-interval 1s", "--check-interval 1s --eligible-check true"),
             ("--check-fail 1 --ready-check true", "--check-fail 1 --check true"),
