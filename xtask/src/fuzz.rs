@@ -19,7 +19,7 @@ use crate::tidy;
 const FUZZER_PACKAGE: &str = "tenure-fuzz";
 /// Coverage instrumentation, as cargo-fuzz sets it up. Without a sanitizer it works on stable Rust,
 /// and the workspace has no unsafe code for one to check.
-const RUSTFLAGS: &str = "--cfg fuzzing_libfuzzer -Cpasses=sancov-module \
+const RUSTFLAGS: &str = "--cfg fuzzing --cfg fuzzing_libfuzzer -Cpasses=sancov-module \
     -Cllvm-args=-sanitizer-coverage-level=3 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters \
     -Cllvm-args=-sanitizer-coverage-pc-table -Cllvm-args=-sanitizer-coverage-trace-compares";
 /// An input hangs if it takes a minute.
