@@ -178,6 +178,27 @@ fn unavailable(error: &Error) -> Failure {
     Failure::new(Exit::Unavailable, "cannot read the run records", error, advice)
 }
 
+/// The last run of a job, and its last success if that was another run.
+pub(crate) fn job_lines(job: &Job, now: WallTime, styler: Styler) -> Vec<String> {
+    let Some(run) = job.last_regular_run().or(job.last_run()) else { return Vec::new() };
+    let summary = WorkSummary::new(WorkView::Job(job), now).styled(styler);
+    let duration_text =
+        run.ended.map(|ended| format!("   took {}", time::span(ended.since(run.started))));
+    let mut lines = vec![format!(
+        "  job       {summary}   on {}{}",
+        escape_invisible(run.host.as_str()),
+        duration_text.unwrap_or_default()
+    )];
+    match job.last_success() {
+        Some(success) if success.token == run.token => {}
+        Some(success) => {
+            lines.push(format!("            last success {}", format_age(success, now)));
+        }
+        None => lines.push(String::from("            no success yet")),
+    }
+    lines
+}
+
 #[cfg(test)]
 mod tests {
     use tenure_core::Token;

@@ -18,7 +18,7 @@ use rustix::io::Errno;
 use tenure_command::error::{CliResult, Exit, Failure};
 use tenure_core::Moment;
 
-use crate::{budget::Budget, front::SUPERVISOR_VAR};
+use crate::{budget::Budget, ipc::SUPERVISOR_VAR};
 use announce::Announcer;
 use lifetime::Lifetime;
 use netlink::NetlinkSocket;

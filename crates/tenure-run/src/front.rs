@@ -45,7 +45,7 @@ use crate::{
     backstop::Backstop,
     budget::Budget,
     cgroup, claim, deadman,
-    ipc::{IpcSocket, Message, RecvResult},
+    ipc::{IpcSocket, Message, RecvResult, SUPERVISOR_VAR},
     machine::{ALARM, End, FAILED, LOST_KILLED, STOP_SIGNALS},
     notify::ServiceManager,
     predecessor,
@@ -57,8 +57,6 @@ use crate::{
     supervisor_loss::{LOST_VAR, REASON_KILLED, REASON_STALLED, advice},
 };
 
-/// Set in the environment of the supervisor.
-pub(crate) const SUPERVISOR_VAR: &str = "TENURE_RUN_WARDEN";
 /// After the deadline, the kill is repeated with backoff while the supervisor is unresponsive.
 const MIN_KILL_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_KILL_INTERVAL: Duration = Duration::from_secs(1);

@@ -15,6 +15,8 @@ use rustix::net::{
 };
 use tenure_core::{Moment, Token};
 
+/// Set in the environment of the supervisor.
+pub(crate) const SUPERVISOR_VAR: &str = "TENURE_RUN_WARDEN";
 /// Maximum length of a message, in bytes.
 const MAX_MESSAGE_LEN: usize = 4096;
 /// Room for about twenty messages to the front.

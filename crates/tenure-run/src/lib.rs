@@ -114,7 +114,7 @@ fn run_with_options(
 ) -> CliResult<u8> {
     let output = global.output();
     // The supervisor reports the store's refusals itself.
-    let is_supervisor = std::env::var_os(front::SUPERVISOR_VAR).is_some();
+    let is_supervisor = std::env::var_os(ipc::SUPERVISOR_VAR).is_some();
     log::init(global, if is_supervisor { log::WITHOUT_REFUSALS } else { "warn" });
     let fail = |(code, failure): (u8, Failure)| {
         // Low exit codes are reserved for the command.

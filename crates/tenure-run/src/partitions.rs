@@ -33,6 +33,7 @@ use tenure_core::{
 use tokio::{
     process::{Child, Command},
     signal::unix::{SignalKind, signal},
+    sync::mpsc::{UnboundedReceiver, unbounded_channel},
     task::{AbortHandle, JoinSet},
 };
 use tracing::{info, warn};
@@ -74,7 +75,7 @@ pub(super) fn own_partition() -> CliResult<Option<u32>> {
             "remove it from the environment",
         ));
     };
-    if std::env::var_os(super::front::SUPERVISOR_VAR).is_none() {
+    if std::env::var_os(super::ipc::SUPERVISOR_VAR).is_none() {
         process::die_with_parent(parent, Signal::TERM).map_err(|error| {
             Failure::io("cannot set the partition's parent-death signal", &error, "start it again")
         })?;
@@ -110,6 +111,8 @@ struct Coordinator {
     shares: Shares,
     /// A holder restarts its command, and exits only to step aside.
     is_forever: bool,
+    check_results: UnboundedReceiver<(u32, bool)>,
+    check_interval: Duration,
     /// With `--eligible-check`: the name of the holders' [`CheckPermit`]s.
     permits_name: Option<String>,
     /// Stops a holder, which passes it on to its command.
@@ -167,15 +170,15 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
             return Ok(Exit::Success.code());
         }
     }
-    let (results_tx, mut check_results) = tokio::sync::mpsc::unbounded_channel();
+    let (results_tx, check_results) = unbounded_channel();
     let participant = checks::add_eligible_check(participant, &settings, &id, results_tx);
-    let mut failing_checks = FailingChecks::default();
-    let mut report_timer = tokio::time::interval(settings.options.health.check_interval);
     let permits_name =
         settings.hooks.eligible_check.as_ref().map(|_| random_id(std::process::id()));
     let mut coordinator = Coordinator {
         event_log,
         permits_name: permits_name.transpose()?.map(|name| format!("tenure/{name}")),
+        check_results,
+        check_interval: settings.options.health.check_interval,
         partitions,
         shares: participant.settle(args.settle).shares(),
         is_forever: settings.options.restart.forever,
@@ -191,55 +194,9 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
     // The commands come and go, so only this process notifies the service manager.
     let mode =
         if settings.options.monitoring.notify == Notify::Off { Notify::Off } else { Notify::Auto };
-    let mut manager = ServiceManager::from_env(mode)?;
+    let manager = ServiceManager::from_env(mode)?;
     manager.notify("READY=1\nSTATUS=takes its share of the partitions");
-    let mut stop_requested_at = None::<Instant>;
-    let mut is_forced = false;
-    // After a stop signal, exit once all holders have exited.
-    while !(stop_requested_at.is_some() && coordinator.holders.is_empty()) {
-        if manager.should_ping() {
-            manager.on_alive();
-        }
-        let watchdog = manager.time_to_ping();
-        tokio::select! {
-            () = tokio::time::sleep(watchdog.unwrap_or_default()), if watchdog.is_some() => {}
-            request = signals.next() => match (request, stop_requested_at) {
-                (SignalRequest::Forward(signal), _) => {
-                    coordinator.forward(signal);
-                    signals.suspend_after(signal);
-                }
-                // The same request, sent to both this process and its group.
-                (_, Some(requested_at)) if requested_at.elapsed() < SIGNAL_DEBOUNCE => {}
-                (_, Some(_)) => {
-                    is_forced = true;
-                    coordinator.force_stop();
-                }
-                (SignalRequest::Stop(signal), None) => {
-                    coordinator.stop_signal = signal;
-                    info!("asked to stop: waiting for successors, then handing over every partition");
-                    coordinator.shares.leave();
-                    stop_requested_at = Some(Instant::now());
-                }
-            },
-            actions = coordinator.shares.next() => {
-                for action in actions.map_err(to_failure)? {
-                    coordinator.apply(&action);
-                }
-            }
-            Some((partition, passed)) = check_results.recv() => {
-                failing_checks.record(partition, passed);
-            }
-            _ = report_timer.tick(), if coordinator.permits_name.is_some() => {
-                coordinator.event_log.emit_all(failing_checks.report());
-            }
-            Some(event) = coordinator.events.join_next() => {
-                // An aborted observer task has no result.
-                if let Ok((partition, pid, event)) = event {
-                    coordinator.on_holder_event(partition, pid, event);
-                }
-            }
-        }
-    }
+    let is_forced = coordinator.run(&mut signals, manager).await.map_err(to_failure)?;
     if is_forced && has_no_children {
         reap_all_children().await.map_err(|error| io_failure("cannot handle signals", &error))?;
     }
@@ -249,6 +206,64 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
 }
 
 impl Coordinator {
+    /// Follows the plan until all holders have exited after a stop signal. Returns whether a second
+    /// signal has killed them.
+    async fn run(
+        &mut self,
+        signals: &mut Signals,
+        mut manager: ServiceManager,
+    ) -> Result<bool, Error> {
+        let mut failing_checks = FailingChecks::default();
+        let mut report_timer = tokio::time::interval(self.check_interval);
+        let mut stop_requested_at = None::<Instant>;
+        let mut is_forced = false;
+        while !(stop_requested_at.is_some() && self.holders.is_empty()) {
+            if manager.should_ping() {
+                manager.on_alive();
+            }
+            let watchdog = manager.time_to_ping();
+            tokio::select! {
+                () = tokio::time::sleep(watchdog.unwrap_or_default()), if watchdog.is_some() => {}
+                request = signals.next() => match (request, stop_requested_at) {
+                    (SignalRequest::Forward(signal), _) => {
+                        self.forward(signal);
+                        signals.suspend_after(signal);
+                    }
+                    // The same request, sent to both this process and its group.
+                    (_, Some(requested_at)) if requested_at.elapsed() < SIGNAL_DEBOUNCE => {}
+                    (_, Some(_)) => {
+                        is_forced = true;
+                        self.force_stop();
+                    }
+                    (SignalRequest::Stop(signal), None) => {
+                        self.stop_signal = signal;
+                        info!("asked to stop: waiting for successors, then handing over every partition");
+                        self.shares.leave();
+                        stop_requested_at = Some(Instant::now());
+                    }
+                },
+                actions = self.shares.next() => {
+                    for action in actions? {
+                        self.apply(&action);
+                    }
+                }
+                Some((partition, passed)) = self.check_results.recv() => {
+                    failing_checks.record(partition, passed);
+                }
+                _ = report_timer.tick(), if self.permits_name.is_some() => {
+                    self.event_log.emit_all(failing_checks.report());
+                }
+                Some(event) = self.events.join_next() => {
+                    // An aborted observer task has no result.
+                    if let Ok((partition, pid, event)) = event {
+                        self.on_holder_event(partition, pid, event);
+                    }
+                }
+            }
+        }
+        Ok(is_forced)
+    }
+
     fn apply(&mut self, action: &ShareAction) {
         match action {
             ShareAction::Contend(partition) => self.contend(*partition),

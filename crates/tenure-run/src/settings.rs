@@ -101,61 +101,8 @@ impl Settings {
         let (ttl_range, budget) =
             Budget::choose(timing, &defaults, accept).map_err(to_start_error)?;
         let realtime = realtime::hook_if_enabled(timing.realtime).map_err(to_start_error)?;
-        if options.slot_election(&election, options.candidate.slots - 1).is_none() {
-            return Err(to_start_error(Failure::usage(
-                format!("{election} is too long a name for --slots"),
-                format!("each slot is a separate election, called {election}/N"),
-                "use a shorter name",
-            )));
-        }
-        let restarts = options.restart.restarts();
-        if restarts && (options.job.time_limit.is_some() || options.job.expect_every.is_some()) {
-            return Err(to_start_error(Failure::usage(
-                "--time-limit and --expect-every cannot go with --forever or --on-exit restart",
-                "they are for jobs, which end; a service runs until it is stopped",
-                "remove one of them; --check detects a service that hangs",
-            )));
-        }
-        if options.job.attempts > 1 && !has_slot {
-            return Err(to_start_error(Failure::usage(
-                "--attempts needs --once-per or --at-most-every",
-                "attempts are counted for each slot",
-                "add one of them; for a service, use --forever",
-            )));
-        }
-        if has_slot && (restarts || options.candidate.slots > 1) {
-            return Err(to_start_error(Failure::usage(
-                "--once-per and --at-most-every cannot go with --forever, --on-exit restart or --slots",
-                "they start the command more than once for each slot",
-                "remove one of them",
-            )));
-        }
+        check_conflicts(&election, &options, has_slot, global).map_err(to_start_error)?;
         let job = slots::job_spec(&options, clock::wall_time()).map_err(to_start_error)?;
-        if options.candidate.preempt && options.candidate.slots > 1 {
-            return Err(to_start_error(Failure::usage(
-                "--preempt cannot go with --slots",
-                "each slot has its own leader, so tenure cannot tell which one to preempt",
-                "remove one of them",
-            )));
-        }
-        let has_many_leaders =
-            options.candidate.slots > 1 || options.candidate.partitions.is_some();
-        if has_many_leaders && !options.address.is_empty() {
-            return Err(to_start_error(Failure::usage(
-                "an address cannot go with --slots or --partitions",
-                "several hosts would lead at once, and each would have the address",
-                "remove one of them",
-            )));
-        }
-        if has_many_leaders
-            && global.url.as_ref().is_some_and(|url| service::strip_params(url) != *url)
-        {
-            return Err(to_start_error(Failure::usage(
-                "a service or label cannot go with --slots or --partitions",
-                "several pods would lead at once, and a service or label follows one",
-                "remove one of them",
-            )));
-        }
         options.monitoring.web.check().map_err(to_start_error)?;
         let mut warnings = Vec::from_iter(budget.warning(&options.timing, &defaults));
         warnings.append(&mut options.flag_warnings);
@@ -355,6 +302,68 @@ impl RestartArgs {
         let default = if standby_by_default { OnLost::Standby } else { OnLost::Exit };
         self.forever || self.on_lost.unwrap_or(default) == OnLost::Standby
     }
+}
+
+/// Rejects flags that cannot go together.
+fn check_conflicts(
+    election: &ElectionName,
+    options: &Options,
+    has_slot: bool,
+    global: &GlobalArgs,
+) -> CliResult<()> {
+    if options.slot_election(election, options.candidate.slots - 1).is_none() {
+        return Err(Failure::usage(
+            format!("{election} is too long a name for --slots"),
+            format!("each slot is a separate election, called {election}/N"),
+            "use a shorter name",
+        ));
+    }
+    let restarts = options.restart.restarts();
+    if restarts && (options.job.time_limit.is_some() || options.job.expect_every.is_some()) {
+        return Err(Failure::usage(
+            "--time-limit and --expect-every cannot go with --forever or --on-exit restart",
+            "they are for jobs, which end; a service runs until it is stopped",
+            "remove one of them; --check detects a service that hangs",
+        ));
+    }
+    if options.job.attempts > 1 && !has_slot {
+        return Err(Failure::usage(
+            "--attempts needs --once-per or --at-most-every",
+            "attempts are counted for each slot",
+            "add one of them; for a service, use --forever",
+        ));
+    }
+    if has_slot && (restarts || options.candidate.slots > 1) {
+        return Err(Failure::usage(
+            "--once-per and --at-most-every cannot go with --forever, --on-exit restart or --slots",
+            "they start the command more than once for each slot",
+            "remove one of them",
+        ));
+    }
+    if options.candidate.preempt && options.candidate.slots > 1 {
+        return Err(Failure::usage(
+            "--preempt cannot go with --slots",
+            "each slot has its own leader, so tenure cannot tell which one to preempt",
+            "remove one of them",
+        ));
+    }
+    let has_many_leaders = options.candidate.slots > 1 || options.candidate.partitions.is_some();
+    if has_many_leaders && !options.address.is_empty() {
+        return Err(Failure::usage(
+            "an address cannot go with --slots or --partitions",
+            "several hosts would lead at once, and each would have the address",
+            "remove one of them",
+        ));
+    }
+    if has_many_leaders && global.url.as_ref().is_some_and(|url| service::strip_params(url) != *url)
+    {
+        return Err(Failure::usage(
+            "a service or label cannot go with --slots or --partitions",
+            "several pods would lead at once, and a service or label follows one",
+            "remove one of them",
+        ));
+    }
+    Ok(())
 }
 
 /// The HTTP port reveals the leader, so exposing it to other hosts needs `--insecure-listen`.

@@ -73,16 +73,16 @@ async fn participant_leads_only_partitions_whose_check_passes_after_the_grant() 
                 let _ = started_tx.send((id, partition));
                 core::future::pending::<Result<(), Error>>()
             },
-        ))
+        ));
     };
     // Partition 3 falls behind whenever this participant wins it.
-    let _first =
-        join("one", |partition, is_granted| partition < 2 || (partition == 3 && !is_granted)).await;
+
+    join("one", |partition, is_granted| partition < 2 || (partition == 3 && !is_granted)).await;
     let mut started = BTreeSet::new();
     for _ in 0..2 {
         started.insert(with_timeout(started_rx.recv()).await.unwrap());
     }
-    let _second = join("two", |partition, _| partition >= 2).await;
+    join("two", |partition, _| partition >= 2).await;
     for _ in 0..2 {
         started.insert(with_timeout(started_rx.recv()).await.unwrap());
     }

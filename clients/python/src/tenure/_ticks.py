@@ -24,8 +24,8 @@ from ._errors import Error
 from ._io_thread import log
 from ._leadership import Leadership
 from ._notify import Notifier, clock
-from ._report import election_name
 from ._runner import Runner
+from ._task_runs import election_name
 
 F = TypeVar("F", bound=Callable[[], Any])
 # The tick that runs, and those that wait for it.

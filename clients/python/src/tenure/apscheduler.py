@@ -31,7 +31,8 @@ from apscheduler.triggers.date import DateTrigger
 from apscheduler.triggers.interval import IntervalTrigger
 
 from . import Campaign, Error, Leadership
-from ._report import report_run, run_result
+from ._report import run_result
+from ._task_runs import report_run
 from ._ticks import current as _current
 from ._ticks import once_per_tick, scheduled_time, seconds_to_next
 

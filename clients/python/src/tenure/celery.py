@@ -18,7 +18,8 @@ from celery.utils.time import maybe_make_aware
 from kombu.exceptions import OperationalError
 
 from . import Campaign, Leadership
-from ._report import election_name, report_run, run_result
+from ._report import run_result
+from ._task_runs import election_name, report_run
 
 __all__ = ["Scheduler"]
 

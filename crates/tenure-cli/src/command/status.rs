@@ -1,6 +1,7 @@
 //! `tenure status`: details of one election, or a summary of all.
 
-pub(super) mod holders;
+mod external;
+mod holders;
 
 use clap::Args;
 use serde_json::json;
@@ -12,14 +13,12 @@ use tenure_command::{
     output::{
         Output,
         human::{self, Styler},
-        json,
-        plain::escape_invisible,
-        time,
+        json, time,
     },
     targets::{self, Target},
 };
 use tenure_core::{
-    CandidateId, ElectionName, View, WallTime, ledger::Ban, partitions::partition_name, work::Job,
+    CandidateId, ElectionName, View, WallTime, ledger::Ban, partitions::partition_name,
 };
 use tenure_quorum::{clock, wire::ElectionDetail};
 use tenure_serve::{
@@ -27,8 +26,8 @@ use tenure_serve::{
     work::WorkView,
 };
 
-use super::{external_store, history, ls};
-use crate::work::{self, WorkSummary};
+use super::{history, ls};
+use crate::work::{WorkSummary, job_lines};
 use holders::Holders;
 
 /// The number of past tenures that fit on one line.
@@ -65,7 +64,7 @@ pub(crate) async fn run(args: &StatusArgs, global: &GlobalArgs, output: Output) 
     };
     let target = resolve(election, global).await?;
     let cluster = match &target {
-        Target::Store(url) => return external_store::status(url, election, global).await,
+        Target::Store(url) => return external::status(url, election, global).await,
         Target::Cluster(cluster) => cluster,
     };
     let client = ClusterClient::connect(cluster, global.request_timeout()).await?;
@@ -179,27 +178,6 @@ pub(crate) fn to_text(detail: &ElectionDetail, now: WallTime, styler: Styler) ->
         ));
     }
     lines.join("\n")
-}
-
-/// The last run of a job, and its last success if that was another run.
-pub(super) fn job_lines(job: &Job, now: WallTime, styler: Styler) -> Vec<String> {
-    let Some(run) = job.last_regular_run().or(job.last_run()) else { return Vec::new() };
-    let summary = WorkSummary::new(WorkView::Job(job), now).styled(styler);
-    let duration_text =
-        run.ended.map(|ended| format!("   took {}", time::span(ended.since(run.started))));
-    let mut lines = vec![format!(
-        "  job       {summary}   on {}{}",
-        escape_invisible(run.host.as_str()),
-        duration_text.unwrap_or_default()
-    )];
-    match job.last_success() {
-        Some(success) if success.token == run.token => {}
-        Some(success) => {
-            lines.push(format!("            last success {}", work::format_age(success, now)));
-        }
-        None => lines.push(String::from("            no success yet")),
-    }
-    lines
 }
 
 fn format_ban(id: &CandidateId, ban: Option<&Ban>, now: WallTime) -> String {

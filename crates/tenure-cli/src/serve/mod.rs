@@ -103,19 +103,8 @@ pub(crate) async fn run(serve_config: ServeConfig, output: Output) -> CliResult 
         // The node may still be waiting for founders that it was given at an earlier start.
         Start::Join { .. } => FoundingPeers::load(&directory).map_or(0, |entry| entry.peers.len()),
     };
-    let delay_reason = slow_start_reason(&config);
-    let start_future = Node::start(config);
-    tokio::pin!(start_future);
-    let mut warning_delay = SLOW_START_THRESHOLD;
-    let mut node = loop {
-        tokio::select! {
-            started = &mut start_future => break started.map_err(|error| start_failure(&error))?,
-            _ = signals.recv() => return Ok(Exit::Interrupted),
-            () = tokio::time::sleep(warning_delay) => {
-                warning_delay *= 4;
-                tracing::warn!("{name} is not ready yet: {delay_reason}");
-            }
-        }
+    let Some(mut node) = start_node(config, &mut signals).await? else {
+        return Ok(Exit::Interrupted);
     };
     let etcd = etcd.open(&node, &name)?;
     let printer = Printer { name, output };
@@ -168,20 +157,7 @@ pub(crate) async fn run(serve_config: ServeConfig, output: Output) -> CliResult 
         &mut events_rx,
     )
     .await;
-    let exit = exit.map_err(|failure| {
-        if node.is_outside() {
-            Failure {
-                exit: Exit::NoCluster,
-                advice: format!(
-                    "{}. To keep it out, disable its service or container",
-                    failure.advice
-                ),
-                ..failure
-            }
-        } else {
-            failure
-        }
-    });
+    let exit = exit.map_err(|failure| if node.is_outside() { keep_out(failure) } else { failure });
     let _ = stop_tx.send(true);
     let shutdown = async {
         http_shutdown.withdraw_waiting().await;
@@ -205,6 +181,31 @@ pub(crate) async fn run(serve_config: ServeConfig, output: Output) -> CliResult 
         tracing::warn!("cannot restart this process: {error}");
     }
     exit
+}
+
+/// Starts the node, and says why if that takes long. `None` after a stop signal.
+async fn start_node(config: NodeConfig, signals: &mut StopSignals) -> CliResult<Option<Node>> {
+    let name = config.name.clone();
+    let delay_reason = slow_start_reason(&config);
+    let start_future = Node::start(config);
+    tokio::pin!(start_future);
+    let mut warning_delay = SLOW_START_THRESHOLD;
+    loop {
+        tokio::select! {
+            started = &mut start_future => return started.map(Some).map_err(|error| start_failure(&error)),
+            _ = signals.recv() => return Ok(None),
+            () = tokio::time::sleep(warning_delay) => {
+                warning_delay *= 4;
+                tracing::warn!("{name} is not ready yet: {delay_reason}");
+            }
+        }
+    }
+}
+
+/// The failure of a node that is no longer a member, and that a restart would not help.
+fn keep_out(failure: Failure) -> Failure {
+    let advice = format!("{}. To keep it out, disable its service or container", failure.advice);
+    Failure { exit: Exit::NoCluster, advice, ..failure }
 }
 
 /// Restarts this process in place, since its servers and candidates are bound to the stopped node.

@@ -15,6 +15,7 @@
 //! was sent ([`crate::timing`]).
 
 mod contest;
+mod io;
 mod phase;
 mod rollback;
 mod session;
@@ -25,110 +26,20 @@ use alloc::{collections::BTreeMap, collections::VecDeque, vec::Vec};
 use core::time::Duration;
 
 use contest::{Contest, EndKind, Transition};
+pub use io::{Action, HolderStatus, Notice};
 pub use phase::{Loss, Phase};
-use serde::{Deserialize, Serialize};
 use session::{GracePeriod, RenewalId, SessionState};
 pub use ticket::Ticket;
 use ttl_change::TtlChange;
 
 use crate::{
-    CandidateId, ElectionName, Incarnation, Moment, RequestId, Revision, SessionId, Token, Value,
+    CandidateId, ElectionName, Incarnation, Moment, RequestId, SessionId, Token, Value,
     ledger::{Command, Outcome, Refusal, SessionEnd, Standing},
     timing::{Drift, RenewalMode, Ttl, adaptive::TtlRange},
 };
 
 #[doc(hidden)]
 pub use crate::compat::candidate::*;
-
-/// The part of an election's state that a contender needs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HolderStatus {
-    /// The revision of the last change to the election.
-    pub revision: Revision,
-    /// The session that holds the election, and its token.
-    pub holder: Option<(SessionId, Token)>,
-    /// A handover was requested.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub handover: bool,
-    /// The holder's tenure is revoked.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub revoked: bool,
-}
-
-impl HolderStatus {
-    /// The token of this session's tenure, if it is the holder.
-    fn token_of(&self, session: SessionId) -> Option<Token> {
-        self.holder.filter(|(holder, _)| *holder == session).map(|(_, token)| token)
-    }
-}
-
-/// An action that the caller must perform.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Action {
-    /// Send a command, and retry it unchanged until there is a response.
-    Ask {
-        /// The id by which the store deduplicates retries.
-        request: RequestId,
-        /// The command.
-        command: Command,
-    },
-    /// Send a renewal once.
-    Renew {
-        /// The session to renew.
-        session: SessionId,
-        /// Identifies this renewal in its acknowledgement.
-        renewal: u64,
-    },
-    /// Notify the application.
-    Tell(Notice),
-}
-
-/// A notification for the application.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Notice {
-    /// The candidate is queued.
-    Waiting {
-        /// The election.
-        election: ElectionName,
-        /// The position in the order of succession when it joined, from 1.
-        position: u32,
-    },
-    /// The candidate leads now.
-    Elected {
-        /// The election.
-        election: ElectionName,
-        /// The tenure's fencing token.
-        token: Token,
-    },
-    /// A handover was requested: stop the work, then call [`Contender::on_work_stopped`].
-    HandoverAsked {
-        /// The election.
-        election: ElectionName,
-        /// The tenure that is to end.
-        token: Token,
-    },
-    /// The candidate no longer leads. Stop the work immediately, then call [`Contender::on_work_stopped`].
-    Lost {
-        /// The election.
-        election: ElectionName,
-        /// The tenure that ended.
-        token: Token,
-        /// The reason.
-        loss: Loss,
-    },
-    /// The candidate has left the election, as requested.
-    Left {
-        /// The election.
-        election: ElectionName,
-    },
-    /// The store refused the campaign. The caller may retry later.
-    Refused {
-        /// The election.
-        election: ElectionName,
-        /// The reason.
-        refusal: Refusal,
-    },
-}
 
 /// The election state of one process.
 #[derive(Debug, Clone)]

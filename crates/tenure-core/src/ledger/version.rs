@@ -8,6 +8,7 @@ use alloc::format;
 use serde::{Deserialize, Serialize};
 
 use super::{Command, MemberChange, Refusal};
+use crate::work::WorkReport;
 
 /// The range of cluster versions that a build supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +48,22 @@ impl Versions {
 impl Default for Versions {
     fn default() -> Self {
         Self::FIRST
+    }
+}
+
+impl WorkReport {
+    /// The lowest cluster version whose nodes can all decode the whole report.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn min_version(&self) -> u16 {
+        let has_new_fields = self.run().is_some_and(|run| run.reason.is_some() || run.is_backfill);
+        if matches!(self, Self::Gap(_)) || self.run().is_some_and(|run| run.schedule.is_some()) {
+            Versions::SCHEDULES
+        } else if has_new_fields || matches!(self, Self::JobRun { .. } | Self::ServiceFailure(_)) {
+            Versions::JOB_RUNS
+        } else {
+            Versions::WORK_REPORTS
+        }
     }
 }
 

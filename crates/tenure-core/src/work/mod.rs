@@ -23,7 +23,7 @@ pub use gaps::Gap;
 pub use job::{Deadline, Job, JobHealth, Run, RunReason, RunResult};
 pub use service::{ServiceState, ServiceStatus};
 
-use crate::{Token, Value, WallTime, ledger::Versions};
+use crate::{Token, Value, WallTime};
 
 /// How a process exited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,20 +92,6 @@ impl WorkReport {
         match self {
             Self::Run { run, .. } | Self::JobRun { run, .. } => Some(run),
             Self::Service(_) | Self::ServiceFailure(_) | Self::Lock | Self::Gap(_) => None,
-        }
-    }
-
-    /// The lowest cluster version whose nodes can all decode the whole report.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn min_version(&self) -> u16 {
-        let has_new_fields = self.run().is_some_and(|run| run.reason.is_some() || run.is_backfill);
-        if matches!(self, Self::Gap(_)) || self.run().is_some_and(|run| run.schedule.is_some()) {
-            Versions::SCHEDULES
-        } else if has_new_fields || matches!(self, Self::JobRun { .. } | Self::ServiceFailure(_)) {
-            Versions::JOB_RUNS
-        } else {
-            Versions::WORK_REPORTS
         }
     }
 

@@ -3,7 +3,7 @@
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
-    ClientEvent,
+    Client, ClientEvent,
     connection::Connected,
     embedded::EmbeddedNode,
     pending::Caller,
@@ -29,4 +29,10 @@ pub(super) enum EngineCommand {
     SetEmbeddedNode(EmbeddedNode),
     /// The in-process node was restarted.
     ReattachLocal(LocalClient, Connected),
+}
+
+impl Client {
+    pub(crate) fn set_embedded_node(&self, node: EmbeddedNode) {
+        let _ = self.commands.send(EngineCommand::SetEmbeddedNode(node));
+    }
 }

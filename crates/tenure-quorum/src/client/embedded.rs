@@ -2,7 +2,7 @@
 
 use tokio::sync::watch;
 
-use super::{Client, ClientOptions, Connected, Endpoint, command::EngineCommand};
+use super::{ClientOptions, Connected, Endpoint};
 use crate::transport::LocalClient;
 
 /// Where the clients of a lagging node can go.
@@ -33,11 +33,5 @@ impl EmbeddedNode {
 impl std::fmt::Debug for EmbeddedNode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("EmbeddedNode").finish_non_exhaustive()
-    }
-}
-
-impl Client {
-    pub(crate) fn set_embedded_node(&self, node: EmbeddedNode) {
-        let _ = self.commands.send(EngineCommand::SetEmbeddedNode(node));
     }
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use core::time::Duration;
 use tenure_core::{
-    ClusterId, NodeName,
+    ClusterId, NodeId, NodeName,
     ledger::{Ledger, Outcome, Role, Versions},
 };
 use tenure_protocol::rejoin::Decision;
@@ -103,25 +103,8 @@ pub(super) async fn prepare(mut config: NodeConfig) -> Result<StartupState, Node
             if config.advertise.is_none() {
                 address.clone_from(&own_member.address);
             }
-            let founded_cluster = cluster_id(peers, cluster.as_deref());
-            if config.founders_missing && force_bootstrap::has_no_raft_state(&directory, id)? {
-                force_bootstrap::check_founders_missing(
-                    &config,
-                    peers,
-                    founded_cluster,
-                    credentials.as_ref(),
-                )
+            initialize_founder(&config, (peers, cluster), id, &mut directory, credentials.as_ref())
                 .await?;
-                force_bootstrap::bootstrap(&mut directory, founded_cluster, id, &members)?;
-            } else if directory.identity().is_none() {
-                let founded_cluster = new_cluster_id(peers, cluster.as_deref())?;
-                let name = config.name.clone();
-                let directory_id = random_id()?;
-                let identity =
-                    Identity { cluster: founded_cluster, node: id, name, directory: directory_id };
-                let peers = peers.iter().cloned().collect();
-                directory.found(identity, &FoundingPeers { peers, cluster: cluster.clone() })?;
-            }
             // Only now is the directory known to be unused and writable.
             if let Some((founding_id, contacts)) = existing_cluster {
                 tracing::info!("{} has no data, and joins its cluster again", config.name);
@@ -139,24 +122,7 @@ pub(super) async fn prepare(mut config: NodeConfig) -> Result<StartupState, Node
             // An existing member contacts no one before serving. If all nodes restarted together,
             // they would deadlock waiting for each other.
             Some(_) if contacts.is_empty() || !is_waiting_founder(&directory) => {
-                // The address that the other nodes have for this node.
-                let known_address = Addresses::load(&config.data_dir).map(|stored| stored.address);
-                if let Some(known_address) =
-                    known_address.filter(|known_address| *known_address != address)
-                    && config.advertise.is_none()
-                {
-                    if resolves_to(&known_address, listener.address()).await {
-                        address = known_address;
-                    } else if listener.address().ip().is_unspecified() {
-                        return Err(NodeError::Moved {
-                            name: config.name,
-                            known: known_address,
-                            address,
-                        });
-                    } else {
-                        tracing::info!(known = %known_address, %address, "this node has moved; notifying the other nodes");
-                    }
-                }
+                address = rejoin_address(&config, address, listener.address()).await?;
                 // With contacts, ask them instead: they may know that the cluster exists and that
                 // this node has lost its log.
                 if contacts.is_empty() {
@@ -212,6 +178,52 @@ pub(super) async fn prepare(mut config: NodeConfig) -> Result<StartupState, Node
         state,
         listener,
     })
+}
+
+/// Gives a founder's directory its identity, unless it has one.
+async fn initialize_founder(
+    config: &NodeConfig,
+    (peers, cluster): (&[(NodeName, String)], &Option<String>),
+    id: NodeId,
+    directory: &mut DataDir,
+    credentials: Option<&Credentials>,
+) -> Result<(), NodeError> {
+    let founded_cluster = cluster_id(peers, cluster.as_deref());
+    if config.founders_missing && force_bootstrap::has_no_raft_state(directory, id)? {
+        force_bootstrap::check_founders_missing(config, peers, founded_cluster, credentials)
+            .await?;
+        force_bootstrap::bootstrap(directory, founded_cluster, id, &founding_members(peers))?;
+    } else if directory.identity().is_none() {
+        let founded_cluster = new_cluster_id(peers, cluster.as_deref())?;
+        let name = config.name.clone();
+        let directory_id = random_id()?;
+        let identity =
+            Identity { cluster: founded_cluster, node: id, name, directory: directory_id };
+        let peers = peers.iter().cloned().collect();
+        directory.found(identity, &FoundingPeers { peers, cluster: cluster.clone() })?;
+    }
+    Ok(())
+}
+
+/// The address that an existing member advertises. It keeps the one that the other nodes have for
+/// it, if that still reaches it.
+async fn rejoin_address(
+    config: &NodeConfig,
+    address: String,
+    bound_address: SocketAddr,
+) -> Result<String, NodeError> {
+    let known = Addresses::load(&config.data_dir).map(|stored| stored.address);
+    let Some(known) = known.filter(|known| *known != address && config.advertise.is_none()) else {
+        return Ok(address);
+    };
+    if resolves_to(&known, bound_address).await {
+        return Ok(known);
+    }
+    if bound_address.ip().is_unspecified() {
+        return Err(NodeError::Moved { name: config.name.clone(), known, address });
+    }
+    tracing::info!(%known, %address, "this node has moved; notifying the other nodes");
+    Ok(address)
 }
 
 /// Whether `known_address` reaches the bound address, as far as this host can tell. It may be spelled

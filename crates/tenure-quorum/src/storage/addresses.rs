@@ -4,10 +4,7 @@ use std::{fs, path::Path};
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    data_dir::{DataDir, write_json},
-    error::StorageError,
-};
+use super::{data_dir::DataDir, error::StorageError, node_dir::write_json};
 
 const ADDRESS_FILE: &str = "address.json";
 

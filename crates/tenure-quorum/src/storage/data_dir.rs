@@ -1,8 +1,4 @@
 //! The data directory: its lock, and the identity of the node that owns it.
-//!
-//! This file, `founders.rs`, `relay.rs` and `recovery.rs` import each other: they implement one
-//! [`DataDir`], whose lock guards all its files, and a recovery rewrites several of them in one
-//! step.
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -18,15 +14,14 @@ use tenure_core::{ClusterId, NodeId, NodeName, ledger::Versions};
 
 use super::{
     SEGMENT_BYTES, UnlockOnDrop,
-    disk::{Directory, Disk, write_atomic},
+    disk::{Directory, Disk},
     error::StorageError,
     frame::{self, FrameStatus},
     node_dir::{
-        IDENTITY_FILE, Identity, LOG_PREFIX, NodeDir, SNAPSHOT_PREFIX, numbered_name,
-        parse_file_number,
+        IDENTITY_FILE, Identity, LOG_PREFIX, NodeDir, SNAPSHOT_PREFIX, VOTERS_FILE, numbered_name,
+        parse_file_number, remove_voters_file, write_json,
     },
-    recovery,
-    relay::{VOTERS_FILE, remove_voters_file},
+    replaced::{replaced_clusters, write_replaced_clusters},
     wal::Wal,
 };
 
@@ -162,7 +157,7 @@ impl DataDir {
     ) -> Result<&Identity, StorageError> {
         self.initialize(identity, |node_dir| {
             check_unused(node_dir)?;
-            recovery::write_replaced_clusters(node_dir, replaces)?;
+            write_replaced_clusters(node_dir, replaces)?;
             let Some(voters) = voters else {
                 return create_log_and_identity(node_dir, SEGMENT_BYTES);
             };
@@ -367,18 +362,6 @@ pub(super) fn read_format(disk: &dyn Disk) -> Option<u64> {
     value.get("format")?.as_u64()
 }
 
-/// Atomically writes a human-readable JSON file.
-pub(super) fn write_json(
-    node_dir: &NodeDir,
-    file: &str,
-    content: &impl Serialize,
-) -> Result<(), StorageError> {
-    let mut bytes = serde_json::to_vec_pretty(content)
-        .map_err(|error| StorageError::Impossible { reason: error.to_string() })?;
-    bytes.push(b'\n');
-    write_atomic(&*node_dir.disk, file, &bytes).map_err(node_dir.io_error("write", file))
-}
-
 /// Whether the directory holds more than the empty log that a crash during initialisation leaves.
 pub(super) fn has_log_data(node_dir: &NodeDir) -> Result<bool, StorageError> {
     let names = node_dir.list()?;
@@ -412,7 +395,7 @@ fn check_identity(
         && cluster != actual.cluster
         // The command line may still list the peers of a cluster that the directory's cluster
         // replaced.
-        && !recovery::replaced_clusters(path).contains(&cluster)
+        && !replaced_clusters(path).contains(&cluster)
     {
         let path = path.to_owned();
         let actual = actual.cluster;

@@ -7,9 +7,9 @@ use tenure_core::{ClusterId, NodeId};
 
 use super::{
     Storage,
-    data_dir::{DataDir, write_json},
+    data_dir::DataDir,
     error::StorageError,
-    node_dir::{Identity, NodeDir},
+    node_dir::{Identity, NodeDir, write_json},
 };
 
 const FOUNDERS_FILE: &str = "founders.json";

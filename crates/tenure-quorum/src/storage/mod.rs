@@ -43,6 +43,7 @@ mod peers;
 mod record;
 mod recovery;
 mod relay;
+mod replaced;
 mod replay;
 mod snapshot;
 #[cfg(test)]
@@ -71,7 +72,8 @@ pub(crate) use founders::MetadataWriter;
 pub use founders::load_founders;
 pub use node_dir::Identity;
 pub use peers::FoundingPeers;
-pub use recovery::{AddressChange, identity, inspect, load_address_overrides, replaced_clusters};
+pub use recovery::{AddressChange, identity, inspect, load_address_overrides};
+pub use replaced::replaced_clusters;
 pub(crate) use snapshot::SnapshotWriter;
 
 #[doc(hidden)]

@@ -3,15 +3,18 @@
 
 use std::{io, path::PathBuf, sync::Arc};
 
+use serde::Serialize;
 use tenure_core::{ClusterId, NodeId, NodeName};
 
 use super::{
-    disk::{Disk, TEMP_SUFFIX},
+    disk::{Disk, TEMP_SUFFIX, write_atomic},
     error::StorageError,
 };
 
 /// Name of the file that identifies the directory's node.
 pub(super) const IDENTITY_FILE: &str = "identity.json";
+/// Exists only on a relay. Holds the addresses of the nodes that keep the log.
+pub(super) const VOTERS_FILE: &str = "voters.json";
 /// Prefix of log segment names.
 pub(super) const LOG_PREFIX: &str = "log-";
 /// Prefix of snapshot names.
@@ -101,4 +104,26 @@ pub(super) fn is_unfinished(name: &str) -> bool {
             || parse_file_number(SNAPSHOT_PREFIX, name).is_some()
             || name == IDENTITY_FILE
     })
+}
+
+/// Atomically writes a human-readable JSON file.
+pub(super) fn write_json(
+    node_dir: &NodeDir,
+    file: &str,
+    content: &impl Serialize,
+) -> Result<(), StorageError> {
+    let mut bytes = serde_json::to_vec_pretty(content)
+        .map_err(|error| StorageError::Impossible { reason: error.to_string() })?;
+    bytes.push(b'\n');
+    write_atomic(&*node_dir.disk, file, &bytes).map_err(node_dir.io_error("write", file))
+}
+
+/// Removes the file that marks the node as a relay.
+pub(super) fn remove_voters_file(node_dir: &NodeDir) -> Result<(), StorageError> {
+    match node_dir.disk.remove(VOTERS_FILE) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(node_dir.io_error("remove", VOTERS_FILE)(error))
+        }
+        _ => node_dir.disk.sync().map_err(node_dir.io_error("flush", "")),
+    }
 }

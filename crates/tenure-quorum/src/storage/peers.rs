@@ -8,10 +8,10 @@ use tenure_core::NodeName;
 
 use super::{
     SEGMENT_BYTES,
-    data_dir::{DataDir, check_unused, create_log_and_identity, write_json},
+    data_dir::{DataDir, check_unused, create_log_and_identity},
     error::StorageError,
-    node_dir::{Identity, NodeDir},
-    recovery::write_replaced_clusters,
+    node_dir::{Identity, NodeDir, write_json},
+    replaced::write_replaced_clusters,
 };
 
 pub(super) const PEERS_FILE: &str = "peers.json";

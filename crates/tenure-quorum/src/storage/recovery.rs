@@ -3,7 +3,6 @@
 use std::{
     collections::BTreeMap,
     fs::{self, File},
-    io,
     os::unix::fs::OpenOptionsExt,
     path::Path,
     slice,
@@ -21,45 +20,23 @@ use super::{
     SEGMENT_BYTES, Storage,
     data_dir::{
         DataDir, FIRST_FORMAT, check_unused, commit_pending_identity, read_format, read_identity,
-        write_identity, write_json, write_pending_identity,
+        write_identity, write_pending_identity,
     },
     disk::Directory,
     error::StorageError,
     founders::MetadataWriter,
-    node_dir::{Identity, NodeDir},
-    relay::remove_voters_file,
+    node_dir::{Identity, NodeDir, remove_voters_file, write_json},
+    replaced::{RECOVERED_FILE, RecoveryFile, write_replaced_clusters},
     replay::Replay,
     snapshot,
     wal::Wal,
 };
 
-/// Lists the clusters that this directory's cluster replaced.
-const RECOVERED_FILE: &str = "recovered.json";
 /// Lists the nodes whose address differs from the one in the log.
 const MOVED_FILE: &str = "moved.json";
 /// Reads are retried, because a running node may write or remove a file meanwhile.
 const MAX_READ_ATTEMPTS: usize = 20;
 const READ_RETRY_DELAY: Duration = Duration::from_millis(25);
-
-/// The contents of `recovered.json`.
-#[derive(Default, Serialize, Deserialize)]
-struct RecoveryFile {
-    /// Cluster ids, formatted as in messages.
-    replaces: Vec<String>,
-    /// Clusters whose creation was started in this directory, with the index of their first
-    /// snapshot. The cluster id is written before the state, so this detects an interrupted
-    /// creation.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    begins: BTreeMap<String, u64>,
-}
-
-impl RecoveryFile {
-    /// Treats an unreadable file as empty.
-    fn parse(bytes: io::Result<Vec<u8>>) -> Self {
-        let read = || serde_json::from_slice(&bytes.ok()?).ok();
-        read().unwrap_or_default()
-    }
-}
 
 /// Overrides a node's address in the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,13 +108,6 @@ fn read_state(node_dir: &NodeDir) -> Result<Restored, StorageError> {
     Ok(Restored { hard_state: log_state.hard_state, snapshot, entries })
 }
 
-/// The clusters that this directory's cluster replaced.
-#[must_use]
-pub fn replaced_clusters(path: &Path) -> Vec<ClusterId> {
-    let ids = RecoveryFile::parse(fs::read(path.join(RECOVERED_FILE))).replaces;
-    ids.iter().filter_map(|id| u64::from_str_radix(id, 16).ok()).map(ClusterId::new).collect()
-}
-
 /// The saved address overrides, including obsolete ones.
 #[must_use]
 pub fn load_address_overrides(path: &Path) -> BTreeMap<NodeName, AddressChange> {
@@ -195,20 +165,6 @@ impl DataDir {
     ) -> Result<(), StorageError> {
         write_json(&self.node_dir()?, MOVED_FILE, overrides)
     }
-}
-
-/// Records which clusters the node's cluster replaced. Overwrites any file left by a node whose
-/// initialisation failed.
-pub(super) fn write_replaced_clusters(
-    node_dir: &NodeDir,
-    replaces: &[ClusterId],
-) -> Result<(), StorageError> {
-    let exists = node_dir.list()?.iter().any(|name| name == RECOVERED_FILE);
-    if replaces.is_empty() && !exists {
-        return Ok(());
-    }
-    let replaces = replaces.iter().map(ToString::to_string).collect();
-    write_json(node_dir, RECOVERED_FILE, &RecoveryFile { replaces, ..RecoveryFile::default() })
 }
 
 pub(super) fn start_new_cluster(

@@ -4,14 +4,11 @@ use std::io;
 
 use super::{
     SEGMENT_BYTES,
-    data_dir::{DataDir, has_log_data, write_json},
+    data_dir::{DataDir, has_log_data},
     error::StorageError,
-    node_dir::{Identity, NodeDir},
+    node_dir::{Identity, NodeDir, VOTERS_FILE, remove_voters_file, write_json},
     wal::Wal,
 };
-
-/// Exists only on a relay. Holds the addresses of the nodes that keep the log.
-pub(super) const VOTERS_FILE: &str = "voters.json";
 
 impl DataDir {
     /// Initialises the directory for a relay, which keeps no log. Safe to retry after a crash.
@@ -67,16 +64,6 @@ pub(super) fn begin_log(node_dir: &NodeDir) -> Result<(), StorageError> {
         Wal::create(node_dir, SEGMENT_BYTES)?;
     }
     remove_voters_file(node_dir)
-}
-
-/// Removes the file that marks the node as a relay.
-pub(super) fn remove_voters_file(node_dir: &NodeDir) -> Result<(), StorageError> {
-    match node_dir.disk.remove(VOTERS_FILE) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(node_dir.io_error("remove", VOTERS_FILE)(error))
-        }
-        _ => node_dir.disk.sync().map_err(node_dir.io_error("flush", "")),
-    }
 }
 
 #[cfg(test)]

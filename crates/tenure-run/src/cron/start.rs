@@ -18,7 +18,7 @@ use super::{
     crontab::{self, Crontab, Entry, EntryText},
     flags::{self, FlagParser},
 };
-use crate::{front::SUPERVISOR_VAR, notify::NOTIFY_VARS, options::Options, signals};
+use crate::{ipc::SUPERVISOR_VAR, notify::NOTIFY_VARS, options::Options, signals};
 
 const START_VAR: &str = "TENURE_CRON_START";
 

@@ -45,7 +45,6 @@ impl Event {
     }
 
     pub(super) fn message(&self) -> Option<String> {
-        let format_ms = |millis: u64| time::span(Duration::from_millis(millis));
         Some(match self {
             Self::Unanswered { store, reason: None } => {
                 format!("waits for a response from {store}")
@@ -80,6 +79,40 @@ impl Event {
             Self::AddressTaken { addresses, .. } => {
                 format!("this host has {} now", addresses.join(", "))
             }
+            Self::RenewFailed { remaining_ms, .. } => {
+                format!("a renewal is overdue, the lease expires in {}", format_ms(*remaining_ms))
+            }
+            Self::ClockJump { suspended_ms, wall_ms } => format!(
+                "the machine was suspended for {}, and the wall clock changed by {}{}",
+                format_ms(*suspended_ms),
+                if *wall_ms < 0 { "-" } else { "" },
+                format_ms(wall_ms.unsigned_abs())
+            ),
+            Self::AtRisk { remaining_ms, .. } => format!(
+                "no renewal was acknowledged, the lease expires in {}: stops the command",
+                format_ms(*remaining_ms)
+            ),
+            Self::Retrying { attempt, max_attempts } => {
+                format!("the last run did not succeed: starts attempt {attempt} of {max_attempts}")
+            }
+            Self::RunNotRecorded { reason } => format!("could not record this run: {reason}"),
+            Self::SafetyAlarm { .. } => String::from(
+                "SAFETY ALARM: the lease is over, and something that was started may still run",
+            ),
+            Self::HandoverAsked { .. } => String::from("is asked to hand over: stops the command"),
+            Self::Handover { token } => format!("hands over (token {token})"),
+            Self::Resigned { token } => format!("resigns (token {token})"),
+            Self::Lost { token, reason } => format!("lost leadership (token {token}, {reason})"),
+            Self::Exiting { code, exit_message: Some(explanation), .. } => {
+                format!("ends with code {code}: {explanation}")
+            }
+            _ => return self.slot_message().or_else(|| self.process_message()),
+        })
+    }
+
+    /// The message for an event of a job's slot.
+    fn slot_message(&self) -> Option<String> {
+        Some(match self {
             Self::SlotTaken { slot, slot_token, rerun, taken_by_self: true, .. } => format!(
                 "slot {slot} was taken by this same instance (token {slot_token}), which lost \
                  leadership before its command had ended: nothing runs, here or elsewhere; \
@@ -150,6 +183,13 @@ impl Event {
                 "slot {slot} stays taken although its command was not started ({reason}); {} runs it",
                 rerun.as_deref().unwrap_or("the next attempt")
             ),
+            _ => return None,
+        })
+    }
+
+    /// The message for an event of the command, a hook or a check.
+    fn process_message(&self) -> Option<String> {
+        Some(match self {
             Self::LeftBehind { processes, is_job, .. } => format!(
                 "the command has ended and left behind {}: stopping them before releasing leadership{}",
                 processes.join(", "),
@@ -168,19 +208,6 @@ impl Event {
                     format_ms(*pause_ms)
                 )
             }
-            Self::RenewFailed { remaining_ms, .. } => {
-                format!("a renewal is overdue, the lease expires in {}", format_ms(*remaining_ms))
-            }
-            Self::ClockJump { suspended_ms, wall_ms } => format!(
-                "the machine was suspended for {}, and the wall clock changed by {}{}",
-                format_ms(*suspended_ms),
-                if *wall_ms < 0 { "-" } else { "" },
-                format_ms(wall_ms.unsigned_abs())
-            ),
-            Self::AtRisk { remaining_ms, .. } => format!(
-                "no renewal was acknowledged, the lease expires in {}: stops the command",
-                format_ms(*remaining_ms)
-            ),
             Self::ChildKilled { is_drain: false, .. } => {
                 String::from("killed the processes that did not stop in time")
             }
@@ -207,17 +234,6 @@ impl Event {
                 let pause = format_ms(*pause_ms);
                 format!("{cause}: lets another instance try, and contends again in {pause}")
             }
-            Self::Retrying { attempt, max_attempts } => {
-                format!("the last run did not succeed: starts attempt {attempt} of {max_attempts}")
-            }
-            Self::RunNotRecorded { reason } => format!("could not record this run: {reason}"),
-            Self::SafetyAlarm { .. } => String::from(
-                "SAFETY ALARM: the lease is over, and something that was started may still run",
-            ),
-            Self::HandoverAsked { .. } => String::from("is asked to hand over: stops the command"),
-            Self::Handover { token } => format!("hands over (token {token})"),
-            Self::Resigned { token } => format!("resigns (token {token})"),
-            Self::Lost { token, reason } => format!("lost leadership (token {token}, {reason})"),
             Self::HookSkipped { hook, reason } => format!("did not run hook {hook}: {reason}"),
             Self::HookEnded { hook, code, signal } if *code != Some(0) => match (code, signal) {
                 (Some(code), _) => format!("hook {hook} ended with code {code}"),
@@ -227,12 +243,13 @@ impl Event {
             },
             Self::CheckFailed { failures: 1 } => String::from("the health check failed once"),
             Self::CheckFailed { failures } => format!("the health check failed {failures} times"),
-            Self::Exiting { code, exit_message: Some(explanation), .. } => {
-                format!("ends with code {code}: {explanation}")
-            }
             _ => return None,
         })
     }
+}
+
+fn format_ms(millis: u64) -> String {
+    time::span(Duration::from_millis(millis))
 }
 
 /// Formats ascending numbers as `0-3, 7`.

@@ -1,10 +1,15 @@
 //! Turns events from the store thread into state machine inputs and messages for the user.
 
+use std::{os::fd::OwnedFd, time::Duration};
+
 use tenure_command::{
     error::{Exit, Failure},
     output::time,
 };
-use tenure_core::{Sighting, View, job::Mode};
+use tenure_core::{
+    ElectionName, Sighting, Token, View,
+    job::{Mode, Start},
+};
 use tenure_quorum::clock;
 
 use super::{Supervisor, messages};
@@ -47,22 +52,7 @@ impl Supervisor {
             StoreEvent::ReleaseUnacknowledged if phase == Phase::Releasing => {
                 event_log.emit(&candidacy.outage_event());
             }
-            StoreEvent::Paused if is_campaigning && will_wait => {
-                let election = &settings.election;
-                let reason = format!("the election is paused; run tenure resume {election}");
-                event_log.emit(&Event::Refused { reason });
-            }
-            // The slots are elections of their own, which may be free.
-            StoreEvent::Paused if is_campaigning && !candidacy.leader_tracker.has_slots => {
-                let election = &settings.election;
-                let failure = Failure::new(
-                    Exit::Unavailable,
-                    "not elected: nothing ran",
-                    format!("{election} is paused"),
-                    format!("tenure resume {election}"),
-                );
-                self.on_store_event(StoreEvent::Failed(failure));
-            }
+            StoreEvent::Paused if is_campaigning => self.on_paused(will_wait),
             StoreEvent::Unresponsive | StoreEvent::ReleaseUnacknowledged | StoreEvent::Paused => {}
             StoreEvent::Waiting(position, has_queue) => {
                 event_log.emit(&candidacy.queue(position, has_queue, will_wait));
@@ -77,39 +67,13 @@ impl Supervisor {
             }
             // The release is under way, and this instance must not keep the tenure's lock.
             StoreEvent::Elected(..) if self.machine.cause() == Some(StopCause::Ineligible) => {}
-            StoreEvent::Elected(election, token, lock) => {
-                candidacy.leader_tracker.on_elected(token);
-                candidacy.is_handing_over = false;
-                self.workload.children.lock = lock;
-                event_log.election = election.clone();
-                self.tenure.begin(election, token);
-                event_log.emit(&Event::Elected { token });
-                // Without a deadline the lease has already expired, and a loss event follows.
-                self.handle(Input::Elected(self.workload.lease.deadline().unwrap_or_default()));
-            }
-            StoreEvent::RunStarting(run) => {
-                if run.attempt > 1 && settings.job.mode == Mode::Scheduled {
-                    let max_attempts = settings.job.max_attempts;
-                    event_log.emit(&Event::Retrying { attempt: run.attempt, max_attempts });
-                }
-                event_log.emit_all(messages::start_event(settings, &run));
-                let reason = run.record_error.as_ref().map(ToString::to_string);
-                event_log.emit_all(reason.map(|reason| Event::RunNotRecorded { reason }));
-                let has_attempts_left = self.tenure.run.insert(run).has_attempts_left;
-                self.handle(Input::AttemptsLeft(has_attempts_left));
-            }
+            StoreEvent::Elected(election, token, lock) => self.on_elected(election, token, lock),
+            StoreEvent::RunStarting(run) => self.on_run_starting(run),
             StoreEvent::RunRefused(error) => {
                 let failure = messages::start_failure(error);
                 self.on_store_event(StoreEvent::Failed(failure));
             }
-            StoreEvent::AttemptDelayed(delay) => {
-                let will_wait =
-                    self.machine.next_deadline().is_none_or(|at| at > clock::moment() + delay);
-                event_log.emit(&Event::AttemptDelayed { pause_ms: time::millis(delay), will_wait });
-                if !will_wait {
-                    self.handle(Input::SlotSuperseded);
-                }
-            }
+            StoreEvent::AttemptDelayed(delay) => self.on_attempt_delayed(delay),
             StoreEvent::RunNotRecorded(reason) => event_log.emit(&Event::RunNotRecorded { reason }),
             StoreEvent::SlotUnavailable(state, is_own) => {
                 if let Some((event, input)) = messages::slot_outcome(settings, &state, is_own) {
@@ -117,14 +81,7 @@ impl Supervisor {
                     self.handle(input);
                 }
             }
-            StoreEvent::SlotRolledBack(outcome) => {
-                let requested = settings.job.slot.as_ref().map_or("", |slot| slot.name());
-                let slot = self.tenure.run.as_ref().map_or(requested, |run| &run.slot).to_owned();
-                let has_attempts_left =
-                    self.tenure.run.as_ref().is_some_and(|run| run.has_attempts_left);
-                let rerun = (!has_attempts_left).then(|| rerun_flag(settings, &slot));
-                event_log.emit(&Event::SlotGivenBack { slot, reason: outcome.err(), rerun });
-            }
+            StoreEvent::SlotRolledBack(outcome) => self.on_slot_rolled_back(outcome),
             StoreEvent::VotingChanged(vote) => {
                 event_log.emit(&candidacy.vote(vote));
                 self.publish_status();
@@ -163,6 +120,62 @@ impl Supervisor {
             }
             StoreEvent::Released => self.handle(Input::Released),
             StoreEvent::Observed(observation) => self.on_observation(&observation),
+        }
+    }
+
+    fn on_elected(&mut self, election: ElectionName, token: Token, lock: Option<OwnedFd>) {
+        self.candidacy.leader_tracker.on_elected(token);
+        self.candidacy.is_handing_over = false;
+        self.workload.children.lock = lock;
+        self.event_log.election = election.clone();
+        self.tenure.begin(election, token);
+        self.event_log.emit(&Event::Elected { token });
+        // Without a deadline the lease has already expired, and a loss event follows.
+        self.handle(Input::Elected(self.workload.lease.deadline().unwrap_or_default()));
+    }
+
+    fn on_run_starting(&mut self, run: Start) {
+        if run.attempt > 1 && self.settings.job.mode == Mode::Scheduled {
+            let max_attempts = self.settings.job.max_attempts;
+            self.event_log.emit(&Event::Retrying { attempt: run.attempt, max_attempts });
+        }
+        self.event_log.emit_all(messages::start_event(&self.settings, &run));
+        let reason = run.record_error.as_ref().map(ToString::to_string);
+        self.event_log.emit_all(reason.map(|reason| Event::RunNotRecorded { reason }));
+        let has_attempts_left = self.tenure.run.insert(run).has_attempts_left;
+        self.handle(Input::AttemptsLeft(has_attempts_left));
+    }
+
+    fn on_attempt_delayed(&mut self, delay: Duration) {
+        let will_wait = self.machine.next_deadline().is_none_or(|at| at > clock::moment() + delay);
+        self.event_log.emit(&Event::AttemptDelayed { pause_ms: time::millis(delay), will_wait });
+        if !will_wait {
+            self.handle(Input::SlotSuperseded);
+        }
+    }
+
+    fn on_slot_rolled_back(&mut self, outcome: Result<(), String>) {
+        let requested = self.settings.job.slot.as_ref().map_or("", |slot| slot.name());
+        let slot = self.tenure.run.as_ref().map_or(requested, |run| &run.slot).to_owned();
+        let has_attempts_left = self.tenure.run.as_ref().is_some_and(|run| run.has_attempts_left);
+        let rerun = (!has_attempts_left).then(|| rerun_flag(&self.settings, &slot));
+        self.event_log.emit(&Event::SlotGivenBack { slot, reason: outcome.err(), rerun });
+    }
+
+    fn on_paused(&mut self, will_wait: bool) {
+        let election = &self.settings.election;
+        if will_wait {
+            let reason = format!("the election is paused; run tenure resume {election}");
+            self.event_log.emit(&Event::Refused { reason });
+        // The slots are elections of their own, which may be free.
+        } else if !self.candidacy.leader_tracker.has_slots {
+            let failure = Failure::new(
+                Exit::Unavailable,
+                "not elected: nothing ran",
+                format!("{election} is paused"),
+                format!("tenure resume {election}"),
+            );
+            self.on_store_event(StoreEvent::Failed(failure));
         }
     }
 

@@ -31,7 +31,7 @@ use super::{
     candidates::{POLL_INTERVAL, PORT_ID, Registration, WITHDRAW_TIMEOUT},
     lines::JsonLinesWriter,
     problem::Problem,
-    runs::RunRecorder,
+    run_recorder::RunRecorder,
     state::ServerState,
 };
 use crate::{json::millis, local_node::PROBE_TIMEOUT};

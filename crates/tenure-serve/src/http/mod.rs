@@ -23,6 +23,7 @@ mod process;
 mod render;
 mod reports;
 mod routes;
+mod run_recorder;
 mod runs;
 mod scrape;
 mod server;

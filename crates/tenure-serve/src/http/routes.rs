@@ -233,52 +233,9 @@ async fn respond(
         (&Method::GET | &Method::HEAD | &Method::OPTIONS, []) => {
             dashboard::file("index.html").ok_or_else(Problem::not_found)
         }
-        (&Method::GET | &Method::HEAD, ["v1", rest @ ..]) => match rest {
-            ["elections"] => list_elections(&state, &target).await,
-            ["jobs"] => Ok(json_response(&jobs::list(state.source.source()?, &target).await?)),
-            ["jobs", name] => {
-                target.allow_only(&[])?;
-                Ok(json_response(&jobs::get(state.source.source()?, &parse("job", name)?).await?))
-            }
-            ["services"] => {
-                target.allow_only(&[])?;
-                Ok(json_response(&jobs::services(state.source.source()?).await?))
-            }
-            ["cluster"] => {
-                target.allow_only(&[])?;
-                Ok(json_response(&render::cluster(&state.source.quorum()?.cluster().await?)))
-            }
-            ["operators"] => {
-                target.allow_only(&[])?;
-                state.source.quorum()?;
-                Ok(json_response(&state.event_hub.operator_actions()))
-            }
-            ["events"] => {
-                target.allow_only(&["past"])?;
-                stream_events(
-                    &state,
-                    EventFilter {
-                        election_filter: None,
-                        last_event_id,
-                        replay: target.text("past").is_some(),
-                    },
-                )
-            }
-            ["elections", name] => get_election(&state, &target, parse("election", name)?).await,
-            ["elections", name, "history"] => {
-                target.allow_only(&[])?;
-                let detail = detail(state.source.quorum()?, &parse("election", name)?).await?;
-                let history: Vec<_> = json::history(&detail).collect();
-                Ok(json_response(&json!({ "election": detail.line.election, "history": history })))
-            }
-            ["elections", name, "events"] => {
-                target.allow_only(&["past"])?;
-                let only = Some(parse("election", name)?);
-                let replay = target.text("past").is_some();
-                stream_events(&state, EventFilter { election_filter: only, last_event_id, replay })
-            }
-            _ => unmatched(&head.method, &segments),
-        },
+        (&Method::GET | &Method::HEAD, ["v1", ..]) => {
+            route_read(&state, &head.method, &segments, &target, last_event_id).await
+        }
         (&Method::POST, ["v1", "elections", name, "candidates", id, "check"]) => {
             if let Some(response) = candidates::reject_if_misdirected(&target) {
                 return Ok(response);
@@ -326,6 +283,62 @@ async fn respond(
             Ok(json_response(&reports::release(&state, parse_names(name, id)?, &target).await?))
         }
         (method, segments) => unmatched(method, segments),
+    }
+}
+
+/// Handles a request that only reads, below `/v1`.
+async fn route_read(
+    state: &Arc<ServerState>,
+    method: &Method,
+    segments: &[&str],
+    target: &RequestTarget,
+    last_event_id: Option<String>,
+) -> HttpResult {
+    match &segments[1..] {
+        ["elections"] => list_elections(state, target).await,
+        ["jobs"] => Ok(json_response(&jobs::list(state.source.source()?, target).await?)),
+        ["jobs", name] => {
+            target.allow_only(&[])?;
+            Ok(json_response(&jobs::get(state.source.source()?, &parse("job", name)?).await?))
+        }
+        ["services"] => {
+            target.allow_only(&[])?;
+            Ok(json_response(&jobs::services(state.source.source()?).await?))
+        }
+        ["cluster"] => {
+            target.allow_only(&[])?;
+            Ok(json_response(&render::cluster(&state.source.quorum()?.cluster().await?)))
+        }
+        ["operators"] => {
+            target.allow_only(&[])?;
+            state.source.quorum()?;
+            Ok(json_response(&state.event_hub.operator_actions()))
+        }
+        ["events"] => {
+            target.allow_only(&["past"])?;
+            stream_events(
+                state,
+                EventFilter {
+                    election_filter: None,
+                    last_event_id,
+                    replay: target.text("past").is_some(),
+                },
+            )
+        }
+        ["elections", name] => get_election(state, target, parse("election", name)?).await,
+        ["elections", name, "history"] => {
+            target.allow_only(&[])?;
+            let detail = detail(state.source.quorum()?, &parse("election", name)?).await?;
+            let history: Vec<_> = json::history(&detail).collect();
+            Ok(json_response(&json!({ "election": detail.line.election, "history": history })))
+        }
+        ["elections", name, "events"] => {
+            target.allow_only(&["past"])?;
+            let only = Some(parse("election", name)?);
+            let replay = target.text("past").is_some();
+            stream_events(state, EventFilter { election_filter: only, last_event_id, replay })
+        }
+        _ => unmatched(method, segments),
     }
 }
 

@@ -1,23 +1,14 @@
-//! Reports the work of HTTP clients that make a single attempt to lead: as a run of a job, or else
-//! as the use of a lock.
-//!
-//! A run that starts and gets no result counts as lost. So the start is recorded only for a client
-//! that has promised a result (`run=true`). A failure to record never affects the tenure.
+//! What an HTTP client says about its run: the job's options, and the result.
 
 use std::time::Duration;
 
-use tenure::{Elector, Lead, job::driver};
 use tenure_core::{
     ElectionName, Token, WallTime,
     work::{Deadline, Job, Run, RunReason, RunResult, WorkReport},
 };
-use tenure_quorum::{clock, wire::ElectionDetail};
-use tokio::time::timeout;
+use tenure_quorum::wire::ElectionDetail;
 
-use super::{candidate_request::CandidateRequest, problem::Problem, target::RequestTarget};
-
-/// Timeout for reading a job's record.
-const READ_TIMEOUT: Duration = Duration::from_secs(3);
+use super::{problem::Problem, target::RequestTarget};
 
 /// How a client says that its work ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,9 +44,9 @@ pub(super) fn read_result(
 /// What a request says about the job that its run belongs to.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct JobOptions {
-    deadline: Deadline,
+    pub(super) deadline: Deadline,
     /// The time from this run's tick to the next one.
-    next_run: Option<Duration>,
+    pub(super) next_run: Option<Duration>,
     /// If false, the run is recorded only if the election is a job already.
     pub(super) creates_job: bool,
 }
@@ -75,7 +66,7 @@ impl JobOptions {
         })
     }
 
-    fn deadline_after(self, duration: Duration) -> Deadline {
+    pub(super) fn deadline_after(self, duration: Duration) -> Deadline {
         self.next_run.map_or(self.deadline, |interval| Deadline::for_next_tick(interval, duration))
     }
 
@@ -89,71 +80,6 @@ impl JobOptions {
         let mut run = run.finish(RunResult::Succeeded, at);
         run.reason = (result == ReportedResult::Unknown).then_some(RunReason::OutcomeUnknown);
         WorkReport::JobRun { deadline: self.deadline_after(at.since(run.started)), run }
-    }
-}
-
-/// Records the run of one tenure.
-pub(super) struct RunRecorder {
-    lead: Lead,
-    run: Run,
-    options: JobOptions,
-    /// The tenure began on another port, so only the stored record has the run's slot and start
-    /// time.
-    is_resumed: bool,
-}
-
-impl RunRecorder {
-    /// Sends the first report in the background, so that the work does not wait for it.
-    pub(super) fn start(lead: Lead, request: &CandidateRequest, elector: &Elector) -> Self {
-        let slot = request.slot.as_ref().map_or("", |slot| slot.as_str());
-        let run = Run::start(slot, 1, request.id.as_str(), lead.token(), clock::wall_time());
-        if request.wait_timeout.is_some() {
-            let run = request.reports_run.then(|| run.clone());
-            tokio::spawn(record_start(elector.clone(), lead.clone(), run, request.job));
-        }
-        Self { lead, run, options: request.job, is_resumed: request.ticket.is_some() }
-    }
-
-    /// Records the end of the run. Call this before the tenure is released. A run whose tenure ends
-    /// without a result counts as lost.
-    pub(super) async fn finish(self, result: Option<ReportedResult>, elector: &Elector) {
-        let Self { lead, mut run, options, is_resumed } = self;
-        let Some(result) = result else { return };
-        let ended_at = clock::wall_time();
-        if is_resumed || !options.creates_job {
-            match timeout(READ_TIMEOUT, elector.job(lead.election().as_str())).await {
-                Ok(Ok(Some(job))) => run = find_run(&job, run.token).cloned().unwrap_or(run),
-                Ok(Ok(None)) if !options.creates_job => return,
-                _ => {}
-            }
-        }
-        let report = options.end_report(run, result, ended_at);
-        if let Err(error) = driver::record(elector, &lead, report).await {
-            tracing::warn!(election = %lead.election(), %error, "could not record the result of a run");
-        }
-    }
-}
-
-async fn record_start(elector: Elector, lead: Lead, run: Option<Run>, options: JobOptions) {
-    let mut report = WorkReport::Lock;
-    if let Some(run) = run {
-        let mut deadline = options.deadline;
-        let mut is_job = options.creates_job;
-        if !is_job || options.next_run.is_some() {
-            match timeout(READ_TIMEOUT, elector.job(lead.election().as_str())).await {
-                Ok(Ok(Some(_))) => is_job = true,
-                // A first run that hangs must become overdue, too.
-                Ok(Ok(None)) => deadline = options.deadline_after(Duration::ZERO),
-                _ => {}
-            }
-        }
-        if is_job {
-            report = WorkReport::JobRun { run, deadline };
-        }
-    }
-    if let Err(error) = driver::record(&elector, &lead, report).await {
-        // An older cluster refuses the report of every lock, so this is no warning.
-        tracing::debug!(election = %lead.election(), %error, "could not record a start");
     }
 }
 

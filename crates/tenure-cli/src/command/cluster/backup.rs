@@ -12,7 +12,7 @@ use tenure_command::{
     sanitize,
 };
 use tenure_core::{
-    NodeName,
+    ClusterId, NodeName,
     ledger::{Member, Role},
 };
 use tenure_quorum::{
@@ -102,8 +102,7 @@ pub(super) async fn restore(args: RestoreArgs, global: &GlobalArgs, output: Outp
     replaced_clusters.push(old_cluster);
     let recovered = RecoveredState::from_snapshot(state)
         .map_err(|error| node_data::unreadable(&file, &error))?;
-    let default_path = default_data_dir(&name);
-    let path = data_dir.unwrap_or_else(|| default_path.clone());
+    let path = data_dir.unwrap_or_else(|| default_data_dir(&name));
     let _owner = OwnershipGuard::for_path(&path);
     let mut directory = DataDir::open(&path, None).map_err(node_data::storage_failure)?;
     if let Some(identity) = directory.identity() {
@@ -179,22 +178,32 @@ pub(super) async fn restore(args: RestoreArgs, global: &GlobalArgs, output: Outp
             "directory": path,
         })))?;
     } else {
-        // Without this flag the node would use the default directory and found a separate cluster.
-        let data_dir_flag = if path == default_path {
-            String::new()
-        } else {
-            format!(" --data-dir {}", path.display())
-        };
-        let client_notice = if replaced_clusters.is_empty() {
-            String::new()
-        } else {
-            format!("\n{RESTART_CLIENTS_NOTICE}")
-        };
-        output.info(&format!(
-            "{name} is cluster {cluster} now, in {}: start it with tenure node --id {name}{data_dir_flag}, and \
-             with --listen and --certs where it had them{client_notice}",
-            path.display(),
-        ));
+        output.info(&restored_message(&name, cluster, &path, &replaced_clusters));
     }
     Ok(Exit::Success)
+}
+
+/// Says how to start the restored node.
+fn restored_message(
+    name: &NodeName,
+    cluster: ClusterId,
+    path: &Path,
+    replaced_clusters: &[ClusterId],
+) -> String {
+    // Without this flag the node would use the default directory and found a separate cluster.
+    let data_dir_flag = if path == default_data_dir(name) {
+        String::new()
+    } else {
+        format!(" --data-dir {}", path.display())
+    };
+    let client_notice = if replaced_clusters.is_empty() {
+        String::new()
+    } else {
+        format!("\n{RESTART_CLIENTS_NOTICE}")
+    };
+    format!(
+        "{name} is cluster {cluster} now, in {}: start it with tenure node --id {name}{data_dir_flag}, and \
+             with --listen and --certs where it had them{client_notice}",
+        path.display(),
+    )
 }

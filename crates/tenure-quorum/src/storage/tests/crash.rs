@@ -15,11 +15,11 @@ use super::{
 };
 use crate::storage::{
     FoundingPeers, Storage, StorageError,
-    data_dir::{FIRST_FORMAT, create_log_and_identity, read_identity, write_identity, write_json},
+    data_dir::{FIRST_FORMAT, create_log_and_identity, read_identity, write_identity},
     disk::Disk,
-    node_dir::NodeDir,
+    node_dir::{NodeDir, VOTERS_FILE, write_json},
     peers::{PEERS_FILE, init_founder},
-    relay::{VOTERS_FILE, begin_log},
+    relay::begin_log,
 };
 
 /// Small, so that a short history fills several files.

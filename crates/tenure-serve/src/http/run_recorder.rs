@@ -1,0 +1,85 @@
+//! Reports the work of HTTP clients that make a single attempt to lead: as a run of a job, or else
+//! as the use of a lock.
+//!
+//! A run that starts and gets no result counts as lost. So the start is recorded only for a client
+//! that has promised a result (`run=true`). A failure to record never affects the tenure.
+
+use std::time::Duration;
+
+use tenure::{Elector, Lead, job::driver};
+use tenure_core::work::{Run, WorkReport};
+use tenure_quorum::clock;
+use tokio::time::timeout;
+
+use super::{
+    candidate_request::CandidateRequest,
+    runs::{JobOptions, ReportedResult, find_run},
+};
+
+/// Timeout for reading a job's record.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Records the run of one tenure.
+pub(super) struct RunRecorder {
+    lead: Lead,
+    run: Run,
+    options: JobOptions,
+    /// The tenure began on another port, so only the stored record has the run's slot and start
+    /// time.
+    is_resumed: bool,
+}
+
+impl RunRecorder {
+    /// Sends the first report in the background, so that the work does not wait for it.
+    pub(super) fn start(lead: Lead, request: &CandidateRequest, elector: &Elector) -> Self {
+        let slot = request.slot.as_ref().map_or("", |slot| slot.as_str());
+        let run = Run::start(slot, 1, request.id.as_str(), lead.token(), clock::wall_time());
+        if request.wait_timeout.is_some() {
+            let run = request.reports_run.then(|| run.clone());
+            tokio::spawn(record_start(elector.clone(), lead.clone(), run, request.job));
+        }
+        Self { lead, run, options: request.job, is_resumed: request.ticket.is_some() }
+    }
+
+    /// Records the end of the run. Call this before the tenure is released. A run whose tenure ends
+    /// without a result counts as lost.
+    pub(super) async fn finish(self, result: Option<ReportedResult>, elector: &Elector) {
+        let Self { lead, mut run, options, is_resumed } = self;
+        let Some(result) = result else { return };
+        let ended_at = clock::wall_time();
+        if is_resumed || !options.creates_job {
+            match timeout(READ_TIMEOUT, elector.job(lead.election().as_str())).await {
+                Ok(Ok(Some(job))) => run = find_run(&job, run.token).cloned().unwrap_or(run),
+                Ok(Ok(None)) if !options.creates_job => return,
+                _ => {}
+            }
+        }
+        let report = options.end_report(run, result, ended_at);
+        if let Err(error) = driver::record(elector, &lead, report).await {
+            tracing::warn!(election = %lead.election(), %error, "could not record the result of a run");
+        }
+    }
+}
+
+async fn record_start(elector: Elector, lead: Lead, run: Option<Run>, options: JobOptions) {
+    let mut report = WorkReport::Lock;
+    if let Some(run) = run {
+        let mut deadline = options.deadline;
+        let mut is_job = options.creates_job;
+        if !is_job || options.next_run.is_some() {
+            match timeout(READ_TIMEOUT, elector.job(lead.election().as_str())).await {
+                Ok(Ok(Some(_))) => is_job = true,
+                // A first run that hangs must become overdue, too.
+                Ok(Ok(None)) => deadline = options.deadline_after(Duration::ZERO),
+                _ => {}
+            }
+        }
+        if is_job {
+            report = WorkReport::JobRun { run, deadline };
+        }
+    }
+    if let Err(error) = driver::record(&elector, &lead, report).await {
+        // An older cluster refuses the report of every lock, so this is no warning.
+        tracing::debug!(election = %lead.election(), %error, "could not record a start");
+    }
+}
