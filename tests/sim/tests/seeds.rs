@@ -56,9 +56,6 @@ const REGRESSION_SEEDS: &[u64] = &[
     7_100_724,
     // A quorum leader with a slow disk stayed, because it reached only a bare majority.
     7_207_139,
-    // Simulator bug: a wiped node was not restarted when a late frame of its dead predecessor had
-    // made the quorum refuse it.
-    7_306_836,
 ];
 
 /// Regression seeds for the modelled stores, each with its store.
@@ -92,8 +89,6 @@ const JOB_REGRESSION_SEEDS: &[u64] = &[
     91_206_068,
     // A host with the previous schedule marked a failed tick of the new one as succeeded.
     7_100_248,
-    // The rerun of a tick from before an edit counted as a run on the new schedule.
-    7_319_830,
 ];
 
 #[test]

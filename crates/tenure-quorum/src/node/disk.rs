@@ -28,7 +28,7 @@ use crate::storage::{SnapshotWriter, Storage, StorageError};
 /// How long a node that stops waits for its last write.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the disk gets a test write. Without it, a disk would hang unnoticed under an idle log.
-const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL: Duration = tenure_replica::Replica::AVAILABILITY_SAVE_INTERVAL;
 /// The target of the test writes. It holds [`tenure_replica::Replica::last_available`] in
 /// microseconds, as eight little-endian bytes. Only the history depends on it.
 const PROBE_FILE: &str = "last-quorum";

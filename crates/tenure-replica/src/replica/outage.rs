@@ -25,6 +25,9 @@ pub(super) struct Availability {
 }
 
 impl Replica {
+    /// How often to save [`Replica::last_available`].
+    pub const AVAILABILITY_SAVE_INTERVAL: Duration = Duration::from_secs(2);
+
     /// When this node last knew that the quorum worked. Renewals are not logged, so pass this to
     /// [`Replica::restore_last_available`] after a restart, or the outage counts from the last entry.
     #[must_use]
@@ -84,7 +87,10 @@ impl Replica {
         if let Some(Outage { since, until }) = leader_state.outage.take_if(is_supported) {
             // The clock may have been set back.
             let restored = Some(self.availability.before_restart).filter(|at| *at < until);
-            let since = since.max(restored.unwrap_or_default());
+            // The quorum may have worked until the next save was due, and leaders work on for most
+            // of a lease. Half of a short outage stays, so that it is recorded at all.
+            let unsaved = |at: WallTime| Self::AVAILABILITY_SAVE_INTERVAL.min(until.since(at) / 2);
+            let since = since.max(restored.map(|at| at.after(unsaved(at))).unwrap_or_default());
             if since < until {
                 self.propose(None, now.wall, Command::RecordOutage(Outage { since, until }));
             }
