@@ -125,6 +125,14 @@ pub(crate) fn run(manager: ServiceManager, settings: &Settings, output: Output) 
         .map_err(|error| Failure::out_of_resources("cannot handle signals", error))?;
     queue::enable();
     predecessor::wait_for_exit(settings, &signals, output);
+    let inherited = process_tree::descendant_names(std::process::id());
+    if !inherited.is_empty() {
+        output.info(&format!(
+            "tenure: if its supervisor fails, tenure also kills the processes that it has \
+             inherited: {}. To protect them, start tenure without exec",
+            inherited.join(", ")
+        ));
+    }
     set_child_subreaper(Some(getpid()))
         .map_err(|error| Failure::out_of_resources("cannot adopt orphans", error))?;
     let _advertisement = claim::advertise(settings);

@@ -9,7 +9,8 @@
 //!
 //! **Invariant:** nothing is started unless there is time left to stop it.
 //!
-//! **Invariant:** a grant is accepted only if an eligibility check that began after it has passed.
+//! **Invariant:** a grant is accepted, and a service restarted, only if an eligibility check that
+//! began after the grant or the backoff has passed.
 
 mod eligibility;
 mod exit;
@@ -59,8 +60,8 @@ pub(crate) struct StateMachine {
     alarm_raised: bool,
     /// Another candidate is known to lead.
     has_other_leader: bool,
-    /// A grant waits for the result of the eligibility check.
-    has_pending_grant: bool,
+    /// A grant or a restart waits for the result of the eligibility check.
+    awaits_check: bool,
     /// Why the current tenure, or the wait for it, is ending.
     cause: Option<StopCause>,
     /// The user requested an exit, which overrides other causes.
@@ -103,7 +104,7 @@ impl StateMachine {
             was_killed: false,
             alarm_raised: false,
             has_other_leader: false,
-            has_pending_grant: false,
+            awaits_check: false,
             cause: None,
             exit_request: None,
             first_signal_at: None,
@@ -179,8 +180,8 @@ impl StateMachine {
     pub(crate) fn handle(&mut self, input: Input, now: Moment) {
         match input {
             Input::Prepared if self.phase == Phase::Preparing => self.on_prepared(),
-            Input::Eligible(is_eligible) => self.on_eligibility(is_eligible),
-            Input::Granted if self.phase == Phase::Campaigning => self.on_granted(),
+            Input::Eligible(is_eligible) => self.on_eligibility(is_eligible, now),
+            Input::Granted if self.phase == Phase::Campaigning => self.request_check(),
             Input::AttemptsLeft(has_attempts_left) => {
                 self.is_job = true;
                 self.has_attempts_left = has_attempts_left;
@@ -192,15 +193,9 @@ impl StateMachine {
             Input::Failed => self.stop(StopCause::Failed, now),
             Input::StoreUnavailable => self.stop(StopCause::LeaderUnknown, now),
             Input::OtherLeaderKnown(is_known) => self.has_other_leader = is_known,
-            Input::SlotDone if self.phase == Phase::Campaigning => {
-                self.stop(StopCause::SlotDone, now);
-            }
-            Input::SlotLost if self.phase == Phase::Campaigning => {
-                self.stop(StopCause::SlotLost, now);
-            }
-            Input::SlotSuperseded if self.phase == Phase::Campaigning => {
-                self.stop(StopCause::SlotSuperseded, now);
-            }
+            Input::SlotDone if self.is_waiting() => self.stop(StopCause::SlotDone, now),
+            Input::SlotLost if self.is_waiting() => self.stop(StopCause::SlotLost, now),
+            Input::SlotSuperseded if self.is_waiting() => self.stop(StopCause::SlotSuperseded, now),
             Input::GiveUp if self.phase == Phase::Campaigning => self.give_up(now),
             Input::HookDone { succeeded } => self.on_hook(succeeded, now),
             Input::StartFailed(code)
@@ -226,6 +221,10 @@ impl StateMachine {
 
     fn emit(&mut self, effect: Effect) {
         self.effects.push_back(effect);
+    }
+
+    fn is_waiting(&self) -> bool {
+        matches!(self.phase, Phase::Ineligible | Phase::Campaigning)
     }
 
     /// Whether this process leads and is not stopping.
@@ -417,7 +416,7 @@ impl StateMachine {
             !self.has_processes || self.deadline.is_none(),
             "an accepted tenure is released only when no process is left"
         );
-        self.has_pending_grant = false;
+        self.awaits_check = false;
         (self.deadline, self.last_kill_at, self.kill_count) = (None, None, 0);
         self.phase = Phase::Releasing;
         let has_new_priority = self.update_priority();
@@ -442,7 +441,9 @@ impl StateMachine {
                 self.emit(Effect::Exit(code));
             }
             // The ready check is not asked again: it may fail exactly when the leader has died.
-            NextStep::CampaignAgain if self.cause == Some(StopCause::Ineligible) => {
+            NextStep::CampaignAgain
+                if self.cause == Some(StopCause::Ineligible) && !self.work_started =>
+            {
                 self.reset_tenure();
                 self.phase = Phase::Ineligible;
             }

@@ -115,6 +115,7 @@ pub(crate) async fn serve(
         withdrawals: JoinSet::new(),
         socket_lock: None,
         lock_conflict_reported: false,
+        has_unused_campaign: false,
         job,
         updates,
     };
@@ -124,6 +125,7 @@ pub(crate) async fn serve(
                 campaigner.contend(has_priority, &mut commands).await;
             }
             StoreCommand::Release { .. } => campaigner.leave_queues().await,
+            StoreCommand::ReadSlot => _ = campaigner.report_settled_slot().await,
             StoreCommand::Finished(_) => {}
         }
     }

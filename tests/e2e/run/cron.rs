@@ -256,7 +256,10 @@ fn advised_rerun_repeats_the_failed_tick() {
 fn crontab_of_the_manual_is_checked_without_a_store() {
     let page = include_str!("../../../docs/jobs.md");
     let site = Site::new(Some("tenure://127.0.0.1:1".into()), "", "");
-    site.write("crontab", page.split("```").find_map(|block| block.strip_prefix("crontab")).unwrap());
+    site.write(
+        "crontab",
+        page.split("```").find_map(|block| block.strip_prefix("crontab")).unwrap(),
+    );
     let jobs = site.tenure("cron crontab --dry-run --json").ok().json()["jobs"].take();
     assert!(jobs[0]["next"][0].as_str().unwrap().contains("T03:00:00+0"), "{jobs}");
     assert_eq!(jobs[1]["election"], "cleanup");

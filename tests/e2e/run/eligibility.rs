@@ -10,6 +10,7 @@ use std::{
 use rustix::process::Signal;
 use tenure_testkit::servers::Redis;
 
+use crate::stores::kubernetes::poll_condition;
 use crate::support::{
     DEMO,
     cluster::ClusterSpec,
@@ -134,6 +135,72 @@ fn returning_to_the_queue_needs_no_ready_check_and_stops_no_hook() {
     standby.process.request_stop(Signal::TERM);
 }
 
+/// Regression: a primary that had come back empty was restarted, and emptied its replicas.
+#[test]
+fn command_is_restarted_only_while_eligible() {
+    let _permit = ClusterPermit::acquire();
+    let dir = tempfile::tempdir().unwrap();
+    let replicas = Replicas::new(dir.path(), "--forever --check-interval 1h");
+    replicas.set_in_sync("a", true);
+    let script = format!(
+        "cd {}; mkdir once && exit 1; until test -e go; do sleep 0.1; done; rm a.in-sync; exit 1",
+        dir.path().display()
+    );
+    let leader = replicas.start("a", "--on-demote true", &script);
+    leader.wait_for("child_started");
+    let standby = replicas.start_in_sync("b", "", "standby");
+    fs::write(dir.path().join("go"), "").unwrap();
+    standby.wait_for("child_started");
+    assert!(leader.wait_for("refused").text("reason").contains("passes the election on"));
+    assert_eq!(leader.wait_for("hook_ended").text("hook"), "demote");
+    assert_eq!(count(&leader, "child_started"), 2);
+    [leader, standby].iter().for_each(|it| _ = it.process.request_stop(Signal::TERM));
+}
+
+/// Regression: under the system's cron, one more instance waited after each tick.
+#[test]
+fn ineligible_instance_exits_once_its_slot_is_done() {
+    let _permit = ClusterPermit::acquire();
+    let dir = tempfile::tempdir().unwrap();
+    let replicas = Replicas::new(dir.path(), "--once-per v1 --check-interval 1s");
+    let mut stale = replicas.start("a", "", SLEEPER);
+    stale.wait_for("refused");
+    replicas.set_in_sync("b", true);
+    assert_eq!(replicas.start("b", "", "true").process.exit_code(), 0);
+    assert_eq!((stale.process.exit_code(), count(&stale, "child_started")), (0, 0));
+}
+
+#[test]
+fn transfer_fails_if_its_target_passes_the_election_on() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let replicas = Replicas::new(cluster.path(), &format!("--forever --url {}", cluster.url()));
+    let output_of = |args: &str| tenure(args).url(&cluster.url()).run();
+    let leader = replicas.start_in_sync("a", "", "child_started");
+    let stale = replicas.start_in_sync("b", "--check-interval 1h", "standby");
+    replicas.set_in_sync("b", false);
+    poll_condition("the service's report", || {
+        output_of(&format!("status {DEMO} --json")).out.contains("running")
+    });
+    let transfer = output_of(&format!("transfer {DEMO} --to b"));
+    assert!(transfer.code != Some(0) && transfer.err.contains("did not start"), "{transfer:?}");
+
+    [leader, stale].iter().for_each(|it| _ = it.process.request_stop(Signal::TERM));
+}
+
+/// Regression: each pass stopped the leader, and the check after the grant then failed.
+#[test]
+fn flapping_check_preempts_only_once() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let replicas = Replicas::new(cluster.path(), &format!("--forever --url {}", cluster.url()));
+    replicas.write_script("check", "test $TENURE_ID = a || mkdir odd || ! rmdir odd");
+    let leader = replicas.start("a", "", SLEEPER);
+    leader.wait_for("child_started");
+    let flapping = replicas.start("b", "--priority 1 --preempt --check-interval 500ms", SLEEPER);
+    poll_condition("relapses", || count(&flapping, "refused") >= 4);
+    assert!(count(&leader, "handover_asked") <= 1);
+    [leader, flapping].iter().for_each(|it| _ = it.process.request_stop(Signal::TERM));
+}
+
 /// The instance whose command has started last, for each partition.
 fn owners(lines: &[Entry]) -> BTreeMap<u32, String> {
     let start = |line: &Entry| {
@@ -189,7 +256,7 @@ fn instance_without_a_seat_leads_a_partition_that_only_it_can() {
     };
     let seated = [start("a", 0), start("b", 0)];
     for seat in 0..2 {
-        crate::stores::kubernetes::poll_condition("a seat", || {
+        poll_condition("a seat", || {
             tenure(&format!("leader {DEMO}/seat/{seat}")).url(&url).run().code == Some(0)
         });
     }

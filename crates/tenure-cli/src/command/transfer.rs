@@ -1,5 +1,7 @@
 //! `tenure transfer`: the leader hands over to a named candidate.
 
+use std::time::Duration;
+
 use clap::Args;
 use tenure_command::{
     cluster_client::ClusterClient,
@@ -10,8 +12,14 @@ use tenure_command::{
     targets,
 };
 use tenure_core::{CandidateId, ElectionName, Token};
+use tenure_quorum::wire::ElectionDetail;
+use tokio::time::{sleep, timeout};
 
 use super::succession::{Succession, SuccessionRequest};
+
+/// Longer than the default time limit of `--eligible-check`.
+const START_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Ask the leader to hand over to a candidate of your choice
 ///
@@ -58,7 +66,9 @@ pub(crate) async fn run(args: &TransferArgs, global: &GlobalArgs, output: Output
         }
         return Ok(Exit::Success);
     }
-    let waiting = client.summary(election).await.map(|detail| detail.waiting).unwrap_or_default();
+    let before = client.summary(election).await.ok();
+    let runs_service = before.as_ref().is_some_and(|detail| service_token(detail).is_some());
+    let waiting = before.map(|detail| detail.waiting).unwrap_or_default();
     let request = SuccessionRequest::hand_over(election.clone(), Some(to.clone()), if_token);
     let succession = match request.execute(global).await {
         Ok(succession) => succession,
@@ -66,6 +76,18 @@ pub(crate) async fn run(args: &TransferArgs, global: &GlobalArgs, output: Output
     };
     succession.show(output)?;
     match &succession.new_leader {
+        Some(leader)
+            if leader.id == *to
+                && runs_service
+                && has_declined(&client, election, leader.token).await =>
+        {
+            Err(Failure::new(
+                Exit::Conflict,
+                format!("{to} was elected, but did not start"),
+                "its --eligible-check failed, or it stopped; its log says which",
+                format!("tenure status {election}"),
+            ))
+        }
         Some(leader) if leader.id == *to => {
             let chosen = waiting.iter().find(|candidate| candidate.id == *to);
             if let Some((first, chosen)) = waiting.first().zip(chosen)
@@ -86,6 +108,30 @@ pub(crate) async fn run(args: &TransferArgs, global: &GlobalArgs, output: Output
             format!("tenure status {}", args.election),
         )),
     }
+}
+
+/// The current token, if its holder has reported on a service.
+fn service_token(detail: &ElectionDetail) -> Option<Token> {
+    let token = detail.line.work.as_ref()?.service.as_ref()?.token;
+    (detail.line.sighting.view.leader()?.token == token).then_some(token)
+}
+
+/// Whether this tenure ends before its service starts. A leader that never reports, such as a
+/// program that uses the library, is assumed to have started.
+async fn has_declined(client: &ClusterClient, election: &ElectionName, token: Token) -> bool {
+    let outcome = async {
+        while let Ok(detail) = client.summary(election).await {
+            if service_token(&detail) == Some(token) {
+                break;
+            }
+            if detail.history.iter().any(|past| past.token == token) {
+                return true;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        false
+    };
+    timeout(START_TIMEOUT, outcome).await.unwrap_or(false)
 }
 
 /// Suggests candidates whose id starts with `--to`: default ids are HOST-PID-RANDOM, and users

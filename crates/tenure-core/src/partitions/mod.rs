@@ -37,6 +37,10 @@ pub const MAX_SEATS: u32 = 128;
 /// Maximum number of partitions per family.
 pub const MAX_PARTITIONS: u32 = 4096;
 
+/// How often in a row an eligibility check must pass after a relapse, before its instance displaces
+/// a leader. Otherwise a flapping check would keep stopping healthy work.
+pub const PROBATION_CHECKS: u32 = 15;
+
 /// The election of a partition: `orders/7`.
 ///
 /// # Errors

@@ -6,7 +6,7 @@ use alloc::{collections::BTreeMap, vec, vec::Vec};
 use core::time::Duration;
 
 use super::{
-    Capacity, EligibleSet, PartitionCount, eligible,
+    Capacity, EligibleSet, PROBATION_CHECKS, PartitionCount, eligible,
     health::HealthTracker,
     plan, seats,
     standby::{STEP_ASIDE_DELAY, Standby},
@@ -59,6 +59,8 @@ pub struct PartitionBalancer {
     published_sets: BTreeMap<usize, EligibleSet>,
     /// The partitions that this participant may lead, unless it may lead all.
     eligible: Option<EligibleSet>,
+    /// For partitions whose check has failed after passing: the passes that are still needed.
+    probation: BTreeMap<u32, u32>,
     /// The leader of each partition. The outer `None` means not yet reported.
     leaders: Vec<Option<Option<CandidateId>>>,
     states: Vec<PartitionState>,
@@ -84,6 +86,7 @@ impl PartitionBalancer {
             seats: vec![None; seats],
             published_sets: BTreeMap::new(),
             eligible: None,
+            probation: BTreeMap::new(),
             leaders: vec![None; count],
             states: vec![PartitionState::None; count],
             health: HealthTracker::default(),
@@ -109,10 +112,19 @@ impl PartitionBalancer {
 
     /// Records the result of a partition's eligibility check, and returns whether it has changed.
     /// From the first call on, this participant contends only for partitions whose check passed. It
-    /// stays eligible for those that it leads.
-    pub fn set_eligible(&mut self, partition: u32, is_eligible: bool) -> bool {
-        let is_eligible = is_eligible || self.is_leading(partition);
+    /// stays eligible for those that it leads. After a relapse, a pass counts only while the
+    /// partition is vacant, until there are [`PROBATION_CHECKS`] in a row.
+    pub fn set_eligible(&mut self, partition: u32, passed: bool) -> bool {
+        let is_leading = self.is_leading(partition);
+        let is_vacant = self.leaders.get(index(partition)) == Some(&Some(None));
         let set = self.eligible.get_or_insert_default();
+        let needed = match self.probation.remove(&partition) {
+            Some(needed) if passed => needed - 1,
+            needed if !passed && (needed.is_some() || set.contains(partition)) => PROBATION_CHECKS,
+            _ => 0,
+        };
+        self.probation.extend((needed > 0).then_some((partition, needed)));
+        let is_eligible = is_leading || (passed && (needed == 0 || is_vacant));
         let has_changed = set.contains(partition) != is_eligible;
         set.set(partition, is_eligible);
         has_changed

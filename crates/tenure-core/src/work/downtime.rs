@@ -26,6 +26,8 @@ pub enum EndCause {
     CheckFailed,
     /// The promote hook failed.
     PromoteFailed,
+    /// The leader of a service was lost, and no instance was ready to follow.
+    NoStandby,
     /// A cause from a later version.
     #[serde(other)]
     Unknown,
@@ -33,12 +35,13 @@ pub enum EndCause {
 
 impl EndCause {
     /// All causes that this version records.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::QuorumOutage,
         Self::CrashLoop,
         Self::Crashed,
         Self::CheckFailed,
         Self::PromoteFailed,
+        Self::NoStandby,
     ];
 
     /// The cause as in JSON and in metrics.
@@ -50,6 +53,7 @@ impl EndCause {
             Self::Crashed => "crashed",
             Self::CheckFailed => "check_failed",
             Self::PromoteFailed => "promote_failed",
+            Self::NoStandby => "no_standby",
             Self::Unknown => "unknown",
         }
     }

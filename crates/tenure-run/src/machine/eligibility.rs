@@ -1,4 +1,7 @@
-//! `--eligible-check`: when an instance joins the queue, leaves it, and accepts a grant.
+//! `--eligible-check`: when an instance joins the queue, leaves it, accepts a grant, and
+//! restarts its command.
+
+use tenure_core::Moment;
 
 use super::{Effect, Phase, StateMachine, StopCause};
 
@@ -7,9 +10,15 @@ impl StateMachine {
     pub(crate) fn needs_eligibility(&self) -> bool {
         match self.phase {
             Phase::Ineligible => true,
-            Phase::Campaigning => self.has_pending_grant || self.repeats_eligible_check(),
+            Phase::Campaigning => self.awaits_check || self.repeats_eligible_check(),
+            Phase::RestartPending { .. } => self.awaits_check,
             _ => false,
         }
+    }
+
+    /// Whether this instance holds the election, and passes it on if the check fails.
+    pub(crate) fn awaits_check(&self) -> bool {
+        self.awaits_check
     }
 
     /// For a partition, the parent process repeats the check.
@@ -25,15 +34,25 @@ impl StateMachine {
         }
     }
 
-    pub(super) fn on_granted(&mut self) {
-        self.has_pending_grant = true;
+    pub(super) fn request_check(&mut self) {
+        self.awaits_check = true;
         self.emit(Effect::Recheck);
     }
 
-    pub(super) fn on_eligibility(&mut self, is_eligible: bool) {
+    /// The backoff is over. The crash may have cost the service its data, and a primary that comes
+    /// back empty empties its replicas.
+    pub(super) fn restart_if_eligible(&mut self, now: Moment) {
+        if !self.config.has_eligible_check || self.is_job {
+            self.start(now);
+        } else if !self.awaits_check {
+            self.request_check();
+        }
+    }
+
+    pub(super) fn on_eligibility(&mut self, is_eligible: bool, now: Moment) {
         match (self.phase, is_eligible) {
             (Phase::Ineligible, true) => self.campaign(),
-            (Phase::Campaigning, true) if std::mem::take(&mut self.has_pending_grant) => {
+            (Phase::Campaigning, true) if std::mem::take(&mut self.awaits_check) => {
                 self.emit(Effect::Accept);
             }
             // No work has started, so nothing is stopped: a background hook may be what brings
@@ -41,6 +60,14 @@ impl StateMachine {
             (Phase::Campaigning, false) => {
                 self.cause = Some(StopCause::Ineligible);
                 self.release();
+            }
+            // If the lease is at risk, `advance` stops everything.
+            (Phase::RestartPending { .. }, true) if self.awaits_check && !self.is_at_risk(now) => {
+                self.awaits_check = false;
+                self.start(now);
+            }
+            (Phase::RestartPending { .. }, false) if self.awaits_check => {
+                self.stop(StopCause::Ineligible, now);
             }
             _ => {}
         }

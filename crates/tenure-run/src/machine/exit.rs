@@ -47,7 +47,7 @@ pub(crate) enum StopCause {
     CheckFailed,
     /// This host cannot keep the address of the leader.
     AddressLost,
-    /// The eligibility check failed, before any work had started.
+    /// The eligibility check failed, before the command was started or restarted.
     Ineligible,
     /// The promote hook failed.
     PromoteFailed,

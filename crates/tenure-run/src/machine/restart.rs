@@ -203,6 +203,7 @@ impl StateMachine {
         let restarts_on_exit = matches!(self.config.on_exit, OnExit::Restart { .. });
         let state_while_stopping = match self.effective_cause() {
             Some(StopCause::Exited) if !restarts_on_exit => ServiceState::Exited,
+            Some(StopCause::Ineligible) => ServiceState::Exited,
             Some(StopCause::Exited | StopCause::CrashLoop) => ServiceState::Restarting,
             Some(StopCause::PromoteFailed) if self.config.is_forever => ServiceState::Restarting,
             Some(StopCause::CheckFailed) if self.config.standby_after_loss => {

@@ -18,6 +18,7 @@ impl StateMachine {
             self.deadline.filter(|_| self.is_leading() && self.phase != Phase::Renewing);
         let soft_stop_at = soft_stop_at.map(|at| self.config.budget.soft_stop_at(at));
         let phase_deadline = match self.phase {
+            Phase::RestartPending { .. } if self.awaits_check => None,
             Phase::Promoting { until }
             | Phase::Delaying { until }
             | Phase::RestartPending { until }
@@ -98,7 +99,9 @@ impl StateMachine {
             Phase::Promoting { until } if now >= until => self.stop(StopCause::PromoteFailed, now),
             Phase::Delaying { until } if now >= until => self.start(now),
             // A pending signal or loss must be able to prevent an immediate restart.
-            Phase::RestartPending { until } if is_tick && now >= until => self.start(now),
+            Phase::RestartPending { until } if is_tick && now >= until => {
+                self.restart_if_eligible(now);
+            }
             Phase::Running if self.time_limit_at().is_some_and(|limit| now >= limit) => {
                 self.stop(StopCause::TimeLimit, now);
             }

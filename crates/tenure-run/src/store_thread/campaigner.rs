@@ -14,6 +14,7 @@ use tenure_core::{
     CandidateId,
     job::{Skip, Wait},
     ledger::Refusal,
+    partitions::PROBATION_CHECKS,
 };
 use tenure_serve::http::Leads;
 use tokio::{
@@ -61,6 +62,8 @@ pub(super) struct Campaigner {
     pub(super) socket_lock: Option<SocketLock>,
     /// A conflict with such a process has been reported.
     pub(super) lock_conflict_reported: bool,
+    /// The last campaign ended without an accepted grant.
+    pub(super) has_unused_campaign: bool,
     pub(super) job: JobRunner,
     pub(super) updates: ServiceUpdates,
 }
@@ -99,11 +102,11 @@ impl Campaigner {
         let mut pause_task = Some(AbortOnDrop(tokio::spawn(pause_task)));
         self.job.look_up_kind(&self.elector, &self.settings).await;
         // Do not campaign if the slot has already been run.
-        if let Ok(Some(state)) = tokio::time::timeout(READ_TIMEOUT, self.job.driver.settled()).await
-        {
-            self.events.send(StoreEvent::SlotUnavailable(state, false));
+        if self.report_settled_slot().await {
             return self.await_release(commands).await;
         }
+        let preempt_delay = self.preempt_delay();
+        self.has_unused_campaign = true;
         loop {
             // Finish withdrawing first, to avoid joining a queue twice.
             self.withdrawals.shutdown().await;
@@ -117,7 +120,10 @@ impl Campaigner {
                 let election = self.settings.election.clone();
                 let task =
                     preempt(elector, election, self.candidate.clone(), last_reason.is_some());
-                AbortOnDrop(tokio::spawn(task))
+                AbortOnDrop(tokio::spawn(async move {
+                    tokio::time::sleep(preempt_delay).await;
+                    task.await;
+                }))
             });
             let outcome = self.wait(commands).await;
             drop(preempt_task);
@@ -169,6 +175,21 @@ impl Campaigner {
                 }
             }
         }
+    }
+
+    /// Returns whether the slot has been run, and reports it if so.
+    pub(super) async fn report_settled_slot(&mut self) -> bool {
+        let settled = tokio::time::timeout(READ_TIMEOUT, self.job.driver.settled()).await;
+        let Ok(Some(state)) = settled else { return false };
+        self.events.send(StoreEvent::SlotUnavailable(state, false));
+        true
+    }
+
+    /// A failing eligibility check ends the campaign, so the check must pass throughout this delay.
+    fn preempt_delay(&self) -> Duration {
+        let has_relapsed = self.has_unused_campaign && self.settings.hooks.eligible_check.is_some();
+        let checks = if has_relapsed { PROBATION_CHECKS } else { 0 };
+        self.settings.options.health.check_interval.saturating_mul(checks)
     }
 
     /// Whether the id may be held by this instance's previous run, whose session has not expired
@@ -294,7 +315,7 @@ impl Campaigner {
                         break stay_queued;
                     }
                     Some(StoreCommand::Finished(end)) => self.job.finish(&leadership, end).await,
-                    Some(StoreCommand::Campaign { .. }) => {}
+                    Some(StoreCommand::Campaign { .. } | StoreCommand::ReadSlot) => {}
                     // The supervisor is exiting without a release, so the lease must expire by
                     // itself. The code after this loop would release it.
                     None => core::future::pending::<()>().await,
@@ -373,6 +394,7 @@ impl Campaigner {
                 core::future::pending::<()>().await;
             }
         }
+        self.has_unused_campaign = false;
         let elected = StoreEvent::Elected(election, leadership.token(), lock);
         self.job.begin(leadership, elected).await.map_err(Retry::Job)
     }

@@ -80,6 +80,8 @@ pub(crate) enum StoreEvent {
 pub(crate) enum StoreCommand {
     /// Without `has_priority`, ignore `--priority` and `--preempt`.
     Campaign { has_priority: bool },
+    /// While out of the queue: report it if another instance has run the slot.
+    ReadSlot,
     /// The command of a job has exited by itself.
     Finished(RunEnd),
     /// The work has stopped. With `stay_queued`, keep the queue position.

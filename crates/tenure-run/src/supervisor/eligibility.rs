@@ -3,15 +3,20 @@
 use std::time::Duration;
 
 use tenure_core::Moment;
+use tenure_quorum::clock;
 use tokio::sync::oneshot;
 
 use super::Supervisor;
-use crate::{children::ChildKind, ipc::Message, machine::Input, partitions::CheckPermit};
+use crate::{
+    children::ChildKind,
+    ipc::Message,
+    machine::{Input, Phase},
+    partitions::CheckPermit,
+    store_thread::StoreCommand,
+};
 
 /// How often the holder of a partition tries to get its permit.
 const PERMIT_RETRY_DELAY: Duration = Duration::from_millis(20);
-const NOT_ELIGIBLE: &str = "--eligible-check fails, so this instance does not contend";
-const PASSED_ON: &str = "--eligible-check fails, so this instance passes the election on";
 
 /// The state of the eligibility check.
 #[derive(Default)]
@@ -64,13 +69,19 @@ impl Supervisor {
             return;
         }
         if !std::mem::replace(&mut self.eligibility.is_failing, !passed) && !passed {
-            let reason =
-                if self.eligibility.accept_tx.is_some() { PASSED_ON } else { NOT_ELIGIBLE };
-            self.event_log.emit(&self.candidacy.on_refused(reason.into(), false));
+            let is_overdue = clock::moment() >= self.eligibility.next_check_at;
+            let fault = if is_overdue { "takes longer than --check-interval" } else { "fails" };
+            let has_election = self.machine.awaits_check();
+            let result = if has_election { "passes the election on" } else { "does not contend" };
+            let reason = format!("--eligible-check {fault}, so this instance {result}");
+            self.event_log.emit(&self.candidacy.on_refused(reason, false));
             // A replica that is catching up has started.
             self.workload.front.send(&Message::Standby);
             self.workload.front.notify("READY=1\nSTATUS=is not eligible to lead");
         }
         self.handle(Input::Eligible(passed));
+        if self.machine.phase() == Phase::Ineligible && self.candidacy.is_connected {
+            self.send_command(StoreCommand::ReadSlot);
+        }
     }
 }

@@ -66,7 +66,7 @@ impl WorkMetrics {
         let help = "1 for a job or lock that is in use; these change their leader often";
         group.add("tenure_election_intermittent", help, self.intermittent.clone());
         let help = "Time without a leader by cause, counted when the next one is elected: \
-                    quorum_outage, crash_loop, crashed, check_failed or promote_failed";
+                    quorum_outage, crash_loop, crashed, check_failed, promote_failed or no_standby";
         group.add("tenure_downtime_seconds", help, self.downtime.clone());
     }
 

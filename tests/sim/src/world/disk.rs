@@ -15,6 +15,8 @@ pub(crate) struct Disk {
     pub(crate) is_hung: bool,
     /// Minimum duration of an fsync, in nanoseconds.
     pub(crate) min_latency: u64,
+    /// When the latest write completes, unless the disk hangs.
+    pub(crate) busy_until: u64,
 }
 
 impl Disk {

@@ -244,8 +244,9 @@ impl World {
     /// Checks that no leader or term changes in the absence of faults.
     pub(crate) fn check_stability(&mut self) -> Result<(), Violation> {
         // Earlier operator commands and slow stops may still take effect: a node keeps retrying a
-        // request even after the operator has died.
-        let settled_at = self.now + 4000 * MS + 3 * self.setup.ttl_ns();
+        // request even after the operator has died. A slow fsync may also outlast the faults.
+        let quiet_at = self.nodes.iter().map(|node| node.disk.busy_until).fold(self.now, u64::max);
+        let settled_at = quiet_at + 4000 * MS + 3 * self.setup.ttl_ns();
         while self.now < settled_at {
             self.cleanup_step()?;
         }

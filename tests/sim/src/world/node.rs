@@ -295,6 +295,7 @@ impl World {
             latency += self.rng.below(1000 * MS);
         }
         latency = latency.max(self.nodes[index].disk.min_latency);
+        self.nodes[index].disk.busy_until = self.now + latency;
         let generation = self.nodes[index].generation;
         self.schedule(latency, Event::Flushed { node: index, generation });
     }

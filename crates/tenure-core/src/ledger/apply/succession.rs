@@ -171,10 +171,25 @@ impl ElectionMut<'_> {
             }
             (cause, led_until) = (Some(EndCause::QuorumOutage), led_until.min(outage.since));
         }
-        if let Some(cause) = cause {
+        if let Some(cause) = cause.or(self.lacks_standby(past).then_some(EndCause::NoStandby)) {
             self.election.work.get_or_insert_default().downtime.record_end(past.token, cause);
         }
         led_until
+    }
+
+    /// Whether a service ends against its will with this tenure, and nobody can follow.
+    fn lacks_standby(&self, past: &PastTenure) -> bool {
+        let election = &*self.election;
+        let service_token = election.work().and_then(|work| Some(work.service.as_ref()?.token));
+        let Some(service_token) = service_token else { return false };
+        let is_involuntary = if service_token == past.token {
+            matches!(past.reason, EndReason::Died | EndReason::Expired)
+        } else {
+            // The service's successor has passed the election on without starting.
+            election.history.as_slice().last().is_some_and(|last| last.token == service_token)
+        };
+        let can_follow = |other: &Candidate| other.standing.eligible && other.id != past.candidate;
+        is_involuntary && election.expects_leader() && !election.candidates.iter().any(can_follow)
     }
 
     /// Grants a vacant election to the next candidate, unless the election is paused.

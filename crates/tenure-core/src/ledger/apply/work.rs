@@ -274,6 +274,23 @@ mod tests {
         }
     }
 
+    /// Regression: the outage of a service whose standbys were all ineligible counted as idle.
+    #[test]
+    fn lost_service_without_a_standby_is_down() {
+        let cause_of = |ledger: &Ledger, token| {
+            ledger.election(&name("job"))?.work()?.downtime.cause_of(token)
+        };
+        let mut ledger = ledger_at(6);
+        let unreported = past_run(&mut ledger).token;
+        let (session, run) = elect(&mut ledger, "job");
+        send(&mut ledger, "job", run.token, service(run.token));
+        expire(&mut ledger, session);
+        assert_eq!(cause_of(&ledger, unreported), None);
+        assert_eq!(cause_of(&ledger, run.token), Some(EndCause::NoStandby));
+        let passed_on = elect(&mut ledger, "job");
+        assert_eq!(resign_at(&mut ledger, passed_on, 9).0, Some(EndCause::NoStandby));
+    }
+
     #[test]
     fn gap_after_a_crash_loop_begins_when_the_command_last_worked() {
         let mut ledger = ledger_at(6);

@@ -79,6 +79,8 @@ fn partition() {
 fn eligible_check() {
     let config = Config { has_eligible_check: true, standby_after_loss: true, ..base_config() };
     check("eligible service", config.clone(), false);
+    let on_exit = OnExit::Restart { max_restarts: Some(1) };
+    check("eligible restart", Config { on_exit, ..config.clone() }, false);
     check("eligible partition", Config { is_partition: true, ..config.clone() }, false);
     let bug = Some(Bug::EarlierCheckCounts);
     let counterexample = explore(System::new(config, false, bug)).unwrap_err();

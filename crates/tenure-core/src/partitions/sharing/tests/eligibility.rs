@@ -58,6 +58,34 @@ fn failing_check_moves_no_led_partition() {
     assert_eq!(world.grants, grants);
 }
 
+/// Regression: each pass moved partitions, and each failure moved them back.
+#[test]
+fn flapping_check_takes_only_vacant_partitions() {
+    let relapsed_world = || {
+        let mut world = World::balanced(1);
+        world.check(0, u32::MAX);
+        world.join(1);
+        world.check(1, u32::MAX);
+        for passing in [0, u32::MAX, 0, u32::MAX] {
+            world.check(1, passing);
+            world.settle(&[]);
+            assert_eq!(world.shares(), [24, 0]);
+        }
+        world
+    };
+    let mut world = relapsed_world();
+    (1..PROBATION_CHECKS).for_each(|_| world.check(1, u32::MAX));
+    world.settle(&[]);
+    assert_eq!(world.shares(), [12, 12]);
+
+    let mut world = relapsed_world();
+    world.kill(0);
+    world.settle(&[]);
+    world.check(1, u32::MAX);
+    world.settle(&[]);
+    assert_eq!(world.shares(), [24]);
+}
+
 #[test]
 fn participant_without_a_seat_leads_what_no_seated_one_can() {
     let mut world = World::new();

@@ -29,7 +29,7 @@ pub(super) const UNGUARDED: &str = "work is alive, and the safeguards lack its d
 pub(super) const LATE_SOFT_STOP: &str = "the command is not asked to stop in time";
 pub(super) const LATE_KILL: &str = "work is not killed before the lease ends";
 pub(super) const PREEMPTS: &str = "an instance that has failed campaigns with its priority";
-pub(super) const STALE_LEADER: &str = "a grant is accepted without a check that began after it";
+pub(super) const STALE_LEADER: &str = "work starts without a fresh eligibility check";
 pub(super) const NO_RECOVERY: &str = "the instance neither runs its command nor exits";
 
 /// A bug in the code around the machine.
@@ -176,6 +176,10 @@ impl Environment {
                 require(is_alone, "work starts beside earlier work")?;
                 let tree = if effect == Effect::Start { &mut self.command } else { &mut self.hook };
                 *tree = Tree::Running;
+                if effect == Effect::Start && self.grant != Grant::None {
+                    require(matches!(self.grant, Grant::Passed | Grant::Accepted), STALE_LEADER)?;
+                    self.grant = Grant::Unchecked;
+                }
             }
             Effect::Demote => {
                 require(self.lease_left > Some(KILL_LEFT), LATE_START)?;
@@ -379,6 +383,7 @@ impl System {
             },
             Some(Request::Campaign) => Input::Elected(self.after_ticks(LEASE)),
             Some(Request::Release) => Input::Released,
+            None if self.machine.needs_eligibility() => Input::Eligible(true),
             None => return None,
         })
     }
