@@ -191,12 +191,13 @@ fn transfer_fails_if_its_target_passes_the_election_on() {
 #[test]
 fn flapping_check_preempts_only_once() {
     let cluster = ClusterSpec::new(1).without_candidates().start();
-    let replicas = Replicas::new(cluster.path(), &format!("--forever --url {}", cluster.url()));
+    let args = format!("--forever --check-interval 500ms --url {}", cluster.url());
+    let replicas = Replicas::new(cluster.path(), &args);
     replicas.write_script("check", "test $TENURE_ID = a || mkdir odd || ! rmdir odd");
     let leader = replicas.start("a", "", SLEEPER);
     leader.wait_for("child_started");
-    let flapping = replicas.start("b", "--priority 1 --preempt --check-interval 500ms", SLEEPER);
-    poll_condition("relapses", || count(&flapping, "refused") >= 4);
+    let flapping = replicas.start("b", "--priority 1 --preempt", SLEEPER);
+    poll_condition("relapses", || count(&flapping, "refused") >= 6);
     assert!(count(&leader, "handover_asked") <= 1);
     [leader, flapping].iter().for_each(|it| _ = it.process.request_stop(Signal::TERM));
 }

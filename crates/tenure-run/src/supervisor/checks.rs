@@ -14,6 +14,7 @@ use crate::{
 
 impl Supervisor {
     pub(super) fn prepare(&mut self) {
+        self.reset_eligible_check();
         if !self.machine.waits_for_failed_check() {
             self.health.clear_failures();
         }
