@@ -239,8 +239,9 @@ impl NodeRecord {
     pub(crate) fn to_text(header: &EventHeader, event: &NodeEvent) -> Option<String> {
         let description = match event {
             NodeEvent::NodeStarted { addr, cluster, http, alone, .. } => {
-                let founding =
-                    format!(" and founds cluster {cluster}, alone: others join with --join {addr}");
+                let founding = format!(
+                    " and runs cluster {cluster}, started alone: others join with --join {addr}"
+                );
                 let founding_note = alone.then_some(founding).unwrap_or_default();
                 let page = http.as_ref().map(|page| format!("; see {page}")).unwrap_or_default();
                 format!("is reached at {addr}{founding_note}{page}")

@@ -247,7 +247,7 @@ impl Supervisor {
                 if self.candidacy.begin_campaign() {
                     self.send_campaign();
                 }
-                self.workload.front.notify("READY=1\nSTATUS=waits to lead");
+                self.notify_waiting();
             }
             Effect::Recheck => self.reset_eligible_check(),
             Effect::Accept => _ = self.eligibility.accept_tx.take().map(|tx| tx.send(())),
@@ -306,6 +306,14 @@ impl Supervisor {
                 self.workload.front.notify("STOPPING=1");
                 self.exit_code = Some(code);
             }
+        }
+    }
+
+    /// Tells the service manager that this instance has started. A store that is down does not
+    /// prevent that, but a fatal error does, such as an unreadable certificate.
+    fn notify_waiting(&mut self) {
+        if self.candidacy.has_tried_store && self.machine.phase() == Phase::Campaigning {
+            self.workload.front.notify("READY=1\nSTATUS=waits to lead");
         }
     }
 

@@ -263,3 +263,23 @@ fn wrapper_notifies_service_manager() {
     assert!(received.starts_with("READY=1\n"), "{received}");
     assert!(received.contains(&format!("STATUS=leads {DEMO}")), "{received}");
 }
+
+/// Regression: `systemctl start` succeeded, and the service then failed again and again.
+#[test]
+fn wrapper_is_not_ready_with_a_bad_certificate() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("notify");
+    let manager = UnixDatagram::bind(&path).unwrap();
+    let certs = dir.path().display();
+    for name in ["ca.crt", "tls.crt", "tls.key"] {
+        std::fs::write(dir.path().join(name), "damaged").unwrap();
+    }
+    let run = tenure(&format!("run {DEMO} --certs {certs} -- true"));
+    let run = run.url(&format!("tenure://{}", free_address()));
+    run.env("NOTIFY_SOCKET", &path).run().expect(125);
+    manager.set_nonblocking(true).unwrap();
+    let mut bytes = [0; 1000];
+    while let Ok(length) = manager.recv(&mut bytes) {
+        assert!(!bytes[..length].starts_with(b"READY=1"));
+    }
+}

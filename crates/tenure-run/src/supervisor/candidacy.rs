@@ -37,6 +37,8 @@ pub(super) struct Candidacy {
     commands: CommandSender,
     pub(super) leader_tracker: LeaderTracker,
     pub(super) is_connected: bool,
+    /// The first attempt to connect has succeeded, or shown that the store is down or slow.
+    pub(super) has_tried_store: bool,
     /// False while the store cannot say who leads.
     pub(super) knows_leader: bool,
     leadership_registry: Leads,
@@ -117,6 +119,7 @@ impl Candidacy {
                 store_thread::observed_slot_count(settings),
             ),
             is_connected: false,
+            has_tried_store: false,
             knows_leader: true,
             leadership_registry,
             service,

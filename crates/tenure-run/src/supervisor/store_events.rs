@@ -24,6 +24,13 @@ use crate::{
 
 impl Supervisor {
     pub(super) fn on_store_event(&mut self, event: StoreEvent) {
+        if matches!(
+            event,
+            StoreEvent::Connected | StoreEvent::Unreachable(_) | StoreEvent::Unresponsive
+        ) && !std::mem::replace(&mut self.candidacy.has_tried_store, true)
+        {
+            self.notify_waiting();
+        }
         let token = self.tenure.token;
         let phase = self.machine.phase();
         let is_campaigning = phase == Phase::Campaigning;
