@@ -141,7 +141,9 @@ impl Target {
             println!("{name:16} {summary}");
             return Ok(());
         }
-        let lines = log.lines().filter(|line| !line.starts_with('#'));
+        // Leave out the progress, and the input, which bolero prints with a line for each byte.
+        let is_byte = |line: &str| line.trim().trim_end_matches(',').parse::<u8>().is_ok();
+        let lines = log.lines().filter(|line| !line.starts_with('#') && !is_byte(line));
         println!("==> {name} failed:\n{}", Vec::from_iter(lines).join("\n"));
         let saved = log.lines().find_map(|line| line.split_once("Test unit written to "));
         let input = saved.map(|(_, file)| format!(" --input {}", self.dir().join(file).display()));

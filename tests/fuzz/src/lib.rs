@@ -87,7 +87,9 @@ impl<'a> Fuzzer<'a> {
 pub fn split_values(mut bytes: &[u8]) -> Vec<&[u8]> {
     let mut values = Vec::new();
     while !bytes.is_empty() {
-        let len = rmp::decode::MessageLen::len_of(bytes).unwrap_or(bytes.len());
+        let mut unread = bytes;
+        let parsed = rmp_serde::from_read::<_, serde::de::IgnoredAny>(&mut unread);
+        let len = bytes.len() - parsed.map_or(0, |_| unread.len());
         let (value, rest) = bytes.split_at(len.clamp(1, bytes.len()));
         values.push(value);
         bytes = rest;

@@ -19,8 +19,7 @@ const KNOWN_SEEDS: &[(Mutant, u64)] = &[
     (Mutant::DeposedExpires, 1),
     (Mutant::EvictionAtOnce, 3),
     (Mutant::RevocationWithheld, 3),
-    // Rare, because clients leave a node that lags. Search with `--mutant NAME --seeds 10000`.
-    (Mutant::RenewsWithoutNotifying, 3824),
+    (Mutant::RenewsWithoutNotifying, 97),
     (Mutant::DropsPendingNotifications, 56),
     (Mutant::CampaignClearsNotification, 45),
     (Mutant::RelayRenewsAlone, 0),

@@ -49,7 +49,13 @@ impl World {
             stalls.next_stall_at = self.now + 2 * ttl + stalls.rng.below(ttl);
             let election = stalls.rng.index(self.setup.elections.len());
             let election = self.setup.elections[election].clone();
-            self.stall_disk_and_evict(&election);
+            let stalled_node = self.stall_disk_and_evict(&election);
+            // A client that moves to a faster node hides this mutant.
+            if stalled_node.is_some() && self.has_mutant(Mutant::RenewsWithoutNotifying) {
+                for process in &mut self.processes {
+                    process.link.offline_until = self.now + 2 * ttl;
+                }
+            }
         }
         self.stalls = Some(stalls);
         self.append_noop();
