@@ -122,6 +122,8 @@ fn restart_of_all_nodes_keeps_the_time_that_was_led() {
     let from = cluster.journal.position();
     cluster.kill("n1");
     service.wait_from(from, "child_exited");
+    // A shorter outage may be over for longer than its grace period when the service reconnects.
+    sleep(OUTAGE);
     let from = cluster.journal.position();
     cluster.start_node("n1");
     service.wait_from(from, "child_started");
