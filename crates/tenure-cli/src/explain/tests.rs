@@ -86,6 +86,12 @@ fn common_queries_are_explained() {
     assert!(missing.is_empty(), "explain {missing:?} in src/explain/words.txt");
 }
 
+/// Regression: `tenure history` printed causes that `tenure explain` did not know.
+#[test]
+fn every_cause_is_explained() {
+    assert_explained("word", tenure_core::work::EndCause::ALL.map(|cause| cause.as_str()));
+}
+
 #[test]
 fn every_exit_code_is_explained() {
     assert_explained("exit", ALL_EXITS.map(|(exit, _)| exit.code().to_string()));

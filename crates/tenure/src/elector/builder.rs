@@ -211,8 +211,9 @@ impl ElectorBuilder {
     /// | `zk://10.0.0.1:2181,10.0.0.2:2181/jobs` | ZooKeeper 3.5 or later (feature `zookeeper`) |
     /// | `k8s://`, `k8s://namespace/prefix` | Leases of Kubernetes, from a pod or by a kubeconfig (feature `kubernetes`) |
     ///
-    /// With `?require=one-holder,monotonic-token`, connecting fails unless the store offers those
-    /// guarantees.
+    /// Except on `tenure://`, `?require=push,queue` makes connecting fail unless the store offers
+    /// those. `one-holder` and `monotonic-token` are met only by a store that offers them without
+    /// conditions, which no external one does.
     ///
     /// Surrounding whitespace and quotes are trimmed from the URL. A password needs no escaping
     /// where that is unambiguous, and never appears in errors or logs.
