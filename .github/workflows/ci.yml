@@ -7,6 +7,12 @@ on:
     branches: [main]
     tags: ["v*"]
   pull_request:
+  # The nightly workflow runs more tests on the same machine.
+  workflow_call:
+    inputs:
+      command:
+        type: string
+        required: true
 
 permissions:
   contents: read
@@ -42,7 +48,7 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: .ci/run
+      - run: ${{ inputs.command || '.ci/run' }}
       - if: github.ref_type == 'tag'
         name: Check that the tag names the version
         run: test "$GITHUB_REF_NAME" = "v$(cargo pkgid --package tenure-cli | sed 's/.*[#@]//')"

@@ -10,6 +10,10 @@ permissions:
   contents: read
 
 jobs:
+  full:
+    uses: ./.github/workflows/ci.yml
+    with:
+      command: TENURE_FAULT_ROUNDS=5 cargo xtask test --full
   search:
     name: ${{ matrix.name }}
     runs-on: ubuntu-24.04

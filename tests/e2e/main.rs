@@ -3,6 +3,8 @@
 //! One scenario per file. On drop, each cluster checks that no two processes held the same election
 //! at once and that tokens only increased (`support/exclusivity.rs`). Tests wait for events, and
 //! express time limits relative to the cluster's TTL or election timeout.
+//!
+//! Run them with `cargo test --workspace --test e2e`: without `--workspace`, they do not compile.
 // Test helpers may unwrap and print, like tests.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 

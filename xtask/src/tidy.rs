@@ -5,6 +5,7 @@
 
 mod pages;
 pub(crate) mod safety;
+mod shared_build;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -27,8 +28,7 @@ const EDGES: &str = "xtask/crate-edges.txt";
 const FACADE: &str = "crates/tenure/src";
 /// The manifest section that inherits the workspace's lints.
 const LINTS: &str = "[lints]\nworkspace = true\n";
-/// Where a test may be ignored because it needs more than Rust. The gate runs those tests, except in
-/// the default members.
+/// Where a test may be ignored because it needs more than Rust. The gate runs those tests.
 const MAY_IGNORE_TESTS: [&str; 3] = ["crates/tenure-quorum", "crates/tenure-serve", "xtask"];
 /// Forbidden dependencies of the pure crates: runtimes, system calls and randomness.
 const IMPURE: [&str; 14] = [
@@ -117,6 +117,7 @@ fn violations() -> Result<Vec<String>, String> {
         let prune = prune.map_or(Vec::new(), |name| vec!["--prune", name]);
         found.extend(purity(package, &dependencies(&root, package, &prune)?));
     }
+    found.extend(shared_build::rules(&root)?);
     let client = dependencies(&root, "tenure", &["--no-default-features", "--features=client"])?;
     let crates: BTreeSet<_> = client.lines().map(|line| line.trim_end_matches(" (*)")).collect();
     if crates.len() > MAX_CLIENT_CRATES {

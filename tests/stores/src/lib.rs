@@ -6,6 +6,7 @@
 //! and ports.
 //!
 //! If a server is not installed, the test fails. Nothing is skipped.
+#![cfg(feature = "stores")]
 
 pub mod candidate;
 pub mod proxy;

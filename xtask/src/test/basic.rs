@@ -38,10 +38,10 @@ impl BasicTests {
         tests
     }
 
-    /// A nextest filter for all other tests.
-    pub(super) fn exclusion(&self) -> String {
+    /// A nextest filter for these tests.
+    pub(super) fn filter(&self) -> String {
         let sets: Vec<_> = self.binary_ids.iter().map(|id| format!("binary_id(={id})")).collect();
-        format!("not ({})", sets.join(" | "))
+        format!("({})", sets.join(" | "))
     }
 }
 
@@ -57,7 +57,10 @@ mod tests {
             ["tenure", "tenure-cli::bin/tenure", "tenure-sim::seeds"].map(is_basic),
             [true; 3]
         );
-        assert_eq!(["tenure-cli::e2e", "tenure::cluster", "tenure-run"].map(is_basic), [false; 3]);
+        assert_eq!(
+            ["tenure-cli::e2e", "tenure::cluster", "tenure-serve"].map(is_basic),
+            [false; 3]
+        );
         assert!(tests.dirs.contains(&"crates/tenure/".to_owned()), "{:?}", tests.dirs);
     }
 }

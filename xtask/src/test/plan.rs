@@ -13,6 +13,10 @@ use super::step::{Action, Step};
 const ALL_TESTS: [&str; 4] = ["--workspace", "--lib", "--bins", "--test=*"];
 /// The only test of the unit tier that runs `openssl`.
 pub(super) const NEEDS_OPENSSL: &str = "unsupported_key_error_names_the_curve";
+/// Left to `--full`: the conformance suite on one server, where the gate runs it on three, and the
+/// load tests, which the gate runs on the quorum, in memory and on Redis.
+const REPEATED: &str = "package(tenure-testkit) and \
+    test(/^(one_(member|server)_conforms|a_crowd_(at_(etcd|postgres|zookeeper)|in_a_directory))$/)";
 
 /// The client packages. Each has its own linters and tests, and all run the shared cases.
 const PACKAGES: [(&str, &str); 6] = [
@@ -54,19 +58,23 @@ impl Plan {
         if tiers.contains(&Tier::Lint) {
             plan.add_lints(args, &jobs, tools);
         }
-        if tiers.iter().any(|tier| *tier != Tier::Lint) {
-            // This also builds the program and the library's examples, which other tiers run.
-            plan.before.push(cargo("build", None, &["test", "--no-run", &jobs]));
+        // This also builds the program and the library's examples with all stores, for other tiers.
+        let build_all = || cargo("build", None, &["test", "--workspace", "--no-run", &jobs]);
+        let needs_stores = tiers.iter().any(|tier| ![Tier::Lint, Tier::Basic].contains(tier));
+        if needs_stores {
+            plan.before.push(build_all());
         }
         if !tools.nextest && tiers.contains(&Tier::Unit) {
             plan.alone.push(cargo("unit tests", None, &["test", "--workspace", &jobs]));
             plan.alone.push(cargo(
                 "unit tests",
                 None,
-                &["test", "--test=cluster", "--test=service", &jobs],
+                &["test", "--workspace", "--test=cluster", "--test=service", &jobs],
             ));
         } else if tiers.contains(&Tier::Basic) {
             plan.alone.push(cargo("basic tests", None, &["test", &jobs]));
+            // That replaced the program in `target/debug` by one without stores.
+            plan.alone.extend(needs_stores.then(build_all));
         }
         if tools.nextest && tiers.iter().any(|tier| tier.filter().is_some()) {
             let list = install::workspace().join("target/tmp/tests.json");
@@ -74,7 +82,10 @@ impl Plan {
             if tiers.contains(&Tier::Unit) && !args.quick {
                 plan.before.push(doctests(&jobs, basic));
             }
-            plan.tests.push(nextest(&list, &filter(tiers, tools, basic)));
+            plan.tests.push(nextest(&list, "all", &filter(args, tiers, tools, basic)));
+            if tiers.contains(&Tier::Unit) {
+                plan.tests.push(nextest(&list, "only", &basic.filter()));
+            }
         }
         if tiers.contains(&Tier::Clients) {
             plan.after = PACKAGES.iter().map(|(name, path)| script(name, path)).collect();
@@ -105,8 +116,11 @@ impl Plan {
 }
 
 /// The nextest filter for `tiers`.
-fn filter(tiers: &[Tier], tools: Tools, basic: &BasicTests) -> String {
-    let mut conditions = vec![basic.exclusion()];
+fn filter(args: &TestArgs, tiers: &[Tier], tools: Tools, basic: &BasicTests) -> String {
+    let mut conditions = vec![format!("not {}", basic.filter())];
+    if !args.full {
+        conditions.push(format!("not ({REPEATED})"));
+    }
     if Tier::all().iter().any(|tier| tier.filter().is_some() && !tiers.contains(tier)) {
         let filters = tiers.iter().filter_map(|tier| tier.filter());
         let filters: Vec<_> = filters.map(|filter| format!("({filter})")).collect();
@@ -118,12 +132,13 @@ fn filter(tiers: &[Tier], tools: Tools, basic: &BasicTests) -> String {
     conditions.join(" and ")
 }
 
-fn nextest(list: &Path, filter: &str) -> Step {
+fn nextest(list: &Path, run_ignored: &str, filter: &str) -> Step {
+    let ignored = format!("--run-ignored={run_ignored}");
     let targets = ALL_TESTS.join(" ").replace('*', "'*'");
-    let command_line = format!("cargo nextest run {targets} --run-ignored=all -E '{filter}'");
+    let command_line = format!("cargo nextest run {targets} {ignored} -E '{filter}'");
     // Use the prebuilt binaries: cargo would wait for the build lock, which the lints hold.
     let list = list.display().to_string();
-    let args = ["nextest", "run", "--binaries-metadata", &list, "--run-ignored=all", "-E", filter];
+    let args = ["nextest", "run", "--binaries-metadata", &list, &ignored, "-E", filter];
     let action = Action::Tests(args.iter().map(ToString::to_string).collect());
     Step { name: "tests", command_line, action }
 }
@@ -188,8 +203,14 @@ fn cargo(name: &'static str, env: Option<(&'static str, &'static str)>, args: &[
 mod tests {
     use super::*;
 
-    const ARGS: TestArgs =
-        TestArgs { tier: None, skip: Vec::new(), quick: false, keep_going: false, jobs: 2 };
+    const ARGS: TestArgs = TestArgs {
+        tier: None,
+        skip: Vec::new(),
+        quick: false,
+        full: true,
+        keep_going: false,
+        jobs: 2,
+    };
     const TOOLS: Tools = Tools { nextest: true, openssl: true, deny: true, shellcheck: true };
 
     fn command_lines(steps: &[Step]) -> Vec<&str> {
@@ -212,17 +233,27 @@ mod tests {
             "cargo xtask tidy",
             "cargo deny check bans licenses sources",
             "target/tools/shellcheck/bin/shellcheck SCRIPT...",
-            "cargo test --no-run -j2",
+            "cargo test --workspace --no-run -j2",
             "cargo nextest list --build-jobs 2 --workspace --lib --bins --test='*'",
             "cargo test --doc --workspace -j2 -- --skip crates/a/",
         ];
         assert_eq!(command_lines(&plan.before), before);
-        assert_eq!(command_lines(&plan.alone), ["cargo test -j2"]);
+        assert_eq!(command_lines(&plan.alone), ["cargo test -j2", before[4]]);
+        assert!(
+            plan.tests[1].command_line.ends_with("only -E '(binary_id(=a) | binary_id(=a::b))'")
+        );
         assert!(
             plan.tests[0].command_line.ends_with(" -E 'not (binary_id(=a) | binary_id(=a::b))'")
         );
         assert_eq!(plan.background.len(), 13);
         assert_eq!(plan.after.len(), PACKAGES.len());
+    }
+
+    #[test]
+    fn gate_leaves_out_the_repeated_scenarios() {
+        let args = TestArgs { full: false, ..ARGS };
+        let gate = Plan::new(&args, Tier::all(), TOOLS, &BasicTests::default());
+        assert!(gate.tests[0].command_line.ends_with(&format!(" and not ({REPEATED})'")));
     }
 
     #[test]
@@ -238,7 +269,10 @@ mod tests {
         let plan = plan(&[Tier::Basic, Tier::Unit], Tools { nextest: false, ..TOOLS });
         assert_eq!(
             command_lines(&plan.alone),
-            ["cargo test --workspace -j2", "cargo test --test=cluster --test=service -j2"]
+            [
+                "cargo test --workspace -j2",
+                "cargo test --workspace --test=cluster --test=service -j2"
+            ]
         );
         assert!(plan.tests.is_empty());
     }
