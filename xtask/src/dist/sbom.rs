@@ -1,4 +1,7 @@
 //! The software bill of materials, and the licences of all components.
+//!
+//! cargo-cyclonedx and cargo-about would not shorten this file: their output lacks the C and
+//! standard libraries that are linked in, so it would have to be parsed and merged.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,11 +1,18 @@
 //! A minimal rtnetlink(7) client that adds and removes addresses. Fields are in host byte order.
+//!
+//! netlink-packet-core frames messages and attributes. netlink-packet-route would also supply the
+//! constants, but would add 8% to the program's build time.
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    net::IpAddr,
     os::fd::{AsRawFd, OwnedFd},
 };
 
+use netlink_packet_core::{
+    DefaultMessage, DefaultNla, Emitable, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REPLACE,
+    NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload, NlasIterator, parse_ip,
+};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, connect, recv, send,
     socket,
@@ -13,20 +20,11 @@ use nix::sys::socket::{
 
 use super::Address;
 
-const NLMSG_ERROR: u16 = 2;
-const NLMSG_DONE: u16 = 3;
-const RTM_NEWLINK: u16 = 16;
 const RTM_GETLINK: u16 = 18;
 const RTM_SETLINK: u16 = 19;
 const RTM_NEWADDR: u16 = 20;
 const RTM_DELADDR: u16 = 21;
 const RTM_GETADDR: u16 = 22;
-
-const NLM_F_REQUEST: u16 = 0x1;
-const NLM_F_ACK: u16 = 0x4;
-const NLM_F_REPLACE: u16 = 0x100;
-const NLM_F_CREATE: u16 = 0x400;
-const NLM_F_DUMP: u16 = 0x300;
 
 const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
@@ -45,15 +43,11 @@ const IFF_RUNNING: u32 = 0x40;
 /// Address flag: its lifetime is infinite.
 const IFA_F_PERMANENT: u8 = 0x80;
 
-const NLMSG_HDRLEN: usize = 16;
 const IFADDRMSG_LEN: usize = 8;
 
 /// A `NETLINK_ROUTE` socket.
 #[derive(Debug)]
-pub(super) struct NetlinkSocket {
-    socket: OwnedFd,
-    seq: u32,
-}
+pub(super) struct NetlinkSocket(OwnedFd);
 
 impl NetlinkSocket {
     pub(super) fn open() -> io::Result<Self> {
@@ -61,13 +55,13 @@ impl NetlinkSocket {
         let protocol = SockProtocol::NetlinkRoute;
         let socket = socket(family, SockType::Raw, SockFlag::SOCK_CLOEXEC, protocol)?;
         connect(socket.as_raw_fd(), &NetlinkAddr::new(0, 0))?;
-        Ok(Self { socket, seq: 0 })
+        Ok(Self(socket))
     }
 
     /// Fails if this process may not change addresses. It deletes a nonexistent address: the kernel
     /// checks permissions first.
     pub(super) fn check_permission(&mut self) -> io::Result<()> {
-        match self.request(RTM_DELADDR, 0, &ifaddrmsg(AF_INET, 32, 0, 0)) {
+        match self.request(RTM_DELADDR, 0, ifaddrmsg(AF_INET, 32, 0, 0)) {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(error),
             _ => Ok(()),
         }
@@ -75,17 +69,17 @@ impl NetlinkSocket {
 
     /// Adds an address with this valid lifetime, or updates its lifetime.
     pub(super) fn set(&mut self, address: &Address, index: u32, seconds: u32) -> io::Result<()> {
-        let mut body = encode_address(address, index);
+        let mut body = encode_address(address, index)?;
         // Not preferred as a source address: outgoing connections would break when it is removed.
         let preferred = 0u32;
         let lifetime = [preferred, seconds, 0, 0].map(u32::to_ne_bytes).concat();
-        push_attribute(&mut body, IFA_CACHEINFO, &lifetime);
-        self.request(RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE, &body)
+        push_attribute(&mut body, IFA_CACHEINFO, lifetime)?;
+        self.request(RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE, body).map(drop)
     }
 
     /// Removes an address.
     pub(super) fn remove(&mut self, address: &Address, index: u32) -> io::Result<()> {
-        self.request(RTM_DELADDR, 0, &encode_address(address, index))
+        self.request(RTM_DELADDR, 0, encode_address(address, index)?).map(drop)
     }
 
     /// Turns on a device's `promote_secondaries`. Unlike `/proc/sys`, netlink is writable in a
@@ -94,85 +88,56 @@ impl NetlinkSocket {
         let mut value = 1u32.to_ne_bytes().to_vec();
         for kind in [IPV4_DEVCONF_PROMOTE_SECONDARIES, IFLA_INET_CONF, AF_INET.into()] {
             let inner = std::mem::take(&mut value);
-            push_attribute(&mut value, kind, &inner);
+            push_attribute(&mut value, kind, inner)?;
         }
         let mut body = ifinfomsg(index);
-        push_attribute(&mut body, IFLA_AF_SPEC, &value);
-        self.request(RTM_SETLINK, 0, &body)
+        push_attribute(&mut body, IFLA_AF_SPEC, value)?;
+        self.request(RTM_SETLINK, 0, body).map(drop)
     }
 
     /// Whether a device is up and has a carrier.
     pub(super) fn has_link(&mut self, index: u32) -> io::Result<bool> {
-        self.send(RTM_GETLINK, 0, &ifinfomsg(index))?;
-        for (kind, body) in split_messages(&self.recv()?) {
-            match (kind, body.get(8..).and_then(<[u8]>::first_chunk)) {
-                (NLMSG_ERROR, _) => check_ack(body)?,
-                (RTM_NEWLINK, Some(flags)) => {
-                    return Ok(u32::from_ne_bytes(*flags) & IFF_RUNNING != 0);
-                }
-                _ => {}
-            }
-        }
+        let links = self.request(RTM_GETLINK, 0, ifinfomsg(index))?;
+        let flags = links.first().and_then(|link| link.payload().get(8..)?.first_chunk());
         // Assume the link is up if the response cannot be parsed.
-        Ok(true)
+        Ok(flags.is_none_or(|flags| u32::from_ne_bytes(*flags) & IFF_RUNNING != 0))
     }
 
     /// The addresses of this host that have an infinite lifetime.
     pub(super) fn permanent_addresses(&mut self) -> io::Result<Vec<IpAddr>> {
-        self.send(RTM_GETADDR, NLM_F_DUMP, &ifaddrmsg(0, 0, 0, 0))?;
-        let mut addresses = Vec::new();
+        let messages = self.request(RTM_GETADDR, NLM_F_DUMP, ifaddrmsg(0, 0, 0, 0))?;
+        let is_permanent =
+            |body: &&[u8]| body.get(2).is_some_and(|flags| flags & IFA_F_PERMANENT != 0);
+        let bodies = messages.iter().map(DefaultMessage::payload);
+        Ok(bodies.filter(is_permanent).filter_map(decode_address).collect())
+    }
+
+    /// Returns the messages that precede the acknowledgement, or the end of a dump.
+    fn request(&mut self, kind: u16, flags: u16, body: Vec<u8>) -> io::Result<Vec<DefaultMessage>> {
+        let ack = if flags == NLM_F_DUMP { 0 } else { NLM_F_ACK };
+        let header = NetlinkHeader::new(flags | NLM_F_REQUEST | ack, 0, 0);
+        let request = NetlinkMessage::new(header, DefaultMessage::new(kind, body).into());
+        let mut buffer = Vec::new();
+        request.emit(&mut buffer).map_err(io::Error::other)?;
+        send(self.0.as_raw_fd(), &buffer, MsgFlags::empty())?;
+        buffer.resize(32 << 10, 0);
+        let mut messages = Vec::new();
         loop {
-            for (kind, body) in split_messages(&self.recv()?) {
-                match kind {
-                    NLMSG_DONE => return Ok(addresses),
-                    NLMSG_ERROR => check_ack(body)?,
-                    RTM_NEWADDR
-                        if body.get(2).is_some_and(|flags| flags & IFA_F_PERMANENT != 0) =>
-                    {
-                        addresses.extend(decode_address(body));
-                    }
+            let length = recv(self.0.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
+            let mut offset = 0;
+            while offset < length {
+                let response = NetlinkMessage::deserialize(&buffer[offset..length]);
+                let response = response.map_err(io::Error::other)?;
+                offset += (response.header.length as usize).next_multiple_of(4);
+                match response.payload {
+                    NetlinkPayload::InnerMessage(message) => messages.push(message),
+                    NetlinkPayload::Error(error) if !error.is_ack() => return Err(error.to_io()),
+                    NetlinkPayload::Error(_) | NetlinkPayload::Done(_) => return Ok(messages),
                     _ => {}
                 }
             }
         }
     }
-
-    fn request(&mut self, kind: u16, flags: u16, body: &[u8]) -> io::Result<()> {
-        self.send(kind, flags | NLM_F_ACK, body)?;
-        loop {
-            for (kind, body) in split_messages(&self.recv()?) {
-                if kind == NLMSG_ERROR {
-                    return check_ack(body);
-                }
-            }
-        }
-    }
-
-    fn send(&mut self, kind: u16, flags: u16, body: &[u8]) -> io::Result<()> {
-        self.seq = self.seq.wrapping_add(1);
-        let length = u32::try_from(NLMSG_HDRLEN + body.len()).unwrap_or(u32::MAX);
-        let mut message = length.to_ne_bytes().to_vec();
-        message.extend(kind.to_ne_bytes());
-        message.extend((flags | NLM_F_REQUEST).to_ne_bytes());
-        message.extend(self.seq.to_ne_bytes());
-        message.extend(0u32.to_ne_bytes());
-        message.extend(body);
-        send(self.socket.as_raw_fd(), &message, MsgFlags::empty())?;
-        Ok(())
-    }
-
-    fn recv(&self) -> io::Result<Vec<u8>> {
-        let mut buffer = vec![0; 32 << 10];
-        let length = recv(self.socket.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
-        buffer.truncate(length);
-        Ok(buffer)
-    }
-}
-
-/// Checks an `NLMSG_ERROR` body: zero is an acknowledgement, otherwise it is a negated errno.
-fn check_ack(body: &[u8]) -> io::Result<()> {
-    let code = body.first_chunk().map_or(0, |code| i32::from_ne_bytes(*code));
-    if code == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(-code)) }
 }
 
 /// Family and type, index, flags, change mask.
@@ -186,60 +151,33 @@ fn ifaddrmsg(family: u8, length: u8, flags: u8, index: u32) -> Vec<u8> {
     body
 }
 
-fn encode_address(address: &Address, index: u32) -> Vec<u8> {
+fn encode_address(address: &Address, index: u32) -> io::Result<Vec<u8>> {
     let (family, flags, bytes) = match address.ip {
         IpAddr::V4(ip) => (AF_INET, 0, ip.octets().to_vec()),
         IpAddr::V6(ip) => (AF_INET6, IFA_F_NODAD, ip.octets().to_vec()),
     };
     let mut body = ifaddrmsg(family, address.prefix_len, flags, index);
-    push_attribute(&mut body, IFA_LOCAL, &bytes);
-    push_attribute(&mut body, IFA_ADDRESS, &bytes);
-    body
+    push_attribute(&mut body, IFA_LOCAL, bytes.clone())?;
+    push_attribute(&mut body, IFA_ADDRESS, bytes)?;
+    Ok(body)
 }
 
-fn push_attribute(body: &mut Vec<u8>, kind: u16, value: &[u8]) {
-    let length = u16::try_from(value.len() + 4).unwrap_or(u16::MAX);
-    body.extend(length.to_ne_bytes());
-    body.extend(kind.to_ne_bytes());
-    body.extend(value);
-    body.resize(body.len().next_multiple_of(4), 0);
-}
-
-/// Splits a datagram into the type and body of each message.
-fn split_messages(mut bytes: &[u8]) -> Vec<(u16, &[u8])> {
-    let mut messages = Vec::new();
-    while let Some(header) = bytes.first_chunk::<NLMSG_HDRLEN>() {
-        let length = u32::from_ne_bytes([header[0], header[1], header[2], header[3]]);
-        let length = usize::try_from(length).unwrap_or(usize::MAX);
-        let Some(body) = bytes.get(NLMSG_HDRLEN..length) else { break };
-        messages.push((u16::from_ne_bytes([header[4], header[5]]), body));
-        bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
-    }
-    messages
+fn push_attribute(body: &mut Vec<u8>, kind: u16, value: Vec<u8>) -> io::Result<()> {
+    [DefaultNla::new(kind, value)].emit(body).map_err(io::Error::other)
 }
 
 /// The local address in an `RTM_NEWADDR` body.
 fn decode_address(body: &[u8]) -> Option<IpAddr> {
-    let mut rest = body.get(IFADDRMSG_LEN..)?;
-    let mut address = None;
-    while let Some(header) = rest.first_chunk::<4>() {
-        let length = usize::from(u16::from_ne_bytes([header[0], header[1]]));
-        let value = rest.get(4..length)?;
-        let kind = u16::from_ne_bytes([header[2], header[3]]);
-        // On a point-to-point link, `IFA_ADDRESS` is the peer's address.
-        if kind == IFA_LOCAL || (kind == IFA_ADDRESS && address.is_none()) {
-            address = match value.len() {
-                4 => value.first_chunk().map(|ip: &[u8; 4]| Ipv4Addr::from(*ip).into()),
-                _ => value.first_chunk().map(|ip: &[u8; 16]| Ipv6Addr::from(*ip).into()),
-            };
-        }
-        rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
-    }
-    address
+    let attributes = body.get(IFADDRMSG_LEN..)?;
+    let find = |kind| NlasIterator::new(attributes).ok()?.find(|nla| nla.kind() == kind);
+    // On a point-to-point link, `IFA_ADDRESS` is the peer's address.
+    parse_ip(find(IFA_LOCAL).or_else(|| find(IFA_ADDRESS))?.value()).ok()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use super::*;
 
     #[test]
@@ -263,9 +201,7 @@ mod tests {
     fn address_encoding_round_trips() {
         for text in ["10.0.0.5/24@eth0", "fd00::5/64@eth0"] {
             let address: Address = text.parse().unwrap();
-            assert_eq!(decode_address(&encode_address(&address, 7)), Some(address.ip));
+            assert_eq!(decode_address(&encode_address(&address, 7).unwrap()), Some(address.ip));
         }
-        assert_eq!(split_messages(&[0; 7]), []);
-        assert_eq!(split_messages(&[255; 40]), []);
     }
 }
