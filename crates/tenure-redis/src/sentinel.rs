@@ -357,10 +357,12 @@ impl Tally {
                 "{message}. If sentinels were removed for good, restart this process with a URL that names the others"
             )
         } else {
-            // Sentinels never forget each other by themselves.
+            // Sentinels never forget each other by themselves. A reset also drops the replicas,
+            // which a sentinel learns again only from the primary.
             format!(
                 "{message}. Not responding: {}; only if those are gone for good, and not just cut \
-                 off, let the others forget them, one after another: SENTINEL RESET {name}",
+                 off: while the primary is up, run SENTINEL RESET {name} on the others, one after \
+                 another, and then restart this process with a URL that names only those",
                 self.unresponsive.join(", ")
             )
         }
@@ -382,7 +384,7 @@ mod tests {
         assert_eq!(tally.add(&voter, vote_for(1)), None);
         assert_eq!(tally.add(&voter, None), None);
         assert!(
-            tally.describe_failure("m").ends_with("SENTINEL RESET m"),
+            tally.describe_failure("m").contains("primary is up, run SENTINEL RESET m "),
             "{}",
             tally.describe_failure("m")
         );
