@@ -23,6 +23,8 @@ pub(super) fn empty_root(program: &Path) -> Outcome {
     let root = scratch_dir("empty-root")?;
     with_path(&root, fs::copy(program, root.join("tenure")))?;
     write(&root.join("etc/hosts"), "127.0.0.1 node\n")?;
+    // The program must not use the host's modules: see `nss.c`.
+    write(&root.join("etc/nsswitch.conf"), "hosts: systemd\n")?;
     let in_root = |args: &[&str]| {
         let mut command = Command::new("unshare");
         command.args(["--map-root-user", "--fork", "--pid", "--net", "--root"]).arg(&root);

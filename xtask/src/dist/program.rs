@@ -114,7 +114,12 @@ impl Program {
             Arch::Arm64 => (cross::cargo("build", arch.target())?, cross::target_dir()),
         };
         cargo.args(["--locked", "--profile", "dist", "--package", "tenure-cli"]);
-        run_checked(cargo.args(["--features", "stores", &format!("-j{jobs}")]))?;
+        cargo.args(["--features", "stores", &format!("-j{jobs}")]);
+        if arch == Arch::X86_64 {
+            // The linker is the C compiler, and compiles this file.
+            cargo.args(["--", "-Clink-arg=xtask/src/dist/nss.c"]);
+        }
+        run_checked(&mut cargo)?;
         Self::open(&target_dir.join(arch.target()).join("dist/tenure"))
     }
 
@@ -141,7 +146,7 @@ impl Program {
 fn native_cargo() -> Command {
     let mut cargo = install::cargo();
     // With an explicit target, RUSTFLAGS does not apply to build scripts and proc macros.
-    cargo.args(["build", "--target", Arch::X86_64.target()]);
+    cargo.args(["rustc", "--bin", "tenure", "--target", Arch::X86_64.target()]);
     // Use the getrandom system call: a static binary would otherwise open /dev/urandom, which an
     // empty root lacks. With musl, that is the default.
     let flags = "-C target-feature=+crt-static --cfg getrandom_backend=\"linux_getrandom\"";
