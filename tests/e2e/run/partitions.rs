@@ -84,6 +84,20 @@ fn partitions_rebalance_as_instances_join_and_leave() {
     third.process.request_stop(Signal::TERM);
 }
 
+// Regression: the log said that it would take `--forever` to contend again.
+#[test]
+fn evicted_partition_restarts_without_forever() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let mut instance = Wrapper::with_args(&cluster, "w1", "--partitions 1 --settle 200ms", SLEEPER);
+    wait_for_starts(&cluster.journal, &instance, 1);
+    cluster.tenure(&format!("evict {DEMO}/0 --yes")).run().expect(0);
+    wait_for_starts(&cluster.journal, &instance, 2);
+    instance.process.request_stop(Signal::TERM);
+    instance.process.exit_code();
+    let log = instance.process.stderr();
+    assert!(log.contains("leadership was lost") && !log.contains("--forever"), "{log}");
+}
+
 #[test]
 fn max_partitions_is_respected() {
     let _permit = ClusterPermit::acquire();

@@ -84,7 +84,7 @@ impl StateMachine {
                 self.failures.consecutive = self.failures.consecutive.max(self.failures.recent);
                 None
             }
-            (StopCause::PromoteFailed, _) if self.has_service_failed() => {
+            (StopCause::PromoteFailed, _) if !self.is_job || self.has_service_failed() => {
                 self.report_failure(FailureReason::PromoteFailed);
                 self.count_failure();
                 None

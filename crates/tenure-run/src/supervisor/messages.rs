@@ -74,6 +74,8 @@ pub(super) fn early_exit_message(
         Some(run) => &format!("; to repeat it, add {}", rerun_flag(settings, &run.slot)),
         // The user configured this behaviour.
         None if tenure.run.is_some() || on_lost.is_some() || lost_code.is_some() => "",
+        // The parent process starts another holder.
+        None if settings.partition.is_some() => "",
         None => "; with --forever it contends again",
     };
     Some(format!("{summary}{advice}"))

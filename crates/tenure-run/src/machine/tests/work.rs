@@ -1,6 +1,6 @@
 //! Scenarios in which the work fails while the lease is healthy.
 
-use tenure_core::work::{RunReason, RunResult, ServiceState};
+use tenure_core::work::{FailureReason, RunReason, RunResult, ServiceState};
 
 use super::*;
 
@@ -170,6 +170,17 @@ fn failed_promote_hook_backs_off_with_forever() {
         assert_eq!(scenario.handle(Input::TreeEmpty), [RESIGN]);
         assert_eq!(scenario.run_backoff(), delay);
     }
+}
+
+// Regression: without `--forever`, the history gave no cause.
+#[test]
+fn failed_promote_hook_is_reported_without_forever() {
+    let mut scenario = Scenario::new(Config { has_promote_hook: true, ..default_config() });
+    assert_eq!(scenario.handle(Input::Elected(at(FAR_DEADLINE))), [Effect::Promote]);
+    scenario.handle(Input::HookDone { succeeded: false });
+    assert_eq!(scenario.handle(Input::TreeEmpty), [RESIGN]);
+    assert_eq!(scenario.machine.failures().last, Some((1, FailureReason::PromoteFailed)));
+    assert_eq!(scenario.handle(Input::Released), [Effect::Exit(125)]);
 }
 
 #[test]
