@@ -99,7 +99,7 @@ func (c *campaign) attempt(ctx context.Context, slot string, body Body) error {
 	reg, err := c.contend(ctx, params)
 	var problem *Problem
 	if errors.As(err, &problem) && problem.Slot > slot {
-		c.log.Warn("tenure: skipping a slot, because a later one is taken. If a wrong clock or a manual run caused that, run `tenure forget ELECTION`", "slot", slot, "taken", problem.Slot)
+		c.log.Warn("tenure: skipping a slot, because a later one is taken. If a wrong clock or a manual run caused that, run `tenure forget ELECTION` at Tenure's nodes, or rename the task on other stores", "slot", slot, "taken", problem.Slot)
 	}
 	if err != nil {
 		return err

@@ -123,7 +123,8 @@ class Campaign<T> {
     const { election, options } = this.#request;
     const skipping = `skipping slot ${slot} of ${election}`;
     if (taken !== undefined && taken !== slot) {
-      const next = `If a wrong clock or a manual run caused that, run \`tenure forget ${election}\``;
+      const remedy = `run \`tenure forget ${election}\` at Tenure's nodes, or rename the task on other stores`;
+      const next = `If a wrong clock or a manual run caused that, ${remedy}`;
       this.#selector.log(`${skipping}: the later slot ${taken} is already taken. ${next}`);
     } else if (code !== 'slot_taken' && options.waitMs) {
       this.#selector.log(`${skipping}: it is paused, or still running (${code})`);

@@ -154,7 +154,7 @@ pub(crate) struct RestartArgs {
     #[arg(long, value_enum, value_name = "WHAT", default_value_t = OnExit::Resign)]
     pub(crate) on_exit: OnExit,
     /// Minimum and maximum delay before a restart or another attempt; it doubles in between. Without
-    /// this flag, the first restart is immediate
+    /// this flag, the first restart is immediate if the command has run for a second
     #[arg(long, value_name = "DUR..DUR", default_value = "1s..30s", value_parser = args::duration_range)]
     pub(crate) backoff: (Duration, Duration),
     /// `--backoff` was given.

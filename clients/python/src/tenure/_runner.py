@@ -199,7 +199,8 @@ class Runner:
         elif taken and taken != slot:
             log.warning(
                 "skipping slot %s of %s: the later slot %s is already taken. If a wrong clock "
-                "or a manual run caused that, run `tenure forget %s`",
+                "or a manual run caused that, run `tenure forget %s` at Tenure's nodes, "
+                "or rename the task on other stores",
                 *(slot, election, taken, election),
             )
         is_waiting = clock() < (self.config.wait_until or 0)

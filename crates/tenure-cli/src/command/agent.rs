@@ -27,7 +27,7 @@ const DEFAULT_HTTP_ADDR: &str = "127.0.0.1:7480";
 /// How long to wait for the store to acknowledge that the waiting candidates have withdrawn.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Serve the HTTP API for Python, Node, Go and Java clients on any store
+/// Serve the HTTP API for Python, Node, Go and Java clients on a remote store
 ///
 /// The agent serves the same HTTP API as a node, by default at 127.0.0.1:7480, and holds its
 /// clients' leases in the store at --url. Run one agent on each host, so that it detects a client's
