@@ -4,7 +4,7 @@
 use std::{
     fmt::{self, Display},
     io,
-    net::{SocketAddr, TcpListener},
+    net::{SocketAddr, ToSocketAddrs},
     os::fd::AsFd,
     path::PathBuf,
     time::{Duration, Instant},
@@ -13,6 +13,7 @@ use std::{
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tenure_command::output::{Output, time::span};
 use tenure_quorum::{client::is_loopback, storage::is_in_use, transport::is_listening};
+use tokio::net::TcpSocket;
 
 use crate::{parse::ListenAddress, settings::Settings, signals::SignalReader, store::StoreTarget};
 
@@ -36,13 +37,19 @@ impl Resource {
             Self::Port(address) => {
                 // Do not resolve host names: that can take longer than the whole wait.
                 let is_literal = address.parse::<SocketAddr>().is_ok() || is_loopback(address);
-                let is_addr_in_use = |error: io::Error| error.kind() == io::ErrorKind::AddrInUse;
-                is_literal && TcpListener::bind(address).is_err_and(is_addr_in_use)
+                is_literal && address.to_socket_addrs().is_ok_and(|mut all| all.any(is_bound))
             }
             Self::Socket(path) => is_listening(path).unwrap_or(false),
             Self::Directory(path) => is_in_use(path),
         }
     }
+}
+
+/// Binds without listening: a listener would accept early clients, and reset them when it closes.
+fn is_bound(address: SocketAddr) -> bool {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
+    let bound = socket.and_then(|socket| socket.set_reuseaddr(true).and(socket.bind(address)));
+    bound.is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
 }
 
 impl Display for Resource {
@@ -115,6 +122,7 @@ mod tests {
     use std::{
         any::Any,
         io::Write,
+        net::{TcpListener, TcpStream},
         os::unix::net::{UnixListener, UnixStream},
         slice::from_ref,
     };
@@ -145,6 +153,21 @@ mod tests {
             });
             assert!(reported && !resource.is_in_use(), "{resource}");
         }
+    }
+
+    // Regression: the probe listened for a moment, and reset the clients that came just then.
+    #[test]
+    fn probe_accepts_no_connection() {
+        let address = tenure_test_support::free_address();
+        let port = Resource::Port(address.clone());
+        std::thread::scope(|scope| {
+            let probes = scope.spawn(|| (0..20_000).all(|_| !port.is_in_use()));
+            while !probes.is_finished() {
+                let timeout = Duration::from_millis(1);
+                assert!(TcpStream::connect_timeout(&address.parse().unwrap(), timeout).is_err());
+            }
+            assert!(probes.join().unwrap());
+        });
     }
 
     #[test]
