@@ -65,17 +65,14 @@ fn election_timeout_adapts_to_measured_latency() {
     let timeout_ms = |cluster: &Cluster, name: &str| {
         status(cluster, name)["election_timeout_ms"].as_f64().unwrap()
     };
-    let wait_until = |message: &str, condition: &dyn Fn() -> bool| {
-        let deadline = Instant::now() + TIMEOUT;
-        while !condition() {
-            assert!(Instant::now() < deadline, "{message}");
-        }
-    };
 
     // A node waits between once and twice its timeout, and a split vote costs a second round.
-    let all_shortened =
-        || names.iter().all(|name| timeout_ms(&cluster, name) < UPPER_BOUND_MS / 4.0);
-    wait_until("the timeouts did not shrink on a healthy network", &all_shortened);
+    // The timeout halves every 16 to 32 heartbeats, so this takes up to 35 s.
+    let deadline = Instant::now() + 3 * TIMEOUT;
+    while names.iter().any(|name| timeout_ms(&cluster, name) >= UPPER_BOUND_MS / 4.0) {
+        assert!(Instant::now() < deadline, "the timeouts did not shrink on a healthy network");
+        std::thread::sleep(Duration::from_millis(200));
+    }
     let leader = cluster.raft_leader();
     let heartbeat = status(&cluster, &leader)["heartbeat_ms"].as_f64().unwrap();
     let min_timeout =
