@@ -33,7 +33,7 @@ pub(crate) struct TestArgs {
     /// Run only lint, basic and unit, without rustdoc and the feature checks
     #[arg(long, conflicts_with = "tier")]
     quick: bool,
-    /// Also run the scenarios that the gate runs on fewer stores
+    /// Also run the scenarios that the gate runs on fewer stores, and check each feature alone
     #[arg(long, conflicts_with = "quick")]
     full: bool,
     /// Run the remaining steps after one has failed

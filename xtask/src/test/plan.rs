@@ -18,6 +18,10 @@ pub(super) const NEEDS_OPENSSL: &str = "unsupported_key_error_names_the_curve";
 const REPEATED: &str = "package(tenure-testkit) and \
     test(/^(one_(member|server)_conforms|a_crowd_(at_(etcd|postgres|zookeeper)|in_a_directory))$/)";
 
+/// The features of the library.
+const FEATURES: [&str; 9] =
+    ["client", "tls", "quorum", "cron", "redis", "etcd", "zookeeper", "postgres", "kubernetes"];
+
 /// The client packages. Each has its own linters and tests, and all run the shared cases.
 const PACKAGES: [(&str, &str); 6] = [
     ("Python", "clients/python/check"),
@@ -108,7 +112,7 @@ impl Plan {
         let clippy = ["clippy", "--workspace", "--all-targets", jobs, "--", "-D", "warnings"];
         self.background.push(cargo("lint", None, &clippy));
         if !args.quick {
-            self.background.extend(feature_checks(jobs));
+            self.background.extend(feature_checks(jobs, args.full));
             let docs = ["doc", "--workspace", "--no-deps", jobs];
             self.background.push(cargo("docs", Some(("RUSTDOCFLAGS", "-D warnings")), &docs));
         }
@@ -163,22 +167,11 @@ fn build(jobs: &str, list: &Path) -> Step {
     Step { name: "build", command_line, action: Action::Build { args, list: list.to_path_buf() } }
 }
 
-/// Checks the library with no feature and with each feature alone; clippy covers all features at
-/// once. Pairs add nothing, because tidy ensures that no `cfg` depends on two features. The xtask
-/// package is included so that every check reuses the same build of the proc macros.
-fn feature_checks(jobs: &str) -> Vec<Step> {
-    let features = [
-        "",
-        "client",
-        "tls",
-        "quorum",
-        "cron",
-        "redis",
-        "etcd",
-        "zookeeper",
-        "postgres",
-        "kubernetes",
-    ];
+/// Checks the library with no feature and, if `is_full`, with each feature alone; clippy covers all
+/// features at once. Pairs add nothing, because tidy ensures that no `cfg` depends on two features.
+/// The xtask package is included so that every check reuses the same build of the proc macros.
+fn feature_checks(jobs: &str, is_full: bool) -> Vec<Step> {
+    let features: &[&str] = if is_full { &FEATURES } else { &[] };
     let check = |feature: &str, env| {
         let flag = format!("--features={feature}");
         let packages = ["check", "-q", "-p", "tenure", "-p", "xtask"];
@@ -187,7 +180,7 @@ fn feature_checks(jobs: &str) -> Vec<Step> {
     };
     // The code for macOS and Windows, as far as Linux can check it: see the library's `build.rs`.
     let portable = check("tls", Some(("TENURE_BUILD_PORTABLE", "1")));
-    features.iter().map(|feature| check(feature, None)).chain([portable]).collect()
+    [""].iter().chain(features).map(|feature| check(feature, None)).chain([portable]).collect()
 }
 
 fn cargo(name: &'static str, env: Option<(&'static str, &'static str)>, args: &[&str]) -> Step {
@@ -250,10 +243,11 @@ mod tests {
     }
 
     #[test]
-    fn gate_leaves_out_the_repeated_scenarios() {
+    fn gate_leaves_out_the_repeated_scenarios_and_checks() {
         let args = TestArgs { full: false, ..ARGS };
         let gate = Plan::new(&args, Tier::all(), TOOLS, &BasicTests::default());
         assert!(gate.tests[0].command_line.ends_with(&format!(" and not ({REPEATED})'")));
+        assert_eq!(gate.background.len(), 4);
     }
 
     #[test]
