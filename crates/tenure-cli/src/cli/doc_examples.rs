@@ -32,7 +32,11 @@ fn collect_pages(dir: &Path, pages: &mut Vec<PathBuf>) {
 fn extract_commands(text: &str) -> Vec<String> {
     let blocks = text.split("```").skip(1).step_by(2);
     let joined = blocks.map(|block| block.replace("\\\n", " "));
-    let lines = joined.flat_map(|block| block.lines().map(str::to_owned).collect::<Vec<_>>());
+    let lines = joined.flat_map(|block| {
+        // A transcript's other lines are output.
+        let is_input = |line: &&str| !block.starts_with("console") || line.contains("$ ");
+        block.lines().filter(is_input).map(str::to_owned).collect::<Vec<_>>()
+    });
     let lines = lines.map(|line| line.trim_start().trim_start_matches("$ ").to_owned());
     lines.filter(|line| line.starts_with("tenure ")).collect()
 }
