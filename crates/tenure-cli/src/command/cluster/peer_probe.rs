@@ -102,11 +102,7 @@ pub(super) async fn find_live_quorum(
     if let Some(peer) = find_peer_with_quorum(&peers) {
         return Ok(Some(peer.name.clone()));
     }
-    for ProbedPeer { node, result } in peers {
-        if let ProbeResult::Refused(reason) = result {
-            return refuse_unknown_state(&node.name, reason);
-        }
-    }
+    ensure_states_are_known(&peers)?;
     Ok(None)
 }
 
@@ -272,7 +268,7 @@ fn check_recovery_is_safe(
     };
     for ProbedPeer { node: NodeInfo { name: peer_name, address, .. }, result } in peers {
         match result {
-            ProbeResult::NoResponse | ProbeResult::Alive(_) => {}
+            ProbeResult::NoResponse | ProbeResult::Alive(_) | ProbeResult::Refused(_) => {}
             ProbeResult::AlreadyRecovered(cluster) => {
                 return refuse(
                     "the cluster was recovered already",
@@ -291,7 +287,6 @@ fn check_recovery_is_safe(
                     ),
                 );
             }
-            ProbeResult::Refused(reason) => return refuse_unknown_state(peer_name, reason.clone()),
         }
     }
     let live_peers = || {
@@ -336,6 +331,7 @@ fn check_recovery_is_safe(
             format!("check that node: tenure cluster status --url tenure://{address}"),
         );
     }
+    ensure_states_are_known(peers)?;
     let (index, term) = recovered.last_entry();
     if let Some((peer_name, _)) =
         live_peers().find(|(_, view)| view.log_position > Some((term, index)))
@@ -353,15 +349,22 @@ fn check_recovery_is_safe(
     Ok(())
 }
 
-fn refuse_unknown_state<T>(peer_name: &NodeName, reason: String) -> CliResult<T> {
-    refuse(
-        &format!("{peer_name} is running, but did not report its state"),
-        reason,
-        format!(
-            "give the certificates of the cluster with --certs DIR, or a longer --timeout; stop \
-             {peer_name} if you do not need it"
-        ),
-    )
+/// Fails if a node is alive but did not report its state. Call it only after looking for a live or
+/// recovered cluster: its advice to stop the node would be wrong then.
+fn ensure_states_are_known(peers: &[ProbedPeer]) -> CliResult<()> {
+    for ProbedPeer { node: NodeInfo { name, .. }, result } in peers {
+        if let ProbeResult::Refused(reason) = result {
+            return refuse(
+                &format!("{name} is running, but did not report its state"),
+                reason.clone(),
+                format!(
+                    "give the certificates of the cluster with --certs DIR, or a longer --timeout; \
+                     stop {name} if you do not need it"
+                ),
+            );
+        }
+    }
+    Ok(())
 }
 
 fn refuse<T>(problem: &str, reason: String, advice: String) -> CliResult<T> {
@@ -378,9 +381,9 @@ mod tests {
 
     use super::*;
 
-    /// Three of five voters time out when probed from this host.
-    #[test]
-    fn recovery_is_refused_if_any_peer_reports_a_quorum() {
+    /// Checks a recovery from n5, the last of five voters. `results` gets the members, and returns
+    /// the results for n1, n2 and so on.
+    fn check(results: impl FnOnce(&[NodeInfo]) -> Vec<ProbeResult>) -> Result<(), String> {
         let id = |number| NodeId::new(number).unwrap();
         let name = |number: u64| NodeName::new(format!("n{number}")).unwrap();
         let founders = (1..=5).map(|number| (name(number), format!("n{number}:1")));
@@ -393,18 +396,41 @@ mod tests {
         let identity = Identity { cluster, node: id(5), name: name(5), directory: 1 };
         let hard_state = HardState::default();
         let data = NodeData { path: PathBuf::new(), identity, hard_state, recovered: None };
-        let known_members = known_nodes(&recovered, &BTreeMap::new());
+        let members = known_nodes(&recovered, &BTreeMap::new());
+        let peers = iter::zip(members.clone(), results(&members));
+        let peers: Vec<_> = peers.map(|(node, result)| ProbedPeer { node, result }).collect();
+        check_recovery_is_safe(&data, &recovered, &members, &peers).map_err(|error| error.message)
+    }
+
+    fn alive(has_quorum: bool, members: &[NodeInfo]) -> ProbeResult {
+        let nodes = members.to_vec();
+        ProbeResult::Alive(PeerView { log_position: Some((1, 1)), has_quorum, nodes })
+    }
+
+    /// Three of five voters time out when probed from this host.
+    #[test]
+    fn recovery_is_refused_if_any_peer_reports_a_quorum() {
         for has_quorum in [true, false] {
-            let view =
-                PeerView { log_position: Some((1, 1)), has_quorum, nodes: known_members.clone() };
-            let peers = [
-                ProbedPeer { node: known_members[0].clone(), result: ProbeResult::Alive(view) },
-                ProbedPeer { node: known_members[1].clone(), result: ProbeResult::NoResponse },
-            ];
-            assert_eq!(
-                check_recovery_is_safe(&data, &recovered, &known_members, &peers).is_err(),
-                has_quorum
-            );
+            let result = check(|members| vec![alive(has_quorum, members), ProbeResult::NoResponse]);
+            assert_eq!(result.is_err(), has_quorum);
+        }
+    }
+
+    // Regression: a peer that exited during its probe hid the response of the next one.
+    #[test]
+    fn unknown_peer_is_reported_only_if_no_other_decides() {
+        let refusal = |other: fn(&[NodeInfo]) -> ProbeResult| {
+            let unknown = ProbeResult::Refused(String::from("connection reset"));
+            check(|members| vec![unknown, other(members)]).unwrap_err()
+        };
+        for (message, expected) in [
+            (refusal(|_| ProbeResult::AlreadyRecovered(ClusterId::new(2))), "recovered already"),
+            (refusal(|_| ProbeResult::InFormerCluster(ClusterId::new(2))), "n2 is running in"),
+            (refusal(|members| alive(true, members)), "a quorum still exists"),
+            (refusal(|members| alive(false, members)), "n1 is running, but did not report"),
+            (refusal(|_| ProbeResult::NoResponse), "n1 is running, but did not report"),
+        ] {
+            assert!(message.contains(expected), "{message}");
         }
     }
 }
