@@ -326,12 +326,15 @@ def cluster(scene: Recorder, version: Version) -> None:
         scene.request("POST {node}/v1/cluster/transfer", {"to": "n2"})
 
 
-def agent(scene: Recorder) -> None:
+def agent(scene: Recorder, version: Version) -> None:
     _, events = scene.start("agent", "agent --http 127.0.0.1:0")
     scene.placeholders["agent"] = events.expect("agent_started")["http"].removeprefix("http://").rstrip("/")
     scene.wait_for_body("{agent}/readyz", r'"ready":\s*true')
     scene.stream("PUT {agent}/v1/elections/agent/candidates/a?ttl_ms=60000&slot=1").expect("elected")
     scene.wait_for_body("{agent}/v1/elections/agent", HAS_LEADER)
+    if version >= V0_1_4:
+        # The port reports the kind of work in the background, after the grant.
+        scene.wait_for_body("{agent}/v1/elections/agent", r'"work":\s*\{')
     for path in ("v1", "v1/elections/agent", "livez", "readyz"):
         scene.request(f"GET {{agent}}/{path}")
 
@@ -402,7 +405,7 @@ def play(scene: Recorder, version: Version) -> None:
         settings(scene)
     fences(scene, version)
     if version >= V0_1_2:
-        agent(scene)
+        agent(scene, version)
     if version >= V0_1_1:
         node_routes(scene)
     cluster(scene, version)
