@@ -173,3 +173,15 @@ fn crash_loop_and_failed_check_are_causes() {
     }
     assert_eq!(browser.eval("document.body.innerText.includes('idle')"), false);
 }
+
+/// Regression: without `--forever`, the history showed a plain "resigned".
+#[test]
+fn failed_promote_hook_is_a_cause() {
+    let cluster = one_node();
+    let mut broken = Wrapper::with_args(&cluster, "w", "--ttl 15s --on-promote false", SLEEPER);
+    broken.process.exit_code();
+    poll_until("the cause", || {
+        let history = cluster.tenure(&format!("history {DEMO} --json")).run().json_lines();
+        history.iter().any(|past| past["cause"] == "promote_failed").then_some(())
+    });
+}
