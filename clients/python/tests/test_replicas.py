@@ -56,7 +56,8 @@ def inject_faults(harness: Harness, start: Callable[[int], Process], word: str) 
     return replicas
 
 
-def assert_each_tick_ran_once_or_is_logged(replicas: list[Process]) -> None:
+def assert_each_tick_ran_once_or_is_logged(replicas: list[Process], send_time: float = 0) -> None:
+    """A tick's time may be taken up to `send_time` after the scheduler decided what to skip."""
     lines: list[Line] = [line for replica in replicas for line in replica.events("tick")]
     ticks = sorted(line.token / 1000 for line in lines)
     log = "".join(replica.output for replica in replicas)
@@ -64,11 +65,13 @@ def assert_each_tick_ran_once_or_is_logged(replicas: list[Process]) -> None:
         [datetime.fromisoformat(text).timestamp() for text in span]
         for span in SKIPPED.findall(log) + SKIPPED_ONE.findall(log)
     ]
-    missed = []
+    missed: list[float] = []
     for earlier, later in zip(ticks, ticks[1:]):
         assert later - earlier > 0.5, f"the tick at {later} ran twice"
-        missed += [earlier + offset for offset in range(1, int(later - earlier + 0.01))]
-    assert missed, "the faults cost no tick, so this test shows nothing"
+        periods = int(later - earlier - send_time + 0.01)
+        missed += [earlier + offset for offset in range(1, periods)]
+    longest_gap = max(later - earlier for earlier, later in zip(ticks, ticks[1:]))
+    assert longest_gap > 1.99, "the faults cost no tick, so this test shows nothing"
     for tick in missed:
         assert any(first - 0.01 <= tick <= last + 0.01 for first, last in skipped), tick
 
@@ -98,7 +101,8 @@ def test_celery_beat(harness: Harness, scheduler: str) -> None:
         harness.redis(address)
         env["BROKER"] = f"redis://{address}"
     replicas = inject_faults(harness, lambda n: harness.beat("ticks", f"beat{n}", **env), "tick")
-    assert_each_tick_ran_once_or_is_logged(replicas)
+    # `ticks:File` prints the time at which a task was due, the others the time after it was sent.
+    assert_each_tick_ran_once_or_is_logged(replicas, 0 if scheduler == "ticks:File" else 0.25)
 
 
 @pytest.mark.parametrize("command", ["uvicorn web:app --uds={}.sock", "django bill"])
