@@ -143,10 +143,13 @@ fn unused_flag_error(flag: &str) -> clap::Error {
     clap::Error::raw(ErrorKind::ArgumentConflict, text)
 }
 
-/// The part of the tree that `tenure run` or `tenure lock` needs. Both of their processes parse the
+/// The part of the tree that `tenure run`, `lock` or `cron` needs. Both processes of a job parse the
 /// command line, and building the full tree would take most of their startup time.
 fn job_tree(argv: &[OsString]) -> Option<clap::Command> {
-    let job = tenure_run::Job::definition(argv.get(1)?.to_str()?)?;
+    let job = match argv.get(1)?.to_str()? {
+        "cron" => tenure_run::CronArgs::augment_args(clap::Command::new("cron")),
+        name => tenure_run::Job::definition(name)?,
+    };
     Some(GlobalArgs::augment_args(clap::Command::new("tenure")).subcommand(job))
 }
 
@@ -172,9 +175,11 @@ mod tests {
 
     #[test]
     fn job_tree_parses_like_the_full_tree() {
-        for line in
-            ["tenure lock a -w 10 -q -- b -V", "tenure run a --json --forever -u mem:// -c b"]
-        {
+        for line in [
+            "tenure lock a -w 10 -q -- b -V",
+            "tenure run a --json --forever -u mem:// -c b",
+            "tenure cron a -q --rerun b c",
+        ] {
             let argv: Vec<_> = line.split(' ').map(OsString::from).collect();
             let parse = |tree: clap::Command| {
                 let matches = tree.try_get_matches_from(&argv).unwrap();

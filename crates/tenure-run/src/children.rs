@@ -408,6 +408,11 @@ impl Children {
         self.inherited.is_on_terminal
     }
 
+    /// The standard input of the front process.
+    pub(crate) fn stdin(&self) -> &OwnedFd {
+        &self.inherited.stdin
+    }
+
     /// Whether the command was given the terminal.
     pub(crate) fn has_terminal(&self) -> bool {
         self.inherited.is_on_terminal && self.has_own_group()

@@ -1,14 +1,17 @@
 //! `tenure cron`: a timer that starts `tenure run` at each tick of a crontab.
 //!
-//! It holds no lease and keeps no state. Every replica starts every tick, and the job's slot record
+//! It holds no lease and keeps no state. Every replica may start a tick, and the job's slot record
 //! lets one of them run it, so there is no scheduler to fail over.
 
 mod crontab;
+mod daemon;
 mod flags;
-mod scheduler;
+mod progress;
+mod reader;
 mod start;
 #[cfg(test)]
 mod tests;
+mod tick_log;
 
 use std::{iter, os::unix::process::CommandExt, path::PathBuf};
 
@@ -23,6 +26,7 @@ use tenure_command::{
 use tenure_quorum::clock;
 
 use crontab::{Crontab, Entry};
+pub(crate) use progress::ScheduledTick;
 use start::{Reason, Start};
 
 /// How many ticks `--dry-run` shows for each job.
@@ -76,10 +80,10 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
     }
     let store = crate::store::find(&flags::FlagParser::new().defaults()?.member, global)?;
     let Some((name, slot)) = args.rerun.split_first() else {
-        return scheduler::run(&args.file, &store, global);
+        return daemon::run(&args.file, &store, global);
     };
     let crontab = Crontab::load(&args.file, global)?;
-    let Some(entry) = crontab.entries.iter().find(|entry| entry.name.as_str() == name) else {
+    let Some(entry) = crontab.entry(name) else {
         let file = args.file.display();
         let advice = format!("tenure cron {file} --dry-run lists the jobs");
         return Err(Failure::usage(
@@ -94,7 +98,8 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
 
 fn print_ticks(crontab: &Crontab, output: Output) -> CliResult<()> {
     let now = clock::wall_time();
-    let next_ticks = |Entry { schedule, .. }: &Entry| {
+    let next_ticks = |entry: &Entry| {
+        let schedule = &entry.job.schedule;
         let ticks = iter::successors(Some(schedule.next(now)), |tick| Some(schedule.next(*tick)));
         ticks.take(SHOWN_TICKS).map(|tick| schedule.format(tick)).collect::<Vec<_>>()
     };
@@ -102,14 +107,14 @@ fn print_ticks(crontab: &Crontab, output: Output) -> CliResult<()> {
     if output.json {
         let jobs = entries.map(|entry| {
             json!({
-                "election": entry.name, "schedule": entry.text.schedule, "zone": entry.text.zone,
+                "election": entry.job.name, "schedule": entry.text.schedule, "zone": entry.text.zone,
                 "command": entry.text.command, "next": next_ticks(entry),
             })
         });
         return output.data(&json::text(&json!({ "jobs": jobs.collect::<Vec<_>>() })));
     }
     let row = |entry: &Entry| {
-        vec![entry.name.to_string(), entry.text.schedule.clone(), next_ticks(entry).join("  ")]
+        vec![entry.job.name.to_string(), entry.text.schedule.clone(), next_ticks(entry).join("  ")]
     };
     let rows: Vec<_> = entries.map(row).collect();
     output.data(&human::table(&["job", "schedule", "next ticks"], &rows, output.styler()))

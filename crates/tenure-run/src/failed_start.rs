@@ -2,18 +2,21 @@
 
 use std::time::Duration;
 
+use nix::sys::signal::{SigSet, Signal};
 use tenure::job::driver::JobDriver;
 use tenure_command::{args, error::CliResult, output::Output, runtime, store};
 use tenure_core::{
-    job::{Decision, JobMachine, JobSpec, Mode, RunEnd, StartError},
+    job::{Decision, JobMachine, JobSpec, Mode, RunEnd, StartError, scheduler::Progress},
     work::ExitStatus,
 };
+use tenure_quorum::clock;
 use tokio::time::{sleep, timeout};
 
 use crate::{
     connection,
     environment::candidate_id,
     settings::{Settings, WorkKind},
+    slots::OncePer,
 };
 
 /// Hosts that can run the job go first: with `--no-wait`, they would give up while this one leads.
@@ -39,9 +42,23 @@ pub(crate) fn record(settings: &Settings, code: u8, output: Output) {
     }
 }
 
+/// The failure must be recorded before its tick expires.
+fn start_delay(settings: &Settings) -> Duration {
+    let Some(OncePer::Schedule(schedule)) = &settings.options.candidate.once_per else {
+        return START_DELAY;
+    };
+    let now = clock::wall_time();
+    let wait = settings.options.timing.wait.unwrap_or(Duration::MAX);
+    START_DELAY.min(schedule.next(now).since(now).min(wait) / 3)
+}
+
 /// Returns the reason if nothing was recorded, unless the slot is not due.
 async fn contend_and_record(settings: &Settings, code: u8) -> CliResult<Option<String>> {
-    sleep(START_DELAY).await;
+    let tick = settings.options.tick.as_ref();
+    tick.inspect(|tick| tick.report(std::io::stdin(), Progress::Waiting));
+    sleep(start_delay(settings)).await;
+    // The scheduler's cancellation must not end this process while it holds the lease.
+    let _ = tick.map(|_| SigSet::from(Signal::SIGUSR2).thread_block());
     let limit = settings.options.timing.wait.unwrap_or(Duration::MAX);
     let limit = limit.min(settings.budget.ttl.get().max(settings.request_timeout));
     let builder = store::candidate_builder().adaptive_ttl(args::ttl_bounds(settings.ttl_range));
@@ -51,6 +68,14 @@ async fn contend_and_record(settings: &Settings, code: u8) -> CliResult<Option<S
     };
     let (elector, _node) = connected?;
     let to_failure = |error| settings.store.to_failure(&error);
+    // The scheduler tries again if the leader leaves the tick undone.
+    let election = elector.election(settings.election.as_str());
+    if tick.is_some()
+        && let Ok(Ok(sighting)) = timeout(limit, election.leader()).await
+        && sighting.view.leader().is_some()
+    {
+        return Ok(None);
+    }
     let id = candidate_id(settings, std::process::id())?;
     let candidate = elector.candidate(settings.election.as_str(), id.as_str());
     let mut campaign = candidate.start().map_err(to_failure)?;

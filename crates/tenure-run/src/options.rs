@@ -10,11 +10,12 @@ use tenure_command::{
     service::ServiceArgs,
     web::HttpArgs,
 };
-use tenure_core::{CandidateId, Value, job::SlotRequest, work::Deadline};
+use tenure_core::{CandidateId, Value, work::Deadline};
 
 use crate::{
     address::Address,
     budget::TimingArgs,
+    cron::ScheduledTick,
     member::MemberArgs,
     notify::Notify,
     parse::{self, CompatEnv, ListenAddress, SignalList},
@@ -32,7 +33,10 @@ pub(crate) struct Options {
     pub(crate) is_cron: bool,
     /// The tick for which `tenure cron` has started this process.
     #[arg(skip)]
-    pub(crate) tick: Option<SlotRequest>,
+    pub(crate) tick: Option<ScheduledTick>,
+    /// The file that the shell of a crontab's entry will execute, if that is known.
+    #[arg(skip)]
+    pub(crate) script: Option<PathBuf>,
     /// One warning for each flag that has no effect.
     #[arg(skip)]
     pub(crate) flag_warnings: Vec<String>,

@@ -63,10 +63,13 @@ pub(crate) fn resolve_program(options: &Options) -> Result<Option<Program>, Star
         return Err((FAILED, failure));
     };
     let path = search_path(&options.child);
-    let program = Path::new(name);
-    let file = locate(program, path.as_deref(), dir)
-        .map_err(|error| (launch::exit_code_for(&error), start_failure(program, &error)))?;
-    check_interpreter(&file, path.as_deref(), dir)?;
+    let resolve = |program: &Path| {
+        let file = locate(program, path.as_deref(), dir)
+            .map_err(|error| (launch::exit_code_for(&error), start_failure(program, &error)))?;
+        check_interpreter(&file, path.as_deref(), dir).map(|()| file)
+    };
+    let file = resolve(Path::new(name))?;
+    options.script.as_deref().map(resolve).transpose()?;
     Ok(Some(Program { file, name: name.clone(), arguments: arguments.to_vec() }))
 }
 

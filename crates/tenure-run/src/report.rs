@@ -113,7 +113,12 @@ pub(crate) enum Event {
         /// The flag that reruns the slot.
         #[serde(skip)]
         rerun: String,
+        /// How to replace `later`, if it blocks the job.
+        #[serde(skip)]
+        unblock: String,
     },
+    /// `tenure cron` has given up a tick, which no replica is known to have taken.
+    TickSkipped { reason: &'static str, description: String },
     /// `--again` has taken a new slot, although the one before it failed.
     SlotAdvanced {
         slot: String,
@@ -263,6 +268,8 @@ pub(crate) struct EventLog {
     pub(crate) tick: Option<String>,
     /// Routine messages are printed as text: neither `--quiet` nor `--json` is set.
     pub(crate) prints_text: bool,
+    /// The name in messages. With `--slots`, `election` changes.
+    name: ElectionName,
     id: CandidateId,
     front_pid: u32,
     queue: Queue<OutputLine>,
@@ -283,7 +290,6 @@ impl EventLog {
             (None, Some(path)) => Some(EventFile { file: open(path)?, path: Some(path.clone()) }),
             (None, None) => None,
         };
-        let name = election.clone();
         let write = move |line: OutputLine, _| {
             if let Some(file) = &mut events
                 && file.write(&(line.json.clone() + "\n")).is_err()
@@ -292,15 +298,16 @@ impl EventLog {
                 events = None;
             }
             if output.json {
-                let _ = writeln!(io::stderr().lock(), "{}", line.json);
+                print_line(&line.json);
             } else if let Some(message) = line.message.filter(|_| !output.quiet || line.is_error) {
-                let text = format!("tenure: {name}: {message}");
-                let _ = writeln!(io::stderr().lock(), "{}", plain::escape_invisible(&text));
+                let text = format!("tenure: {message}");
+                print_line(&plain::escape_invisible(&text));
             }
         };
         let queue = Queue::start("report", write)
             .map_err(|error| Failure::io("cannot start a thread", &error, "free some memory"))?;
         Ok(Self {
+            name: election.clone(),
             election,
             scope: None,
             tick: None,
@@ -334,9 +341,12 @@ impl EventLog {
         if let (Event::Standby { .. } | Event::Elected { .. }, Some(scope)) = (event, self.scope) {
             message = message.map(|text| format!("{text} (among {scope})"));
         }
-        if let Some(tick) = &self.tick {
-            message = event.cron_message().map(|text| format!("{tick}: {text}"));
-        }
+        let message = match &self.tick {
+            Some(tick) => {
+                event.cron_message().map(|text| format!("{}: {tick}: {text}", self.election))
+            }
+            None => message.map(|text| format!("{}: {text}", self.name)),
+        };
         let line =
             OutputLine { json: json::line(event, &common), message, is_error: event.is_error() };
         self.dropped = if self.queue.push(line, QUEUE_CAPACITY) { 0 } else { self.dropped + 1 };
@@ -346,6 +356,11 @@ impl EventLog {
     pub(crate) fn finish(&mut self) {
         self.queue.flush(Instant::now() + FLUSH_TIMEOUT);
     }
+}
+
+/// Writes with one call, because the jobs of a crontab share the stream.
+fn print_line(line: &str) {
+    let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
 }
 
 /// Where events are written.

@@ -41,7 +41,8 @@ pub(crate) fn job_spec(options: &Options, started_at: WallTime) -> CliResult<Job
             Some(SlotRequest::period(*length, zone.calendar(), started_at).with_max_wait(max_wait))
         }
         (Some(OncePer::Schedule(schedule)), _) => {
-            options.tick.clone().or_else(|| Some(SlotRequest::tick(schedule.clone(), started_at)))
+            let scheduled = options.tick.as_ref().map(|tick| tick.request.clone());
+            scheduled.or_else(|| Some(SlotRequest::tick(schedule.clone(), started_at)))
         }
         (None, interval) => interval.map(|length| SlotRequest::min_interval(length, started_at)),
     };
@@ -88,6 +89,19 @@ pub(crate) fn owner_label(candidate: &CandidateId, program: Option<&OsStr>) -> S
     let user = user.map_or_else(|| Uid::effective().to_string(), |user| user.name);
     let program = program.map(OsStr::to_string_lossy).unwrap_or_default();
     format!("{candidate}, user {user}, {program}")
+}
+
+/// How to replace a slot that blocks the job. `tenure cron` has no `--again`, so an empty run moves
+/// the slot to the present, whatever the schedule. Forgetting the job then removes that run, and the
+/// ticks that a wrong clock reported as missed.
+pub(crate) fn unblock_advice(Settings { options, election, .. }: &Settings) -> String {
+    if !options.is_cron {
+        return String::from("run this line once with --again");
+    }
+    format!(
+        "run this on the same store: \
+         tenure run {election} --once-per 1s --again -- true && tenure forget {election} --yes"
+    )
 }
 
 /// The flag that reruns this slot, quoted for a shell.

@@ -17,6 +17,7 @@ mod safeguards;
 mod status;
 mod store_events;
 mod tenure;
+mod tick;
 mod workload;
 
 use std::time::Duration;
@@ -33,7 +34,7 @@ use tenure_quorum::clock;
 
 use self::{
     candidacy::Candidacy, eligibility::Eligibility, front::FrontHandle, safeguards::Safeguards,
-    tenure::TenureState, workload::Workload,
+    tenure::TenureState, tick::TickState, workload::Workload,
 };
 use crate::{
     address::Addresses,
@@ -70,8 +71,7 @@ struct Supervisor {
     signals: SignalReader,
     candidacy: Candidacy,
     workload: Workload,
-    /// `tenure cron` wants no further attempt to start.
-    is_cancelled: bool,
+    tick: TickState,
     exit_code: Option<u8>,
 }
 
@@ -123,7 +123,8 @@ impl Supervisor {
         let monitoring = &settings.options.monitoring;
         let mut event_log =
             EventLog::start(election.clone(), id.clone(), front.pid, monitoring, output)?;
-        event_log.tick = settings.options.tick.as_ref().map(|tick| tick.short_name(tick.name()));
+        event_log.tick =
+            settings.options.tick.as_ref().map(|tick| tick.request.short_name(tick.request.name()));
         event_log.scope = settings.store.local_scope();
         let tenure = TenureState::new(id.clone(), election.clone());
         let mut children =
@@ -154,7 +155,7 @@ impl Supervisor {
             status,
             signals,
             workload: Workload { lease, children, addresses, front, safeguards, failure: None },
-            is_cancelled: false,
+            tick: TickState::default(),
             exit_code: None,
         })
     }
@@ -198,13 +199,7 @@ impl Supervisor {
         while let Some(event) = self.candidacy.next_event() {
             self.on_store_event(event);
         }
-        let is_waiting = matches!(
-            self.machine.phase(),
-            Phase::Preparing | Phase::Ineligible | Phase::Campaigning | Phase::BackingOff { .. }
-        );
-        if self.is_cancelled && is_waiting {
-            self.handle(Input::Signal(rustix::process::Signal::TERM.as_raw()));
-        }
+        self.poll_tick();
         let now = clock::moment();
         self.workload.children.kill_overdue(now);
         self.start_check(now);
@@ -304,6 +299,7 @@ impl Supervisor {
                 });
                 self.event_log.emit(&Event::Exiting { code, reason, exit_message });
                 self.workload.front.notify("STOPPING=1");
+                self.report_exit(code);
                 self.exit_code = Some(code);
             }
         }
@@ -406,7 +402,7 @@ impl Supervisor {
                 RecvResult::Message(Message::Signal { number, .. }, _)
                     if number == CANCEL_SIGNAL.as_raw() && self.settings.options.tick.is_some() =>
                 {
-                    self.is_cancelled = true;
+                    self.tick.is_cancelled = true;
                 }
                 RecvResult::Message(Message::Signal { number, from_terminal }, _) => {
                     self.workload.children.signal_from_terminal = from_terminal;

@@ -125,6 +125,20 @@ async fn resolve_with(
     Ok(entry.addresses.clone())
 }
 
+/// The last addresses of each name, for [`inherit`] in a child process.
+#[must_use]
+pub fn known_addresses() -> BTreeMap<String, Vec<SocketAddr>> {
+    let names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
+    names.iter().map(|(name, entry)| (name.clone(), entry.borrow().addresses.clone())).collect()
+}
+
+/// Sets the addresses that serve while this process's own lookups are slow or fail.
+pub fn inherit(known: BTreeMap<String, Vec<SocketAddr>>) {
+    for (name, addresses) in known {
+        entry(&name).send_modify(|entry| entry.addresses = addresses);
+    }
+}
+
 /// Whether lookups of `HOST:PORT` are slow or fail.
 #[must_use]
 pub fn is_degraded(address: &str) -> bool {

@@ -1,5 +1,7 @@
 //! `tenure cron`, judged by the log that its commands write.
 
+mod scheduler;
+
 use std::{
     collections::BTreeSet, fs, path::Path, process::Command, sync::Arc, thread::sleep,
     time::Duration,
@@ -231,7 +233,7 @@ fn next_attempt_runs_the_edited_command() {
 fn wrong_url_fails_at_startup_and_later_errors_name_their_job() {
     let site = Site::new(Some("tenure://127.0.0.1:1".into()), "--wait 1s", "@every 3s true");
     assert!(site.tenure("cron crontab --url bogus://x").run().expect(2).err.contains("bogus"));
-    wait_for_log(&site.start("a"), "error: job: 2");
+    wait_for_log(&site.start("a"), "Z: skipped on this replica: the store did not respond");
 }
 
 #[test]

@@ -18,6 +18,7 @@ mod record;
 mod recorder;
 mod requests;
 mod schedule;
+pub mod scheduler;
 mod slot;
 #[cfg(test)]
 mod tests;

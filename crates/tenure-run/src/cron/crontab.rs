@@ -13,7 +13,7 @@ use tenure_command::{
 use tenure_core::{
     ElectionName,
     backend::decode_text,
-    job::{Calendar, Schedule},
+    job::{Calendar, Schedule, scheduler::CronJob},
 };
 
 use super::flags::{self, FlagParser};
@@ -36,12 +36,10 @@ pub(super) struct Crontab {
 
 #[derive(Debug, PartialEq)]
 pub(super) struct Entry {
-    pub(super) name: ElectionName,
+    pub(super) job: CronJob,
     pub(super) text: EntryText,
-    pub(super) schedule: Schedule,
     /// How many of the crontab's variables stand above the entry.
     pub(super) variable_count: usize,
-    pub(super) max_delay: Duration,
     pub(super) drain_timeout: Duration,
 }
 
@@ -72,6 +70,10 @@ pub(super) fn variable<'a>(variables: &'a [(String, String)], name: &str) -> Opt
 }
 
 impl Crontab {
+    pub(super) fn entry(&self, name: &str) -> Option<&Entry> {
+        self.entries.iter().find(|entry| entry.job.name.as_str() == name)
+    }
+
     pub(super) fn variables_of(&self, entry: &Entry) -> &[(String, String)] {
         &self.variables[..entry.variable_count]
     }
@@ -230,11 +232,16 @@ impl Parser<'_> {
                 format!("{}: {}; {}", failure.message, failure.reason, failure.advice)
             })?;
         self.crontab.entries.push(Entry {
-            name,
+            job: CronJob {
+                name,
+                schedule,
+                max_delay,
+                max_attempts: settings.job.max_attempts,
+                backoff: settings.job.backoff,
+                needs_candidate: flags::needs_candidate(&settings),
+            },
             text: EntryText { schedule: expression, zone: self.zone.clone(), flags, command },
-            schedule,
             variable_count: self.crontab.variables.len(),
-            max_delay,
             drain_timeout: settings.budget.drain_timeout,
         });
         Ok(())

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use clap::{Args, FromArgMatches, parser::ValueSource};
 use tenure_command::error::{CliResult, Failure};
-use tenure_core::job::Schedule;
+use tenure_core::{backend::StoreProfile, job::Schedule};
 
 use crate::{
     options::{Options, StdinFrom},
+    settings::Settings,
     slots::OncePer,
+    store::StoreTarget,
 };
 
 /// The others are for services, or would conflict between two starts of one job.
@@ -70,4 +72,17 @@ impl FlagParser {
 /// How long after its tick a job may start.
 pub(super) fn max_delay(options: &Options) -> Duration {
     options.timing.wait.filter(|wait| !wait.is_zero()).unwrap_or(DEFAULT_MAX_DELAY)
+}
+
+/// Whether the scheduler cannot wait in place of the job's process. On Kubernetes, each new process
+/// would have to watch an abandoned Lease for a whole ttl.
+pub(super) fn needs_candidate(settings: &Settings) -> bool {
+    let Options { candidate, timing, health, .. } = &settings.options;
+    candidate.priority != 0
+        || timing.no_wait
+        || !timing.delay.is_zero()
+        || [&health.check, &health.ready_check, &health.eligible_check]
+            .iter()
+            .any(|it| it.is_some())
+        || matches!(&settings.store, StoreTarget::Url(url, _) if StoreProfile::of(url) == StoreProfile::KUBERNETES)
 }

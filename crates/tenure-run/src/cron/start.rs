@@ -1,7 +1,10 @@
 //! One start of a job: `tenure cron` repeats its own command line, and passes the job in a variable.
 //! The file may have changed by then, and its variables stay out of the process list.
 
-use std::{os::unix::process::CommandExt, process::Command, time::Duration};
+use std::{
+    collections::BTreeMap, net::SocketAddr, os::unix::process::CommandExt, path::PathBuf,
+    process::Command, time::Duration,
+};
 
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
@@ -15,6 +18,7 @@ use tenure_core::{ElectionName, WallTime, job::SlotRequest};
 use tenure_quorum::clock;
 
 use super::{
+    ScheduledTick,
     crontab::{self, Crontab, Entry, EntryText},
     flags::{self, FlagParser},
 };
@@ -32,26 +36,27 @@ pub(super) struct Start {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Reason {
-    Tick {
-        tick: Tick,
-        scheduler_pid: u32,
-        signal_mask: u64,
-    },
+    Tick(Tick),
     /// The value of `--rerun`.
     Rerun(Option<String>),
 }
 
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Tick {
+    pub(super) id: u64,
     pub(super) at: WallTime,
-    /// The tick passed before this process knew the schedule.
     pub(super) is_catch_up: bool,
+    pub(super) stays_queued: bool,
+    pub(super) scheduler_pid: u32,
+    pub(super) signal_mask: u64,
+    /// What the scheduler has resolved, in case the name server is down.
+    pub(super) addresses: BTreeMap<String, Vec<SocketAddr>>,
 }
 
 impl Start {
     pub(super) fn new(crontab: &Crontab, entry: &Entry, reason: Reason) -> Self {
         let variables = crontab.variables_of(entry).to_vec();
-        Self { name: entry.name.clone(), text: entry.text.clone(), variables, reason }
+        Self { name: entry.job.name.clone(), text: entry.text.clone(), variables, reason }
     }
 
     pub(super) fn command(&self) -> Command {
@@ -75,22 +80,30 @@ impl Start {
             crontab::parse_schedule(&text.schedule, text.zone.as_deref()).map_err(failure)?;
         let mut options = FlagParser::new().job(&text.flags, &schedule).map_err(failure)?;
         let shell = crontab::variable(&variables, "SHELL").unwrap_or("/bin/sh");
+        // A hook may provide the script, and another interpreter may not take the word for a path.
+        if shell.ends_with("sh")
+            && options.hooks.on_promote.is_none()
+            && options.health.ready_check.is_none()
+        {
+            options.script = leading_path(&text.command);
+        }
         options.command = vec![shell.into(), "-c".into(), text.command.into()];
         options.child.env.splice(..0, variables);
         match reason {
             Reason::Rerun(slot) => options.job.rerun = Some(slot),
-            Reason::Tick { tick, scheduler_pid, signal_mask } => {
+            Reason::Tick(tick) => {
                 if std::env::var_os(SUPERVISOR_VAR).is_none() {
                     // The supervisor then kills the command, and releases the lease.
-                    die_with_parent(scheduler_pid, Signal::KILL).map_err(failure)?;
-                    signals::restore_mask(signal_mask).map_err(failure)?;
+                    die_with_parent(tick.scheduler_pid, Signal::KILL).map_err(failure)?;
+                    signals::restore_mask(tick.signal_mask).map_err(failure)?;
                 }
                 SUBJECT.get_or_init(|| format!("{name}: {}", schedule.format(tick.at)));
                 let max_delay = flags::max_delay(&options);
-                options.tick = Some(
-                    SlotRequest::tick(schedule, tick.at)
-                        .with_max_delay(max_delay, tick.is_catch_up),
-                );
+                let request = SlotRequest::tick(schedule, tick.at)
+                    .with_max_delay(max_delay, tick.is_catch_up);
+                options.tick =
+                    Some(ScheduledTick { request, stays_queued: tick.stays_queued, id: tick.id });
+                tenure_tls::dns::inherit(tick.addresses);
                 limit_wait(&mut options, tick.at.after(max_delay));
                 // `pkill -HUP tenure` must not reach a job, and a stop uses its `--stop-signal`.
                 options.child.forward.0.clear();
@@ -98,6 +111,14 @@ impl Start {
         }
         Ok((name, options))
     }
+}
+
+/// The path with which a command plainly starts, unless the command has other work or a fallback.
+pub(super) fn leading_path(command: &str) -> Option<PathBuf> {
+    let word = command.split_whitespace().next()?;
+    let is_plain = word.chars().all(|c| c.is_alphanumeric() || "/._-+@".contains(c));
+    let has_more = [";", "||", " & "].iter().any(|operator| command.contains(operator));
+    (word.contains('/') && is_plain && !has_more).then(|| word.into())
 }
 
 /// A start with attempts waits until the next tick cancels it, so that it can repeat a long run that

@@ -88,7 +88,7 @@ fn fuzz_crontab() {
     let now = WallTime::from_micros(1_800_000_000_000_000);
     Fuzzer::new(corpus).dictionary(&dictionary).run(|input| {
         let Ok(crontab) = parse(input) else { return false };
-        for schedule in crontab.entries.iter().map(|entry| &entry.schedule) {
+        for schedule in crontab.entries.iter().map(|entry| &entry.job.schedule) {
             let next = schedule.next(now);
             assert!(schedule.latest(now) <= now && now < next);
             assert_eq!(schedule.latest(next), next);

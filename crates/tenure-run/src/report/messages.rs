@@ -18,7 +18,7 @@ impl Event {
             || matches!(self, Self::SlotTaken { taken_by_self: true, .. } | Self::SlotUndone { .. })
             || matches!(self, Self::SlotAdvanced { .. } | Self::SlotMismatch { .. })
             || matches!(self, Self::RunNotRecorded { .. } | Self::LeftBehind { is_job: true, .. })
-            || matches!(self, Self::Rerun { warning: Some(_), .. })
+            || matches!(self, Self::Rerun { warning: Some(_), .. } | Self::TickSkipped { .. })
             || matches!(self, Self::AttemptDelayed { will_wait: false, .. })
     }
 
@@ -39,6 +39,9 @@ impl Event {
             Self::SlotUndone { slot_token, rerun, .. } => Some(format!(
                 "the run with token {slot_token} did not succeed; to repeat it, add {rerun}"
             )),
+            Self::TickSkipped { description, .. } => {
+                Some(format!("skipped on this replica: {description}"))
+            }
             Self::Unanswered { .. } => self.message(),
             _ => self.message().filter(|_| self.is_error()),
         }
@@ -156,21 +159,24 @@ impl Event {
             Self::SlotPassed { later, rerun, .. } if later.is_empty() => {
                 format!("it is too late to start this tick; {rerun} runs it")
             }
-            Self::SlotPassed { slot, later, rerun, reason: SkipReason::OtherKind, .. } => format!(
+            Self::SlotPassed {
+                slot, later, rerun, unblock, reason: SkipReason::OtherKind, ..
+            } => format!(
                 "slot {slot} is blocked: {later} is another kind of slot, and has succeeded. Nothing ran. \
                  To make up for a past slot, add {rerun} to the job's own line. To change the kind for \
-                 good, run tenure forget, and then this line with --again"
+                 good, run tenure forget, and then {unblock}"
             ),
             Self::SlotPassed {
                 slot,
                 later: later_slot,
                 slot_token,
+                unblock,
                 reason: SkipReason::Blocked,
                 ..
             } => format!(
                 "slot {slot} is blocked: {later_slot} was taken last (token {slot_token}), by a clock \
-                 that was wrong, or for another kind of slot. Nothing ran; --again runs it, and \
-                 later slots then run normally"
+                 that was wrong, or for another kind of slot. Nothing ran. When all clocks are right, \
+                 {unblock}"
             ),
             Self::SlotPassed { slot, later: later_slot, slot_token, rerun, .. } => format!(
                 "slot {slot} comes before {later_slot}, which was taken before (token {slot_token}): \

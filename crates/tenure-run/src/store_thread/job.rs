@@ -78,6 +78,7 @@ impl JobRunner {
         if self.kind != WorkKind::Job {
             return Ok(elected);
         }
+        self.events.send(StoreEvent::Claiming);
         match self.driver.begin(lead).await {
             Decision::Start(start) => {
                 if !start.slot.is_empty() && !start.has_attempts_left && !start.is_backfill {

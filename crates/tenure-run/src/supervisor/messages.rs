@@ -107,8 +107,9 @@ pub(super) fn slot_outcome(
             let later = slot;
             let slot = request.name().to_owned();
             let rerun = rerun_flag(settings, &slot);
+            let unblock = slots::unblock_advice(settings);
             (
-                Event::SlotPassed { slot, later, slot_token, reason: *reason, rerun },
+                Event::SlotPassed { slot, later, slot_token, reason: *reason, rerun, unblock },
                 Input::SlotSuperseded,
             )
         }

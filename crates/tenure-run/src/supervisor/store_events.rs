@@ -8,7 +8,7 @@ use tenure_command::{
 };
 use tenure_core::{
     ElectionName, Sighting, Token, View,
-    job::{Mode, Start},
+    job::{Mode, Start, scheduler::Progress},
 };
 use tenure_quorum::clock;
 
@@ -76,6 +76,7 @@ impl Supervisor {
             StoreEvent::Elected(..) if self.machine.cause() == Some(StopCause::Ineligible) => {}
             StoreEvent::Elected(election, token, lock) => self.on_elected(election, token, lock),
             StoreEvent::RunStarting(run) => self.on_run_starting(run),
+            StoreEvent::Claiming => self.tick.has_claimed = true,
             StoreEvent::RunRefused(error) => {
                 let failure = messages::start_failure(error);
                 self.on_store_event(StoreEvent::Failed(failure));
@@ -154,6 +155,7 @@ impl Supervisor {
     }
 
     fn on_attempt_delayed(&mut self, delay: Duration) {
+        self.report_progress(Progress::Waiting);
         let will_wait = self.machine.next_deadline().is_none_or(|at| at > clock::moment() + delay);
         self.event_log.emit(&Event::AttemptDelayed { pause_ms: time::millis(delay), will_wait });
         if !will_wait {

@@ -6,12 +6,12 @@ use tenure_core::{
     backend::{Slot, StoreError},
     job::{
         self, Decision, JobMachine, Machine, Now, Recorded, Recorder, Request, Response, RunEnd,
-        Skip, Step, Wait,
+        Skip, Step, Wait, scheduler::JobView,
     },
     work::{Job, WorkReport},
 };
 
-use crate::{Elector, Error, ErrorKind, Lead, Taken, Value, system};
+use crate::{Elector, Error, ErrorKind, Lead, Taken, Value, lease_worker::StoreHandle, system};
 
 /// How often a yielding instance reads the slot record.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -85,6 +85,44 @@ impl JobDriver {
 pub async fn record(elector: &Elector, lead: &Lead, report: WorkReport) -> Result<(), StoreError> {
     let mut recorder = Recorder::new([Request::Report(report)], lead.ttl());
     drive(elector, lead, &mut recorder).await.run.unwrap_or(Ok(()))
+}
+
+/// Reads what a scheduler needs to know of a job.
+///
+/// # Errors
+/// If the store refuses or does not respond, or the run record is unreadable.
+pub async fn read_view(elector: &Elector, election: ElectionName) -> Result<JobView, StoreError> {
+    try_read_view(elector, election).await.map_err(to_store_error)
+}
+
+async fn try_read_view(elector: &Elector, election: ElectionName) -> Result<JobView, Error> {
+    match elector.store() {
+        #[cfg(has = "client")]
+        StoreHandle::Quorum(client) => {
+            client.ask(tenure_quorum::wire::ClientRequest::Confirm).await?;
+            let detail = client.brief(&election).await?;
+            Ok(detail.map_or_else(JobView::default, |detail| JobView {
+                holder: detail.line.sighting.view.leader().map(|leader| leader.token),
+                is_paused: detail.line.paused,
+                slot: detail.slot.map(|(name, token)| Slot { election, name, token }),
+                job: detail.line.work.and_then(|work| work.job),
+            }))
+        }
+        StoreHandle::Store(backend, ..) => {
+            // `JobMachine::settled` needs the records in this order.
+            let slot = elector.slot(election.as_str()).await?;
+            let job = elector.job(election.as_str()).await?;
+            let backend = std::sync::Arc::clone(backend);
+            let look = async move { backend.look(vec![election]).await.map_err(Error::Work) };
+            let holder = elector.run_on_worker(look).await?.pop().and_then(|state| state.holder);
+            Ok(JobView {
+                holder: holder.map(|(_, leader)| leader.token),
+                is_paused: false,
+                slot,
+                job,
+            })
+        }
+    }
 }
 
 fn now(is_leader: bool) -> Now {

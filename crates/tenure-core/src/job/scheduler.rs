@@ -1,0 +1,203 @@
+//! Decides when one replica of a crontab starts a process for a tick.
+//!
+//! A tick is *pending* until its records settle it or it expires. The scheduler reads those records,
+//! and starts a process only if the election is vacant and an attempt is due. The process's
+//! [`JobMachine`](super::JobMachine) decides again as the leader, so a stale read runs no tick twice.
+//!
+//! **Invariant:** at most [`MAX_IN_FLIGHT`] pending ticks are being read or have an undecided process.
+//! **Invariant:** a pending tick that ends is reported, unless it is known to have been taken.
+
+mod tick;
+mod types;
+
+use alloc::collections::{BTreeMap, VecDeque};
+use core::{mem, time::Duration};
+
+use crate::{ElectionName, Moment, WallTime, backend::StoreError, hash::fnv1a};
+use tick::{State, TickState};
+pub use types::{Action, Cause, CronJob, Effect, JobView, Progress};
+
+/// More starts at once would starve the renewals of the jobs that run.
+pub const MAX_IN_FLIGHT: usize = 4;
+/// A process that is still undecided after this long no longer holds up the other jobs.
+pub const START_TIMEOUT: Duration = Duration::from_secs(10);
+/// The wall clock may jump, so it is read at least this often.
+const MAX_SLEEP: Duration = Duration::from_secs(1);
+
+/// The scheduler of one replica. After each input, and after [`Scheduler::timeout`], call
+/// [`Scheduler::poll`] until it returns `None`.
+#[derive(Debug, Default)]
+pub struct Scheduler {
+    seed: u64,
+    /// The latest tick of each job.
+    ticks: BTreeMap<ElectionName, TickState>,
+    /// Expired ticks, by the read that shows whether another replica took them.
+    expired: BTreeMap<u64, TickState>,
+    /// Reads and undecided processes, each with the time at which it no longer counts.
+    in_flight: BTreeMap<u64, Moment>,
+    last_id: u64,
+    effects: VecDeque<Effect>,
+}
+
+impl Scheduler {
+    /// Replicas need different seeds, so that they rarely start the same job at once.
+    #[must_use]
+    pub fn new(seed: u64) -> Self {
+        Self { seed, ..Self::default() }
+    }
+
+    /// Adds a job, or replaces one that was edited. A process that waits has the old command, so it
+    /// is cancelled.
+    pub fn insert(&mut self, job: CronJob, wall: WallTime) {
+        let previous = self.ticks.get(&job.name).filter(|old| old.job.schedule == job.schedule);
+        let is_catch_up = previous.is_none_or(|old| old.is_catch_up && wall < old.next);
+        self.remove(&job.name);
+        let mut tick = TickState::new(job, wall, is_catch_up, self.seed);
+        if tick.has_expired(wall) {
+            tick.state = State::Done;
+        }
+        self.ticks.insert(tick.job.name.clone(), tick);
+    }
+
+    /// Removes a job. A run that has begun continues.
+    pub fn remove(&mut self, name: &ElectionName) {
+        self.effects.extend(self.ticks.remove(name).and_then(|tick| tick.cancel()));
+    }
+
+    /// Removes all jobs, and reports the ticks that this leaves to other replicas.
+    pub fn stop(&mut self) {
+        self.effects.retain(|effect| !matches!(effect.action, Action::Start { .. }));
+        let ticks = mem::take(&mut self.ticks).into_values();
+        for tick in ticks.chain(mem::take(&mut self.expired).into_values()) {
+            self.effects.extend(tick.cancel());
+            if tick.is_unaccounted() {
+                self.effects.push_back(tick.effect(Action::GiveUp(Cause::Stopped)));
+            }
+        }
+    }
+
+    /// Returns the next effect.
+    pub fn poll(&mut self, now: Moment, wall: WallTime) -> Option<Effect> {
+        if self.effects.is_empty() {
+            self.advance(wall);
+            self.in_flight.retain(|_, until| now < *until);
+            self.begin_next(now, wall);
+        }
+        self.effects.pop_front()
+    }
+
+    /// How long the caller may sleep if there is no input.
+    #[must_use]
+    pub fn timeout(&self, now: Moment, wall: WallTime) -> Duration {
+        let has_room = self.in_flight.len() < MAX_IN_FLIGHT;
+        let timeouts = self.ticks.values().map(|tick| match tick.state {
+            State::Waiting(until) if has_room => until.since(now).min(tick.next.since(wall)),
+            _ => tick.next.since(wall),
+        });
+        timeouts.fold(MAX_SLEEP, Duration::min)
+    }
+
+    /// Handles the response to [`Action::Read`].
+    pub fn on_read(
+        &mut self,
+        id: u64,
+        view: Result<JobView, StoreError>,
+        now: Moment,
+        wall: WallTime,
+    ) {
+        let has_room = self.in_flight.remove(&id).is_some() || self.in_flight.len() < MAX_IN_FLIGHT;
+        if let Some(tick) = self.expired.remove(&id) {
+            match tick.cause_of_miss(view, wall) {
+                Some(cause) => self.effects.push_back(tick.effect(Action::GiveUp(cause))),
+                None => _ = self.ticks.get_mut(&tick.job.name).map(TickState::reset_rank),
+            }
+        } else if let Some(tick) = find(&mut self.ticks, State::Reading(id)) {
+            let action = tick.on_read(id, view, now, wall);
+            if tick.state == State::Started(id) {
+                if !has_room {
+                    tick.state = State::Waiting(now);
+                    return;
+                }
+                self.in_flight.insert(id, now + START_TIMEOUT);
+            }
+            self.effects.extend(action.map(|action| tick.effect(action)));
+        }
+    }
+
+    /// The tenure of [`Action::Watch`] may have ended.
+    pub fn on_change(&mut self, name: &ElectionName) {
+        if let Some(TickState { state: State::Waiting(until), cause: Cause::Held, .. }) =
+            self.ticks.get_mut(name)
+        {
+            *until = Moment::default();
+        }
+    }
+
+    /// Handles a report from the process of [`Action::Start`].
+    pub fn on_progress(&mut self, id: u64, progress: Progress) {
+        if progress != Progress::Settled {
+            self.in_flight.remove(&id);
+        }
+        let state = State::Started(id);
+        if let Some(tick) = find(&mut self.ticks, state).or_else(|| find(&mut self.expired, state))
+        {
+            tick.on_progress(progress);
+        }
+    }
+
+    /// The process has exited. `has_failed` means that this replica could not start the command.
+    pub fn on_exit(&mut self, id: u64, has_failed: bool, now: Moment) {
+        self.in_flight.remove(&id);
+        if let Some(tick) = find(&mut self.ticks, State::Started(id)) {
+            tick.on_exit(has_failed, now);
+        }
+    }
+
+    /// Ends the ticks that have expired, and begins those that have come.
+    fn advance(&mut self, wall: WallTime) {
+        for tick in self.ticks.values_mut() {
+            let was_set_back = wall < tick.at;
+            if tick.state != State::Done && (tick.has_expired(wall) || was_set_back) {
+                self.effects.extend(tick.cancel());
+                if tick.is_unaccounted() && !was_set_back {
+                    self.last_id += 1;
+                    self.expired.insert(self.last_id, tick.clone());
+                    self.effects.push_back(tick.effect(Action::Read(self.last_id)));
+                }
+                tick.state = State::Done;
+            }
+            if was_set_back {
+                // The slot record refuses the ticks that come again.
+                *tick = TickState::new(tick.job.clone(), wall, true, self.seed);
+                tick.state = State::Done;
+            } else if wall >= tick.next {
+                *tick = tick.successor(wall, self.seed);
+            }
+        }
+    }
+
+    fn begin_next(&mut self, now: Moment, wall: WallTime) {
+        if self.in_flight.len() >= MAX_IN_FLIGHT {
+            return;
+        }
+        let ticks = self.ticks.values_mut();
+        let ready =
+            ticks.filter(|tick| matches!(tick.state, State::Waiting(until) if until <= now));
+        if let Some(tick) = ready.min_by_key(|tick| tick.rank()) {
+            self.last_id += 1;
+            self.in_flight.insert(self.last_id, now + START_TIMEOUT);
+            let action = tick.begin(self.last_id, wall);
+            self.effects.push_back(tick.effect(action));
+        }
+    }
+}
+
+fn find<K>(ticks: &mut BTreeMap<K, TickState>, state: State) -> Option<&mut TickState> {
+    ticks.values_mut().find(|tick| tick.state == state)
+}
+
+/// A replica's own random order of the jobs of one tick.
+fn shuffle_key(seed: u64, name: &ElectionName, tick: WallTime) -> u64 {
+    let salt = (seed ^ tick.as_micros()).to_le_bytes();
+    fnv1a(salt.into_iter().chain(name.as_str().bytes()).chain(salt))
+}

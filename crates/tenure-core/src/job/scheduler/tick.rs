@@ -1,0 +1,248 @@
+//! One tick on one replica: what it waits for, and what its records mean.
+
+use alloc::string::ToString;
+use core::{mem, time::Duration};
+
+use super::{Action, Cause, CronJob, Effect, JobView, Progress, shuffle_key};
+use crate::{
+    Backoff, Moment, Token, WallTime,
+    backend::StoreError,
+    job::{
+        JobMachine, JobSpec, SlotRequest, calendar,
+        plan::{Memory, Plan, Planner},
+        record::SlotRecord,
+        slot::Position,
+    },
+};
+
+/// How often a tick is read while its election is paused or the store is down.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A held election is watched. This only makes up for a notification that was lost.
+const HELD_POLL_INTERVAL: Duration = Duration::from_secs(30);
+/// After a process has lost a race, or the store.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
+/// Each failed start is recorded, and displaces an older run.
+const FAILURE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(3600));
+/// How long a tick lets later ones go first, because they expire sooner.
+const MAX_YIELD: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum State {
+    /// Until this time, and then for its turn.
+    Waiting(Moment),
+    Reading(u64),
+    Started(u64),
+    Done,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct TickState {
+    pub(super) job: CronJob,
+    pub(super) at: WallTime,
+    pub(super) next: WallTime,
+    pub(super) is_catch_up: bool,
+    pub(super) state: State,
+    pub(super) cause: Cause,
+    is_taken: bool,
+    /// The target of the job's oldest tick that had no turn, so that no job starves under overload.
+    owed_since: Option<WallTime>,
+    shuffle_key: u64,
+    /// The failed attempt whose backoff was waited for. Another host's clock must not prolong it.
+    backed_off_from: Option<Token>,
+    retry_backoff: Backoff,
+    failure_backoff: Backoff,
+}
+
+impl TickState {
+    /// The job's latest tick.
+    pub(super) fn new(job: CronJob, wall: WallTime, is_catch_up: bool, seed: u64) -> Self {
+        let at = job.schedule.latest(wall);
+        Self {
+            at,
+            next: job.schedule.next(wall),
+            is_catch_up,
+            state: State::Waiting(Moment::default()),
+            cause: Cause::Late,
+            is_taken: false,
+            owed_since: None,
+            shuffle_key: shuffle_key(seed, &job.name, at),
+            backed_off_from: None,
+            retry_backoff: RETRY_BACKOFF,
+            failure_backoff: FAILURE_BACKOFF,
+            job,
+        }
+    }
+
+    pub(super) fn successor(&self, wall: WallTime, seed: u64) -> Self {
+        let tick = Self::new(self.job.clone(), wall, false, seed);
+        Self { owed_since: self.owed_since.or(Some(tick.target())), ..tick }
+    }
+
+    /// When it is too late for the first attempt.
+    fn start_deadline(&self) -> WallTime {
+        self.next.min(self.at.after(self.job.max_delay))
+    }
+
+    /// When the tick should have started. By its deadline, a daily job would wait behind frequent
+    /// ones until it is too late.
+    fn target(&self) -> WallTime {
+        self.at.after(MAX_YIELD.min(self.start_deadline().since(self.at) / 3))
+    }
+
+    /// The tick with the lowest rank goes first.
+    pub(super) fn rank(&self) -> (WallTime, u64) {
+        (self.owed_since.unwrap_or_else(|| self.target()), self.shuffle_key)
+    }
+
+    fn end_turn(&mut self) {
+        self.owed_since = None;
+    }
+
+    /// An earlier tick of the job turned out to have run.
+    pub(super) fn reset_rank(&mut self) {
+        self.owed_since = self.owed_since.map(|_| self.target());
+    }
+
+    /// Further attempts may start until the next tick.
+    pub(super) fn has_expired(&self, wall: WallTime) -> bool {
+        wall >= if self.job.max_attempts > 1 { self.next } else { self.start_deadline() }
+    }
+
+    /// Whether the tick is neither known to have been taken, nor logged.
+    pub(super) fn is_unaccounted(&self) -> bool {
+        self.state != State::Done && !self.is_taken
+    }
+
+    pub(super) fn effect(&self, action: Action) -> Effect {
+        Effect { name: self.job.name.clone(), tick: self.at, action }
+    }
+
+    pub(super) fn cancel(&self) -> Option<Effect> {
+        let State::Started(id) = self.state else { return None };
+        Some(self.effect(Action::Cancel(id)))
+    }
+
+    /// The tick's turn has come.
+    pub(super) fn begin(&mut self, id: u64, wall: WallTime) -> Action {
+        if self.job.needs_candidate && wall < self.start_deadline() {
+            return self.start(id, true);
+        }
+        self.state = State::Reading(id);
+        Action::Read(id)
+    }
+
+    fn start(&mut self, id: u64, stays_queued: bool) -> Action {
+        self.state = State::Started(id);
+        Action::Start { id, is_catch_up: self.is_catch_up, stays_queued }
+    }
+
+    fn request(&self) -> SlotRequest {
+        SlotRequest::tick(self.job.schedule.clone(), self.at)
+            .with_max_delay(self.job.max_delay, self.is_catch_up)
+    }
+
+    fn is_taken_in(&self, view: &JobView, wall: WallTime) -> bool {
+        let last = view.slot.as_ref().and_then(SlotRecord::newest);
+        let mut runs = view.job.iter().flat_map(crate::work::Job::runs);
+        self.request().position(last, wall) == Position::Same
+            || runs
+                .any(|run| run.took_slot() && calendar::parse(run.slot.as_str()) == Some(self.at))
+    }
+
+    pub(super) fn on_read(
+        &mut self,
+        id: u64,
+        view: Result<JobView, StoreError>,
+        now: Moment,
+        wall: WallTime,
+    ) -> Option<Action> {
+        let view = match view {
+            Ok(view) => view,
+            Err(StoreError::Unavailable { why }) => {
+                return self.delay(Cause::Unavailable(why), now);
+            }
+            // The job machine copes with a damaged record, and reports a missing permission.
+            Err(_) => return Some(self.start(id, true)),
+        };
+        self.is_taken = self.is_taken_in(&view, wall);
+        if self.is_taken {
+            self.end_turn();
+        }
+        let (request, job) = (self.request(), view.job.as_ref());
+        let CronJob { max_attempts, backoff, needs_candidate, .. } = self.job;
+        let spec =
+            JobSpec { slot: Some(request.clone()), max_attempts, backoff, ..JobSpec::default() };
+        let machine = JobMachine::new(spec.clone(), None);
+        let is_late = wall >= self.start_deadline();
+        self.state = State::Done;
+        if machine.settled_by_runs(job).is_some() {
+            return (!is_late).then_some(Action::GiveUp(Cause::NewSchedule));
+        }
+        if view.slot.as_ref().is_some_and(|slot| machine.settled(slot, job, wall).is_some()) {
+            return None;
+        }
+        if is_late && !self.is_taken {
+            return Some(Action::GiveUp(self.cause.clone()));
+        }
+        if let Some(token) = view.holder {
+            (self.state, self.cause) = (State::Waiting(now + HELD_POLL_INTERVAL), Cause::Held);
+            return Some(Action::Watch(token));
+        }
+        if view.is_paused {
+            return self.delay(Cause::Paused, now);
+        }
+        if let Some(slot) = &view.slot
+            && let Plan::Retry(_, delay) =
+                Planner::new(&spec, &request, &Memory::default(), (slot, job)).plan(wall)
+            && !delay.is_zero()
+            && self.backed_off_from.replace(slot.token) != Some(slot.token)
+        {
+            (self.state, self.cause) = (State::Waiting(now + delay), Cause::Late);
+            return None;
+        }
+        Some(self.start(id, needs_candidate))
+    }
+
+    fn delay(&mut self, cause: Cause, now: Moment) -> Option<Action> {
+        self.state = State::Waiting(now + POLL_INTERVAL);
+        let previous = mem::replace(&mut self.cause, cause.clone());
+        let is_new = mem::discriminant(&previous) != mem::discriminant(&cause);
+        (is_new && !self.is_taken).then_some(Action::Delay(cause))
+    }
+
+    /// Why this expired tick has not run, unless it has.
+    pub(super) fn cause_of_miss(
+        &self,
+        view: Result<JobView, StoreError>,
+        wall: WallTime,
+    ) -> Option<Cause> {
+        match view {
+            _ if !self.is_unaccounted() => None,
+            Ok(view) => (!self.is_taken_in(&view, wall)).then(|| self.cause.clone()),
+            Err(StoreError::Unavailable { why }) => Some(Cause::Unavailable(why)),
+            Err(error) => Some(Cause::Unavailable(error.to_string())),
+        }
+    }
+
+    pub(super) fn on_progress(&mut self, progress: Progress) {
+        self.end_turn();
+        match progress {
+            Progress::Waiting if self.cause == Cause::StartFailed => {}
+            Progress::Waiting => self.cause = Cause::NotElected,
+            Progress::Running => self.is_taken = true,
+            Progress::Settled => self.state = State::Done,
+        }
+    }
+
+    pub(super) fn on_exit(&mut self, has_failed: bool, now: Moment) {
+        self.end_turn();
+        // A failed start gives the slot back.
+        self.is_taken = false;
+        let (backoff, cause) = if has_failed {
+            (&mut self.failure_backoff, Cause::StartFailed)
+        } else {
+            (&mut self.retry_backoff, Cause::NotElected)
+        };
+        (self.state, self.cause) = (State::Waiting(now + backoff.next_delay()), cause);
+    }
+}

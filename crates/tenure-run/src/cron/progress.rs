@@ -1,0 +1,58 @@
+//! The pipe through which each start reports to `tenure cron`. It is the start's standard input,
+//! which a job's command never gets.
+
+use std::{io, os::fd::AsFd, process::Stdio};
+
+use rustix::fs::{OFlags, fcntl_setfl};
+use tenure_core::job::{SlotRequest, scheduler::Progress};
+use tokio::net::unix::pipe::Receiver;
+
+/// A report is one number: the start's id, followed by one byte that is an index into this list.
+const REPORTS: [Progress; 3] = [Progress::Waiting, Progress::Running, Progress::Settled];
+
+/// What `tenure cron` has started this process for.
+#[derive(Debug, Clone)]
+pub(crate) struct ScheduledTick {
+    pub(crate) request: SlotRequest,
+    /// Whether to wait behind another leader. Otherwise the scheduler waits.
+    pub(crate) stays_queued: bool,
+    pub(super) id: u64,
+}
+
+impl ScheduledTick {
+    /// Never blocks. Without the report, the scheduler reads the records again.
+    pub(crate) fn report(&self, pipe: impl AsFd, progress: Progress) {
+        let index = REPORTS.iter().position(|report| *report == progress).unwrap_or_default();
+        let _ = rustix::io::write(pipe, &(self.id << 8 | index as u64).to_le_bytes());
+    }
+}
+
+pub(super) struct ProgressPipe {
+    reader: Receiver,
+    writer: io::PipeWriter,
+}
+
+impl ProgressPipe {
+    pub(super) fn new() -> io::Result<Self> {
+        let (reader, writer) = io::pipe()?;
+        fcntl_setfl(&writer, OFlags::NONBLOCK)?;
+        Ok(Self { reader: Receiver::from_owned_fd(reader.into())?, writer })
+    }
+
+    pub(super) fn stdin(&self) -> io::Result<Stdio> {
+        self.writer.try_clone().map(Stdio::from)
+    }
+
+    /// Waits until there may be a report. Afterwards, call [`Self::next`] until it returns `None`.
+    pub(super) async fn wait(&self) {
+        let _ = self.reader.readable().await;
+        let _ = self.reader.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into()));
+    }
+
+    /// Asks the kernel, so that it returns every report of a process that has exited.
+    pub(super) fn next(&self) -> Option<(u64, Progress)> {
+        let mut bytes = [0; 8];
+        rustix::io::read(&self.reader, &mut bytes).ok()?;
+        Some((u64::from_le_bytes(bytes) >> 8, *REPORTS.get(usize::from(bytes[0]))?))
+    }
+}

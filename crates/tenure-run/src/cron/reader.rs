@@ -1,0 +1,80 @@
+//! The one connection through which `tenure cron` reads the store.
+
+use std::time::Duration;
+
+use tenure::{Elector, job::driver::read_view};
+use tenure_command::{
+    error::{CliResult, Exit, Failure},
+    global::GlobalArgs,
+    store::candidate_builder,
+};
+use tenure_core::{
+    ElectionName, Span, Token, backend::StoreError, job::scheduler::JobView, timing::Drift,
+};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+use crate::store::StoreTarget;
+
+const STORE_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// Limits the rate of reads while a watch fails, or disagrees with them.
+const MIN_WATCH_TIME: Duration = Duration::from_millis(250);
+
+#[derive(Clone)]
+pub(super) struct Reader {
+    /// Once it is connected, the elector reconnects by itself. It is never replaced, because it
+    /// remembers a jump of the server's clock.
+    elector: watch::Receiver<CliResult<Elector>>,
+    timeout: Duration,
+}
+
+impl Reader {
+    /// A wrong URL or login must fail the deploy, and not the first tick. An outage may be over by then.
+    pub(super) async fn connect(store: &StoreTarget, global: &GlobalArgs) -> CliResult<Self> {
+        let connecting = Failure::new(Exit::Unavailable, "", "still connecting", "");
+        let (sender, mut elector) = watch::channel(Err(connecting));
+        let (target, builder) =
+            (store.clone(), candidate_builder().timeout(global.request_timeout()));
+        tokio::spawn(async move {
+            while sender.borrow().is_err() {
+                let result = target.connect(builder.clone(), None, Drift::default(), None).await;
+                let _ = sender.send(result.map(|(elector, _)| elector));
+                sleep(RECONNECT_DELAY).await;
+            }
+        });
+        let _ = timeout(STORE_CHECK_TIMEOUT, elector.changed()).await;
+        if let Err(failure) = &*elector.borrow() {
+            if failure.exit != Exit::Unavailable {
+                return Err(Failure { exit: Exit::Usage, ..failure.clone() });
+            }
+            global.output().info(&format!("tenure: no response yet from {}", store.describe()));
+        }
+        Ok(Self { elector, timeout: global.request_timeout() })
+    }
+
+    fn elector(&self) -> Result<Elector, StoreError> {
+        self.elector.borrow().clone().map_err(|failure| match failure.exit {
+            Exit::Unavailable => StoreError::Unavailable { why: failure.reason },
+            _ => StoreError::Refused { why: failure.reason },
+        })
+    }
+
+    pub(super) async fn read(self, name: ElectionName) -> Result<JobView, StoreError> {
+        let why = format!("no response within {}", Span(self.timeout));
+        let view = timeout(self.timeout, read_view(&self.elector()?, name)).await;
+        view.map_err(|_| StoreError::Unavailable { why })?
+    }
+
+    /// Returns once the tenure with this token may have ended.
+    pub(super) async fn watch(self, name: &ElectionName, token: Token) {
+        let tenure_end = async {
+            let mut observer = self.elector().ok()?.observe(name.as_str()).await.ok()?;
+            while observer.changed().await?.view.leader()?.token == token {}
+            Some(())
+        };
+        tokio::join!(tenure_end, sleep(MIN_WATCH_TIME));
+    }
+}

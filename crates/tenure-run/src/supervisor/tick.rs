@@ -1,0 +1,56 @@
+//! What the supervisor does differently when `tenure cron` has started it for a tick.
+
+use rustix::process::Signal;
+use tenure_core::job::scheduler::Progress;
+
+use super::Supervisor;
+use crate::machine::{Input, Phase, StopCause};
+
+#[derive(Debug, Default)]
+pub(super) struct TickState {
+    /// The scheduler wants no further attempt to start.
+    pub(super) is_cancelled: bool,
+    /// This process may have taken the slot. It can know what the records lack, so it keeps waiting.
+    pub(super) has_claimed: bool,
+    reported: Option<Progress>,
+}
+
+impl Supervisor {
+    pub(super) fn report_progress(&mut self, progress: Progress) {
+        if let Some(tick) = &self.settings.options.tick
+            && self.tick.reported.replace(progress) != Some(progress)
+        {
+            tick.report(self.workload.children.stdin(), progress);
+        }
+    }
+
+    /// Ends a wait that is cancelled, or that the scheduler can do instead.
+    pub(super) fn poll_tick(&mut self) {
+        let Some(tick) = &self.settings.options.tick else { return };
+        let stays_queued = tick.stays_queued;
+        let has_lost_race =
+            !stays_queued && !self.tick.has_claimed && self.candidacy.leader_tracker.can_give_up();
+        let is_waiting = matches!(
+            self.machine.phase(),
+            Phase::Preparing | Phase::Ineligible | Phase::Campaigning | Phase::BackingOff { .. }
+        );
+        if is_waiting && (self.tick.is_cancelled || has_lost_race) {
+            self.handle(Input::Signal(Signal::TERM.as_raw()));
+        } else if is_waiting && stays_queued && self.candidacy.has_tried_store {
+            self.report_progress(Progress::Waiting);
+        } else if self.tenure.token.is_some() {
+            self.report_progress(Progress::Running);
+        }
+    }
+
+    /// The exit code cannot say whether the tick needs another start: it may be the command's own.
+    pub(super) fn report_exit(&mut self, code: u8) {
+        use StopCause::{SlotDone, SlotLost, SlotSuperseded, TimedOut};
+        let run = self.tenure.run.as_ref().filter(|_| self.tenure.has_started);
+        if run.is_some_and(|run| code == 0 || !run.has_attempts_left)
+            || matches!(self.machine.cause(), Some(SlotDone | SlotLost | SlotSuperseded | TimedOut))
+        {
+            self.report_progress(Progress::Settled);
+        }
+    }
+}
