@@ -24,7 +24,8 @@ mod backoff;
 mod by_name;
 pub mod candidate;
 mod compat;
-mod hash;
+#[doc(hidden)]
+pub mod hash;
 mod identity;
 pub mod job;
 pub mod ledger;

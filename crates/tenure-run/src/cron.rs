@@ -3,15 +3,22 @@
 //! It holds no lease and keeps no state. Every replica may start a tick, and the job's slot record
 //! lets one of them run it, so there is no scheduler to fail over.
 
+mod boot;
+mod columns;
+mod command;
 mod crontab;
 mod daemon;
+mod file_watch;
 mod flags;
+mod names;
+mod parser;
 mod progress;
 mod reader;
 mod start;
 #[cfg(test)]
 mod tests;
 mod tick_log;
+mod user;
 
 use std::{iter, os::unix::process::CommandExt, path::PathBuf};
 
@@ -22,10 +29,13 @@ use tenure_command::{
     global::GlobalArgs,
     help::epilogue_with_codes,
     output::{Output, human, json},
+    web::HttpArgs,
 };
+use tenure_core::{ElectionName, job::Schedule};
 use tenure_quorum::clock;
 
-use crontab::{Crontab, Entry};
+use boot::Boot;
+use crontab::{Crontab, Entry, Source};
 pub(crate) use progress::ScheduledTick;
 use start::{Reason, Start};
 
@@ -34,15 +44,15 @@ const SHOWN_TICKS: usize = 3;
 
 /// Run a crontab on every replica, and each tick once
 ///
-/// The file is a user crontab. Name each entry in a comment directly above it, followed by any
-/// flags of `tenure run` for jobs: `# tenure: report --time-limit 2h --attempts 3`. A tick may start
-/// late, until the next one and within its --wait (1h). Otherwise `tenure jobs` shows it as missed.
+/// The file is a crontab, as for cron or supercronic. A comment directly above an entry can name it,
+/// and add flags of `tenure run` for jobs: `# tenure: report --time-limit 2h --attempts 3`. A tick may
+/// start late, until the next one and within its --wait (1h). Otherwise `tenure jobs` shows it as missed.
 ///
 /// SIGHUP reads the file again. After SIGTERM, running jobs get their --drain-timeout (8s) to finish.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = epilogue_with_codes(
     &[
-        ("tenure cron crontab", "on every replica"),
+        ("tenure cron crontab --name shop", "on every replica"),
         ("tenure cron crontab --dry-run", "check the file, and show the next ticks"),
         ("tenure cron crontab --rerun report", "repeat the tick that failed"),
         ("tenure cron crontab --rerun report 2026-12-24T03:00", "make up for this tick"),
@@ -53,6 +63,15 @@ const SHOWN_TICKS: usize = 3;
 pub struct CronArgs {
     /// The crontab
     file: PathBuf,
+    /// The application, which prefixes the names of entries that have none; needed with a URL
+    #[arg(long, value_name = "APP")]
+    name: Option<ElectionName>,
+    /// Read the file again when it has changed
+    #[arg(long)]
+    watch: bool,
+    /// Let every job last until its background processes have ended, too
+    #[arg(long)]
+    wait_children: bool,
     /// Check the file and show each job's next ticks, without a store
     #[arg(long)]
     dry_run: bool,
@@ -60,18 +79,32 @@ pub struct CronArgs {
     #[arg(long, num_args = 1..=2, value_names = ["JOB", "SLOT"], conflicts_with = "dry_run",
           action = clap::ArgAction::Set)]
     rerun: Vec<String>,
+    #[command(flatten)]
+    web: HttpArgs,
 }
 
 /// Runs `tenure cron`, or one of the jobs that it starts with its own command line.
 pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
     if let Some(start) = Start::from_env() {
-        let (name, options) = start?.prepare()?;
+        let (name, mut options) = start?.prepare()?;
+        options.job.wait_children |= args.wait_children;
         return crate::run_with_options(name, options, global);
+    }
+    if let Some(boot) = Boot::from_env() {
+        match boot?.exec()? {}
     }
     if args.dry_run {
         // The store's URL may limit the ttl, but a check needs no store.
         let url = global.url.clone().or_else(|| Some("mem://".into()));
-        let crontab = Crontab::load(&args.file, &GlobalArgs { url, ..global.clone() })?;
+        let global = &GlobalArgs { url, ..global.clone() };
+        let source = Source::new(args, global);
+        let crontab = source.load(&source.read())?;
+        if crontab.has_derived_names && args.name.is_none() {
+            tick_log::notice(
+                global.output(),
+                "with a URL, entries without names need --name APP".into(),
+            );
+        }
         print_ticks(&crontab, global.output())?;
         return Ok(Exit::Success.code());
     }
@@ -79,13 +112,22 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
         return Err(Failure { exit: Exit::Usage, ..crate::foreign_proc_error() });
     }
     let store = crate::store::find(&flags::FlagParser::new().defaults()?.member, global)?;
+    let source = Source::new(args, global);
     let Some((name, slot)) = args.rerun.split_first() else {
-        return daemon::run(&args.file, &store, global);
+        if args.watch && args.file.exists() && !args.file.is_file() {
+            return Err(Failure::usage(
+                "--watch needs a regular file",
+                "a pipe can be read only once",
+                "save the crontab in a file",
+            ));
+        }
+        return daemon::run(args, &source, &store);
     };
-    let crontab = Crontab::load(&args.file, global)?;
+    let crontab = source.load(&source.read())?;
     let Some(entry) = crontab.entry(name) else {
         let file = args.file.display();
-        let advice = format!("tenure cron {file} --dry-run lists the jobs");
+        let app = args.name.as_ref().map(|app| format!(" --name {app}")).unwrap_or_default();
+        let advice = format!("tenure cron {file}{app} --dry-run lists the jobs");
         return Err(Failure::usage(
             format!("there is no job {name}"),
             format!("{file} has no such entry"),
@@ -101,6 +143,7 @@ fn print_ticks(crontab: &Crontab, output: Output) -> CliResult<()> {
     let next_ticks = |entry: &Entry| {
         let schedule = &entry.job.schedule;
         let ticks = iter::successors(Some(schedule.next(now)), |tick| Some(schedule.next(*tick)));
+        let ticks = ticks.take_while(|tick| *tick != Schedule::NEVER);
         ticks.take(SHOWN_TICKS).map(|tick| schedule.format(tick)).collect::<Vec<_>>()
     };
     let entries = crontab.entries.iter();

@@ -139,7 +139,7 @@ pub(crate) fn prepare(
     }
 }
 
-fn is_tenure_var(name: &OsString) -> bool {
+pub(crate) fn is_tenure_var(name: &OsString) -> bool {
     name.as_encoded_bytes().starts_with(b"TENURE_")
 }
 

@@ -134,6 +134,9 @@ pub(crate) struct JobArgs {
     /// Stop the command if it runs for longer than this, and exit with 118
     #[arg(long, value_name = "DUR", value_parser = args::positive_duration)]
     pub(crate) time_limit: Option<Duration>,
+    /// After the command exits, wait for its background processes instead of stopping them
+    #[arg(long)]
+    pub(crate) wait_children: bool,
     /// Report the job as overdue after this long without a success; `never` removes that deadline
     #[arg(long, value_name = "DUR", value_parser = slots::deadline)]
     pub(crate) expect_every: Option<Deadline>,

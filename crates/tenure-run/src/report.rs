@@ -117,6 +117,8 @@ pub(crate) enum Event {
         #[serde(skip)]
         unblock: String,
     },
+    /// A remark of `tenure cron` on its file or its store.
+    Notice { message: String },
     /// `tenure cron` has given up a tick, which no replica is known to have taken.
     TickSkipped { reason: &'static str, description: String },
     /// `--again` has taken a new slot, although the one before it failed.

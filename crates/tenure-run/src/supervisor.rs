@@ -45,7 +45,7 @@ use crate::{
     http::SharedStatus,
     ipc::{Message, RecvResult},
     lease_watch::LeaseWatch,
-    machine::{Effect, End, FAILED, Input, LOST, Phase, StateMachine, StopCause},
+    machine::{Effect, End, FAILED, Input, LOST, Phase, STOP_SIGNALS, StateMachine, StopCause},
     process_tree::{self, WaitResult},
     report::{Event, EventLog},
     settings::Settings,
@@ -72,6 +72,8 @@ struct Supervisor {
     candidacy: Candidacy,
     workload: Workload,
     tick: TickState,
+    /// With `--wait-children`: how the command exited, while its descendants still run.
+    deferred_exit: Option<End>,
     exit_code: Option<u8>,
 }
 
@@ -156,6 +158,7 @@ impl Supervisor {
             signals,
             workload: Workload { lease, children, addresses, front, safeguards, failure: None },
             tick: TickState::default(),
+            deferred_exit: None,
             exit_code: None,
         })
     }
@@ -249,6 +252,11 @@ impl Supervisor {
             Effect::Promote => self.start_work(ChildKind::Promote),
             Effect::Demote => self.start_work(ChildKind::Demote),
             Effect::Start => self.start_work(ChildKind::Command),
+            Effect::Forward(signal)
+                if self.deferred_exit.is_some() && STOP_SIGNALS.contains(&signal) =>
+            {
+                self.workload.children.soft_stop();
+            }
             Effect::Forward(signal) => {
                 self.workload.children.forward(signal);
                 self.report_kill_denied(self.workload.children.unkillable());
@@ -442,7 +450,23 @@ impl Supervisor {
     }
 
     fn on_child_exit(&mut self, pid: u32, status: End) {
-        let Some(kind) = self.workload.children.on_exit(pid) else { return };
+        let waits =
+            self.settings.options.job.wait_children && self.machine.phase() == Phase::Running;
+        match self.workload.children.on_exit(pid) {
+            Some(ChildKind::Command) if waits => {
+                self.workload.children.reclaim_terminal();
+                self.deferred_exit = Some(status);
+            }
+            Some(kind) => self.on_exit_of(kind, status),
+            // A safeguard or the kernel may have killed the work, which is no success.
+            None if status == End::Signal(9) => {
+                self.deferred_exit = self.deferred_exit.and(Some(status))
+            }
+            None => {}
+        }
+    }
+
+    fn on_exit_of(&mut self, kind: ChildKind, status: End) {
         let (code, signal) = match status {
             End::Code(code) => (Some(code), None),
             End::Signal(signal) => (None, Some(signal)),
@@ -493,6 +517,9 @@ impl Supervisor {
         self.workload.children.clear();
         // Even if this instance keeps leading without a command, the group id may now be reused.
         self.workload.safeguards.backstop.set_group(None);
+        if let Some(status) = self.deferred_exit.take() {
+            self.on_exit_of(ChildKind::Command, status);
+        }
         self.finish_run();
         self.handle(Input::TreeEmpty);
         self.event_log.emit_all(self.tenure.restart_event(&self.machine));

@@ -1,5 +1,6 @@
 //! `tenure cron`, judged by the log that its commands write.
 
+mod files;
 mod scheduler;
 
 use std::{
@@ -22,6 +23,7 @@ use crate::support::{
 };
 
 const LOG_TICK: &str = "echo $TENURE_SLOT >>ticks";
+const WAIT_FOR_GATE: &str = "until [ -e gate ]; do sleep 0.5; done";
 
 /// A directory with a crontab, and its store.
 struct Site {
@@ -55,8 +57,13 @@ impl Site {
     }
 
     fn start(&self, name: &str) -> Process {
+        self.start_with(name, "")
+    }
+
+    fn start_with(&self, name: &str, flags: &str) -> Process {
         let mut command = program();
         command.args(["cron", "crontab", "--url", &self.url]).current_dir(self.dir.path());
+        command.args(flags.split_whitespace());
         let replica = Process::start(name, command, &self.dir.path().join(name), &Arc::default());
         wait_for_log(&replica, "schedules");
         replica
@@ -262,7 +269,7 @@ fn crontab_of_the_manual_is_checked_without_a_store() {
         "crontab",
         page.split("```").find_map(|block| block.strip_prefix("crontab")).unwrap(),
     );
-    let jobs = site.tenure("cron crontab --dry-run --json").ok().json()["jobs"].take();
+    let jobs = site.tenure("cron crontab --name shop --dry-run --json").ok().json()["jobs"].take();
     assert!(jobs[0]["next"][0].as_str().unwrap().contains("T03:00:00+0"), "{jobs}");
-    assert_eq!(jobs[1]["election"], "cleanup");
+    assert!(page.contains(jobs[1]["election"].as_str().unwrap()), "{jobs}");
 }

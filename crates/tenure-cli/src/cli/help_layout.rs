@@ -7,9 +7,10 @@ use clap::{Arg, Command};
 
 /// Options that `-h` shows for commands with many, in addition to positional arguments and
 /// `--help`.
-const BRIEF_OPTIONS: [(&str, &str); 8] = [
+const BRIEF_OPTIONS: [(&str, &str); 9] = [
     ("tenure", "url dir certs timeout json quiet verbose version"),
     ("tenure run", "url certs forever once-per time-limit expect-every rerun ttl no-wait"),
+    ("tenure cron", "url certs name watch wait-children dry-run rerun http"),
     ("tenure lock", "url certs wait no-wait conflict-exit-code slots shell ttl"),
     ("tenure address", "url certs id priority preempt check ttl dry-run"),
     ("tenure campaign", "url certs json id value priority ttl on-lost"),

@@ -26,7 +26,8 @@ pub(crate) const DROPS_TARGET: &str = "tenure::log";
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 /// Standard output, for a node's events. A command's results are never queued.
 pub static STDOUT: Stream = Stream::new("standard output", |line| io::stdout().write_all(line));
-pub(crate) static STDERR: Stream =
+/// Standard error, for the log.
+pub static STDERR: Stream =
     Stream::new("standard error", |line| io::stderr().write_all(line));
 
 /// Queues all further lines. Call it after blocking signals, because threads inherit the mask.

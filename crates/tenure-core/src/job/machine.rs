@@ -4,8 +4,8 @@ use alloc::{borrow::ToOwned, string::String};
 use core::{mem, time::Duration};
 
 use super::{
-    Decision, JobSpec, Mode, Recorder, RunEnd, Skip, SkipReason, SlotHolder, Start, StartError,
-    Wait,
+    Decision, JobSpec, Mode, Recorder, RunEnd, Schedule, Skip, SkipReason, SlotHolder, Start,
+    StartError, Wait,
     plan::{Memory, Plan, Planner},
     record::{EncodedRecords, MIN_SLOT, RunStatus, SlotRecord},
     requests::{Machine, Now, Request, Requests, Response, Step},
@@ -207,10 +207,15 @@ impl JobMachine {
     fn scheduled_deadline(&self, run: &Run) -> Option<Deadline> {
         let tick = self.spec.slot.as_ref()?.as_tick()?;
         let is_moved = run.result == RunResult::Succeeded || self.tenure.is_first_run;
-        let interval = tick.schedule.next(run.started.max(tick.at)).since(run.started);
+        let next = tick.schedule.next(run.started.max(tick.at));
         let duration = run.duration(run.started).unwrap_or_default();
-        (is_moved && self.spec.deadline == Deadline::Unchanged)
-            .then(|| Deadline::for_next_tick(interval, duration))
+        (is_moved && self.spec.deadline == Deadline::Unchanged).then(|| {
+            if next == Schedule::NEVER {
+                Deadline::Never
+            } else {
+                Deadline::for_next_tick(next.since(run.started), duration)
+            }
+        })
     }
 
     fn send(&mut self, request: Request, next: Phase) -> Phase {

@@ -29,6 +29,9 @@ enum Rule {
 }
 
 impl Schedule {
+    /// The result of [`Schedule::next`] after the last tick of a schedule with years.
+    pub const NEVER: WallTime = WallTime::from_micros(u64::MAX);
+
     /// A tick at the start of each period of this length.
     ///
     /// # Errors
@@ -46,8 +49,25 @@ impl Schedule {
     /// If the expression is not valid, or never fires.
     #[cfg(feature = "cron")]
     pub fn cron(text: &str, zone: Calendar) -> Result<Self, String> {
-        let (expression, normalized) = expression::Expression::parse(text)?;
-        Ok(Self::new(Rule::Cron(expression.into()), &normalized, zone))
+        let schedule = Self::parse(text, zone, false)?;
+        schedule.ok_or_else(|| format!("{text:?} never fires: none of its months has such a day"))
+    }
+
+    /// Like [`Schedule::cron`], but also takes seven fields: a second, those five, and a year.
+    /// Returns `None` if the expression never fires.
+    ///
+    /// # Errors
+    /// If the expression is not valid.
+    #[cfg(feature = "cron")]
+    pub fn crontab(text: &str, zone: Calendar) -> Result<Option<Self>, String> {
+        Self::parse(text, zone, true)
+    }
+
+    #[cfg(feature = "cron")]
+    fn parse(text: &str, zone: Calendar, may_have_seconds: bool) -> Result<Option<Self>, String> {
+        let (expression, normalized) = expression::Expression::parse(text, may_have_seconds)?;
+        let first = expression.next(&Calendar::UTC, WallTime::default());
+        Ok(first.map(|_| Self::new(Rule::Cron(expression.into()), &normalized, zone)))
     }
 
     fn new(rule: Rule, text: &str, zone: Calendar) -> Self {
@@ -74,9 +94,7 @@ impl Schedule {
         match &self.rule {
             Rule::Every(length) => self.zone.period_end(*length, at),
             #[cfg(feature = "cron")]
-            Rule::Cron(expression) => {
-                expression.next(&self.zone, at).unwrap_or(WallTime::from_micros(u64::MAX))
-            }
+            Rule::Cron(expression) => expression.next(&self.zone, at).unwrap_or(Self::NEVER),
         }
     }
 
@@ -88,8 +106,10 @@ impl Schedule {
 
     /// The tick that a start at this time is for. Another cron may start a job slightly early.
     pub(super) fn tick_for(&self, started_at: WallTime) -> WallTime {
-        let skew = match self.rule {
-            Rule::Every(length) => MAX_CRON_SKEW.min(length / 10),
+        let skew = match &self.rule {
+            Rule::Every(length) => MAX_CRON_SKEW.min(*length / 10),
+            #[cfg(feature = "cron")]
+            Rule::Cron(expression) if expression.has_seconds => Duration::ZERO,
             #[cfg(feature = "cron")]
             Rule::Cron(_) => MAX_CRON_SKEW,
         };

@@ -7,25 +7,26 @@ use std::{
     hash::{BuildHasher, RandomState},
     io,
     os::{fd::AsFd, unix::process::CommandExt},
-    path::Path,
     time::Duration,
 };
 
 use rustix::process::{Signal, kill_process};
 use tenure_command::{
     error::{CliResult, Exit, Failure},
-    global::GlobalArgs,
     log,
-    output::{human, queue},
+    output::{Output, human, queue},
     process::to_pid,
     runtime,
+    web::{self, ServerSetup},
 };
 use tenure_core::{
-    ElectionName,
+    ElectionName, WallTime,
     backend::StoreError,
     job::scheduler::{Action, Effect, JobView, Scheduler},
+    timing::Drift,
 };
 use tenure_quorum::clock;
+use tenure_serve::http::Leads;
 use tokio::{
     io::unix::AsyncFd,
     task::{AbortHandle, JoinSet},
@@ -33,15 +34,20 @@ use tokio::{
 };
 
 use super::{
-    crontab::Crontab,
+    CronArgs,
+    boot::{self, BootProcesses},
+    crontab::{Crontab, Source},
+    file_watch::{self, Content, FileWatch},
+    names,
     progress::ProgressPipe,
     reader::Reader,
     start::{Reason, Start, Tick},
-    tick_log::TickLog,
+    tick_log::{TickLog, notice},
 };
 use crate::{
     launch::NOT_FOUND,
     machine::{End, FAILED, SIGNAL_DEBOUNCE, STOP_SIGNALS},
+    preempt::AbortOnDrop,
     process_tree::{self, WaitResult},
     signals::{CANCEL_SIGNAL, SignalReader},
     store::StoreTarget,
@@ -59,8 +65,13 @@ struct Child {
 }
 
 struct Daemon<'a> {
-    file: &'a Path,
-    global: &'a GlobalArgs,
+    source: &'a Source<'a>,
+    output: Output,
+    file_watch: Option<FileWatch>,
+    /// Tells the HTTP port which jobs to export.
+    leads: Leads,
+    orphan_report: Option<AbortOnDrop>,
+    boot: BootProcesses,
     signals: &'a SignalReader,
     crontab: Crontab,
     scheduler: Scheduler,
@@ -74,27 +85,48 @@ struct Daemon<'a> {
 }
 
 /// Runs until a signal stops it, and its jobs have ended.
-pub(super) fn run(file: &Path, store: &StoreTarget, global: &GlobalArgs) -> CliResult<u8> {
+pub(super) fn run(args: &CronArgs, source: &Source<'_>, store: &StoreTarget) -> CliResult<u8> {
+    let (global, output) = (source.global, source.global.output());
     let failure = |error| Failure::out_of_resources("cannot start the scheduler", error);
     let signals = SignalReader::install().and_then(SignalReader::with_sighup).map_err(failure)?;
     queue::enable();
     log::init(global, log::WITHOUT_REFUSALS);
-    let crontab = Crontab::load(file, global)?;
+    let content = source.read();
+    let crontab = source.load(&content)?;
+    let server = args.web.bind()?;
+    report_store(store, output);
     let started_at = clock::wall_time();
     runtime::block_on(async {
+        let reader = Reader::connect(store, global).await?;
+        let leads = Leads::default();
+        if let Some(reach) = store.store_access(None).filter(|_| server.is_open()) {
+            web::serve(
+                server,
+                ServerSetup {
+                    reach,
+                    drift: Drift::default(),
+                    leads: leads.clone(),
+                    contends: Vec::new(),
+                },
+            )?;
+        }
         let mut daemon = Daemon {
-            file,
-            global,
+            source,
+            output,
+            file_watch: args.watch.then(|| FileWatch::new(content)),
+            leads,
+            orphan_report: None,
+            boot: BootProcesses::start(&crontab, signals.original_mask())?,
             signals: &signals,
             crontab: Crontab::default(),
             scheduler: Scheduler::new(RandomState::new().hash_one(std::process::id())),
-            reader: Reader::connect(store, global).await?,
+            reader,
             reads: JoinSet::new(),
             watches: JoinSet::new(),
             latest_watches: BTreeMap::new(),
             children: BTreeMap::new(),
             progress: ProgressPipe::new().map_err(failure)?,
-            log: TickLog::start(store, global.output())?,
+            log: TickLog::start(store, output)?,
         };
         daemon.install(crontab, started_at);
         daemon.serve().await.map_err(failure)?;
@@ -111,12 +143,14 @@ impl Daemon<'_> {
         let signals = AsyncFd::new(self.signals.as_fd())?;
         let mut keepalive = time::interval(KEEPALIVE_INTERVAL);
         keepalive.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut file_poll = time::interval(file_watch::POLL_INTERVAL);
+        file_poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             while let Some((signal, _)) = self.signals.next() {
                 if STOP_SIGNALS.contains(&signal) {
                     return Ok(());
                 } else if signal == Signal::HUP.as_raw() {
-                    self.reload();
+                    self.reload(self.source.read());
                 }
             }
             self.reap();
@@ -133,6 +167,12 @@ impl Daemon<'_> {
                         self.scheduler.on_change(&name);
                     }
                 }
+                _ = file_poll.tick(), if self.file_watch.is_some() => {
+                    let content = self.source.read();
+                    if self.file_watch.as_mut().is_some_and(|watch| watch.is_due(&content)) {
+                        self.reload(content);
+                    }
+                }
                 _ = keepalive.tick() => {
                     if let Some(entry) = self.crontab.entries.first() {
                         tokio::spawn(self.reader.clone().read(entry.job.name.clone()));
@@ -143,8 +183,8 @@ impl Daemon<'_> {
         }
     }
 
-    fn reload(&mut self) {
-        match Crontab::load(self.file, self.global) {
+    fn reload(&mut self, content: Content) {
+        match self.source.load(&content) {
             Ok(crontab) => {
                 // The effects that are due belong to the previous entries.
                 self.run_effects();
@@ -152,12 +192,13 @@ impl Daemon<'_> {
             }
             Err(failure) => {
                 let message = format!("{}, so the previous jobs stay", failure.message);
-                self.global.output().failure(&Failure { message, ..failure });
+                self.output.failure(&Failure { message, ..failure });
             }
         }
+        self.file_watch = self.file_watch.take().map(|_| FileWatch::new(content));
     }
 
-    fn install(&mut self, crontab: Crontab, now: tenure_core::WallTime) {
+    fn install(&mut self, crontab: Crontab, now: WallTime) {
         let previous = std::mem::replace(&mut self.crontab, crontab);
         let mut removed: BTreeMap<_, _> =
             previous.entries.iter().map(|entry| (&entry.job.name, entry)).collect();
@@ -174,8 +215,20 @@ impl Daemon<'_> {
             self.scheduler.remove(name);
             self.latest_watches.remove(name).inspect(AbortHandle::abort);
         }
-        let jobs = human::count(self.crontab.entries.len(), "job");
-        self.global.output().info(&format!("tenure: {}: schedules {jobs}", self.file.display()));
+        let names: Vec<_> =
+            self.crontab.entries.iter().map(|entry| entry.job.name.clone()).collect();
+        let jobs = human::count(names.len(), "job");
+        notice(self.output, format!("{}: schedules {jobs}", self.source.path.display()));
+        self.leads.set_jobs(names.clone());
+        let task = |app| {
+            AbortOnDrop(tokio::spawn(report_orphans(
+                self.reader.clone(),
+                format!("{app}/"),
+                names,
+                self.output,
+            )))
+        };
+        self.orphan_report = self.source.app.as_ref().map(task);
     }
 
     fn run_effects(&mut self) {
@@ -247,6 +300,7 @@ impl Daemon<'_> {
             }
             match change {
                 WaitResult::Exited(pid, end) => {
+                    self.boot.on_exit(pid, end, self.output);
                     if let Some(Child { id, .. }) = self.children.remove(&pid) {
                         let has_failed = matches!(end, End::Code(FAILED..=NOT_FOUND));
                         self.scheduler.on_exit(id, has_failed, clock::moment());
@@ -260,18 +314,22 @@ impl Daemon<'_> {
 
     /// Lets each running job finish until its drain timeout, or until another signal.
     async fn drain(&mut self) {
-        self.global.output().info("tenure: stops once the running jobs have ended");
+        notice(self.output, "stops once the running jobs have ended".into());
         let started_at = clock::moment();
         self.reap();
         self.scheduler.stop();
         self.run_effects();
-        while !self.children.is_empty() {
+        self.boot.signal(Signal::TERM);
+        while !self.children.is_empty() || !self.boot.is_empty() {
             time::sleep(DRAIN_POLL_INTERVAL).await;
             let elapsed = clock::moment().since(started_at);
             let is_repeated = self.signals.next().is_some_and(|(signal, _)| {
                 STOP_SIGNALS.contains(&signal) && elapsed >= SIGNAL_DEBOUNCE
             });
             self.reap();
+            if is_repeated || elapsed >= boot::STOP_TIMEOUT {
+                self.boot.signal(Signal::KILL);
+            }
             for (pid, child) in &mut self.children {
                 if is_repeated || child.drain_timeout.is_some_and(|timeout| elapsed >= timeout) {
                     child.drain_timeout = None;
@@ -280,6 +338,34 @@ impl Daemon<'_> {
             }
         }
         self.log.finish();
+    }
+}
+
+fn report_store(store: &StoreTarget, output: Output) {
+    let message = format!("using {}", store.describe());
+    if matches!(store, StoreTarget::Url(..)) {
+        return notice(output, message);
+    }
+    let warning = format!("{message}: without --url or TENURE_URL, each machine runs every tick");
+    notice(Output { quiet: false, ..output }, warning);
+}
+
+/// An edited entry is a new job, and the old one would become overdue.
+async fn report_orphans(
+    reader: Reader,
+    prefix: String,
+    current: Vec<ElectionName>,
+    output: Output,
+) {
+    for name in reader.job_names(&prefix).await.unwrap_or_default() {
+        if name.as_str().strip_prefix(&prefix).is_some_and(names::is_derived)
+            && !current.contains(&name)
+        {
+            let message = format!(
+                "the file no longer has a job; once no replica runs it, retire it with: tenure forget {name}"
+            );
+            notice(Output { quiet: false, ..output }, message);
+        }
     }
 }
 

@@ -17,7 +17,7 @@ use crate::{
 const JOB_FLAGS: &str = "time-limit attempts backoff expect-every wait no-wait drain-timeout stop-timeout \
     stop-signal kill-margin ttl drift realtime delay priority value cwd env clear-env cgroup check \
     check-interval check-fail check-start-period ready-check eligible-check on-promote on-demote on-loss \
-    hook-timeout events-file";
+    hook-timeout events-file wait-children";
 /// How late a tick may start without `--wait`.
 const DEFAULT_MAX_DELAY: Duration = Duration::from_secs(3600);
 

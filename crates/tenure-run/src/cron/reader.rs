@@ -16,6 +16,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use super::tick_log::notice;
 use crate::store::StoreTarget;
 
 const STORE_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -50,7 +51,7 @@ impl Reader {
             if failure.exit != Exit::Unavailable {
                 return Err(Failure { exit: Exit::Usage, ..failure.clone() });
             }
-            global.output().info(&format!("tenure: no response yet from {}", store.describe()));
+            notice(global.output(), format!("no response yet from {}", store.describe()));
         }
         Ok(Self { elector, timeout: global.request_timeout() })
     }
@@ -66,6 +67,13 @@ impl Reader {
         let why = format!("no response within {}", Span(self.timeout));
         let view = timeout(self.timeout, read_view(&self.elector()?, name)).await;
         view.map_err(|_| StoreError::Unavailable { why })?
+    }
+
+    /// The jobs whose names have this prefix, once the store responds.
+    pub(super) async fn job_names(mut self, prefix: &str) -> Option<Vec<ElectionName>> {
+        self.elector.wait_for(Result::is_ok).await.ok()?;
+        let jobs = self.elector().ok()?.jobs(prefix).await.ok()?;
+        Some(jobs.into_iter().map(|(name, _)| name).collect())
     }
 
     /// Returns once the tenure with this token may have ended.

@@ -2,8 +2,8 @@
 //! The file may have changed by then, and its variables stay out of the process list.
 
 use std::{
-    collections::BTreeMap, net::SocketAddr, os::unix::process::CommandExt, path::PathBuf,
-    process::Command, time::Duration,
+    collections::BTreeMap, net::SocketAddr, os::unix::process::CommandExt, process::Command,
+    time::Duration,
 };
 
 use rustix::process::Signal;
@@ -18,7 +18,7 @@ use tenure_core::{ElectionName, WallTime, job::SlotRequest};
 use tenure_quorum::clock;
 
 use super::{
-    ScheduledTick,
+    ScheduledTick, columns, command,
     crontab::{self, Crontab, Entry, EntryText},
     flags::{self, FlagParser},
 };
@@ -60,12 +60,7 @@ impl Start {
     }
 
     pub(super) fn command(&self) -> Command {
-        let mut command = Command::new("/proc/self/exe");
-        command.arg0(format!("tenure[{}]", self.name)).args(std::env::args_os().skip(1));
-        command.env(START_VAR, serde_json::json!(self).to_string());
-        NOTIFY_VARS.iter().for_each(|variable| _ = command.env_remove(variable));
-        client_env::pass_on(&mut command);
-        command
+        self_command(self.name.as_str(), START_VAR, self)
     }
 
     /// The start that this process is for, if any.
@@ -77,16 +72,18 @@ impl Start {
     pub(super) fn prepare(self) -> CliResult<(ElectionName, Options)> {
         let Self { name, text, variables, reason } = self;
         let schedule =
-            crontab::parse_schedule(&text.schedule, text.zone.as_deref()).map_err(failure)?;
+            columns::parse_schedule(&text.schedule, text.zone.as_deref()).map_err(failure)?;
+        let schedule = schedule.ok_or_else(|| failure("its schedule never fires"))?;
         let mut options = FlagParser::new().job(&text.flags, &schedule).map_err(failure)?;
-        let shell = crontab::variable(&variables, "SHELL").unwrap_or("/bin/sh");
+        let shell = crontab::shell(&variables);
         // A hook may provide the script, and another interpreter may not take the word for a path.
         if shell.ends_with("sh")
             && options.hooks.on_promote.is_none()
             && options.health.ready_check.is_none()
         {
-            options.script = leading_path(&text.command);
+            options.script = command::leading_path(&text.command);
         }
+        options.job.wait_children |= command::ends_in_background(&text.command);
         options.command = vec![shell.into(), "-c".into(), text.command.into()];
         options.child.env.splice(..0, variables);
         match reason {
@@ -113,12 +110,14 @@ impl Start {
     }
 }
 
-/// The path with which a command plainly starts, unless the command has other work or a fallback.
-pub(super) fn leading_path(command: &str) -> Option<PathBuf> {
-    let word = command.split_whitespace().next()?;
-    let is_plain = word.chars().all(|c| c.is_alphanumeric() || "/._-+@".contains(c));
-    let has_more = [";", "||", " & "].iter().any(|operator| command.contains(operator));
-    (word.contains('/') && is_plain && !has_more).then(|| word.into())
+/// This program with its own command line, and with `task` in an environment variable.
+pub(super) fn self_command(title: &str, variable: &str, task: &impl Serialize) -> Command {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0(format!("tenure[{title}]")).args(std::env::args_os().skip(1));
+    command.env(variable, serde_json::json!(task).to_string());
+    NOTIFY_VARS.iter().for_each(|variable| _ = command.env_remove(variable));
+    client_env::pass_on(&mut command);
+    command
 }
 
 /// A start with attempts waits until the next tick cancels it, so that it can repeat a long run that
@@ -130,6 +129,6 @@ fn limit_wait(options: &mut Options, deadline: WallTime) {
     timing.wait = (!timing.no_wait && options.job.attempts == 1).then_some(remaining);
 }
 
-fn failure(reason: impl std::fmt::Display) -> Failure {
+pub(super) fn failure(reason: impl std::fmt::Display) -> Failure {
     Failure::usage("cannot start a job of the crontab", reason, "restart tenure cron")
 }

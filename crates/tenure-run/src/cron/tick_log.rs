@@ -1,11 +1,15 @@
-//! The events of ticks that have no process to report them.
+//! The log of `tenure cron` itself, with the events of ticks that have no process to report them.
 
 use std::io;
 
 use tenure_command::{
     error::{CliResult, Failure},
     name::random_id,
-    output::Output,
+    output::{
+        Output, json,
+        queue::{Priority, STDERR},
+        time::LineTimestamp,
+    },
 };
 use tenure_core::{
     ElectionName, Token, WallTime,
@@ -17,6 +21,15 @@ use crate::{
     report::{Event, EventLog},
     store::StoreTarget,
 };
+
+/// Logs a line that concerns no single tick.
+pub(super) fn notice(output: Output, message: String) {
+    output.info(&format!("tenure: {message}"));
+    if output.json {
+        let line = json::line(&Event::Notice { message }, &LineTimestamp::now()) + "\n";
+        STDERR.print(line.as_bytes(), Priority::Normal);
+    }
+}
 
 pub(super) struct TickLog {
     events: EventLog,

@@ -199,7 +199,7 @@ impl Event {
             Self::LeftBehind { processes, is_job, .. } => format!(
                 "the command has ended and left behind {}: stopping them before releasing leadership{}",
                 processes.join(", "),
-                if *is_job { ". To let them finish, end the script with `wait`" } else { "" }
+                if *is_job { ". To let them finish, add --wait-children" } else { "" }
             ),
             // Report restarts at exponentially growing intervals.
             Self::Restarts { restarts, pause_ms: 0, code, .. } => format!(

@@ -46,12 +46,13 @@ pub struct Leads {
 impl std::panic::UnwindSafe for Leads {}
 impl std::panic::RefUnwindSafe for Leads {}
 
-/// The command that `tenure run` supervises.
+/// The command that `tenure run` supervises, or the jobs of `tenure cron`.
 #[derive(Debug, Default)]
 struct OwnWork {
     status: Option<ServiceStatus>,
     is_down: bool,
     failures: FailureHistory,
+    jobs: Option<Vec<ElectionName>>,
 }
 
 impl Leads {
@@ -60,6 +61,15 @@ impl Leads {
         let mut tenures = self.tenures.lock();
         tenures.retain(|(_, lead)| lead.check().is_ok());
         tenures.push((candidate.to_owned(), lead));
+    }
+
+    /// Limits the job metrics to these jobs.
+    pub fn set_jobs(&self, jobs: Vec<ElectionName>) {
+        self.work.lock().jobs = Some(jobs);
+    }
+
+    pub(crate) fn jobs(&self) -> Option<Vec<ElectionName>> {
+        self.work.lock().jobs.clone()
     }
 
     /// Sets the state of this process's command. Unless the command is serving, `/leader` responds

@@ -102,7 +102,8 @@ fn own_service(
     (is_backing_off && summary.sighting.view == View::Vacant).then(|| (name.clone(), status))
 }
 
-/// Adds the requested jobs, or else all jobs. Listing all jobs scans an external store, so there a
+/// Adds the requested jobs, or else a crontab's, or else all jobs.
+/// Listing all jobs scans an external store, so there a
 /// process with its own elections reads only those elections.
 async fn read_jobs(
     state: &ServerState,
@@ -110,6 +111,8 @@ async fn read_jobs(
     snapshot: &mut ScrapeSnapshot,
 ) {
     let Ok(source) = state.source.source() else { return };
+    let own_jobs = state.leads.jobs().filter(|_| requested_elections.is_empty());
+    let requested_elections = own_jobs.as_deref().unwrap_or(requested_elections);
     let names = match source {
         ElectionSource::External(_, own_elections) if requested_elections.is_empty() => {
             own_elections
@@ -118,7 +121,7 @@ async fn read_jobs(
     };
     // This stays set if a read fails or times out, so that jobs never vanish unnoticed.
     snapshot.omits_jobs = true;
-    if names.is_empty() {
+    if names.is_empty() && own_jobs.is_none() {
         let query = JobQuery { limit: Some(MAX_JOBS), now: snapshot.now, ..JobQuery::default() };
         if let Ok(list) = jobs::find(source, &query, MAX_JOB_PAGES).await {
             snapshot.jobs = list.jobs;

@@ -4,8 +4,6 @@ use std::os::unix::fs::PermissionsExt;
 
 use super::*;
 
-const WAIT_FOR_GATE: &str = "until [ -e gate ]; do sleep 0.5; done";
-
 #[test]
 fn replicas_keep_processes_only_for_the_jobs_that_they_run() {
     const JOBS: usize = 12;

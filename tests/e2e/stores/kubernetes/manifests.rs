@@ -26,6 +26,7 @@ fn init_container_cronjob_and_chart_work_in_a_restricted_namespace() {
     }
     one_pod_with_a_copied_entrypoint_works(&server);
     two_pods_of_the_cronjob_run_it_once(&server);
+    two_pods_share_the_crontab(&server);
 }
 
 fn manifest(name: &str) -> String {
@@ -103,6 +104,17 @@ fn start_pod(server: &Kubernetes, spec: &Value, name: &str, address: &str) -> Pr
     Process::start(name, command, &dir.join("log"), &Arc::default())
 }
 
+fn start_ready_pod(server: &Kubernetes, spec: &Value, name: &str) -> Process {
+    let address = format!("127.0.0.1:{}", free_port().unwrap());
+    let process = start_pod(server, spec, name, &address);
+    poll_condition("the probe port", || std::net::TcpStream::connect(&address).is_ok());
+    for probe in ["livenessProbe", "readinessProbe"] {
+        let path = spec["containers"][0][probe]["httpGet"]["path"].as_str().unwrap();
+        HttpClient::at(&format!("http://{address}")).wait_for_status(path, 200);
+    }
+    process
+}
+
 fn stdout(server: &Kubernetes, pod: &str) -> String {
     fs::read_to_string(server.dir().join(pod).join("out")).unwrap_or_default()
 }
@@ -110,16 +122,7 @@ fn stdout(server: &Kubernetes, pod: &str) -> String {
 fn one_pod_with_a_copied_entrypoint_works(server: &Kubernetes) {
     let objects = apply(server, "", &manifest("init-container.yaml"));
     let spec = &objects["Deployment"]["spec"]["template"]["spec"];
-    let start = |name: &str| {
-        let address = format!("127.0.0.1:{}", free_port().unwrap());
-        let process = start_pod(server, spec, name, &address);
-        poll_condition("the probe port", || std::net::TcpStream::connect(&address).is_ok());
-        for probe in ["livenessProbe", "readinessProbe"] {
-            let path = spec["containers"][0][probe]["httpGet"]["path"].as_str().unwrap();
-            HttpClient::at(&format!("http://{address}")).wait_for_status(path, 200);
-        }
-        process
-    };
+    let start = |name| start_ready_pod(server, spec, name);
     let first = start("mailer-1");
     poll_condition("work in the first pod", || stdout(server, "mailer-1").contains(" works"));
     let _second = start("mailer-2");
@@ -139,4 +142,26 @@ fn two_pods_of_the_cronjob_run_it_once(server: &Kubernetes) {
     assert_eq!(output.matches("is written").count(), 1, "{output}");
     let job = tenure("jobs nightly --json").url(&server.url()).ok().json();
     assert_eq!(job["runs"][0]["result"], "succeeded");
+}
+
+fn two_pods_share_the_crontab(server: &Kubernetes) {
+    let file = server.dir().join("crontab");
+    let objects = apply(
+        server,
+        "",
+        &manifest("cron.yaml").replace("/config/crontab", file.to_str().unwrap()),
+    );
+    let crontab = objects["ConfigMap"]["data"]["crontab"].as_str().unwrap();
+    fs::write(&file, crontab).unwrap();
+    let spec = &objects["Deployment"]["spec"]["template"]["spec"];
+    let names = ["cron-1", "cron-2"];
+    let _pods = names.map(|name| start_ready_pod(server, spec, name));
+    fs::write(&file, crontab.replace("* * * * *", "@every 2s").replace("written", "sent")).unwrap();
+    let output = || names.map(|name| stdout(server, name)).concat();
+    poll_condition("three ticks", || output().matches("is sent").count() >= 3);
+    let output = output();
+    tenure_testkit::assert_safe!(
+        output.lines().all(|line| output.matches(line).count() == 1),
+        "{output}"
+    );
 }

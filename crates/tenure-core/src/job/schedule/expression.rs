@@ -1,11 +1,11 @@
-//! Cron expressions as crontab(5) defines them, evaluated by `croner`.
+//! Cron expressions as crontab(5) and supercronic define them, evaluated by `croner`.
 
 use alloc::{format, string::String, vec::Vec};
 use core::cmp::Ordering;
 
 use croner::{
     CivilDate, CivilDateTime, CivilTime, Cron, CronDateTime, CronError, Resolution, Weekday,
-    parser::{CronParser, FixedTimeRule, Seconds, Year},
+    parser::{CronParser, FixedTimeRule},
 };
 use jiff::{SignedDuration, Timestamp, Zoned, civil::DateTime, tz::AmbiguousOffset};
 
@@ -14,21 +14,37 @@ use crate::{
     job::{Calendar, calendar::to_wall_time},
 };
 
-/// Each field's name, its valid values, and the words that it takes.
-const FIELDS: [(&str, &str, &str); 5] = [
-    ("minute", "0-59", ""),
-    ("hour", "0-23", ""),
-    ("day of the month", "1-31", ""),
-    ("month", "1-12 or jan-dec", "jan feb mar apr may jun jul aug sep oct nov dec"),
-    ("day of the week", "0-7 or mon-sun", "mon tue wed thu fri sat sun"),
+/// Each field's name, its valid values, the highest one that a step reaches, and its words.
+const FIELDS: [(&str, &str, u16, &str); 7] = [
+    ("second", "0-59", 59, ""),
+    ("minute", "0-59", 59, ""),
+    ("hour", "0-23", 23, ""),
+    ("day of the month", "1-31", 31, ""),
+    (
+        "month",
+        "1-12 or jan-dec",
+        12,
+        "january february march april may june july august september october november december",
+    ),
+    (
+        "day of the week",
+        "0-7 or mon-sun",
+        6,
+        "monday tuesday wednesday thursday friday saturday sunday",
+    ),
+    ("year", "1970-2099", 2099, ""),
 ];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Expression(Cron);
+pub(super) struct Expression {
+    cron: Cron,
+    /// It has seven fields, with a second and a year.
+    pub(super) has_seconds: bool,
+}
 
 impl Expression {
-    /// Also returns the text without differences in case and spacing.
-    pub(super) fn parse(text: &str) -> Result<(Self, String), String> {
+    /// Also returns the text without differences in spelling.
+    pub(super) fn parse(text: &str, may_have_seconds: bool) -> Result<(Self, String), String> {
         let lower = text.trim().to_ascii_lowercase();
         let expanded = match lower.as_str() {
             "@hourly" => "0 * * * *",
@@ -38,60 +54,76 @@ impl Expression {
             "@yearly" | "@annually" => "0 0 1 1 *",
             other => other,
         };
-        let fields: Vec<_> = expanded.split_whitespace().collect();
-        let Ok(fields) = <[&str; 5]>::try_from(fields) else {
+        let given: Vec<_> = expanded.split_whitespace().collect();
+        let has_seconds = may_have_seconds && given.len() == 7;
+        if given.len() != 5 && !has_seconds {
             return Err(format!(
                 "{text:?} is not a schedule: give five fields (minute, hour, day, month, weekday), \
                  or @hourly, @daily, @weekly, @monthly or @yearly"
             ));
-        };
-        for (index, field) in fields.iter().enumerate() {
-            check_field(index, field)?;
         }
-        let expression = Self(parse_fields(fields).map_err(|error| format!("{error}"))?);
-        if expression.next(&Calendar::UTC, WallTime::default()).is_none() {
-            return Err(format!("{text:?} never fires: none of its months has such a day"));
+        let range = if has_seconds { 0..7 } else { 1..6 };
+        let mut fields = ["0", "*", "*", "*", "*", "*", "*"].map(String::from);
+        for (index, field) in range.clone().zip(given) {
+            fields[index] = normalize_field(index, field)?;
         }
-        Ok((expression, fields.join(" ")))
+        let cron = parse_fields(fields.each_ref().map(String::as_str), has_seconds);
+        let cron = cron.map_err(|error| format!("{error}"))?;
+        Ok((Self { cron, has_seconds }, fields[range].join(" ")))
     }
 
     pub(super) fn next(&self, zone: &Calendar, at: WallTime) -> Option<WallTime> {
-        let tick = self.0.find_next_occurrence(&LocalTime::new(zone, at)?, false).ok()?;
+        let tick = self.cron.find_next_occurrence(&LocalTime::new(zone, at)?, false).ok()?;
         Some(to_wall_time(tick.0.timestamp().as_microsecond()))
     }
 
     pub(super) fn latest(&self, zone: &Calendar, at: WallTime) -> Option<WallTime> {
-        let tick = self.0.find_previous_occurrence(&LocalTime::new(zone, at)?, true).ok()?;
+        let tick = self.cron.find_previous_occurrence(&LocalTime::new(zone, at)?, true).ok()?;
         Some(to_wall_time(tick.0.timestamp().as_microsecond()))
     }
 }
 
-fn parse_fields(fields: [&str; 5]) -> Result<Cron, CronError> {
-    // Either day field may match, unless one of them begins with `*`.
-    let needs_both_days = fields[2].starts_with('*') || fields[4].starts_with('*');
+fn parse_fields(fields: [&str; 7], has_seconds: bool) -> Result<Cron, CronError> {
+    // Either day field may match. Cron needs both if one of them begins with `*`, but the programs
+    // that read seven fields do not.
+    let needs_both_days =
+        !has_seconds && (fields[3].starts_with('*') || fields[5].starts_with('*'));
     // The same test decides whether a time is fixed, and so runs once when the clocks change.
-    let is_fixed = !fields[0].starts_with('*') && !fields[1].starts_with('*');
+    let is_fixed = !fields[..3].iter().any(|field| field.starts_with('*'));
     let rule = if is_fixed { FixedTimeRule::All } else { FixedTimeRule::NoWildcard };
-    let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
-    let parser = parser.dom_and_dow(needs_both_days).fixed_time_rule(rule);
+    let parser = CronParser::builder().dom_and_dow(needs_both_days).fixed_time_rule(rule);
     parser.build().parse(&fields.join(" "))
 }
 
-/// Also refuses the library's extensions, such as `L`, which cron does not know.
-fn check_field(index: usize, field: &str) -> Result<(), String> {
-    let (name, values, words) = FIELDS[index];
-    let is_standard = |part: &str| {
+/// Rewrites other spellings as crontab(5) has them, and refuses what only the library knows.
+fn normalize_field(index: usize, field: &str) -> Result<String, String> {
+    let (name, values, max, words) = FIELDS[index];
+    let items = field.split(',').map(|item| match item.split_once('/') {
+        Some((first, step)) if !first.contains(['*', '-']) => format!("{first}-{max}/{step}"),
+        _ if item == "?" => "*".into(),
+        _ => item.into(),
+    });
+    let text = items.collect::<Vec<String>>().join(",");
+    let text = words.split_whitespace().fold(text, |text, word| text.replace(word, &word[..3]));
+    let is_value = |part: &str| {
         let is_number = !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
-        is_number || part == "*" || words.split_whitespace().any(|word| word == part)
+        is_number || words.split_whitespace().any(|word| word[..3] == *part)
     };
-    let mut alone = ["*"; 5];
-    alone[index] = field;
-    if field.split([',', '-', '/']).all(is_standard) && parse_fields(alone).is_ok() {
-        return Ok(());
+    let is_known = |item: &str| {
+        let is_special = match index {
+            3 => ["l", "lw"].contains(&item) || item.strip_suffix('w').is_some_and(is_value),
+            5 => item.strip_suffix('l').is_some_and(is_value) || item.split('#').all(is_value),
+            _ => false,
+        };
+        is_special || item.split(['-', '/']).all(|part| part == "*" || is_value(part))
+    };
+    let mut alone = ["*"; 7];
+    alone[index] = &text;
+    if text.split(',').all(is_known) && parse_fields(alone, true).is_ok() {
+        return Ok(text);
     }
     Err(format!(
-        "{field:?} is not a valid {name}: use {values}, as in *, 1,3, 1-5, */2 or 1-5/2. \
-         A range must rise, and a step needs * or a range"
+        "{field:?} is not a valid {name}: use {values}, as in *, 1,3, 1-5, */2 or 1-5/2. A range must rise"
     ))
 }
 

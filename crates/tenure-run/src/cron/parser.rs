@@ -1,0 +1,316 @@
+//! Parses a crontab. Whatever could mean two things is refused, with the corrected line.
+
+use std::{collections::BTreeMap, ffi::OsString};
+
+use tenure_command::command_line;
+use tenure_core::{
+    ElectionName,
+    backend::decode_text,
+    job::{Schedule, scheduler::CronJob},
+};
+use tenure_quorum::clock;
+
+use super::{
+    columns::{self, REBOOT, split_word},
+    command,
+    crontab::{BootEntry, Crontab, Entry, EntryText, MAX_FILE_BYTES, Source, variable},
+    flags::{self, FlagParser},
+    names, user,
+};
+use crate::{settings::Settings, slots::Zone};
+
+const MAX_ENTRIES: usize = 1000;
+/// The limit for a line, and for all variables together. They reach a job's process in one
+/// environment variable, which the kernel limits to 128 KiB.
+const MAX_TEXT_BYTES: usize = 16 << 10;
+
+/// Returns all errors.
+pub(super) fn parse(bytes: &[u8], source: &Source<'_>) -> Result<Crontab, Vec<String>> {
+    if bytes.len() as u64 > MAX_FILE_BYTES {
+        return Err(vec!["it is larger than 1 MB".into()]);
+    }
+    let text = decode_text(bytes).filter(|text| !text.contains('\0'));
+    let text = text.ok_or_else(|| vec![String::from("it is not text: save it as UTF-8")])?;
+
+    // It may be in the middle of being rewritten.
+    if text.trim().is_empty() {
+        return Err(vec!["it is empty; to run no jobs, put a comment into it".into()]);
+    }
+    let mut parser = Parser::run(&text, source, false);
+    // The entries above the first certain user have that column, too.
+    if parser.has_users {
+        parser = Parser::run(&text, source, true);
+    }
+    if parser.errors.is_empty() { Ok(parser.crontab) } else { Err(parser.errors) }
+}
+
+struct Parser<'a> {
+    source: &'a Source<'a>,
+    flags: FlagParser,
+    crontab: Crontab,
+    /// The number of the current line.
+    number: usize,
+    /// This is a system crontab.
+    has_users: bool,
+    zone: Option<String>,
+    /// The name and flags in the previous line.
+    header: Option<String>,
+    name_lines: BTreeMap<ElectionName, usize>,
+    entry_count: usize,
+    variable_bytes: usize,
+    errors: Vec<String>,
+}
+
+impl<'a> Parser<'a> {
+    fn run(text: &str, source: &'a Source<'a>, has_users: bool) -> Self {
+        let mut parser = Self {
+            source,
+            flags: FlagParser::new(),
+            crontab: Crontab::default(),
+            number: 0,
+            has_users,
+            zone: None,
+            header: None,
+            name_lines: BTreeMap::new(),
+            entry_count: 0,
+            variable_bytes: 0,
+            errors: Vec::new(),
+        };
+        for line in text.replace("\r\n", "\n").split(['\n', '\r']) {
+            parser.number += 1;
+            if let Err(error) = parser.parse_line(line.trim_start_matches('\u{feff}').trim()) {
+                parser.fail(&error);
+            }
+            if parser.entry_count.max(parser.errors.len()) > MAX_ENTRIES {
+                parser.fail(&format!("a crontab has at most {MAX_ENTRIES} entries"));
+                break;
+            }
+        }
+        parser
+    }
+
+    fn fail(&mut self, text: &str) {
+        self.errors.push(format!("line {}: {text}", self.number));
+    }
+
+    fn warn(&mut self, text: &str) {
+        self.crontab.warnings.push(format!("line {}: {text}", self.number));
+    }
+
+    fn parse_line(&mut self, line: &str) -> Result<(), String> {
+        let header = self.header.take();
+        if line.len() > MAX_TEXT_BYTES {
+            return Err("it is longer than 16 KB: put it into a script".into());
+        }
+        if line.is_empty() || line.starts_with('#') {
+            let comment = line.trim_start_matches('#').split_once(':');
+            let comment = comment.filter(|(key, _)| key.trim().eq_ignore_ascii_case("tenure"));
+            self.header = comment.map(|(_, text)| text.to_owned());
+            return Ok(());
+        }
+        if line.contains(char::REPLACEMENT_CHARACTER) {
+            return Err("it is not valid UTF-8: save the file as UTF-8".into());
+        }
+        let is_name = |name: &str| {
+            !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || "_.".contains(c))
+        };
+        match line.split_once('=').filter(|(name, _)| is_name(name.trim_end())) {
+            Some((name, value)) => self.assign(name.trim_end(), unquote(value.trim_start())),
+            None if line.starts_with("export ") => {
+                Err("a crontab sets variables without export".into())
+            }
+            None => self.add_entry(line, &header.unwrap_or_default()),
+        }
+    }
+
+    fn assign(&mut self, name: &str, value: &str) -> Result<(), String> {
+        match name {
+            "CRON_TZ" => {
+                let zone = Some(value).filter(|zone| !zone.is_empty());
+                Zone::for_schedule(zone)?;
+                self.zone = zone.map(str::to_owned);
+            }
+            "TZ" if self.zone.is_none() => {
+                self.warn("TZ is only for the commands; CRON_TZ sets the zone of the schedules");
+            }
+            "MAILTO" if !value.is_empty() => {
+                self.warn("no mail is sent: the jobs write to the output of tenure cron");
+            }
+            "PATH" if value.contains('$') => {
+                self.warn("a crontab does not expand $ in a variable's value");
+            }
+            "HOME" => {
+                self.warn("HOME does not set the working directory, which is that of tenure cron")
+            }
+            "RANDOM_DELAY" => self.warn("RANDOM_DELAY is ignored: jobs start at their ticks"),
+            _ if name.starts_with("TENURE_") => {
+                return Err(format!(
+                    "{name} has no effect here: set it for tenure cron itself, or use a flag"
+                ));
+            }
+            _ => {}
+        }
+        self.variable_bytes += name.len() + value.len() + "=\n".len();
+        if self.variable_bytes > MAX_TEXT_BYTES {
+            return Err(
+                "the variables exceed 16 KB: set them in the environment of tenure cron".into()
+            );
+        }
+        self.crontab.variables.push((name.to_owned(), value.to_owned()));
+        Ok(())
+    }
+
+    fn add_entry(&mut self, line: &str, header: &str) -> Result<(), String> {
+        self.entry_count += 1;
+        let (name, flags) = match split_word(header) {
+            (word, _) if word.is_empty() || word.starts_with('-') => (None, header.trim()),
+            (name, flags) => (Some(name), flags),
+        };
+        let (expression, rest) = columns::split_entry(line, name.is_some())?;
+        let schedule = match expression.as_str() {
+            REBOOT if header.trim().is_empty() => None,
+            REBOOT => return Err("@reboot has no ticks, so it takes no name or flags".into()),
+            text => Some(columns::parse_schedule(text, self.zone.as_deref())?),
+        };
+        // People disable an entry this way.
+        if schedule == Some(None) {
+            self.warn("the schedule never fires, so the entry is skipped");
+            return Ok(());
+        }
+        let written = self.find_command(&expression, rest, name.is_some())?;
+        let command = columns::unescape(written, line)
+            .inspect_err(|error| self.fail(error))
+            .unwrap_or_default();
+        self.warn_of_differences(&command, flags);
+        let Some(schedule) = schedule.flatten() else {
+            self.warn("@reboot runs on every replica, each time that tenure cron starts");
+            let variable_count = self.crontab.variables.len();
+            self.crontab.boot_entries.push(BootEntry {
+                line: self.number,
+                command,
+                variable_count,
+            });
+            return Ok(());
+        };
+        let name = self.register_name(name, &expression, written)?;
+        let flags = if flags.is_empty() { Vec::new() } else { command_line::parse(flags)?.0 };
+        self.add_job(
+            name,
+            schedule,
+            EntryText { schedule: expression, zone: self.zone.clone(), flags, command },
+        )
+    }
+
+    /// Returns the command as written, without the user and cronie's option.
+    fn find_command<'t>(
+        &mut self,
+        schedule: &str,
+        text: &'t str,
+        is_named: bool,
+    ) -> Result<&'t str, String> {
+        let path = variable(&self.crontab.variables, "PATH").map(OsString::from);
+        let path = path.or_else(|| std::env::var_os("PATH"));
+        self.has_users |= user::has_column(text, path.as_deref());
+        let mut command = match split_word(text) {
+            (user, command) if self.has_users && !user.contains('/') => command,
+            _ => text,
+        };
+        if let ("-n", rest) = split_word(command) {
+            self.warn("-n is ignored, because no mail is sent");
+            command = rest;
+        }
+        if command.is_empty() || command.starts_with('#') {
+            return Err("the entry has no command".into());
+        }
+        let checked = if self.has_users {
+            user::check_column(schedule, text, path.as_deref())
+        } else {
+            user::check_command(command, path.as_deref())
+        };
+        match checked {
+            Err(problem) if is_named && !self.has_users => self.warn(&problem),
+            Err(problem) if self.source.is_dry_run => {
+                self.warn(&format!("would be refused here: {problem}"))
+            }
+            Err(problem) => self.fail(&problem),
+            Ok(()) => {}
+        }
+        Ok(command)
+    }
+
+    /// These are guesses, so only `--dry-run` shows them.
+    fn warn_of_differences(&mut self, command: &str, flags: &str) {
+        if !self.source.is_dry_run {
+            return;
+        }
+        if let Some(path) = command::relative_path(command).filter(|_| !flags.contains("--cwd")) {
+            self.warn(&format!(
+                "{path} is relative to the directory of tenure cron, and not to the home directory"
+            ));
+        }
+        if command.contains("schedule:run") {
+            self.warn("runs never overlap, so a long task would hold up the others: run schedule:work under tenure run --forever");
+        }
+    }
+
+    fn register_name(
+        &mut self,
+        given: Option<&str>,
+        schedule: &str,
+        command: &str,
+    ) -> Result<ElectionName, String> {
+        self.crontab.has_derived_names |= given.is_none();
+        let app = self.source.app.as_deref().unwrap_or("APP");
+        let name = given.map_or_else(
+            || names::derive(app, schedule, self.zone.as_deref(), command),
+            String::from,
+        );
+        let name = ElectionName::new(name).map_err(|error| error.to_string())?;
+        match (self.name_lines.insert(name.clone(), self.number), given) {
+            (None, _) => Ok(name),
+            (Some(earlier), Some(_)) => {
+                Err(format!("the entry in line {earlier} is called {name}, too: rename one"))
+            }
+            (Some(earlier), None) => Err(format!(
+                "the entry in line {earlier} is the same; put this directly above one of them: # tenure: NAME"
+            )),
+        }
+    }
+
+    fn add_job(
+        &mut self,
+        name: ElectionName,
+        schedule: Schedule,
+        text: EntryText,
+    ) -> Result<(), String> {
+        if schedule.next(clock::wall_time()) == Schedule::NEVER {
+            self.warn("the schedule has no further ticks");
+        }
+        let in_flags = |error| format!("in the flags of {name}: {error}");
+        let options = self.flags.job(&text.flags, &schedule).map_err(in_flags)?;
+        let max_delay = flags::max_delay(&options);
+        let settings =
+            Settings::new(name.clone(), options, self.source.global).map_err(|(_, failure)| {
+                format!("{}: {}; {}", failure.message, failure.reason, failure.advice)
+            })?;
+        self.crontab.entries.push(Entry {
+            job: CronJob {
+                name,
+                schedule,
+                max_delay,
+                max_attempts: settings.job.max_attempts,
+                backoff: settings.job.backoff,
+                needs_candidate: flags::needs_candidate(&settings),
+            },
+            text,
+            variable_count: self.crontab.variables.len(),
+            drain_timeout: settings.budget.drain_timeout,
+        });
+        Ok(())
+    }
+}
+
+fn unquote(value: &str) -> &str {
+    let inside = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+    inside('"').or_else(|| inside('\'')).unwrap_or(value)
+}

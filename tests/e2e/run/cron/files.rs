@@ -1,0 +1,125 @@
+//! Crontabs that were written for other programs, and what a Deployment needs.
+
+use std::os::unix::fs::symlink;
+
+use tenure_testkit::servers::free_port;
+
+use super::*;
+use crate::support::web::HttpClient;
+
+#[test]
+fn applications_with_equal_lines_get_every_tick_through_a_rolling_deploy() {
+    let line = format!("@every 3s {LOG_TICK}\n");
+    let shop = Site::new(None, "", "");
+    let blog = Site::new(Some(shop.url.clone()), "", "");
+    shop.write("crontab", &format!("{line}@every 2s echo >>removed\n@daily true\n"));
+    blog.write("crontab", &line);
+    shop.tenure("cron crontab").run().expect(2).assert_error(&["--name"]);
+    let _blog = blog.start_with("a", "--name blog");
+    let old = ["a", "b"].map(|name| shop.start_with(name, "--name shop"));
+    shop.wait_for_lines("removed", 1);
+    shop.write("crontab", &format!("@hourly true\n@daily true\n{line}"));
+    let new = old.map(|replica| {
+        let new = shop.start_with(&format!("after-{}", replica.pid()), "--name shop");
+        shop.wait_for_next_tick();
+        stop(replica);
+        new
+    });
+    shop.wait_for_next_tick();
+    for site in [&shop, &blog] {
+        let ran = Vec::from_iter(site.lines("ticks").iter().map(|tick| second(tick)));
+        assert_safe!(ran.is_sorted_by(|a, b| a < b), "a tick ran twice: {ran:?}");
+        assert!(ran.len() >= 2 && ran.is_sorted_by(|a, b| b - a == 3), "{ran:?}");
+    }
+    let log = new[1].stderr();
+    let advice: Vec<_> = log.lines().filter_map(|line| line.split_once("with: tenure ")).collect();
+    assert_eq!(advice.len(), 1, "{log}");
+    let _ = shop.tenure(advice[0].1).ok();
+}
+
+#[test]
+fn reboot_entry_runs_once_on_each_replica_and_is_stopped_with_it() {
+    let site = Site::new(None, "", "");
+    site.write("crontab", "A=a\n@reboot echo $A$TENURE_CRON_BOOT >>boots; sleep 1000\n");
+    let replicas = ["a", "b"].map(|name| site.start_with(name, "--json"));
+    site.wait_for_lines("boots", 2);
+    for mut replica in replicas {
+        replica.signal(Signal::HUP);
+        replica.signal(Signal::TERM);
+        assert_eq!(replica.exit_code(), 0);
+        for text in ["every replica", "using file://", "signal 15"] {
+            wait_for_log(&replica, text);
+        }
+    }
+    assert_eq!(site.lines("boots"), ["a", "a"]);
+}
+
+#[test]
+fn job_lasts_until_its_background_processes_have_ended() {
+    let task = format!("setsid sh -c '{LOG_TICK}; {WAIT_FOR_GATE}; echo >>done'");
+    for (flags, command) in [("", format!("{task} &")), ("--wait-children", format!("({task} &)"))]
+    {
+        let site = Site::new(None, "", &format!("@every 2s {command}"));
+        let replica = site.start_with("a", flags);
+        wait_for_log(&replica, "an earlier run");
+        assert_safe!(site.lines("ticks").len() <= 1, "runs overlap");
+        site.write("gate", "");
+        site.wait_for_lines("done", 2);
+        stop(replica);
+        assert_eq!(site.job()["runs"][0]["result"], "succeeded");
+    }
+}
+
+#[test]
+fn background_processes_end_with_a_time_limit_a_signal_or_the_lease() {
+    let mut cluster = ClusterSpec::new(1).without_candidates().start();
+    for (flags, code) in [("--time-limit 2s", 118), ("--drain-timeout 5m", 143), ("--ttl 3s", 120)]
+    {
+        let site = Site::new(None, "", "");
+        let mut command = program();
+        command.args([
+            "run",
+            "job",
+            "--wait-children",
+            "--expect-every=1h",
+            "--url",
+            &cluster.url(),
+        ]);
+        command.args(flags.split(' ')).current_dir(site.dir.path());
+        command.args(["-c", "setsid sh -c 'sleep 0.5; echo $$ >pid; exec sleep 1000' &"]);
+        let mut run = Process::start("a", command, &site.dir.path().join("a"), &Arc::default());
+        site.wait_for_lines("pid", 1);
+        match code {
+            143 => run.signal(Signal::TERM),
+            120 => _ = cluster.kill("n1"),
+            _ => {}
+        }
+        assert_eq!(run.exit_code(), code, "{}", run.stderr());
+        assert_safe!(!Path::new("/proc").join(&site.lines("pid")[0]).exists(), "{flags}");
+    }
+}
+
+#[test]
+fn swapped_file_is_reloaded_and_the_metrics_follow_it() {
+    let site = Site::new(None, "", &format!("@every 2s {LOG_TICK}"));
+    let address = format!("127.0.0.1:{}", free_port().unwrap());
+    let replica = site.start_with("a", &format!("--watch --http {address}"));
+    let client = HttpClient::at(&format!("http://{address}"));
+    let exports = |job: &str| {
+        let metrics = client.get("/metrics").text;
+        metrics
+            .lines()
+            .any(|line| line.starts_with("tenure_job_") && line.contains(&format!("\"{job}\"")))
+    };
+    client.wait_for_status("/readyz", 200);
+    poll_until("the job's metrics", || exports("job").then_some(()));
+    site.write("crontab", "61 * * * * true");
+    wait_for_log(&replica, "previous jobs stay");
+    site.wait_for_next_tick();
+    site.write("next", "# tenure: other\n@every 2s true");
+    symlink("next", site.dir.path().join("link")).unwrap();
+    fs::rename(site.dir.path().join("link"), site.dir.path().join("crontab")).unwrap();
+    poll_until("the new job's metrics", || exports("other").then_some(()));
+    assert!(!exports("job"));
+    assert_eq!(replica.stderr().matches("previous jobs stay").count(), 1);
+}
