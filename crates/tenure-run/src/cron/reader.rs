@@ -53,7 +53,8 @@ impl Reader {
             }
             notice(global.output(), format!("no response yet from {}", store.describe()));
         }
-        Ok(Self { elector, timeout: global.request_timeout() })
+        // A read is up to three requests.
+        Ok(Self { elector, timeout: global.request_timeout().saturating_mul(3) })
     }
 
     fn elector(&self) -> Result<Elector, StoreError> {

@@ -3,6 +3,7 @@
 //! Both worlds implement [`JobWorld`], and keep their own faults and invariants. `workload` starts
 //! commands on their hosts, `driver` executes them, and [`JobRules`] judges what happened.
 
+mod crontab;
 mod driver;
 mod mutant;
 mod people;
@@ -59,11 +60,18 @@ pub(crate) fn nanos(duration: Duration) -> u64 {
 }
 
 /// Runs one seed of the job series: an even one on the quorum, an odd one on a modelled store.
+/// Every ninth one then runs a whole crontab.
 #[must_use]
 pub fn run_jobs(seed: u64, mutant: Option<JobMutant>, keep_trace: bool) -> RunOutcome {
     let mut simulation = Simulation::new(seed, mutant, keep_trace);
     let start = simulation.world.now();
-    let result = catch_unwind(AssertUnwindSafe(|| simulation.run()));
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        let recovery = simulation.run()?;
+        if mutant.is_none() && seed.is_multiple_of(9) {
+            crontab::run(seed, simulation.world.trace())?;
+        }
+        Ok(recovery)
+    }));
     let Simulation { mut world, config, .. } = simulation;
     let (violation, recovery) = split_result(result, world.now());
     RunOutcome {

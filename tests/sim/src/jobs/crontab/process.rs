@@ -1,0 +1,176 @@
+//! The process of one start, around the real [`JobMachine`]. It leaves every retry to the scheduler.
+
+use core::time::Duration;
+
+use tenure_core::{
+    ElectionName, Token, Value, WallTime,
+    backend::Slot,
+    job::{
+        Decision, JobMachine, JobSpec, Machine, Now, Request, Response, RunEnd, SlotRequest, Step,
+        scheduler::{CronJob, JobView, Progress, Scheduler},
+    },
+    work::{ExitStatus, RunResult, Work},
+};
+
+use super::{Replica, SECOND, Simulation, TTL};
+
+pub(super) struct Process {
+    pub(super) id: u64,
+    name: ElectionName,
+    tick: WallTime,
+    machine: JobMachine,
+    stays_queued: bool,
+    pub(super) is_cancelled: bool,
+    pub(super) is_decided: bool,
+    /// The end of its startup, and then of its work.
+    pub(super) busy_until: u64,
+    token: Option<Token>,
+}
+
+pub(super) fn spec(
+    job: &CronJob,
+    tick: WallTime,
+    is_catch_up: bool,
+    lacks_script: bool,
+) -> JobSpec {
+    JobSpec {
+        slot: Some(
+            SlotRequest::tick(job.schedule.clone(), tick)
+                .with_max_delay(job.max_delay, is_catch_up),
+        ),
+        max_attempts: job.max_attempts,
+        backoff: job.backoff,
+        start_failure: lacks_script.then_some(ExitStatus::Code(127)),
+        ..JobSpec::default()
+    }
+}
+
+impl Process {
+    pub(super) fn new(
+        id: u64,
+        (name, tick): (ElectionName, WallTime),
+        spec: JobSpec,
+        stays_queued: bool,
+        busy_until: u64,
+    ) -> Self {
+        let machine = JobMachine::new(spec, None);
+        Self {
+            id,
+            name,
+            tick,
+            machine,
+            stays_queued,
+            is_cancelled: false,
+            is_decided: false,
+            busy_until,
+            token: None,
+        }
+    }
+
+    fn report(&mut self, scheduler: &mut Scheduler, progress: Progress) {
+        self.is_decided = true;
+        scheduler.on_progress(self.id, progress);
+    }
+}
+
+impl Simulation<'_> {
+    /// Once the process exits, returns whether its start has failed.
+    pub(super) fn step_process(
+        &mut self,
+        process: &mut Process,
+        replica: &Replica,
+        scheduler: &mut Scheduler,
+    ) -> Option<bool> {
+        let (moment, wall) = self.clocks(replica);
+        let now = Now { moment, wall, is_leader: true };
+        let is_cut = self.now < replica.cut_until;
+        let election = self.store.get_mut(&process.name).expect("a job of the crontab");
+        let (view, name) = (&mut election.view, process.name.clone());
+        if process.token.map_or(process.is_cancelled, |token| view.holder != Some(token)) {
+            return Some(false);
+        }
+        if process.token.is_some() && !is_cut {
+            election.expires_at = self.now + TTL;
+        }
+        if is_cut || self.now < process.busy_until {
+            return None;
+        }
+        let history = self.rules.tick(&name, process.tick);
+        if process.token.is_some() {
+            history.has_succeeded = self.rng.percent(70);
+            let result =
+                if history.has_succeeded { RunResult::Succeeded } else { RunResult::Failed(None) };
+            drive(&mut process.machine.finish(result.into(), wall), &name, view, now);
+            view.holder = None;
+            return Some(false);
+        }
+        if view.holder.is_some() {
+            process.stays_queued.then(|| process.report(scheduler, Progress::Waiting));
+            return (!process.stays_queued).then_some(false);
+        }
+        self.last_token += 1;
+        let token = *view.holder.insert(Token::new(self.last_token));
+        election.expires_at = self.now + TTL;
+        process.machine.on_elected(token, Duration::from_nanos(TTL));
+        let exit = match drive(&mut process.machine, &name, view, now) {
+            Decision::Start(_) => {
+                history.attempts += 1;
+                history.is_repeated |= history.has_succeeded;
+                let is_long = name.as_str() == "job0" && history.attempts == 1;
+                process.busy_until =
+                    self.now + self.rng.below(if is_long { 20 * SECOND } else { SECOND });
+                process.token = Some(token);
+                process.report(scheduler, Progress::Running);
+                return None;
+            }
+            Decision::Skip(_) => {
+                history.is_skipped = true;
+                process.report(scheduler, Progress::Settled);
+                Some(false)
+            }
+            Decision::Wait(_) => {
+                process.busy_until =
+                    self.now + crate::jobs::nanos(process.machine.wait_time(moment));
+                process.report(scheduler, Progress::Waiting);
+                None
+            }
+            Decision::Failed(_) => {
+                drive(&mut process.machine.finish(RunEnd::NOT_STARTED, wall), &name, view, now);
+                Some(true)
+            }
+        };
+        view.holder = None;
+        exit
+    }
+}
+
+/// Executes the requests of the election's holder.
+fn drive<M: Machine>(
+    machine: &mut M,
+    name: &ElectionName,
+    view: &mut JobView,
+    now: Now,
+) -> M::Output {
+    loop {
+        let response = match machine.poll(now) {
+            Step::Send(Request::TakeSlot(text), _) => {
+                let (token, text) =
+                    (view.holder.expect("a holder"), Value::new(text).expect("a value"));
+                let slot =
+                    Slot { election: name.clone(), name: text, token }.after(view.slot.take());
+                Response::Slot(view.slot.insert(slot).clone())
+            }
+            Step::Send(Request::ReadRuns, _) => Response::Runs(view.job.clone()),
+            Step::Send(Request::Report(report), _) => {
+                let mut work = Work::default();
+                work.job = view.job.take();
+                work.apply(report, 8);
+                view.job = work.job;
+                Response::Reported
+            }
+            Step::Sleep(_) => unreachable!("no request fails"),
+            Step::Done(output) => return output,
+        };
+        machine.on_response(Ok(response));
+    }
+}
