@@ -41,7 +41,8 @@ WITH here AS MATERIALIZED ({here}),
                 candidate = EXCLUDED.candidate,
                 value = EXCLUDED.value,
                 ttl_ms = EXCLUDED.ttl_ms,
-                expires_at = EXCLUDED.expires_at,
+                -- Read under the row's lock, as in a renewal.
+                expires_at = clock_timestamp() + $2 * interval '1 millisecond',
                 reserved_for = NULL,
                 reserved_until = NULL
           WHERE {own} OR {older} OR {free}

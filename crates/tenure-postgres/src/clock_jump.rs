@@ -4,7 +4,7 @@
 //! response carries the server's time, which, with the local send and receive times, bounds the
 //! offset between the two clocks. If the offset changes faster than drift can explain, the server's
 //! clock was stepped. After a forward step no grant is accepted for the longest TTL that any
-//! candidate uses.
+//! candidate uses, and reads report the leases that the step may have ended as held.
 
 use core::time::Duration;
 
@@ -28,6 +28,10 @@ struct ClockOffset {
 pub(crate) struct ClockJumpDetector {
     offset: Option<ClockOffset>,
     grace_until: Moment,
+    /// A forward jump whose grace period is not known yet, because no response had the longest TTL.
+    pending_jump_at: Option<Moment>,
+    /// The server's time in the last response before the current or next grace period.
+    trusted_micros: i64,
 }
 
 fn micros(moment: Moment) -> i64 {
@@ -36,13 +40,34 @@ fn micros(moment: Moment) -> i64 {
 
 impl ClockJumpDetector {
     /// Records the server time from a response. Returns the size of the jump in microseconds, if
-    /// there was one.
+    /// there was one. `max_ttl` is zero if the response does not include it.
     pub(crate) fn observe(
         &mut self,
         server_micros: i64,
         sent_at: Moment,
         received_at: Moment,
         max_ttl: Duration,
+    ) -> Option<i64> {
+        let jump = self.update_offset(server_micros, sent_at, received_at);
+        if let Some(jumped_at) = self.pending_jump_at.take_if(|_| !max_ttl.is_zero()) {
+            self.grace_until = self.grace_until.max(jumped_at + max_ttl);
+        }
+        if self.pending_jump_at.is_none() && self.grace_until <= received_at {
+            self.trusted_micros = server_micros;
+        }
+        jump
+    }
+
+    /// How much longer the holder may rely on a lease that expired at this time of the server.
+    pub(crate) fn lease_grace(&self, expires_micros: i64, now: Moment) -> Option<Duration> {
+        self.grace_remaining(now).filter(|_| expires_micros > self.trusted_micros)
+    }
+
+    fn update_offset(
+        &mut self,
+        server_micros: i64,
+        sent_at: Moment,
+        received_at: Moment,
     ) -> Option<i64> {
         let sample = ClockOffset {
             min: server_micros.saturating_sub(micros(received_at)),
@@ -61,7 +86,7 @@ impl ClockJumpDetector {
         if forward > 0 || backward > 0 {
             self.offset = Some(sample);
             if forward > 0 {
-                self.grace_until = self.grace_until.max(received_at + max_ttl);
+                self.pending_jump_at = Some(received_at);
                 return Some(forward);
             }
             return Some(-backward);
@@ -125,6 +150,17 @@ mod tests {
         assert_eq!(observe_response(&mut detector, 3_000, 2, 1_000), None, "reported once");
         assert_eq!(detector.grace_remaining(at(7_001)), Some(Duration::from_millis(1)));
         assert_eq!(detector.grace_remaining(at(7_002)), None);
+    }
+
+    #[test]
+    fn grace_period_starts_at_the_heartbeat_that_saw_the_jump() {
+        let mut detector = ClockJumpDetector::default();
+        observe_response(&mut detector, 1_000, 0, 0);
+        assert!(detector.observe(62_000_000, at(2_000), at(2_000), Duration::ZERO).is_some());
+        observe_response(&mut detector, 3_000, 0, 60_000);
+        assert_eq!(detector.lease_grace(1_500_000, at(3_000)), Some(Duration::from_secs(4)));
+        assert_eq!(detector.lease_grace(500_000, at(3_000)), None, "it expired before the jump");
+        assert_eq!(detector.lease_grace(1_500_000, at(7_000)), None);
     }
 
     #[test]

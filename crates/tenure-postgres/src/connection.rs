@@ -3,7 +3,7 @@
 use std::{
     future::poll_fn,
     sync::{
-        Arc,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
@@ -18,6 +18,7 @@ use tenure_core::{
 use tenure_tls::{TlsClient, dns};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
+    runtime::Handle,
     sync::Notify,
     task::AbortHandle,
 };
@@ -51,8 +52,7 @@ pub(crate) struct Dialer {
     pub(crate) last_endpoint: AtomicUsize,
     pub(crate) tls: Option<TlsClient>,
     pub(crate) sql: Arc<Statements>,
-    /// The pending change notifications, shared by all connections.
-    pub(crate) hints: Arc<Mutex<Hints>>,
+    pub(crate) hints: Arc<Subscribers>,
     pub(crate) probe: Arc<NotifyProbe>,
     pub(crate) label: String,
     /// Connect timeout.
@@ -61,6 +61,31 @@ pub(crate) struct Dialer {
     pub(crate) read_only: bool,
     /// How long to wait for one server before also trying the next.
     pub(crate) attempt_delay: Duration,
+    /// Drives the connections, whichever thread asks for one.
+    pub(crate) runtime: Handle,
+    /// Several electors use the connections.
+    pub(crate) is_shared: bool,
+    /// The statement that configures each connection. It is set once a transaction pooler is ruled
+    /// out, which also allows pipelining.
+    pub(crate) session_setup: OnceLock<String>,
+}
+
+/// The pending change notifications of each elector that uses a connection.
+#[derive(Debug, Default)]
+pub(crate) struct Subscribers(Mutex<Vec<Weak<Mutex<Hints>>>>);
+
+impl Subscribers {
+    pub(crate) fn subscribe(&self) -> Arc<Mutex<Hints>> {
+        let hints = Arc::default();
+        let mut subscribers = self.0.lock();
+        subscribers.retain(|hints| hints.strong_count() > 0);
+        subscribers.push(Arc::downgrade(&hints));
+        hints
+    }
+
+    fn notify(&self, update: impl Fn(&mut Hints)) {
+        self.0.lock().iter().filter_map(Weak::upgrade).for_each(|hints| update(&mut hints.lock()));
+    }
 }
 
 /// Tests whether notifications on the channel are delivered.
@@ -89,7 +114,7 @@ struct ConnectionTask(AbortHandle);
 pub(crate) struct PgConnection {
     client: Client,
     driver: ConnectionTask,
-    hints: Arc<Mutex<Hints>>,
+    hints: Arc<Subscribers>,
     is_closed: AtomicBool,
     last_response_at: Mutex<Instant>,
     pub(crate) server: ServerInfo,
@@ -283,11 +308,14 @@ impl Dialer {
             client.query_typed_one(&self.sql.server_info, &[]).await.map_err(to_connect_error)?;
         let server = self.check_server(&row)?;
         *backend_pid.lock() = row.get("pid");
+        if let Some(setup) = self.session_setup.get() {
+            client.batch_execute(setup).await.map_err(to_connect_error)?;
+        }
         if listen {
             let listen = format!("LISTEN \"{}\"", self.sql.channel);
             client.batch_execute(&listen).await.map_err(to_connect_error)?;
             // Notifications sent before `LISTEN` were missed, so mark all elections as changed.
-            self.hints.lock().mark_all_changed();
+            self.hints.notify(Hints::mark_all_changed);
         }
         Ok(PgConnection {
             client,
@@ -348,24 +376,31 @@ impl Dialer {
         let backend_pid = Arc::clone(backend_pid);
         let probe = Arc::clone(&self.probe);
         let channel = self.sql.channel.clone();
+        let is_shared = self.is_shared;
         let drive = async move {
             loop {
                 match poll_fn(|cx| connection.poll_message(cx)).await {
                     Some(Ok(AsyncMessage::Notification(notification))) => {
-                        let backend_pid = *backend_pid.lock();
-                        if notification.channel() != channel
-                            || notification.process_id() == backend_pid
-                        {
+                        let is_own = notification.process_id() == *backend_pid.lock();
+                        // Electors that share the connection must hear of each other's changes.
+                        if notification.channel() != channel || (is_own && !is_shared) {
                             continue;
                         }
                         match ElectionName::new(notification.payload()) {
-                            Ok(election) => hints.lock().changed(election),
-                            Err(_) if notification.payload() == probe.payload => {
+                            Ok(election) => hints.notify(|hints| hints.changed(election.clone())),
+                            Err(_) if !is_own && notification.payload() == probe.payload => {
                                 probe.received.notify_one();
                             }
                             // Another process's probe, or a notification that is not Tenure's.
                             Err(_) => {}
                         }
+                    }
+                    // A commit whose wait for a synchronous standby is cancelled reports success
+                    // after this warning, which has no SQLSTATE. That response must not count.
+                    Some(Ok(AsyncMessage::Notice(notice)))
+                        if notice.routine() == Some("SyncRepWaitForLSN") =>
+                    {
+                        break;
                     }
                     Some(Ok(message)) => tracing::debug!(?message, "message from the server"),
                     Some(Err(error)) => {
@@ -379,7 +414,7 @@ impl Dialer {
                 }
             }
             // Notifications may have been lost with the connection.
-            hints.lock().mark_all_changed();
+            hints.notify(Hints::mark_all_changed);
         };
         ConnectionTask(tokio::spawn(drive).abort_handle())
     }
@@ -391,10 +426,10 @@ impl PgConnection {
     }
 
     /// Closes the connection, abandoning all in-flight statements.
-    fn close(&self) {
+    pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
         self.driver.0.abort();
-        self.hints.lock().mark_all_changed();
+        self.hints.notify(Hints::mark_all_changed);
     }
 
     /// Runs one statement; several may be in flight. Closes the connection if no statement gets a
@@ -460,7 +495,7 @@ impl PgConnection {
         self.client.batch_execute(statements).await
     }
 
-    fn last_response_at(&self) -> Instant {
+    pub(crate) fn last_response_at(&self) -> Instant {
         *self.last_response_at.lock()
     }
 }

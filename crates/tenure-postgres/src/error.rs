@@ -146,7 +146,7 @@ fn is_standby(code: &SqlState) -> bool {
 fn statement_error(error: &Error) -> StoreError {
     let why = format_with_causes(error);
     let Some(code) = error.code() else { return StoreError::Unavailable { why } };
-    if is_connection_error(code) {
+    if is_connection_error(code) || *code == SqlState::QUERY_CANCELED {
         return StoreError::Unavailable { why };
     }
     let hint = match code {

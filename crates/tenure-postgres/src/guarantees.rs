@@ -15,6 +15,8 @@ pub(crate) enum NotifySupport {
     Working,
     NotDelivered,
     Disabled,
+    /// The probe could not be sent, usually because the server is full.
+    Unknown,
 }
 
 pub(crate) fn capabilities(server: &ServerInfo, notify_support: NotifySupport) -> Capabilities {
@@ -53,6 +55,9 @@ pub(crate) fn capabilities(server: &ServerInfo, notify_support: NotifySupport) -
             NotifySupport::NotDelivered => Guarantee::No(String::from(
                 "NOTIFY is not delivered, as happens behind a transaction pooler; \
                  changes are found by polling. Connect directly to the server, or set listen=no",
+            )),
+            NotifySupport::Unknown => Guarantee::If(String::from(
+                "no transaction pooler is in between (no second connection was available to test that)",
             )),
             NotifySupport::Disabled => Guarantee::No(String::from("the URL says listen=no")),
         },

@@ -3,13 +3,13 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
 
 use tenure_core::backend::{ConnectError, StoreError};
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::Mutex;
 use tokio_postgres::Row;
 
 use crate::{
@@ -27,12 +27,24 @@ pub(crate) struct ReconnectingClient {
     dialer: Arc<Dialer>,
     should_listen: bool,
     idle_timeout: Duration,
-    state: Mutex<State>,
+    state: Arc<Mutex<State>>,
     /// Held from request to response, unless the connection is known not to be pooled. PgBouncer
     /// 1.18 hands a server connection to the next client after the first of several pipelined
     /// responses, and that client then receives the rest.
     statement_lock: Mutex<()>,
-    is_pipelining: AtomicBool,
+    /// The sequence numbers of the last statement that was queued, and of the last that finished.
+    /// A cancelled statement still runs on the server, so it counts until a later one finishes.
+    last_queued: AtomicU64,
+    last_finished: AtomicU64,
+}
+
+/// Closes a connection if its statement is cancelled, because the next one would be pipelined.
+struct CloseOnCancel<'a>(Option<&'a PgConnection>);
+
+impl Drop for CloseOnCancel<'_> {
+    fn drop(&mut self) {
+        self.0.inspect(|connection| connection.close());
+    }
 }
 
 #[derive(Debug, Default)]
@@ -56,28 +68,32 @@ impl ReconnectingClient {
             dialer: Arc::clone(dialer),
             should_listen,
             idle_timeout,
-            state: Mutex::default(),
+            state: Arc::default(),
             statement_lock: Mutex::default(),
-            is_pipelining: AtomicBool::new(false),
+            last_queued: AtomicU64::new(0),
+            last_finished: AtomicU64::new(0),
         }
     }
 
-    /// Allows several statements in flight. Call this only if no pooler is in between.
-    pub(crate) fn enable_pipelining(&self) {
-        self.is_pipelining.store(true, Ordering::Relaxed);
+    /// Returns a check for whether any statement that was queued before this call is unfinished.
+    pub(crate) fn backlog(&self) -> impl Fn() -> bool {
+        let last_queued = self.last_queued.load(Ordering::Relaxed);
+        move || self.last_finished.load(Ordering::Relaxed) < last_queued
     }
 
-    async fn lock_unless_pipelining(&self) -> Option<MutexGuard<'_, ()>> {
-        if self.is_pipelining.load(Ordering::Relaxed) {
-            None
-        } else {
-            Some(self.statement_lock.lock().await)
+    /// Closes a connection that is not in use and has had no response for `idle`.
+    pub(crate) fn disconnect_if_idle(&self, idle: Duration) {
+        if let Ok(mut state) = self.state.try_lock() {
+            state.connection.take_if(|connection| {
+                Arc::strong_count(connection) == 1
+                    && connection.last_response_at().elapsed() >= idle
+            });
         }
     }
 
     /// Returns the connection, connecting first if necessary.
     pub(crate) async fn connection(&self) -> Result<Arc<PgConnection>, ConnectError> {
-        let mut state = self.state.lock().await;
+        let mut state = Arc::clone(&self.state).lock_owned().await;
         if let Some(connection) =
             state.connection.as_ref().filter(|connection| connection.is_open())
         {
@@ -91,18 +107,26 @@ impl ReconnectingClient {
             Some(failure) => (failure.backoff * 2).min(MAX_BACKOFF),
             None => MIN_BACKOFF,
         };
-        match self.dialer.dial(self.should_listen).await {
-            Ok(connection) => {
-                let connection = Arc::new(connection);
-                *state = State { connection: Some(Arc::clone(&connection)), failure: None };
-                Ok(connection)
+        let (dialer, should_listen) = (Arc::clone(&self.dialer), self.should_listen);
+        let task = self.dialer.runtime.spawn(async move {
+            match dialer.dial(should_listen).await {
+                Ok(connection) => {
+                    let connection = Arc::new(connection);
+                    *state = State { connection: Some(Arc::clone(&connection)), failure: None };
+                    Ok(connection)
+                }
+                Err(error) => {
+                    let retry_at = Instant::now() + backoff;
+                    state.failure =
+                        Some(ConnectFailure { backoff, retry_at, error: error.clone() });
+                    Err(error)
+                }
             }
-            Err(error) => {
-                let retry_at = Instant::now() + backoff;
-                state.failure = Some(ConnectFailure { backoff, retry_at, error: error.clone() });
-                Err(error)
-            }
-        }
+        });
+        task.await.map_err(|_| ConnectError::Unavailable {
+            store: self.dialer.label.clone(),
+            why: String::from("the elector is closed"),
+        })?
     }
 
     /// Runs one statement, and retries if the connection breaks. Every statement is safe to retry,
@@ -112,14 +136,28 @@ impl ReconnectingClient {
         statement: &str,
         params: &[SqlParam<'_>],
     ) -> Result<Vec<Row>, QueryError> {
-        let _guard = self.lock_unless_pipelining().await;
+        self.query_with_retry(statement, params, true).await
+    }
+
+    /// Like [`Self::query`], but not part of the [backlog](Self::backlog). For renewals and
+    /// heartbeats: if they are slow, so is the server, and more connections would not help.
+    pub(crate) async fn query_untracked(
+        &self,
+        statement: &str,
+        params: &[SqlParam<'_>],
+    ) -> Result<Vec<Row>, QueryError> {
+        self.query_with_retry(statement, params, false).await
+    }
+
+    async fn query_with_retry(
+        &self,
+        statement: &str,
+        params: &[SqlParam<'_>],
+        is_tracked: bool,
+    ) -> Result<Vec<Row>, QueryError> {
         let started_at = Instant::now();
         loop {
-            let result = match self.connection().await {
-                Ok(connection) => connection.query(statement, params, self.idle_timeout).await,
-                Err(error) => Err(to_query_error(error)),
-            };
-            match result {
+            match self.query_once(statement, params, is_tracked).await {
                 Err(QueryError { error: StoreError::Unavailable { .. }, .. })
                     if started_at.elapsed() < self.idle_timeout =>
                 {
@@ -130,27 +168,27 @@ impl ReconnectingClient {
         }
     }
 
-    /// Runs two statements in order, pipelined if possible.
-    pub(crate) async fn query_pair(
+    pub(crate) async fn query_once(
         &self,
-        (first, params): (&str, &[SqlParam<'_>]),
-        (second, second_params): (&str, &[SqlParam<'_>]),
-    ) -> (Result<Vec<Row>, QueryError>, Result<Vec<Row>, QueryError>) {
-        let guard = self.lock_unless_pipelining().await;
-        let connection = match self.connection().await {
-            Ok(connection) => connection,
-            Err(error) => return (Err(to_query_error(error.clone())), Err(to_query_error(error))),
+        statement: &str,
+        params: &[SqlParam<'_>],
+        is_tracked: bool,
+    ) -> Result<Vec<Row>, QueryError> {
+        let increment = u64::from(is_tracked);
+        let sequence = self.last_queued.fetch_add(increment, Ordering::Relaxed) + increment;
+        let may_be_pooled = self.dialer.session_setup.get().is_none();
+        let _guard = if may_be_pooled { Some(self.statement_lock.lock().await) } else { None };
+        let result = match self.connection().await {
+            Ok(connection) => {
+                let mut on_cancel = CloseOnCancel(may_be_pooled.then_some(&*connection));
+                let result = connection.query(statement, params, self.idle_timeout).await;
+                on_cancel.0 = None;
+                result
+            }
+            Err(error) => Err(to_query_error(error)),
         };
-        if guard.is_some() {
-            let first = connection.query(first, params, self.idle_timeout).await;
-            return (first, connection.query(second, second_params, self.idle_timeout).await);
-        }
-        // `biased` ensures that the statements are sent in order.
-        tokio::join!(
-            biased;
-            connection.query(first, params, self.idle_timeout),
-            connection.query(second, second_params, self.idle_timeout)
-        )
+        self.last_finished.fetch_max(sequence, Ordering::Relaxed);
+        result
     }
 }
 

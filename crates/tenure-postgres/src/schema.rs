@@ -147,7 +147,7 @@ async fn has_slots_table(dialer: &Dialer, connection: &PgConnection) -> Result<b
 }
 
 /// Converts the error of a query made while connecting.
-fn to_connect_error(dialer: &Dialer, error: QueryError) -> ConnectError {
+pub(crate) fn to_connect_error(dialer: &Dialer, error: QueryError) -> ConnectError {
     match error.into_retryable() {
         StoreError::Unavailable { why } => {
             ConnectError::Unavailable { store: dialer.label.clone(), why }

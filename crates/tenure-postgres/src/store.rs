@@ -3,6 +3,7 @@
 //! In that trait, a `Bid` is an acquire request, a `Hold` is a held tenure, a `Holding` is an
 //! election's state, and an `Answer` is the future of an operation.
 
+mod connections;
 mod runs;
 
 use std::{
@@ -31,23 +32,30 @@ use tenure_core::{
 use tokio_postgres::{Row, types::Type};
 
 use crate::{
-    clock_jump::ClockJumpDetector, connection::SqlParam, error::QueryError,
-    reconnect::ReconnectingClient, sql::Statements,
+    clock_jump::ClockJumpDetector,
+    connection::{Dialer, SqlParam},
+    error::QueryError,
+    reconnect::ReconnectingClient,
+    sql::Statements,
 };
 
-/// Elections on PostgreSQL. Renewals use their own connection, so they never queue behind grants.
+/// How long a release waits before it also tries a new connection. An exiting process cannot wait
+/// until a connection that was silently dropped times out.
+const RELEASE_HEDGE_DELAY: Duration = Duration::from_millis(400);
+
+/// One elector's store, and its pending change notifications.
 #[derive(Debug)]
-pub(crate) struct Postgres(pub(crate) Arc<StoreState>);
+pub(crate) struct Postgres(Arc<StoreState>, Arc<Mutex<Hints>>);
 
 #[derive(Debug)]
 pub(crate) struct StoreState {
     pub(crate) sql: Arc<Statements>,
-    /// The pending change notifications.
-    pub(crate) hints: Arc<Mutex<Hints>>,
-    /// The connection for renewals.
-    pub(crate) renewal_client: ReconnectingClient,
-    /// The connection for all other statements, in order, and for `LISTEN`.
-    pub(crate) general_client: ReconnectingClient,
+    pub(crate) dialer: Arc<Dialer>,
+    /// The main connection, for all statements and for `LISTEN`.
+    pub(crate) client: ReconnectingClient,
+    /// Connected only while renewals or releases are held up on the main connection.
+    pub(crate) spare_client: ReconnectingClient,
+    pub(crate) slots_lock: tokio::sync::Mutex<()>,
     pub(crate) capabilities: Capabilities,
     /// The value for the server's `lock_timeout` setting.
     pub(crate) lock_timeout: String,
@@ -80,14 +88,14 @@ fn process_id(session: SessionId) -> i64 {
     session.process.get().cast_signed()
 }
 
-/// Parses an election's state from a row.
-fn parse_election_state(row: &Row) -> Result<Holding, StoreError> {
+/// Parses an election's state from a row. An expired lease counts as held during `grace`.
+fn parse_election_state(row: &Row, grace: Option<Duration>) -> Result<Holding, StoreError> {
     let wait: Option<i64> = row.get("wait_micros");
     let wait = wait.and_then(|micros| u64::try_from(micros).ok()).filter(|micros| *micros > 0);
     // Add a millisecond so that the retry comes strictly after the expiry.
     let retry_after = wait.map(|micros| Duration::from_micros(micros) + Duration::from_millis(1));
     let revision: Option<i64> = row.get("revision");
-    let holder = if row.get("held") {
+    let holder = if row.get("held") || grace.is_some() {
         Some(parse_holder(row).map_err(|error| StoreError::Refused {
             why: format!("a row of the table was written by something else: {error}"),
         })?)
@@ -95,7 +103,7 @@ fn parse_election_state(row: &Row) -> Result<Holding, StoreError> {
         None
     };
     let revision = Revision::new(revision.map_or(0, to_unsigned));
-    Ok(Holding { holder, revision, position: 1, again: retry_after })
+    Ok(Holding { holder, revision, position: 1, again: retry_after.or(grace) })
 }
 
 fn parse_holder(row: &Row) -> Result<(SessionId, Leader), NameError> {
@@ -122,7 +130,7 @@ impl StoreState {
     async fn acquire(self: Arc<Self>, bid: Bid) -> Result<Holding, StoreError> {
         let sent_at = tenure_clock::now();
         let rows = self
-            .general_client
+            .client
             .query(
                 &self.sql.acquire,
                 &[
@@ -137,7 +145,7 @@ impl StoreState {
             )
             .await?;
         let row = rows.first().ok_or_else(|| self.missing_lineage_error())?;
-        let state = parse_election_state(row)?;
+        let state = parse_election_state(row, None)?;
         self.check_clock(row, sent_at);
         if state.token_of(bid.session).is_some()
             && self.clock_jumps.lock().grace_remaining(tenure_clock::now()).is_some()
@@ -162,16 +170,12 @@ impl StoreState {
     /// table (which records failovers) is missing, the state is unknown and reads fail.
     async fn has_tables(&self) -> Result<bool, StoreError> {
         if !self.has_tables.load(Ordering::Relaxed) {
-            self.has_tables
-                .store(self.table_exists(&self.sql.leases_table).await?, Ordering::Relaxed);
+            let statement = "SELECT to_regclass($1) IS NOT NULL AS there";
+            let rows =
+                self.client.query(statement, &[(&self.sql.leases_table, Type::TEXT)]).await?;
+            self.has_tables.store(rows.iter().any(|row| row.get("there")), Ordering::Relaxed);
         }
         Ok(self.has_tables.load(Ordering::Relaxed))
-    }
-
-    async fn table_exists(&self, table: &str) -> Result<bool, QueryError> {
-        let statement = "SELECT to_regclass($1) IS NOT NULL AS there";
-        let exists = self.general_client.query(statement, &[(&table, Type::TEXT)]).await?;
-        Ok(exists.first().is_some_and(|row| row.get("there")))
     }
 
     async fn read_elections(
@@ -185,24 +189,26 @@ impl StoreState {
         }
         let sent_at = tenure_clock::now();
         let names: Vec<_> = elections.iter().map(ElectionName::as_str).collect();
-        let rows = self
-            .general_client
-            .query(&self.sql.read_elections, &[(&names, Type::TEXT_ARRAY)])
-            .await?;
+        let rows =
+            self.client.query(&self.sql.read_elections, &[(&names, Type::TEXT_ARRAY)]).await?;
         if rows.len() != elections.len() {
             return Err(self.missing_lineage_error());
         }
         if let Some(row) = rows.first() {
             self.check_clock(row, sent_at);
         }
-        rows.iter().map(parse_election_state).collect()
+        let clock_jumps = self.clock_jumps.lock();
+        let grace = |row: &Row| {
+            clock_jumps.lease_grace(row.get::<_, Option<i64>>("expires_micros")?, sent_at)
+        };
+        rows.iter().map(|row| parse_election_state(row, grace(row))).collect()
     }
 
     async fn list(&self, prefix: String) -> Result<Vec<ElectionName>, StoreError> {
         if !self.has_tables().await? {
             return Ok(Vec::new());
         }
-        let rows = self.general_client.query(&self.sql.list, &[(&prefix, Type::TEXT)]).await?;
+        let rows = self.client.query(&self.sql.list, &[(&prefix, Type::TEXT)]).await?;
         let names = rows.iter().map(|row| row.get::<_, &str>("election"));
         Ok(names.filter_map(|name| ElectionName::new(name).ok()).collect())
     }
@@ -232,19 +238,20 @@ impl StoreState {
         let names: Vec<_> = holds.iter().map(|hold| hold.election.as_str()).collect();
         let tokens: Vec<_> = holds.iter().map(|hold| token_to_sql(hold.token)).collect();
         let ttls: Vec<_> = holds.iter().map(|hold| millis(hold.ttl)).collect();
+        let params: &[SqlParam<'_>] = &[
+            (&self.lock_timeout, Type::TEXT),
+            (&process_id(session), Type::INT8),
+            (&i64::from(session.number), Type::INT8),
+            (&names, Type::TEXT_ARRAY),
+            (&tokens, Type::INT8_ARRAY),
+            (&ttls, Type::INT8_ARRAY),
+        ];
+        let delay = holds.first().map_or(Duration::ZERO, |hold| hold.ttl.renew_interval() / 4);
+        let has_backlog = self.client.backlog();
+        // On a shared connection, another elector's renewal may be the slow statement.
+        let should_hedge = || !holds.is_empty() && (self.dialer.is_shared || has_backlog());
         let rows = self
-            .renewal_client
-            .query(
-                &self.sql.renew,
-                &[
-                    (&self.lock_timeout, Type::TEXT),
-                    (&process_id(session), Type::INT8),
-                    (&i64::from(session.number), Type::INT8),
-                    (&names, Type::TEXT_ARRAY),
-                    (&tokens, Type::INT8_ARRAY),
-                    (&ttls, Type::INT8_ARRAY),
-                ],
-            )
+            .hedge(delay, should_hedge, |client| client.query_untracked(&self.sql.renew, params))
             .await?;
         let renewed: BTreeSet<&str> = rows.iter().map(|row| row.get("election")).collect();
         let expired = holds.iter().filter(|hold| !renewed.contains(hold.election.as_str()));
@@ -260,24 +267,29 @@ impl StoreState {
         // Reserve the election for the successor for at most half a lease.
         let reservation_ms = millis(hold.ttl) / 2;
         let names = vec![hold.election.as_str()];
+        let params: &[SqlParam<'_>] = &[
+            (&self.lock_timeout, Type::TEXT),
+            (&hold.election.as_str(), Type::TEXT),
+            (&process_id(hold.session), Type::INT8),
+            (&i64::from(hold.session.number), Type::INT8),
+            (&token_to_sql(hold.token), Type::INT8),
+            (&successor, Type::TEXT),
+            (&reservation_ms, Type::INT8),
+        ];
+        let notify_params: &[SqlParam<'_>] =
+            &[(&self.sql.channel, Type::TEXT), (&names, Type::TEXT_ARRAY)];
         // Send `NOTIFY` right afterwards in its own transaction. Inside the release it would make
         // all releases in the database wait for each other's fsync.
-        let (released, _) = self
-            .general_client
-            .query_pair(
-                (
-                    &self.sql.release,
-                    &[
-                        (&self.lock_timeout, Type::TEXT),
-                        (&hold.election.as_str(), Type::TEXT),
-                        (&process_id(hold.session), Type::INT8),
-                        (&i64::from(hold.session.number), Type::INT8),
-                        (&token_to_sql(hold.token), Type::INT8),
-                        (&successor, Type::TEXT),
-                        (&reservation_ms, Type::INT8),
-                    ],
-                ),
-                (&self.sql.notify, &[(&self.sql.channel, Type::TEXT), (&names, Type::TEXT_ARRAY)]),
+        let released = self
+            .hedge(
+                RELEASE_HEDGE_DELAY,
+                || true,
+                |client| async move {
+                    let release = client.query_once(&self.sql.release, params, true);
+                    let notify = client.query_once(&self.sql.notify, notify_params, true);
+                    // `biased` ensures that the statements are sent in order.
+                    tokio::join!(biased; release, notify).0
+                },
             )
             .await;
         Ok(released?.first().is_some_and(|row| row.get("released")))
@@ -300,16 +312,29 @@ impl StoreState {
         self.release(Hold { session, election, token, ttl }, None).await.map(drop)
     }
 
+    /// Runs a statement on the slots table. A candidate sends one at a time: if the table is locked
+    /// and the server is full, a renewal waits for the timeout of each statement ahead of it.
+    async fn query_slots(
+        &self,
+        statement: &str,
+        params: &[SqlParam<'_>],
+    ) -> Result<Vec<Row>, QueryError> {
+        let _guard = if self.dialer.read_only { None } else { Some(self.slots_lock.lock().await) };
+        self.client.query(statement, params).await
+    }
+
     async fn has_slots_table(&self) -> Result<bool, StoreError> {
-        self.table_exists(&self.sql.slots_table)
-            .await
-            .map_err(|error| self.slots_error(error, &self.read_grant))
+        let params =
+            [(&self.lock_timeout as _, Type::TEXT), (&self.sql.slots_table as _, Type::TEXT)];
+        let rows = self.query_slots(include_str!("../sql/has_slots.sql"), &params).await;
+        let rows = rows.map_err(|error| self.slots_error(error, &self.read_grant))?;
+        Ok(rows.iter().any(|row| row.get("there")))
     }
 
     /// Version 0.1.0 did not create the slots table. Only a leader creates it.
     async fn ensure_slots_table(&self) -> Result<(), StoreError> {
         if !self.has_slots_table().await? {
-            let created = self.general_client.query(&self.sql.create_slots, &[]).await;
+            let created = self.client.query(&self.sql.create_slots, &[]).await;
             created.map_err(|error| self.slots_error(error, &self.write_grant))?;
         }
         Ok(())
@@ -318,8 +343,7 @@ impl StoreState {
     async fn take_slot(&self, slot: Slot) -> Result<Slot, StoreError> {
         self.ensure_slots_table().await?;
         let rows = self
-            .general_client
-            .query(
+            .query_slots(
                 &self.sql.take_slot,
                 &[
                     (&self.lock_timeout, Type::TEXT),
@@ -344,7 +368,7 @@ impl StoreState {
             return Ok(None);
         }
         let query = format!("SELECT slot, token FROM {} WHERE election = $1", self.sql.slots_table);
-        let rows = self.general_client.query(&query, &[(&key, Type::TEXT)]).await;
+        let rows = self.query_slots(&query, &[(&key, Type::TEXT)]).await;
         Ok(rows.map_err(|error| self.slots_error(error, &self.read_grant))?.pop())
     }
 
@@ -378,12 +402,12 @@ impl StoreState {
             return;
         }
         let store = Arc::clone(self);
-        tokio::spawn(async move {
+        self.dialer.runtime.spawn(async move {
             while let Some(batch) = store.next_batch() {
                 let names: Vec<_> = batch.iter().map(ElectionName::as_str).collect();
                 let channel = &store.sql.channel;
                 let params = [(channel as _, Type::TEXT), (&names as _, Type::TEXT_ARRAY)];
-                if let Err(error) = store.general_client.query(&store.sql.notify, &params).await {
+                if let Err(error) = store.client.query(&store.sql.notify, &params).await {
                     tracing::debug!(error = %error.error, "NOTIFY failed; observers fall back to polling");
                 }
             }
@@ -398,6 +422,13 @@ impl StoreState {
     }
 }
 
+impl Postgres {
+    pub(crate) fn new(state: Arc<StoreState>) -> Self {
+        let hints = state.dialer.hints.subscribe();
+        Self(state, hints)
+    }
+}
+
 impl Backend for Postgres {
     fn capabilities(&self) -> &Capabilities {
         &self.0.capabilities
@@ -406,22 +437,27 @@ impl Backend for Postgres {
     fn open(&self, _session: SessionId, ttl: Ttl) -> Answer<'_, ()> {
         // Sessions are not stored: each row names its owner.
         Box::pin(async move {
-            let StoreState { renewal_client: renewals, sql, lock_timeout, .. } = &*self.0;
+            let StoreState { client, sql, lock_timeout, .. } = &*self.0;
             let params = [(lock_timeout as _, Type::TEXT), (&millis(ttl) as _, Type::INT8)];
-            Ok(renewals.query(&sql.open_session, &params).await.map(drop)?)
+            Ok(client.query(&sql.open_session, &params).await.map(drop)?)
         })
     }
 
     fn close(&self, session: SessionId) -> Answer<'_, ()> {
         Box::pin(async move {
-            let StoreState { general_client: work, sql, lock_timeout, .. } = &*self.0;
+            let StoreState { sql, lock_timeout, .. } = &*self.0;
             let params: &[SqlParam<'_>] = &[
                 (lock_timeout, Type::TEXT),
                 (&process_id(session), Type::INT8),
                 (&i64::from(session.number), Type::INT8),
                 (&sql.channel, Type::TEXT),
             ];
-            Ok(work.query(&sql.close_session, params).await.map(drop)?)
+            let closed = self.0.hedge(
+                RELEASE_HEDGE_DELAY,
+                || true,
+                |client| client.query(&sql.close_session, params),
+            );
+            Ok(closed.await.map(drop)?)
         })
     }
 
@@ -488,6 +524,6 @@ impl Backend for Postgres {
     fn unfollow(&self, _election: &ElectionName) {}
 
     fn changed(&self) -> Pin<Box<dyn Future<Output = Change> + Send + '_>> {
-        Box::pin(poll_fn(|cx| self.0.hints.lock().poll(cx)))
+        Box::pin(poll_fn(|cx| self.1.lock().poll(cx)))
     }
 }

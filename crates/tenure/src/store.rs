@@ -24,7 +24,7 @@
 //! | a channel of `tonic` to etcd | `connect_etcd(channel, "etcd://etcd")` |
 //! | a `PgPool` of sqlx | `connect(pool.connect_options().to_url_lossy().as_str())` |
 //!
-//! For PostgreSQL the elector deliberately opens two connections of its own, so that a renewal
+//! For PostgreSQL the elector deliberately opens a connection of its own, so that a renewal
 //! never waits for a pool that slow queries have exhausted.
 
 pub use tenure_core::{

@@ -2,6 +2,8 @@
 
 #[path = "postgres/clock.rs"]
 mod clock;
+#[path = "postgres/connections.rs"]
+mod connections;
 #[path = "postgres/forms.rs"]
 mod forms;
 #[path = "postgres/outage.rs"]

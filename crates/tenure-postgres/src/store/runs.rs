@@ -30,7 +30,7 @@ impl StoreState {
         let mut cursor = prefix.clone();
         loop {
             let params = [(&prefix as _, Type::TEXT), (&cursor as _, Type::TEXT)];
-            let rows = self.general_client.query(&query, &params).await;
+            let rows = self.query_slots(&query, &params).await;
             let rows = match rows.map_err(|error| self.slots_error(error, &self.read_grant)) {
                 // To a user who may read only the leases, any election may be a job.
                 Err(error @ StoreError::Refused { .. }) => {
@@ -60,7 +60,7 @@ impl StoreState {
             (&key as _, Type::TEXT),
             (&expected as _, Type::TEXT),
         ];
-        let rows = self.general_client.query(&self.sql.remove_run_record, &params).await;
+        let rows = self.query_slots(&self.sql.remove_run_record, &params).await;
         Ok(!rows.map_err(|error| self.slots_error(error, &self.write_grant))?.is_empty())
     }
 
@@ -79,7 +79,7 @@ impl StoreState {
             (&record as _, Type::TEXT),
             (&expected as _, Type::TEXT),
         ];
-        let rows = self.general_client.query(&self.sql.replace_run_record, &params).await;
+        let rows = self.query_slots(&self.sql.replace_run_record, &params).await;
         Ok(!rows.map_err(|error| self.slots_error(error, &self.write_grant))?.is_empty())
     }
 }

@@ -183,7 +183,9 @@ impl ServerState {
             CandidateStore::Quorum { endpoints, certificates, cluster } => {
                 (endpoints.clone(), certificates.clone(), *cluster)
             }
-            CandidateStore::Leases(url) => return builder.connect(url.expose()).await,
+            CandidateStore::Leases(url) => {
+                return builder.share_connections().connect(url.expose()).await;
+            }
         };
         let builder = certificates.map_or(builder.clone(), |files| builder.certificates(files));
         let builder = cluster.map_or(builder.clone(), |cluster| builder.cluster(cluster));

@@ -32,6 +32,7 @@ pub struct ElectorBuilder {
     drift: Drift,
     timeout: Duration,
     wait_for_store: bool,
+    share_connections: bool,
     pub(super) local_proof: bool,
     pub(super) read_only: bool,
     on_thread_start: Option<fn() -> std::io::Result<()>>,
@@ -52,6 +53,7 @@ impl Default for ElectorBuilder {
             drift: Drift::default(),
             timeout: Duration::from_secs(5),
             wait_for_store: false,
+            share_connections: false,
             local_proof: true,
             read_only: false,
             on_thread_start: None,
@@ -194,6 +196,14 @@ impl ElectorBuilder {
         Self { resume_ticket: Some(ticket), ..self.ttl(ticket.ttl.get()).local_proof(false) }
     }
 
+    /// For Tenure's HTTP API: on PostgreSQL, all such electors with the same URL share a small pool
+    /// of connections. Not for read-only electors.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn share_connections(self) -> Self {
+        Self { share_connections: true, ..self }
+    }
+
     /// Connects to the store that the URL names:
     ///
     /// | URL | store |
@@ -277,7 +287,8 @@ impl ElectorBuilder {
             let cluster = cluster.or(self.cluster);
             return Self { certificates, cluster, ..self }.reach(endpoints).await;
         }
-        self.start_with_store(url, None).await
+        let opener = StoreOpener::shared(&url).filter(|_| self.share_connections);
+        self.start_with_store(url, opener).await
     }
 
     /// Connects to a custom store, which may reuse any client that your program already has.

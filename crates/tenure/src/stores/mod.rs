@@ -7,7 +7,7 @@ mod mem;
 use std::sync::Arc;
 
 use core::{fmt, pin::Pin};
-use tenure_core::backend::{Backend, Connect, ConnectError, StoreProfile};
+use tenure_core::backend::{Backend, Connect, ConnectError, Guarantee, StoreProfile, StoreUrl};
 
 pub(crate) use file::Locks;
 pub(crate) use mem::MemStoreHandle;
@@ -32,6 +32,19 @@ type OpenFuture = Pin<Box<dyn Future<Output = Result<Arc<dyn Backend>, ConnectEr
 
 /// Connects to a custom store.
 pub(crate) struct StoreOpener(pub(crate) Box<dyn FnOnce(Connect) -> OpenFuture + Send>);
+
+impl StoreOpener {
+    /// Opens the store through this process's connection pool, if the store has one.
+    pub(crate) fn shared(url: &StoreUrl) -> Option<Self> {
+        match StoreProfile::of(url).feature {
+            #[cfg(has = "postgres")]
+            "postgres" => Some(Self(Box::new(|connect| {
+                Box::pin(async move { tenure_postgres::connect_shared(&connect).await })
+            }))),
+            _ => None,
+        }
+    }
+}
 
 impl fmt::Debug for StoreOpener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -69,11 +82,16 @@ pub(crate) async fn connect(
         }
         _ => open(&connect).await?.into(),
     };
-    let backend = &opened.backend;
+    let capabilities = opened.backend.capabilities();
     for name in required_guarantees.iter().flat_map(|names| names.split(',')) {
-        backend.capabilities().require(name).map_err(|reason| ConnectError::Unusable {
-            store: backend.capabilities().store.clone(),
-            why: format!("the URL requires {name}, but {reason}"),
+        capabilities.require(name).map_err(|reason| {
+            let store = capabilities.store.clone();
+            let why = format!("the URL requires {name}, but {reason}");
+            match (store.as_str(), name, &capabilities.pushed) {
+                // The server was too full for the test, which may pass later.
+                ("postgres", "push", Guarantee::If(_)) => ConnectError::Unavailable { store, why },
+                _ => ConnectError::Unusable { store, why },
+            }
         })?;
     }
     Ok(opened)

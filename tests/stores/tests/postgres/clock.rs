@@ -104,3 +104,29 @@ async fn backward_clock_jump_does_not_extend_waits() {
     let next = candidate(&server.url(), "waited", "b", TTL);
     assert_safe!(next.wait_for("elected").token > token);
 }
+
+/// `tenure cron` starts a new candidate, which cannot know of the jump, when it reads a vacancy.
+#[tokio::test]
+async fn reader_sees_no_early_vacancy_after_forward_clock_jump() {
+    let server = server();
+    let (backend, released) = super::connections::acquire(&server.url(), "released").await;
+    backend.release(released.clone(), None).await.expect("a release");
+    let (process, ttl) = (Incarnation::from_random(2), released.ttl);
+    let url = server.url().into();
+    let connect = Connect { url, process, ttl, timeout: TTL, only_looks: true };
+    let reader = tenure_postgres::connect(&connect).await.expect("a database");
+    let started_at = std::time::Instant::now();
+    let (_backend, hold) = super::connections::acquire(&server.url(), "held").await;
+    server.set_clock("+1h").expect("a clock");
+    loop {
+        let elections = vec![hold.election.clone(), released.election.clone()];
+        let states = reader.look(elections).await.expect("a response");
+        assert_eq!(states[1].holder, None);
+        if states[0].holder.is_none() {
+            break;
+        }
+        assert!(started_at.elapsed() < ttl.get() * 2, "the lease never ends");
+        tokio::time::sleep(TTL / 10).await;
+    }
+    assert_safe!(started_at.elapsed() >= ttl.get(), "vacant after {:?}", started_at.elapsed());
+}

@@ -1,0 +1,82 @@
+//! Keeps the main connection alive, and decides when a second one is needed.
+
+use std::{
+    pin::pin,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use tenure_core::backend::ConnectError;
+use tokio_postgres::Row;
+
+use super::StoreState;
+use crate::{error::QueryError, reconnect::ReconnectingClient, schema};
+
+/// Well below the idle timeouts of load balancers. It also limits the clock jump that can pass for
+/// drift to 50 ms.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
+
+impl StoreState {
+    /// Runs an idempotent request on the main connection. If it has no response after `delay` and
+    /// `should_hedge` agrees, also runs it on the spare connection. The first success wins.
+    pub(super) async fn hedge<'a, F: Future<Output = Result<Vec<Row>, QueryError>>>(
+        &'a self,
+        delay: Duration,
+        should_hedge: impl FnOnce() -> bool,
+        request: impl Fn(&'a ReconnectingClient) -> F,
+    ) -> F::Output {
+        let mut first = pin!(request(&self.client));
+        match tokio::time::timeout(delay, &mut first).await {
+            Ok(result) => return result,
+            Err(_) if !should_hedge() => return first.await,
+            Err(_) => {}
+        }
+        let mut second = pin!(request(&self.spare_client));
+        tokio::select! {
+            biased;
+            result = &mut first => if result.is_ok() { result } else { second.await.or(result) },
+            result = &mut second => if result.is_ok() { result } else { first.await },
+        }
+    }
+
+    pub(crate) fn start_heartbeat(self: &Arc<Self>) {
+        let state = Arc::downgrade(self);
+        tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(HEARTBEAT_INTERVAL).await;
+                let Some(state) = Weak::upgrade(&state) else { return };
+                state.spare_client.disconnect_if_idle(HEARTBEAT_INTERVAL / 2);
+                // A failure closes the connection, and the next statement reconnects.
+                let _ = state.sample_clock().await;
+            }
+        });
+    }
+
+    /// Reads the server's clock. It touches no table, so no lock can block it.
+    pub(crate) async fn sample_clock(&self) -> Result<(), ConnectError> {
+        let statement = "SELECT (extract(epoch FROM clock_timestamp()) * 1000000)::bigint \
+                         AS now_micros, 0::bigint AS longest_ms";
+        let sent_at = tenure_clock::now();
+        let rows = self.client.query_untracked(statement, &[]).await;
+        for row in rows.map_err(|error| schema::to_connect_error(&self.dialer, error))? {
+            self.check_clock(&row, sent_at);
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn warn_of_connection_usage(&self) {
+        // An administrator may have revoked access to the statistics.
+        let rows = self.client.query(include_str!("../../sql/connections.sql"), &[]).await;
+        let Some(row) = rows.unwrap_or_default().pop() else { return };
+        let connections: i64 = row.get("connections");
+        let max_connections: i64 = row.get("max_connections");
+        if connections * 2 > max_connections {
+            tracing::warn!(
+                connections,
+                max_connections,
+                "Tenure holds over half of the database server's connections; raise \
+                 max_connections or use PgBouncer: see docs/stores/postgres.md"
+            );
+        }
+    }
+}
