@@ -1,4 +1,4 @@
-//! Aliases for public names of release 0.1.2 that were renamed. A re-export is only hidden,
+//! Aliases for released public names that were renamed. A re-export is only hidden,
 //! because rustc ignores `#[deprecated]` on it.
 #![allow(deprecated, missing_docs)]
 
@@ -31,6 +31,21 @@ pub(crate) mod http {
     pub type LonePage = crate::http::StandalonePage;
     #[doc(hidden)]
     pub use crate::http::StoreAccess as Reach;
+}
+
+pub(crate) mod json {
+    use std::time::Duration;
+
+    use tenure_core::WallTime;
+    use tenure_quorum::wire::ElectionDetail;
+
+    #[doc(hidden)]
+    #[deprecated = "replaced by `history::endings`"]
+    pub fn witnessed(
+        detail: &ElectionDetail,
+    ) -> impl Iterator<Item = (WallTime, Option<Duration>)> {
+        crate::history::endings(detail).into_iter().map(|ending| (ending.led_until, ending.unknown))
+    }
 }
 
 pub(crate) mod metrics {
