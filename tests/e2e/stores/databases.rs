@@ -1,10 +1,16 @@
-//! Commands run by a PostgreSQL role with few privileges.
+//! Commands run by a PostgreSQL role with few privileges or connections.
 
-use std::sync::Arc;
+use std::{
+    io::{BufRead, BufReader, Write},
+    net::TcpStream,
+    process::Command,
+    sync::Arc,
+};
 
-use tenure_testkit::servers::Postgres;
+use tenure_testkit::servers::{Postgres, Server, free_port};
 
 use crate::support::{
+    TIMEOUT,
     command::assert_error,
     journal::Journal,
     process::{Process, program},
@@ -101,4 +107,30 @@ fn variables_meant_for_the_command_are_ignored_or_named() {
         run(&url, variable, value).expect(125).assert_error(&[variable, parameter]);
         run(&format!("{url}&{parameter}"), variable, value).expect(0);
     }
+}
+
+/// Regression: each candidate took two connections, and nothing warned before the server was full.
+#[test]
+fn agent_shares_connections_and_commands_warn_above_half_of_them() {
+    let server = Postgres::start(&["max_connections=10"]).unwrap();
+    let warns = |args| tenure(args).url(&server.url()).run().err.contains("over half");
+    assert!(!warns("run job -- true"));
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_port().unwrap());
+    let mut agent = program();
+    agent.args(["agent", "--http", &format!("127.0.0.1:{port}"), "--url", &server.url()]);
+    let mut agent = Server::start(&mut agent, "tenure", &dir.path().join("log")).unwrap();
+    let probe = ["-sf", "--noproxy", "*", &format!("http://127.0.0.1:{port}/readyz")];
+    agent
+        .wait_until(|| Command::new("curl").args(probe).output().unwrap().status.success())
+        .unwrap();
+    let lead = |index| {
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let path = format!("/v1/elections/e{index}/candidates/a");
+        write!(stream, "PUT {path} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\n\r\n").unwrap();
+        assert!(BufReader::new(&stream).lines().any(|line| line.unwrap().contains("\"elected\"")));
+        stream
+    };
+    let _streams: Vec<_> = (0..20).map(lead).collect();
+    assert!(warns("run job -- true") && warns("doctor"));
 }

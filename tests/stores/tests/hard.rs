@@ -40,7 +40,7 @@ fn redis(dir: &Path) -> Redis {
     Redis::start(dir, &["save", "", "appendonly", "no"]).expect("Redis")
 }
 
-/// Allows two connections for each of two hundred candidates.
+/// Allows two hundred candidates to start at once, each with a second connection for its probe.
 fn postgres() -> Postgres {
     Postgres::start(&["max_connections=600"]).expect("PostgreSQL")
 }

@@ -1,0 +1,153 @@
+//! `cargo xtask bench postgres-load [jobs] [partitions] [agent] [handover]`: the connections
+//! that each load takes, and the time of a handover.
+//!
+//! `TENURE_PROGRAM` names other binaries, as absolute paths separated by colons.
+#![allow(clippy::unwrap_used, clippy::print_stdout)]
+
+use std::{
+    env, fs,
+    io::Write,
+    net::TcpStream,
+    path::{Path, PathBuf},
+    process::Command,
+    thread::sleep,
+    time::{Duration, Instant, SystemTime},
+};
+
+use rustix::process::Signal;
+use tenure_testkit::servers::{Postgres, Server, free_port};
+
+const REPLICAS: [&str; 3] = ["a", "b", "c"];
+const HANDOVERS: usize = 15;
+
+/// One program with its own database.
+struct Setup<'a> {
+    program: &'a Path,
+    server: Postgres,
+    dir: tempfile::TempDir,
+}
+
+impl<'a> Setup<'a> {
+    fn new(program: &'a Path) -> Self {
+        let settings = ["max_connections=400", "log_connections=on", "log_disconnections=on"];
+        let server = Postgres::start(&settings).unwrap();
+        server.sql("CREATE ROLE app LOGIN SUPERUSER").unwrap();
+        let setup = Self { program, server, dir: tempfile::tempdir().unwrap() };
+        assert!(setup.command("lock tables -q -- true").status().unwrap().success());
+        setup
+    }
+
+    fn command(&self, args: &str) -> Command {
+        let mut command = Command::new(self.program);
+        command.args(args.split(' ')).current_dir(&self.dir).env("XDG_STATE_HOME", self.dir.path());
+        command.env("TENURE_URL", self.server.url().replace("postgres@", "app@"));
+        command
+    }
+
+    fn start(&self, args: &str) -> Server {
+        Server::start(&mut self.command(args), "tenure", &self.dir.path().join("log")).unwrap()
+    }
+
+    /// Once the held leases meet the condition, prints the connections and stops the processes.
+    fn report(&self, load: &str, condition: &str, processes: &mut [Server]) {
+        let query = format!(
+            "SELECT {condition} FROM tenure_lease WHERE expires_at > now() AND election ~ '^work/[0-9]+$'"
+        );
+        let started_at = Instant::now();
+        while self.server.sql(&query).unwrap() != "t" {
+            assert!(started_at.elapsed().as_secs() < 150, "{}", processes[0].log_tail());
+            sleep(Duration::from_secs(1));
+        }
+        sleep(Duration::from_secs(15));
+        // Unlike sampling, the server's log misses no peak.
+        let log =
+            PathBuf::from(self.server.sql("SHOW data_directory").unwrap()).with_file_name("log");
+        let (mut open, mut peak) = (0, 0);
+        for line in
+            fs::read_to_string(log).unwrap().lines().filter(|line| line.contains("user=app"))
+        {
+            open += i32::from(line.contains("connection authorized:"));
+            open -= i32::from(line.contains("disconnection:"));
+            peak = peak.max(open);
+        }
+        println!("{}: {load}: {open} connections, {peak} at the peak", self.program.display());
+        processes.iter().for_each(|process| process.signal(Signal::TERM));
+        processes.iter_mut().for_each(Server::stop);
+    }
+
+    fn jobs(&self) {
+        let entry = |job| format!("# tenure: work/{job} --drain-timeout 1s\n* * * * * sleep 55\n");
+        fs::write(self.dir.path().join("crontab"), (0..40).map(entry).collect::<String>()).unwrap();
+        self.report("40 jobs", "count(*) = 40", &mut REPLICAS.map(|_| self.start("cron crontab")));
+    }
+
+    fn partitions(&self) {
+        let start =
+            |id| self.start(&format!("run work --partitions 60 --id {id} --forever -- sleep 600"));
+        let condition = "count(*) = 60 AND count(DISTINCT candidate) = 3";
+        self.report("60 partitions", condition, &mut REPLICAS.map(start));
+    }
+
+    fn agent(&self) {
+        let port = free_port().unwrap();
+        let mut agent = self.start(&format!("agent --http 127.0.0.1:{port}"));
+        let probe = ["-sf", "--noproxy", "*", &format!("http://127.0.0.1:{port}/readyz")];
+        agent
+            .wait_until(|| Command::new("curl").args(probe).output().unwrap().status.success())
+            .unwrap();
+        let contend = |index| {
+            let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+            let path = format!("/v1/elections/work%2F{index}/candidates/a");
+            write!(stream, "PUT {path} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\n\r\n").unwrap();
+            stream
+        };
+        let _streams: Vec<_> = (0..50).map(contend).collect();
+        self.report("50 candidates", "count(*) = 50", &mut [agent]);
+    }
+
+    /// The time from SIGTERM for a leader until its standby's command runs.
+    fn handover(&self) -> Duration {
+        let script = "date +%s%N >next; mv next started; exec sleep 600";
+        fs::write(self.dir.path().join("service"), script).unwrap();
+        let started = self.dir.path().join("started");
+        let mut leader = self.start("run work --id a -- sh service");
+        leader.wait_until(|| fs::remove_file(&started).is_ok()).unwrap();
+        let mut standby = self.start("run work --id b -- sh service");
+        sleep(Duration::from_secs(1));
+        let stopped_at = SystemTime::UNIX_EPOCH.elapsed().unwrap();
+        leader.stop();
+        standby.wait_until(|| started.exists()).unwrap();
+        standby.stop();
+        let started_at = fs::read_to_string(&started).unwrap().trim().parse().unwrap();
+        fs::remove_file(started).unwrap();
+        Duration::from_nanos(started_at).saturating_sub(stopped_at)
+    }
+}
+
+fn main() {
+    let programs = env::var_os("TENURE_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_tenure").into());
+    let programs: Vec<_> = env::split_paths(&programs).collect();
+    let mut scenarios: Vec<_> = env::args().skip(1).filter(|arg| arg != "--bench").collect();
+    if scenarios.is_empty() {
+        scenarios = ["jobs", "partitions", "agent", "handover"].map(String::from).into();
+    }
+    for scenario in scenarios {
+        let setups = programs.iter().map(|program| Setup::new(program));
+        match scenario.as_str() {
+            "jobs" => setups.for_each(|setup| setup.jobs()),
+            "partitions" => setups.for_each(|setup| setup.partitions()),
+            "agent" => setups.for_each(|setup| setup.agent()),
+            "handover" => {
+                let mut results: Vec<_> = setups.map(|setup| (setup, Vec::new())).collect();
+                for _ in 0..HANDOVERS {
+                    results.iter_mut().for_each(|(setup, times)| times.push(setup.handover()));
+                }
+                for (setup, mut times) in results {
+                    times.sort_unstable();
+                    println!("{}: handover: {:.0?}", setup.program.display(), times[HANDOVERS / 2]);
+                }
+            }
+            other => panic!("unknown scenario {other}: use jobs, partitions, agent or handover"),
+        }
+    }
+}
