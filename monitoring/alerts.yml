@@ -69,10 +69,11 @@ groups:
   - name: tenure-work
     rules:
       - alert: JobFailed
-        # The job has not failed while --attempts is still retrying the slot.
+        # The job has not failed while --attempts is still retrying the slot, unless it timed out.
         expr: >-
-          max by (job, election, result) (tenure_job_last_result{result=~"failed|timed_out|lost"})
+          max by (job, election, result) (tenure_job_last_result{result=~"failed|lost"})
           unless on (job, election) (tenure_job_attempt > 1 and tenure_job_running_seconds)
+          or max by (job, election, result) (tenure_job_last_result{result="timed_out"})
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -86,7 +87,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.election }} is overdue by {{ $value | humanizeDuration }}"
-          description: "No run has succeeded within --expect-every. See whether one hangs, or none was started: tenure jobs {{ $labels.election }}"
+          description: "No run has succeeded within --expect-every, or a wrong clock dated one in the future. See whether one hangs, or none was started: tenure jobs {{ $labels.election }}"
       - alert: ServiceRestarting
         # A single crash counts for one minute, so it does not fire. The range spans the handovers of a crash loop.
         expr: max by (job, election) (max_over_time(tenure_service_restarting[1m])) == 1

@@ -375,13 +375,17 @@ tests:
               summary: The certificate of client web ends in 1d 0h 0m 0s
               description: "Every service that uses it then stops. Issue another certificate, and copy it to their hosts: tenure certs issue --renew --client web"
 
-  - name: a failed job alerts, unless another attempt at its slot is running
+  - name: a failed job alerts, unless another attempt is running and the last did not time out
     interval: 5s
     input_series:
       - series: 'tenure_job_last_result{job="t", instance="n1", election="good", result="succeeded"}'
         values: '1x40'
       - series: 'tenure_job_last_result{job="t", instance="n1", election="bad", result="timed_out"}'
         values: '1x40'
+      - series: 'tenure_job_attempt{job="t", instance="n1", election="bad"}'
+        values: '2x40'
+      - series: 'tenure_job_running_seconds{job="t", instance="n1", election="bad"}'
+        values: '0+5x40'
       - series: 'tenure_job_last_result{job="t", instance="n1", election="retried", result="failed"}'
         values: '1x40'
       - series: 'tenure_job_attempt{job="t", instance="n1", election="retried"}'
@@ -412,7 +416,7 @@ tests:
           - exp_labels: {severity: critical, job: t, election: a}
             exp_annotations:
               summary: a is overdue by 2m 0s
-              description: "No run has succeeded within --expect-every. See whether one hangs, or none was started: tenure jobs a"
+              description: "No run has succeeded within --expect-every, or a wrong clock dated one in the future. See whether one hangs, or none was started: tenure jobs a"
 
   - name: a crash loop alerts through its hand-overs, and a single crash does not
     interval: 15s

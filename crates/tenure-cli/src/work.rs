@@ -96,8 +96,21 @@ fn job(job: &Job, now: WallTime) -> String {
     let Some(run) = summary_run(job) else { return String::from("no runs") };
     let is_overdue = job.health(now) == JobHealth::Overdue;
     let prefix = if is_overdue { "overdue, " } else { "" };
+    if let Some(future) = job.future_run(now) {
+        let at = time::rfc3339(future.ended.unwrap_or(future.started));
+        return format!(
+            "{prefix}{} in the future, at {at} (see tenure explain slot)",
+            future.result
+        );
+    }
     let text = match run.result {
-        RunResult::Running => format!("{prefix}running for {}", time::span(now.since(run.started))),
+        RunResult::Running => {
+            let elapsed = time::span(now.since(run.started));
+            match job.failed_run() {
+                Some(failed) => format!("{}, running again for {elapsed}", failed.result),
+                None => format!("{prefix}running for {elapsed}"),
+            }
+        }
         RunResult::Succeeded if is_overdue => {
             format!("{prefix}last success {}", format_age(run, now))
         }

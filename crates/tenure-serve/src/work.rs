@@ -171,6 +171,7 @@ fn job_summary(job: &Job, now: WallTime) -> Value {
         "missed_ticks": job.missed_ticks(),
         "gaps": gaps.collect::<Value>(),
         "overdue_at": job.overdue_at().map(rfc3339),
+        "has_future_run": job.future_run(now).is_some(),
     })
 }
 

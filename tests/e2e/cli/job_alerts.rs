@@ -11,7 +11,7 @@ use tokio::{runtime::Builder, task::JoinSet};
 
 use super::work_views::one_node;
 use crate::support::{
-    DEMO,
+    Cluster, DEMO,
     browser::Browser,
     prometheus::poll_until,
     web::HttpClient,
@@ -93,6 +93,46 @@ fn failed_job_outlasts_a_backfill_a_service_and_a_lock() {
     cluster.tenure("lock nightly -- true").ok();
     poll_until("the vacancy is normal", || (!is_leaderless()).then_some(()));
     assert_failed();
+}
+
+/// Asserts that every view of a node shows a problem with the job `poll`, in these words.
+fn assert_views_report(cluster: &Cluster, words: &str) {
+    cluster.tenure("check poll").run().expect(2);
+    for command in ["check poll", "jobs", "jobs poll", "ls", "status poll"] {
+        let text = cluster.tenure(command).run().out;
+        assert!(text.contains(words), "{command}: {text}");
+    }
+    let web = HttpClient::of(cluster, "n1");
+    assert_eq!(web.get("/v1/jobs/poll").ok()["problem"], true);
+    Browser::open(&web.url("/#/jobs")).wait_for_text(words);
+}
+
+/// Regression: the job had "succeeded 0 s ago" until that date.
+#[test]
+fn every_view_reports_a_run_in_the_future() {
+    let cluster = one_node();
+    let postdate = |run: &mut Run| {
+        run.started = run.started.after(Duration::from_secs(86_400));
+        run.ended = Some(run.started);
+    };
+    record_runs(&cluster.url(), &["poll"], Deadline::Never, postdate).unwrap();
+    assert_views_report(&cluster, "in the future");
+    let metrics = HttpClient::of(&cluster, "n1").get("/metrics").text;
+    let series = r#"tenure_job_overdue_timestamp_seconds{election="poll"} "#;
+    let overdue_at = metrics.lines().find_map(|line| line.strip_prefix(series)?.parse().ok());
+    let now = Duration::from_micros(clock::wall_time().as_micros());
+    assert!(Duration::from_secs_f64(overdue_at.unwrap()) < now, "{metrics}");
+}
+
+/// Regression: a job whose runs timed out back to back was "running", and so healthy.
+#[test]
+fn every_view_reports_a_timeout_during_the_next_run() {
+    let cluster = one_node();
+    cluster.tenure("run poll --once-per v1 --time-limit 1s -- sleep 600").run().expect(118);
+    let args = format!("--url {} --once-per v2", cluster.url());
+    let next = Wrapper::spawn(cluster.path(), &cluster.journal, "w", "poll", &args, SLEEPER);
+    next.wait_for_output("runs");
+    assert_views_report(&cluster, "running again");
 }
 
 #[test]

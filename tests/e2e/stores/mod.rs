@@ -7,3 +7,4 @@ pub(crate) mod kubernetes;
 mod maintenance;
 pub(crate) mod outages;
 mod sentinel;
+mod wrong_clock;

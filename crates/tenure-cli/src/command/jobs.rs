@@ -187,6 +187,12 @@ fn jobs_table(
                 .to_vec();
         };
         let result = match job.health(now) {
+            JobHealth::Overdue if job.future_run(now).is_some() => {
+                styler.bad("overdue, ran in the future")
+            }
+            JobHealth::Failed if run.result == RunResult::Running => {
+                styler.bad("failed, running again")
+            }
             JobHealth::Overdue if run.result == RunResult::Running => {
                 styler.bad("overdue, running")
             }
@@ -264,7 +270,11 @@ fn duration(run: &Run, now: WallTime) -> String {
 }
 
 fn last_success(job: &Job, now: WallTime) -> String {
-    job.last_success().map_or_else(|| String::from("never"), |run| work::format_age(run, now))
+    match job.last_success() {
+        None => String::from("never"),
+        run if run == job.future_run(now) => String::from("in the future"),
+        Some(run) => work::format_age(run, now),
+    }
 }
 
 #[cfg(test)]

@@ -10,6 +10,9 @@ use super::{
 };
 use crate::{Token, Value, WallTime};
 
+/// How far a host's clock may be ahead of a reader's before its runs count as in the future.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
+
 /// The result of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -228,9 +231,10 @@ pub(super) fn truncate_text(text: &str) -> Value {
 /// Whether a job needs attention. Problems sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum JobHealth {
-    /// The last run failed, timed out or was lost.
+    /// The last finished run failed, timed out or was lost: see [`Job::failed_run`].
     Failed,
-    /// There was no success for longer than expected. A run that hangs is overdue, too.
+    /// There was no success for longer than expected. A run that hangs is overdue, too, and so is
+    /// a job with a [run in the future](Job::future_run).
     Overdue,
     /// A run is in progress.
     Running,
@@ -306,7 +310,7 @@ impl Job {
         self.runs.last()
     }
 
-    /// The latest run that is not a backfill. It decides the job's health.
+    /// The latest run that is not a backfill.
     #[must_use]
     pub fn last_regular_run(&self) -> Option<&Run> {
         self.runs.iter().rfind(|run| !run.is_backfill)
@@ -339,20 +343,48 @@ impl Job {
         Some(counted_from.after(self.expect_every?))
     }
 
-    /// Whether [`Job::overdue_at`] has passed.
+    /// The latest run or success, if it is dated over a minute after `now`. Some clock is or was
+    /// wrong, so the run's slot may block all others, and [`Job::overdue_at`] is meaningless.
+    #[must_use]
+    pub fn future_run(&self, now: WallTime) -> Option<&Run> {
+        let mut runs = self.last_regular_run().into_iter().chain(self.last_success());
+        runs.find(|run| run.ended.unwrap_or(run.started).since(now) > MAX_CLOCK_SKEW)
+    }
+
+    /// [`Job::overdue_at`], or a time that has passed if there is a [`Job::future_run`].
+    #[must_use]
+    pub fn effective_overdue_at(&self, now: WallTime) -> Option<WallTime> {
+        self.future_run(now).map(|_| now.before(MAX_CLOCK_SKEW)).or(self.overdue_at())
+    }
+
+    /// Whether [`Job::effective_overdue_at`] has passed.
     #[must_use]
     pub fn is_overdue(&self, now: WallTime) -> bool {
-        self.overdue_at().is_some_and(|at| now > at)
+        self.effective_overdue_at(now).is_some_and(|at| now > at)
+    }
+
+    /// The last finished run, if it did not succeed. It still counts during the next run, or a job
+    /// whose runs fail back to back would look healthy. Only a retry of its slot suspends it, and
+    /// not after a timeout: a job that hangs spends nearly all its time in such retries.
+    #[must_use]
+    pub fn failed_run(&self) -> Option<&Run> {
+        let last = self.last_regular_run()?;
+        let is_retrying = last.result == RunResult::Running && last.attempt > 1;
+        self.last_finished().filter(|run| match run.result {
+            RunResult::Running | RunResult::Succeeded => false,
+            RunResult::Failed(_) | RunResult::Lost => !is_retrying,
+            RunResult::TimedOut => true,
+        })
     }
 
     /// The job's health at `now`.
     #[must_use]
     pub fn health(&self, now: WallTime) -> JobHealth {
         match self.last_regular_run().map(|run| run.result) {
-            Some(RunResult::Failed(_) | RunResult::TimedOut | RunResult::Lost) => JobHealth::Failed,
+            _ if self.failed_run().is_some() => JobHealth::Failed,
             _ if self.is_overdue(now) => JobHealth::Overdue,
             Some(RunResult::Running) => JobHealth::Running,
-            Some(RunResult::Succeeded) | None => JobHealth::Succeeded,
+            _ => JobHealth::Succeeded,
         }
     }
 
@@ -364,7 +396,7 @@ impl Job {
     }
 
     /// Whether a truncated list must prefer this job: it is overdue, or its last result is a
-    /// failure. The alert for a failure lasts through the next run, unlike [`JobHealth::Failed`].
+    /// failure, even one that is being retried.
     #[must_use]
     pub fn may_alert(&self, now: WallTime) -> bool {
         self.is_overdue(now)

@@ -67,7 +67,7 @@ fn health_follows_the_last_run_and_the_time_since_the_last_success() {
     let succeeded = job([report(1, RunResult::Succeeded)]);
     assert_eq!(succeeded.health(hours(3)), JobHealth::Succeeded);
     assert_eq!(succeeded.health(hours(4)), JobHealth::Overdue);
-    let hanging = job([report(1, FAILED), report(2, RunResult::Running)]);
+    let hanging = job([report(1, RunResult::Succeeded), report(2, RunResult::Running)]);
     assert_eq!(hanging.health(hours(3)), JobHealth::Running);
     assert_eq!(hanging.health(hours(4)), JobHealth::Overdue);
     for result in [FAILED, RunResult::TimedOut, RunResult::Lost] {
@@ -78,6 +78,37 @@ fn health_follows_the_last_run_and_the_time_since_the_last_success() {
 
 fn run(token: u64, result: RunResult) -> Run {
     report(token, result).run().cloned().expect("a run was reported")
+}
+
+#[test]
+fn failure_lasts_through_the_next_run_unless_that_is_a_retry() {
+    for (result, attempt, expected) in [
+        (FAILED, 1, JobHealth::Failed),
+        (FAILED, 2, JobHealth::Running),
+        (RunResult::Lost, 1, JobHealth::Failed),
+        (RunResult::Lost, 2, JobHealth::Running),
+        (RunResult::TimedOut, 1, JobHealth::Failed),
+        (RunResult::TimedOut, 2, JobHealth::Failed),
+    ] {
+        let run = Run { attempt, ..run(2, RunResult::Running) };
+        let job = job([report(1, result), WorkReport::Run { run, expect_every: None }]);
+        assert_eq!(job.summary().health(hours(2)), expected, "{result}, attempt {attempt}");
+    }
+}
+
+#[test]
+fn run_in_the_future_is_overdue_even_without_a_deadline() {
+    for result in [RunResult::Running, RunResult::Succeeded] {
+        let ahead = WorkReport::Run { run: run(9, result), expect_every: None };
+        let blocked = job([ahead.clone()]);
+        assert_eq!(blocked.health(hours(1)), JobHealth::Overdue);
+        assert!(blocked.may_alert(hours(1)));
+        assert!(!blocked.is_overdue(hours(9).before(Duration::from_secs(60))), "ordinary skew");
+
+        let run = Run { token: Token::new(10), ..run(1, RunResult::Succeeded) };
+        let repaired = job([ahead, WorkReport::Run { run, expect_every: None }]);
+        assert_eq!(repaired.health(hours(1)), JobHealth::Succeeded);
+    }
 }
 
 #[test]

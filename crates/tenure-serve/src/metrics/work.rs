@@ -145,7 +145,7 @@ impl WorkMetrics {
         self.missed_ticks.get_or_create(&labels(name)).inc_by(job.missed_ticks());
         let since_epoch = |at: WallTime| at.since(WallTime::default());
         set(&self.last_success, job.last_success().and_then(|run| run.ended).map(since_epoch));
-        set(&self.overdue_at, job.overdue_at().map(since_epoch));
+        set(&self.overdue_at, job.effective_overdue_at(now).map(since_epoch));
         if let Some(run) = job.last_finished() {
             set_one(&self.last_result, name, "result", run.result.as_str());
             set(&self.last_duration, run.duration(now));

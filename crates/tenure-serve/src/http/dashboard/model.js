@@ -36,7 +36,7 @@
 /**
  * @typedef {{
  *   election: string, state: 'failed' | 'overdue' | 'running' | 'succeeded' | 'unreadable', problem: boolean, paused?: boolean, error?: string,
- *   last_run?: Run | null, backfill?: Run | null, last_success?: Run | null, expect_every_ms?: number | null, overdue_at?: string | null,
+ *   last_run?: Run | null, backfill?: Run | null, last_success?: Run | null, expect_every_ms?: number | null, overdue_at?: string | null, has_future_run?: boolean,
  *   missed_ticks?: number, gaps?: { first: string, last: string, count: number }[],
  * }} Job
  */

@@ -37,11 +37,15 @@ const describe = (run) => `${new Date(run.started).toLocaleString()} on ${run.ho
 const ago = (run) => (run ? el('span', {}, elapsed(run.ended ?? run.started), ' ago') : 'never');
 
 /** @param {Job} job */
+const lastSuccess = (job) => (job.has_future_run && job.last_success ? new Date(job.last_success.started).toLocaleString() : ago(job.last_success));
+
+/** @param {Job} job */
 function jobState(job) {
   const run = job.last_run;
   if (!run) return el('span', { class: 'bad', title: job.error }, '✕ unreadable run record');
+  if (job.has_future_run) return el('span', { class: 'bad', title: 'A clock is or was wrong: see tenure explain slot' }, `▲ ${job.state}, ran in the future`);
   if (job.state === 'overdue') return el('span', { class: 'bad' }, '▲ overdue by ', elapsed(job.overdue_at ?? ''), run.result === 'running' && ', still running');
-  if (job.state === 'failed') return el('span', { class: 'bad' }, `✕ ${resultText(run)}`);
+  if (job.state === 'failed') return el('span', { class: 'bad' }, run.result === 'running' ? '✕ failed, running again' : `✕ ${resultText(run)}`);
   return job.state === 'running' ? el('span', {}, '▸ running for ', elapsed(run.started)) : el('span', { class: 'quiet' }, run.result === 'succeeded' && '✓ ', resultText(run));
 }
 
@@ -103,7 +107,7 @@ export function jobsPage(loadRuns) {
     return { kind: job.problem ? 'ill' : undefined, cells: [
       el('a', { href: electionUrl(job.election), title: job.election }, job.election), el('span', {}, jobState(job), !!job.missed_ticks && `, ${job.missed_ticks} missed`, job.paused && ', paused'),
       runs.length > 0 && el('div', { class: 'history' }, durationBars(runs).chart, runCells(job.election)),
-      run?.host ?? '–', run ? timestamp(run.started) : '–', formatDuration(run?.duration_ms), run ? ago(job.last_success) : '–',
+      run?.host ?? '–', run ? timestamp(run.started) : '–', formatDuration(run?.duration_ms), run ? lastSuccess(job) : '–',
     ] };
   });
   return [title,
@@ -114,7 +118,7 @@ export function jobsPage(loadRuns) {
 }
 
 /** @param {Job} job */
-export const jobStats = (job) => [stat('Last success', ago(job.last_success)), job.expect_every_ms != null && stat('Expected every', formatDuration(job.expect_every_ms)),
+export const jobStats = (job) => [stat('Last success', lastSuccess(job)), job.expect_every_ms != null && stat('Expected every', formatDuration(job.expect_every_ms)),
   !!job.missed_ticks && stat('Missed ticks', job.missed_ticks)];
 
 /** The part of an election's page that shows its runs. @param {string} name */
