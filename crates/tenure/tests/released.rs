@@ -359,3 +359,9 @@ mod v0_1_3;
 #[rustfmt::skip]
 #[path = "released/released-0.1.4.rs"]
 mod v0_1_4;
+
+#[cfg(all(feature = "cron", feature = "quorum", target_os = "linux"))]
+#[allow(warnings, unused, deprecated, unreachable_patterns, clippy::all, clippy::pedantic)]
+#[rustfmt::skip]
+#[path = "released/released-0.1.5.rs"]
+mod v0_1_5;

@@ -34,6 +34,8 @@ until_it_works() {
 }
 # Since 0.1.4, which also brought reasons in run records and pending tokens in fence files.
 has_reruns() { [[ $("$tenure" run --help) == *--rerun* ]]; }
+# Since 0.1.5, which also brought cluster version 6, the causes of gaps, and eligibility in seats.
+has_cron() { "$tenure" cron --help &>/dev/null; }
 archive() { tar --owner=0 --group=0 -Sczf "$out/$1.tar.gz" "${@:2}"; }
 
 # Notes a command's exit code and output. The tests repeat the commands of a store in reverse order,
@@ -58,6 +60,22 @@ run_jobs() {
     note run nightly --once-per 2026-12-16 -- false
     note run nightly --once-per 2026-12-17 -- false
     if "$tenure" jobs --help &>/dev/null; then record_runs; fi
+    if has_cron; then record_ticks; fi
+}
+
+# Creates a run record with a schedule and missed ticks.
+record_ticks() {
+    printf '%s\n' CRON_TZ=Europe/Berlin '# tenure: poll --expect-every 36500d' '@every 2s touch ticked' >crontab
+    for pause in 0 5; do
+        sleep $pause
+        rm -f ticked
+        "$tenure" cron crontab &
+        until_it_works test -e ticked
+        kill $!
+        wait $!
+    done
+    note jobs poll
+    jq -e '.missed_ticks > 0' output >/dev/null
 }
 
 # Creates run records, which exist since 0.1.3, with every final result and a deadline.
@@ -124,6 +142,17 @@ wait $! || true
 # Clients remember a cluster only at an address that does not look like loopback.
 "$tenure" run remembered -u tenure://127.1:27401 -- true
 [[ ! -d state/tenure/clusters ]] || archive clusters -C state tenure/clusters
+if has_cron; then
+    # A tenure that ended with a cause, and a seat with a set of eligible partitions.
+    "$tenure" run crashed --on-promote false -- sleep 600 || true
+    "$tenure" run crashed -- true
+    note history crashed
+    "$tenure" run shards --partitions 2 --settle 0s --eligible-check true -- sh -c 'touch sharded; exec sleep 600' &
+    until_it_works test -e sharded
+    kill $!
+    wait $! || true
+    note history shards/seat/0
+fi
 for election in billing nightly failed paused banned; do
     note history $election
     note status $election

@@ -50,7 +50,7 @@ record_rust() {
     cat "$work/new" >>"$file"
     grep -q "mod $module;" released.rs || cat >>released.rs <<RUST
 
-#[cfg(all(feature = "quorum", target_os = "linux"))]
+#[cfg(all(feature = "cron", feature = "quorum", target_os = "linux"))]
 #[allow(warnings, unused, deprecated, unreachable_patterns, clippy::all, clippy::pedantic)]
 #[rustfmt::skip]
 #[path = "$file"]

@@ -11,8 +11,10 @@ from __future__ import annotations
 
 import json
 import re
+import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -32,6 +34,21 @@ V0_1_2 = (0, 1, 2)
 # Added run records and the state of services.
 V0_1_3 = (0, 1, 3)
 V0_1_4 = (0, 1, 4)
+# Added crontabs, missed ticks and eligibility.
+V0_1_5 = (0, 1, 5)
+
+CRONTAB = r"""
+SHELL=/bin/sh
+GREETING = "good morning"
+CRON_TZ=Europe/Berlin
+
+# tenure: team/weekdays --time-limit 2h --attempts 3 --expect-every 4d
+*/20 3-5,22 * jan-nov mon-fri  date +\%F >/dev/null
+
+# An ordinary comment.
+# tenure: yearly --ttl 60s
+@yearly  env >cron.env; test "$GREETING" = "good morning"
+"""
 
 
 def schema_facts(document: Any, schema: Any, path: str) -> Iterator[str]:
@@ -257,6 +274,48 @@ def reruns(scene: Recorder) -> None:
     scene.run("forget report --yes --url file://{files}")
 
 
+def crontabs(scene: Recorder) -> None:
+    (scene.directory / "crontab").write_text(CRONTAB)
+    (scene.directory / "invalid").write_text("# tenure: job\n61 * * * * true\n")
+    for arguments in ("crontab --dry-run", "invalid --dry-run", "crontab --rerun missing"):
+        scene.run(f"cron {arguments}")
+    output, _ = scene.spawn("cron crontab --dry-run", stderr=subprocess.DEVNULL).communicate()
+    for job in json.loads(output)["jobs"]:
+        scene.add(f"crontab {job['election']}", (f"{key} ={job[key]}" for key in ("schedule", "zone", "command")))
+    scene.run("cron crontab --rerun yearly 2020-01-01")
+    record_environment(scene, "cron.env")
+    scene.add("cron.env", re.findall(r"^TENURE_SLOT=.*", (scene.directory / "cron.env").read_text(), re.MULTILINE))
+
+
+def missed_ticks(scene: Recorder) -> None:
+    (scene.directory / "ticks").write_text(f"CRON_TZ=UTC\n# tenure: poll {TTL}\n@every 2s true\n")
+    # The pause outlasts two ticks.
+    for pause in (0, 5):
+        time.sleep(pause)
+        process = scene.spawn("cron ticks --url file://{files}", stderr=subprocess.PIPE)
+        assert process.stderr
+        events = Events(scene, "cron", process.stderr)
+        for event in ("child_started", "child_exited"):
+            events.expect(event)
+        process.terminate()
+        scene.add("cron", [f"exit {process.wait()}"])
+    scene.run("jobs poll --url file://{files}")
+    # With another fingerprint, the same schedule would count as new after an upgrade.
+    scene.add("poll.runs", re.findall(r'"schedule":\d+', (scene.directory / "files/poll.runs").read_text()))
+
+
+def eligibility(scene: Recorder) -> None:
+    (scene.directory / "in-sync").write_text('#!/bin/sh\ntest "$TENURE_PARTITION" = 1\n')
+    (scene.directory / "in-sync").chmod(0o700)
+    arguments = f"run synced --partitions 2 --settle 0s {TTL} --eligible-check ./in-sync --events-fd 1"
+    process, events = scene.start("eligibility", arguments, "sleep", "600")
+    events.expect("ineligible", partitions=[0])
+    # Instances of different releases read this value from each other's seats.
+    scene.wait_for_body("{node}/v1/elections?prefix=synced", "weight=1 max=1 eligible=02")
+    process.terminate()
+    process.wait()
+
+
 def service(scene: Recorder, version: Version) -> None:
     scene.placeholders.update(service=free_address(), api=free_address())
     arguments = f"run service --id a {TTL} --listen {{api}} --events-fd 1 --on-demote ./hook"
@@ -408,7 +467,12 @@ def play(scene: Recorder, version: Version) -> None:
         agent(scene, version)
     if version >= V0_1_1:
         node_routes(scene)
+    if version >= V0_1_5:
+        crontabs(scene)
+        eligibility(scene)
     cluster(scene, version)
+    if version >= V0_1_5:
+        missed_ticks(scene)
 
 
 def main(program: str, version: str = "999") -> None:
