@@ -104,7 +104,7 @@ pub fn components() -> Outcome {
     Ok(())
 }
 
-/// A cargo subcommand from conda-forge. Building one takes up to ten minutes on two cores.
+/// A cargo subcommand, from conda-forge if possible. Building one takes up to ten minutes on two cores.
 struct CargoTool {
     subcommand: &'static str,
     version: &'static str,
@@ -117,6 +117,9 @@ const DENY: CargoTool =
     CargoTool { subcommand: "deny", version: "0.19.0", purpose: "the check of dependencies" };
 const MUTANTS: CargoTool =
     CargoTool { subcommand: "mutants", version: "27.1.0", purpose: "mutation testing" };
+/// Must support the toolchain's format of rustdoc JSON.
+const SEMVER_CHECKS: CargoTool =
+    CargoTool { subcommand: "semver-checks", version: "0.51.0", purpose: "the check of the API" };
 
 impl CargoTool {
     fn prefix(&self) -> PathBuf {
@@ -136,6 +139,29 @@ impl CargoTool {
             ))
         })
     }
+
+    /// The same from source. The tool runs rarely, so it is built unoptimised.
+    fn build(&self) -> Outcome {
+        let Self { subcommand, version, purpose } = self;
+        if succeeds(cargo().args([subcommand, "--version"]).stdin(Stdio::null())) {
+            return Ok(());
+        }
+        let package = format!("cargo-{subcommand}@{version}");
+        println!("    building {package} in {}: {purpose}", self.prefix().display());
+        let mut install = cargo();
+        install.args(["install", "--locked", "--debug", &package, "--root"]).arg(self.prefix());
+        // The tool's own manifest may ask for optimised dependencies.
+        install.args(["--config", r#"profile.dev.package."*".opt-level=0"#]);
+        install.env("CARGO_PROFILE_DEV_DEBUG", "false").env("CARGO_INCREMENTAL", "0");
+        if install.status().is_ok_and(|status| status.success()) {
+            return Ok(());
+        }
+        Err(Failure::new(
+            format!("cannot install {package}"),
+            "cargo failed; see above",
+            format!("run `cargo install --locked cargo-{subcommand}`"),
+        ))
+    }
 }
 
 /// Ensures that `cargo nextest` is installed. It gives each test its own process, a timeout and
@@ -149,23 +175,14 @@ pub fn cargo_deny() -> Outcome {
     DENY.install()
 }
 
-/// Ensures that `cargo mutants` is installed. It mostly waits for cargo, so it is built unoptimised.
+/// Ensures that `cargo mutants` is installed.
 pub fn cargo_mutants() -> Outcome {
-    if succeeds(cargo().args(["mutants", "--version"]).stdin(Stdio::null())) {
-        return Ok(());
-    }
-    let package = format!("cargo-mutants@{}", MUTANTS.version);
-    println!("    building {package} in {}: {}", MUTANTS.prefix().display(), MUTANTS.purpose);
-    let mut install = cargo();
-    install.args(["install", "--locked", "--debug", &package, "--root"]).arg(MUTANTS.prefix());
-    if install.status().is_ok_and(|status| status.success()) {
-        return Ok(());
-    }
-    Err(Failure::new(
-        format!("cannot install {package}"),
-        "cargo failed; see above",
-        "run `cargo install --locked cargo-mutants`",
-    ))
+    MUTANTS.build()
+}
+
+/// Ensures that `cargo semver-checks` is installed.
+pub fn cargo_semver_checks() -> Outcome {
+    SEMVER_CHECKS.build()
 }
 
 /// Installs ShellCheck and returns its path. The version is pinned, because each has new warnings.
@@ -489,7 +506,7 @@ pub fn cargo() -> Command {
     command.envs([NO_CLIENT_ENV]);
     let path = env::var_os("PATH").unwrap_or_default();
     let dirs = env::split_paths(&path)
-        .chain([NEXTEST, DENY, MUTANTS].map(|tool| tool.prefix().join("bin")));
+        .chain([NEXTEST, DENY, MUTANTS, SEMVER_CHECKS].map(|tool| tool.prefix().join("bin")));
     if let Ok(dirs) = env::join_paths(dirs) {
         command.env("PATH", dirs);
     }

@@ -33,7 +33,7 @@ enum Task {
     Setup,
     /// Check the repository's rules
     Tidy(tidy::TidyArgs),
-    /// Test a rolling upgrade from an earlier release, and the rollback
+    /// Test a rolling upgrade from an earlier release, and compare the libraries' API with it
     Released(released::ReleasedArgs),
     /// Run the simulator, with many seeds or one
     Sim(sim::SimArgs),
