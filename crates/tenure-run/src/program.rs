@@ -63,13 +63,17 @@ pub(crate) fn resolve_program(options: &Options) -> Result<Option<Program>, Star
         return Err((FAILED, failure));
     };
     let path = search_path(&options.child);
-    let resolve = |program: &Path| {
-        let file = locate(program, path.as_deref(), dir)
-            .map_err(|error| (launch::exit_code_for(&error), start_failure(program, &error)))?;
-        check_interpreter(&file, path.as_deref(), dir).map(|()| file)
-    };
-    let file = resolve(Path::new(name))?;
-    options.script.as_deref().map(resolve).transpose()?;
+    let program = Path::new(name);
+    let file = locate(program, path.as_deref(), dir)
+        .map_err(|error| (launch::exit_code_for(&error), start_failure(program, &error)))?;
+    check_interpreter(&file, path.as_deref(), dir)?;
+    if let Some(script) = &options.script {
+        let script = locate(script, None, dir).map_err(|error| {
+            let advice = String::from("install it on this host, and make it executable");
+            (launch::exit_code_for(&error), Failure { advice, ..start_failure(script, &error) })
+        })?;
+        check_interpreter(&script, path.as_deref(), dir)?;
+    }
     Ok(Some(Program { file, name: name.clone(), arguments: arguments.to_vec() }))
 }
 

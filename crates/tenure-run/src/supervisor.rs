@@ -460,7 +460,7 @@ impl Supervisor {
             Some(kind) => self.on_exit_of(kind, status),
             // A safeguard or the kernel may have killed the work, which is no success.
             None if status == End::Signal(9) => {
-                self.deferred_exit = self.deferred_exit.and(Some(status))
+                self.deferred_exit = self.deferred_exit.and(Some(status));
             }
             None => {}
         }

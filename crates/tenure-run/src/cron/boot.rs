@@ -22,7 +22,7 @@ use super::{
     start::{failure, self_command},
     tick_log::notice,
 };
-use crate::{environment::is_tenure_var, machine::End, signals};
+use crate::{environment::is_tenure_var, machine::End, process_tree::is_group_empty, signals};
 
 const BOOT_VAR: &str = "TENURE_CRON_BOOT";
 /// The time from SIGTERM to SIGKILL.
@@ -51,7 +51,7 @@ impl Boot {
     }
 }
 
-/// The line of each command that still runs, by its process id.
+/// The line of each command that still has processes, by their process group.
 pub(super) struct BootProcesses(BTreeMap<u32, usize>);
 
 impl BootProcesses {
@@ -80,14 +80,24 @@ impl BootProcesses {
         self.0.is_empty()
     }
 
-    pub(super) fn on_exit(&mut self, pid: u32, end: End, output: Output) {
-        if let Some(line) = self.0.remove(&pid) {
+    /// Call this often: once a group is empty, its id may be reused.
+    pub(super) fn forget_ended(&mut self) {
+        self.0.retain(|group, _| !to_pid(*group).is_none_or(is_group_empty));
+    }
+
+    pub(super) fn on_exit(&self, pid: u32, end: End, output: Output) {
+        if let Some(line) = self.0.get(&pid) {
             let quiet = output.quiet && end == End::Code(0);
             notice(
                 Output { quiet, ..output },
                 format!("the @reboot command of line {line} exited with {end}"),
             );
         }
+    }
+
+    pub(super) fn kill(&mut self) {
+        self.signal(Signal::KILL);
+        self.0.clear();
     }
 
     pub(super) fn signal(&self, signal: Signal) {

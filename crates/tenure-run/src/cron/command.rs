@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 
 const INTERPRETERS: [&str; 8] = ["sh", "bash", "php", "python", "node", "ruby", "perl", "Rscript"];
+/// Commands that often come before the one that does the work.
+const PREPARATIONS: [&str; 8] = ["cd", "sleep", "test", "[", ".", "source", "export", "umask"];
 
 /// Whether the shell takes this word literally.
 pub(super) fn is_plain(word: &str) -> bool {
@@ -13,6 +15,11 @@ pub(super) fn base_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
+pub(super) fn is_interpreter(word: &str) -> bool {
+    INTERPRETERS
+        .contains(&base_name(word).trim_end_matches(|c: char| c.is_ascii_digit() || c == '.'))
+}
+
 /// The path with which a command starts, unless the command has other work or a fallback.
 pub(super) fn leading_path(command: &str) -> Option<PathBuf> {
     let word = command.split_whitespace().next()?;
@@ -20,22 +27,23 @@ pub(super) fn leading_path(command: &str) -> Option<PathBuf> {
     (word.contains('/') && is_plain(word) && !has_more).then(|| word.into())
 }
 
-/// The script or program, behind any `cd` and assignments. It is never another argument.
+/// The script or program, behind any preparations and assignments. It is never another argument.
 ///
 /// Derived names contain it, so its results must never change.
 pub(super) fn program(command: &str) -> Option<&str> {
-    let words: Vec<_> = command.split_whitespace().collect();
+    let words: Vec<_> = command.trim_start_matches('(').split_whitespace().collect();
     // After any of these characters, the next word may be part of a value.
     let is_whole = |word: &str| !word.contains(['"', '\'', '`', '\\', '(', '{']);
-    let is_interpreter = |word| {
-        INTERPRETERS
-            .contains(&base_name(word).trim_end_matches(|c: char| c.is_ascii_digit() || c == '.'))
-    };
     let mut rest = &words[..];
     loop {
         rest = match rest {
-            ["cd", dir, "&&" | ";", rest @ ..] if is_whole(dir) => rest,
-            ["cd", dir, rest @ ..] if is_whole(dir) && dir.ends_with(';') => rest,
+            [word, ..] if PREPARATIONS.contains(word) => {
+                let mut whole = rest.iter().take_while(|word| is_whole(word));
+                let end =
+                    whole.position(|word| ["&&", "||"].contains(word) || word.ends_with(';'))?;
+                &rest[end + 1..]
+            }
+            ["(" | "{" | "exec" | "nohup", rest @ ..] => rest,
             [word, rest @ ..] if is_whole(word) && word.contains('=') => rest,
             [word, script, ..]
                 if is_whole(word) && is_interpreter(word) && !script.starts_with('-') =>
@@ -48,11 +56,17 @@ pub(super) fn program(command: &str) -> Option<&str> {
     }
 }
 
-pub(super) fn ends_in_background(command: &str) -> bool {
-    let is_background = |text: &str| {
-        text.trim_end().strip_suffix('&').is_some_and(|rest| !rest.ends_with(['&', '\\']))
-    };
-    is_background(command) || command.split_once(" #").is_some_and(|(text, _)| is_background(text))
+/// Whether the last thing that a command does is to start a background process. A POSIX shell also
+/// reads bash's `&>file` that way.
+pub(super) fn ends_in_background(command: &str, shell: &str) -> bool {
+    command.match_indices('&').any(|(index, _)| {
+        let (before, after) = (&command[..index], &command[index + 1..]);
+        let rest = after.trim_start_matches(|c: char| c.is_whitespace() || ")12".contains(c));
+        let is_redirection = after.starts_with('>') && ["bash", "zsh"].contains(&base_name(shell));
+        !before.ends_with(['&', '\\', '>', '<'])
+            && !is_redirection
+            && (rest.is_empty() || rest.starts_with(['>', '#']))
+    })
 }
 
 /// A script, directory or output file whose meaning depends on the working directory.

@@ -241,7 +241,7 @@ impl Daemon<'_> {
         let reader = self.reader.clone();
         match (action, self.crontab.entry(name.as_str())) {
             (Action::Read(id), _) => {
-                _ = self.reads.spawn(async move { (id, reader.read(name).await) })
+                _ = self.reads.spawn(async move { (id, reader.read(name).await) });
             }
             (Action::Cancel(id), _) => {
                 if let Some((pid, _)) = self.children.iter().find(|(_, child)| child.id == id) {
@@ -307,7 +307,7 @@ impl Daemon<'_> {
                     }
                 }
                 WaitResult::Stopped(..) => {}
-                WaitResult::NoChange | WaitResult::NoChildren => return,
+                WaitResult::NoChange | WaitResult::NoChildren => return self.boot.forget_ended(),
             }
         }
     }
@@ -328,7 +328,7 @@ impl Daemon<'_> {
             });
             self.reap();
             if is_repeated || elapsed >= boot::STOP_TIMEOUT {
-                self.boot.signal(Signal::KILL);
+                self.boot.kill();
             }
             for (pid, child) in &mut self.children {
                 if is_repeated || child.drain_timeout.is_some_and(|timeout| elapsed >= timeout) {

@@ -13,7 +13,7 @@ use tenure_quorum::clock;
 use super::{
     columns::{self, REBOOT, split_word},
     command,
-    crontab::{BootEntry, Crontab, Entry, EntryText, MAX_FILE_BYTES, Source, variable},
+    crontab::{BootEntry, Crontab, Entry, EntryText, MAX_FILE_BYTES, Source, shell, variable},
     flags::{self, FlagParser},
     names, user,
 };
@@ -99,6 +99,15 @@ impl<'a> Parser<'a> {
 
     fn parse_line(&mut self, line: &str) -> Result<(), String> {
         let header = self.header.take();
+        // The entry may be commented out.
+        let is_entry = line
+            .trim_start_matches(['#', ' ', '-'])
+            .starts_with(|c: char| c.is_ascii_digit() || "*?@".contains(c));
+        if header.is_some() && !is_entry {
+            self.warn(
+                "the # tenure: comment above is ignored, because no entry follows it directly",
+            );
+        }
         if line.len() > MAX_TEXT_BYTES {
             return Err("it is longer than 16 KB: put it into a script".into());
         }
@@ -140,7 +149,7 @@ impl<'a> Parser<'a> {
                 self.warn("a crontab does not expand $ in a variable's value");
             }
             "HOME" => {
-                self.warn("HOME does not set the working directory, which is that of tenure cron")
+                self.warn("HOME does not set the working directory, which is that of tenure cron");
             }
             "RANDOM_DELAY" => self.warn("RANDOM_DELAY is ignored: jobs start at their ticks"),
             _ if name.starts_with("TENURE_") => {
@@ -223,14 +232,14 @@ impl<'a> Parser<'a> {
             return Err("the entry has no command".into());
         }
         let checked = if self.has_users {
-            user::check_column(schedule, text, path.as_deref())
+            user::check_column(schedule, text, shell(&self.crontab.variables), path.as_deref())
         } else {
             user::check_command(command, path.as_deref())
         };
         match checked {
             Err(problem) if is_named && !self.has_users => self.warn(&problem),
             Err(problem) if self.source.is_dry_run => {
-                self.warn(&format!("would be refused here: {problem}"))
+                self.warn(&format!("would be refused here: {problem}"));
             }
             Err(problem) => self.fail(&problem),
             Ok(()) => {}
@@ -247,6 +256,9 @@ impl<'a> Parser<'a> {
             self.warn(&format!(
                 "{path} is relative to the directory of tenure cron, and not to the home directory"
             ));
+        }
+        if command.contains("&>") && command::base_name(shell(&self.crontab.variables)) == "sh" {
+            self.warn("sh may read &> as & and >, which hides the exit code: write >FILE 2>&1");
         }
         if command.contains("schedule:run") {
             self.warn("runs never overlap, so a long task would hold up the others: run schedule:work under tenure run --forever");

@@ -83,7 +83,7 @@ impl Start {
         {
             options.script = command::leading_path(&text.command);
         }
-        options.job.wait_children |= command::ends_in_background(&text.command);
+        options.job.wait_children |= command::ends_in_background(&text.command, shell);
         options.command = vec![shell.into(), "-c".into(), text.command.into()];
         options.child.env.splice(..0, variables);
         match reason {

@@ -94,6 +94,8 @@ fn dry_run_warns_of_differences_from_cron() {
     let warnings = |text: &str| parse_as(text.as_bytes(), true).unwrap().warnings.concat();
     for (text, warning) in [
         ("MAILTO=ops", "no mail"),
+        ("# tenure: a\n\n@daily true", "comment above is ignored"),
+        ("@daily true &>/dev/null", "hides the exit code"),
         ("HOME=/srv", "working directory"),
         ("RANDOM_DELAY=5", "ignored"),
         ("@daily -n true", "-n is ignored"),
@@ -149,7 +151,7 @@ fn every_entry_of_a_system_crontab_must_name_the_current_user() {
     for (line, advice) in [
         (
             "@hourly no-such-user echo 'a'",
-            r"root runuser -u no-such-user -- sh -c 'echo '\''a'\'''",
+            r"root /sbin/runuser -u no-such-user -- /bin/sh -c 'echo '\''a'\'''",
         ),
         ("# tenure: named\n@hourly daemon /srv/b", "runuser -u daemon"),
         ("@reboot daemon /srv/b", "runuser -u daemon"),
@@ -190,6 +192,25 @@ fn only_a_plain_leading_path_must_exist() {
     }
     for command in ["b /a", "$HOME/b", "~/b", "A=/b c", "/a/*.sh", "/a/b || c", "/a/b ; c"] {
         assert_eq!(command::leading_path(command), None, "{command}");
+    }
+}
+
+#[test]
+fn program_follows_its_preparations() {
+    for command in ["sleep 20; /a b", "test -x /c || ( cd / && /a )", "(. /env; exec /a b)"] {
+        assert_eq!(command::program(command), Some("/a"), "{command}");
+    }
+    assert_eq!(command::program("export KEY='a; secret b'; /a"), None);
+}
+
+/// Regression: only a final `&` counted, so the work of the other spellings was killed.
+#[test]
+fn background_command_is_recognized_in_each_spelling() {
+    for command in ["a &", "a >b 2>&1 & # c", "(a &)", "a & >b 2>&1", "a &> /dev/null"] {
+        assert!(command::ends_in_background(command, "/bin/sh"), "{command}");
+    }
+    for command in ["a >b 2>&1", "a && b", r"a \&", "a & b", "curl 'a?b&c'", "a &>b"] {
+        assert!(!command::ends_in_background(command, "/bin/bash"), "{command}");
     }
 }
 

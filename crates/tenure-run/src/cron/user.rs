@@ -6,7 +6,7 @@ use std::{ffi::OsStr, path::Path};
 
 use nix::unistd::{Uid, User};
 
-use super::columns::split_word;
+use super::{columns::split_word, command::is_interpreter};
 use crate::program::find_program;
 
 /// The builtins and keywords of sh and bash that can begin a command.
@@ -36,7 +36,12 @@ pub(super) fn has_column(text: &str, path: Option<&OsStr>) -> bool {
 }
 
 /// Checks the text after a schedule in a system crontab.
-pub(super) fn check_column(schedule: &str, text: &str, path: Option<&OsStr>) -> Result<(), String> {
+pub(super) fn check_column(
+    schedule: &str,
+    text: &str,
+    shell: &str,
+    path: Option<&OsStr>,
+) -> Result<(), String> {
     let (user, command) = split_word(text);
     match uid_of(user) {
         Some(uid) if uid == Uid::effective() => Ok(()),
@@ -48,7 +53,7 @@ pub(super) fn check_column(schedule: &str, text: &str, path: Option<&OsStr>) -> 
         )),
         _ => Err(format!(
             "the entry is for {user}, and Tenure changes no user: start tenure cron as {user}, or as root with: \
-             {schedule} root runuser -u {user} -- sh -c '{}'",
+             {schedule} root /sbin/runuser -u {user} -- {shell} -c '{}'",
             command.replace('\'', r"'\''")
         )),
     }
@@ -57,10 +62,12 @@ pub(super) fn check_column(schedule: &str, text: &str, path: Option<&OsStr>) -> 
 /// Checks that a command in any other crontab does not begin with a user after all.
 pub(super) fn check_command(command: &str, path: Option<&OsStr>) -> Result<(), String> {
     let (word, rest) = split_word(command);
+    let may_be_command =
+        |next: &str| is_command(next, path) || (next.starts_with('/') && !is_interpreter(word));
     let doubt = match split_word(rest).0 {
         _ if !may_be_user(word) => return Ok(()),
         _ if !is_command(word, path) => "is neither a command nor a user on this host",
-        next if is_command(next, path) && uid_of(word).is_some() => "is both a command and a user",
+        next if may_be_command(next) && uid_of(word).is_some() => "is both a command and a user",
         _ => return Ok(()),
     };
     Err(format!(

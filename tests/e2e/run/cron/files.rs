@@ -40,9 +40,9 @@ fn applications_with_equal_lines_get_every_tick_through_a_rolling_deploy() {
 #[test]
 fn reboot_entry_runs_once_on_each_replica_and_is_stopped_with_it() {
     let site = Site::new(None, "", "");
-    site.write("crontab", "A=a\n@reboot echo $A$TENURE_CRON_BOOT >>boots; sleep 1000\n");
+    site.write("crontab", "A=a\n@reboot echo $A$TENURE_CRON_BOOT >>boots; sleep 1000\n@reboot (trap 'echo >>stopped' TERM; sleep 1000 & echo a >>boots; wait) &");
     let replicas = ["a", "b"].map(|name| site.start_with(name, "--json"));
-    site.wait_for_lines("boots", 2);
+    site.wait_for_lines("boots", 4);
     for mut replica in replicas {
         replica.signal(Signal::HUP);
         replica.signal(Signal::TERM);
@@ -51,7 +51,8 @@ fn reboot_entry_runs_once_on_each_replica_and_is_stopped_with_it() {
             wait_for_log(&replica, text);
         }
     }
-    assert_eq!(site.lines("boots"), ["a", "a"]);
+    assert_eq!(site.lines("boots"), ["a"; 4]);
+    assert_eq!(site.lines("stopped").len(), 2);
 }
 
 #[test]
