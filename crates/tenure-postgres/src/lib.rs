@@ -146,6 +146,7 @@ async fn open(connect: &Connect, is_shared: bool) -> Result<Arc<StoreState>, Con
         sql,
         client,
         spare_client: ReconnectingClient::new(&dialer, false, idle_timeout),
+        is_candidate: AtomicBool::new(false),
         slots_lock: tokio::sync::Mutex::default(),
         lock_timeout: format!("{}ms", lock_timeout.as_millis()),
         read_grant: schema::grant_statement(&dialer, connect.only_looks, true),

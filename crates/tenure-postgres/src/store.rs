@@ -55,6 +55,8 @@ pub(crate) struct StoreState {
     pub(crate) client: ReconnectingClient,
     /// Connected only while renewals or releases are held up on the main connection.
     pub(crate) spare_client: ReconnectingClient,
+    /// Set at the first acquisition. Until then there is no renewal to hold up.
+    pub(crate) is_candidate: AtomicBool,
     pub(crate) slots_lock: tokio::sync::Mutex<()>,
     pub(crate) capabilities: Capabilities,
     /// The value for the server's `lock_timeout` setting.
@@ -128,6 +130,7 @@ fn to_unsigned(number: i64) -> u64 {
 
 impl StoreState {
     async fn acquire(self: Arc<Self>, bid: Bid) -> Result<Holding, StoreError> {
+        self.is_candidate.store(true, Ordering::Relaxed);
         let sent_at = tenure_clock::now();
         let rows = self
             .client
@@ -319,7 +322,8 @@ impl StoreState {
         statement: &str,
         params: &[SqlParam<'_>],
     ) -> Result<Vec<Row>, QueryError> {
-        let _guard = if self.dialer.read_only { None } else { Some(self.slots_lock.lock().await) };
+        let is_candidate = self.is_candidate.load(Ordering::Relaxed);
+        let _guard = if is_candidate { Some(self.slots_lock.lock().await) } else { None };
         self.client.query(statement, params).await
     }
 

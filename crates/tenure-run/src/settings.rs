@@ -108,7 +108,7 @@ impl Settings {
         warnings.append(&mut options.flag_warnings);
         let has_timeout_flag =
             global.timeout.is_some() && std::env::var_os("TENURE_TIMEOUT").is_none();
-        if has_slot && has_timeout_flag && options.job.time_limit.is_none() {
+        if has_slot && !options.is_cron && has_timeout_flag && options.job.time_limit.is_none() {
             warnings.push(String::from(
                 "--timeout limits the wait for a response from the store; to limit how long the \
                  job runs, use --time-limit",

@@ -4,7 +4,8 @@
 //! and starts a process only if the election is vacant and an attempt is due. The process's
 //! [`JobMachine`](super::JobMachine) decides again as the leader, so a stale read runs no tick twice.
 //!
-//! **Invariant:** at most [`MAX_IN_FLIGHT`] pending ticks are being read or have an undecided process.
+//! **Invariant:** a start is *in flight* from its read until its process is decided. None begins
+//! beyond [`MAX_FRESH`] or [`MAX_IN_FLIGHT`].
 //! **Invariant:** a pending tick that ends is reported, unless it is known to have been taken.
 
 mod tick;
@@ -18,9 +19,13 @@ use tick::{State, TickState};
 pub use types::{Action, Cause, CronJob, Effect, JobView, Progress};
 
 /// More starts at once would starve the renewals of the jobs that run.
-pub const MAX_IN_FLIGHT: usize = 4;
-/// A process that is still undecided after this long no longer holds up the other jobs.
-pub const START_TIMEOUT: Duration = Duration::from_secs(10);
+pub const MAX_FRESH: usize = 4;
+/// A start that takes longer is probably waiting for a slow store, and not for the processor.
+const FRESH_TIME: Duration = Duration::from_secs(2);
+/// The limit for fresh and slow starts together. Each has a connection to the store.
+pub const MAX_IN_FLIGHT: usize = 12;
+/// A start that is still undecided after this long no longer holds up the other jobs.
+pub const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The wall clock may jump, so it is read at least this often.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 
@@ -33,7 +38,7 @@ pub struct Scheduler {
     ticks: BTreeMap<ElectionName, TickState>,
     /// Expired ticks, by the read that shows whether another replica took them.
     expired: BTreeMap<u64, TickState>,
-    /// Reads and undecided processes, each with the time at which it no longer counts.
+    /// When each start in flight began.
     in_flight: BTreeMap<u64, Moment>,
     last_id: u64,
     effects: VecDeque<Effect>,
@@ -80,7 +85,7 @@ impl Scheduler {
     pub fn poll(&mut self, now: Moment, wall: WallTime) -> Option<Effect> {
         if self.effects.is_empty() {
             self.advance(wall);
-            self.in_flight.retain(|_, until| now < *until);
+            self.in_flight.retain(|_, began_at| now < *began_at + START_TIMEOUT);
             self.begin_next(now, wall);
         }
         self.effects.pop_front()
@@ -89,7 +94,7 @@ impl Scheduler {
     /// How long the caller may sleep if there is no input.
     #[must_use]
     pub fn timeout(&self, now: Moment, wall: WallTime) -> Duration {
-        let has_room = self.in_flight.len() < MAX_IN_FLIGHT;
+        let has_room = self.has_room(now);
         let timeouts = self.ticks.values().map(|tick| match tick.state {
             State::Waiting(until) if has_room => until.since(now).min(tick.next.since(wall)),
             _ => tick.next.since(wall),
@@ -105,7 +110,7 @@ impl Scheduler {
         now: Moment,
         wall: WallTime,
     ) {
-        let has_room = self.in_flight.remove(&id).is_some() || self.in_flight.len() < MAX_IN_FLIGHT;
+        let began_at = self.in_flight.remove(&id);
         if let Some(tick) = self.expired.remove(&id) {
             match tick.cause_of_miss(view, wall) {
                 Some(cause) => self.effects.push_back(tick.effect(Action::GiveUp(cause))),
@@ -114,11 +119,7 @@ impl Scheduler {
         } else if let Some(tick) = find(&mut self.ticks, State::Reading(id)) {
             let action = tick.on_read(id, view, now, wall);
             if tick.state == State::Started(id) {
-                if !has_room {
-                    tick.state = State::Waiting(now);
-                    return;
-                }
-                self.in_flight.insert(id, now + START_TIMEOUT);
+                self.in_flight.insert(id, began_at.unwrap_or(now));
             }
             self.effects.extend(action.map(|action| tick.effect(action)));
         }
@@ -176,8 +177,13 @@ impl Scheduler {
         }
     }
 
+    fn has_room(&self, now: Moment) -> bool {
+        let fresh = self.in_flight.values().filter(|began_at| now < **began_at + FRESH_TIME);
+        self.in_flight.len() < MAX_IN_FLIGHT && fresh.count() < MAX_FRESH
+    }
+
     fn begin_next(&mut self, now: Moment, wall: WallTime) {
-        if self.in_flight.len() >= MAX_IN_FLIGHT {
+        if !self.has_room(now) {
             return;
         }
         let ticks = self.ticks.values_mut();
@@ -185,7 +191,7 @@ impl Scheduler {
             ticks.filter(|tick| matches!(tick.state, State::Waiting(until) if until <= now));
         if let Some(tick) = ready.min_by_key(|tick| tick.rank()) {
             self.last_id += 1;
-            self.in_flight.insert(self.last_id, now + START_TIMEOUT);
+            self.in_flight.insert(self.last_id, now);
             let action = tick.begin(self.last_id, wall);
             self.effects.push_back(tick.effect(action));
         }

@@ -342,11 +342,11 @@ impl Daemon<'_> {
 }
 
 fn report_store(store: &StoreTarget, output: Output) {
-    let message = format!("using {}", store.describe());
+    let text = format!("using {}", store.describe());
     if matches!(store, StoreTarget::Url(..)) {
-        return notice(output, message);
+        return notice(output, text);
     }
-    let warning = format!("{message}: without --url or TENURE_URL, each machine runs every tick");
+    let warning = format!("{text}: without --url or TENURE_URL, each machine runs every tick");
     notice(Output { quiet: false, ..output }, warning);
 }
 
@@ -361,10 +361,10 @@ async fn report_orphans(
         if name.as_str().strip_prefix(&prefix).is_some_and(names::is_derived)
             && !current.contains(&name)
         {
-            let message = format!(
-                "the file no longer has a job; once no replica runs it, retire it with: tenure forget {name}"
+            let advice = format!(
+                "{name} is no longer in the file; once no replica runs it, retire it with: tenure forget {name}"
             );
-            notice(Output { quiet: false, ..output }, message);
+            notice(Output { quiet: false, ..output }, advice);
         }
     }
 }

@@ -55,6 +55,8 @@ struct Parser<'a> {
     zone: Option<String>,
     /// The name and flags in the previous line.
     header: Option<String>,
+    /// The line of such a comment that no entry followed directly.
+    stray_header: Option<usize>,
     name_lines: BTreeMap<ElectionName, usize>,
     entry_count: usize,
     variable_bytes: usize,
@@ -71,6 +73,7 @@ impl<'a> Parser<'a> {
             has_users,
             zone: None,
             header: None,
+            stray_header: None,
             name_lines: BTreeMap::new(),
             entry_count: 0,
             variable_bytes: 0,
@@ -103,10 +106,14 @@ impl<'a> Parser<'a> {
         let is_entry = line
             .trim_start_matches(['#', ' ', '-'])
             .starts_with(|c: char| c.is_ascii_digit() || "*?@".contains(c));
+        let stray_header = self.stray_header.take_if(|_| is_entry).filter(|_| header.is_none());
         if header.is_some() && !is_entry {
-            self.warn(
-                "the # tenure: comment above is ignored, because no entry follows it directly",
-            );
+            self.stray_header = Some(self.number - 1);
+        }
+        if let Some(number) = stray_header.filter(|_| !line.starts_with('#')) {
+            return Err(format!(
+                "move the # tenure: comment of line {number} directly above its entry, or remove it"
+            ));
         }
         if line.len() > MAX_TEXT_BYTES {
             return Err("it is longer than 16 KB: put it into a script".into());

@@ -35,7 +35,7 @@ pub(super) struct Reader {
 impl Reader {
     /// A wrong URL or login must fail the deploy, and not the first tick. An outage may be over by then.
     pub(super) async fn connect(store: &StoreTarget, global: &GlobalArgs) -> CliResult<Self> {
-        let connecting = Failure::new(Exit::Unavailable, "", "still connecting", "");
+        let connecting = Failure::new(Exit::Unavailable, "cannot run jobs", "still connecting", "");
         let (sender, mut elector) = watch::channel(Err(connecting));
         let (target, builder) =
             (store.clone(), candidate_builder().timeout(global.request_timeout()));

@@ -75,6 +75,16 @@ fn all_errors_are_reported_with_their_lines() {
     }
 }
 
+/// Regression: the entry ran under a derived name, without its flags.
+#[test]
+fn comment_that_is_apart_from_its_entry_is_refused() {
+    let with = |between| parse(format!("# tenure: a --time-limit 1h\n{between}\n@daily true"));
+    for between in ["", "# nightly", "A=b"] {
+        assert!(with(between).unwrap_err()[0].contains("comment of line 1"));
+    }
+    assert!(with("# @hourly true").is_ok() && with("\n# tenure: b").is_ok());
+}
+
 #[test]
 fn corrected_lines_are_accepted() {
     for (line, corrected) in [
@@ -94,7 +104,6 @@ fn dry_run_warns_of_differences_from_cron() {
     let warnings = |text: &str| parse_as(text.as_bytes(), true).unwrap().warnings.concat();
     for (text, warning) in [
         ("MAILTO=ops", "no mail"),
-        ("# tenure: a\n\n@daily true", "comment above is ignored"),
         ("@daily true &>/dev/null", "hides the exit code"),
         ("HOME=/srv", "working directory"),
         ("RANDOM_DELAY=5", "ignored"),

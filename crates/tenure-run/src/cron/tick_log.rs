@@ -40,8 +40,8 @@ impl TickLog {
     pub(super) fn start(store: &StoreTarget, output: Output) -> CliResult<Self> {
         let (pid, monitoring) = (std::process::id(), FlagParser::new().defaults()?.monitoring);
         // Each event replaces this name with its job's.
-        let name =
-            ElectionName::new("cron").map_err(|error| Failure::usage("cannot log", error, ""))?;
+        let name = ElectionName::new("cron")
+            .map_err(|error| Failure::usage("cannot run jobs", error, ""))?;
         let events = EventLog::start(name, random_id(pid)?, pid, &monitoring, output)?;
         Ok(Self { events, store: store.describe() })
     }
@@ -95,9 +95,10 @@ impl TickLog {
 /// The cause for programs, and for people.
 fn describe(name: &ElectionName, cause: &Cause) -> (&'static str, String) {
     match cause {
-        Cause::Late => {
-            ("late", "it could not start in time; too many jobs may be due at once".into())
-        }
+        Cause::Late => (
+            "late",
+            "it could not start in time; too many jobs are due, or the store is slow".into(),
+        ),
         Cause::Held => ("held", "an earlier run or another process held the lease".into()),
         Cause::Paused => ("paused", format!("the election is paused; run tenure resume {name}")),
         Cause::Unavailable(why) => ("unavailable", format!("the store did not respond: {why}")),

@@ -40,8 +40,8 @@ pub(crate) enum StoreEvent {
     Granted(Token, oneshot::Sender<()>),
     /// This process leads. Includes the file lock, if any, which can outlive this process.
     Elected(ElectionName, Token, Option<OwnedFd>),
-    /// This process leads, and is about to take the slot if that is due.
-    Claiming,
+    /// This process has begun to take the slot as the leader, or has to wait and contend again.
+    Claiming(bool),
     /// The coming tenure is this run of a job.
     RunStarting(Start),
     /// The run must not start.

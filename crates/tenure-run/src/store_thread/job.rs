@@ -78,7 +78,7 @@ impl JobRunner {
         if self.kind != WorkKind::Job {
             return Ok(elected);
         }
-        self.events.send(StoreEvent::Claiming);
+        self.events.send(StoreEvent::Claiming(true));
         match self.driver.begin(lead).await {
             Decision::Start(start) => {
                 if !start.slot.is_empty() && !start.has_attempts_left && !start.is_backfill {
@@ -98,6 +98,7 @@ impl JobRunner {
             }
             Decision::Failed(error) => Ok(StoreEvent::RunRefused(error)),
             Decision::Wait(wait) => {
+                self.events.send(StoreEvent::Claiming(false));
                 if let Wait::Backoff(delay) = wait {
                     self.events.send(StoreEvent::AttemptDelayed(delay));
                 }

@@ -12,7 +12,7 @@ use tenure_core::{
 };
 use tenure_quorum::clock;
 
-use super::{Supervisor, messages};
+use super::{Supervisor, messages, tick::Claim};
 use crate::{
     environment::HookContext,
     ipc::Message,
@@ -76,7 +76,9 @@ impl Supervisor {
             StoreEvent::Elected(..) if self.machine.cause() == Some(StopCause::Ineligible) => {}
             StoreEvent::Elected(election, token, lock) => self.on_elected(election, token, lock),
             StoreEvent::RunStarting(run) => self.on_run_starting(run),
-            StoreEvent::Claiming => self.tick.has_claimed = true,
+            StoreEvent::Claiming(is_claiming) => {
+                self.tick.claim = if is_claiming { Claim::InProgress } else { Claim::Ended }
+            }
             StoreEvent::RunRefused(error) => {
                 let failure = messages::start_failure(error);
                 self.on_store_event(StoreEvent::Failed(failure));
@@ -136,6 +138,7 @@ impl Supervisor {
         self.candidacy.is_handing_over = false;
         self.workload.children.lock = lock;
         self.event_log.election = election.clone();
+        self.tick.claim = Claim::Ended;
         self.tenure.begin(election, token);
         self.event_log.emit(&Event::Elected { token });
         // Without a deadline the lease has already expired, and a loss event follows.

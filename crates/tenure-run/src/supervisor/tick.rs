@@ -6,12 +6,22 @@ use tenure_core::job::scheduler::Progress;
 use super::Supervisor;
 use crate::machine::{Input, Phase, StopCause};
 
+/// This process's latest try to take the slot.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) enum Claim {
+    #[default]
+    None,
+    /// It is not cancelled, because that would record a failed start.
+    InProgress,
+    /// The process can know what the records lack, so it keeps waiting behind another leader.
+    Ended,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct TickState {
     /// The scheduler wants no further attempt to start.
     pub(super) is_cancelled: bool,
-    /// This process may have taken the slot. It can know what the records lack, so it keeps waiting.
-    pub(super) has_claimed: bool,
+    pub(super) claim: Claim,
     reported: Option<Progress>,
 }
 
@@ -28,12 +38,17 @@ impl Supervisor {
     pub(super) fn poll_tick(&mut self) {
         let Some(tick) = &self.settings.options.tick else { return };
         let stays_queued = tick.stays_queued;
-        let has_lost_race =
-            !stays_queued && !self.tick.has_claimed && self.candidacy.leader_tracker.can_give_up();
-        let is_waiting = matches!(
-            self.machine.phase(),
-            Phase::Preparing | Phase::Ineligible | Phase::Campaigning | Phase::BackingOff { .. }
-        );
+        let has_lost_race = !stays_queued
+            && self.tick.claim == Claim::None
+            && self.candidacy.leader_tracker.can_give_up();
+        let is_waiting = self.tick.claim != Claim::InProgress
+            && matches!(
+                self.machine.phase(),
+                Phase::Preparing
+                    | Phase::Ineligible
+                    | Phase::Campaigning
+                    | Phase::BackingOff { .. }
+            );
         if is_waiting && (self.tick.is_cancelled || has_lost_race) {
             self.handle(Input::Signal(Signal::TERM.as_raw()));
         } else if is_waiting && stays_queued && self.candidacy.has_tried_store {

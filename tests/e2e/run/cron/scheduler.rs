@@ -2,6 +2,8 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use tenure_testkit::{proxy::Proxy, servers::Etcd};
+
 use super::*;
 
 #[test]
@@ -102,4 +104,24 @@ fn ticks_run_while_the_name_of_the_store_does_not_resolve() {
     wait_for_log(&replica, "DNS lookup of store.test");
     site.wait_for_next_tick();
     site.wait_for_next_tick();
+}
+
+/// Regression: the start was cancelled while it took the slot, and the job was recorded as failed.
+#[test]
+fn start_that_is_taking_its_slot_outlasts_a_stop() {
+    let dir = tempfile::tempdir().unwrap();
+    let etcd = Etcd::start(dir.path(), 1).unwrap();
+    let proxy = Proxy::start(etcd.port()).unwrap();
+    let entry = format!("@every 15s {LOG_TICK}");
+    let site = Site::new(Some(proxy.url(&etcd.url(), etcd.port())), "--drain-timeout 1m", &entry);
+    let replica = site.start("a");
+    proxy.set_delay(Duration::from_millis(150));
+    let mut etcdctl = Command::new("etcdctl");
+    etcdctl.args(["get", "--prefix", "", &format!("--endpoints=127.0.0.1:{}", etcd.port())]);
+    // The slot record names the shell, and is written several round trips before that starts.
+    poll_until("the slot", || {
+        String::from_utf8_lossy(&etcdctl.output().unwrap().stdout).contains("/bin/sh").then_some(())
+    });
+    stop(replica);
+    assert_eq!(site.lines("ticks").len(), 1, "{:#?}", site.lines("a"));
 }

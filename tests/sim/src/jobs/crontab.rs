@@ -2,7 +2,7 @@
 //!
 //! The rest of the job series covers one job on the real lease protocol. Here the store is a plain
 //! table of leases and records, and the faults are those of a deployment: deploys, crashes, edits,
-//! outages, missing scripts, slow processors and clock jumps.
+//! outages, missing scripts, slow processors, a slow store and clock jumps.
 
 mod process;
 mod rules;
@@ -64,6 +64,8 @@ struct Simulation<'a> {
     last_token: u64,
     /// More ticks are due than the processors can start, until the end.
     is_overloaded: bool,
+    /// The time of a round trip to the store, if it is slow. A read takes 6, and a start 25.
+    latency: u64,
     rules: Rules,
 }
 
@@ -71,14 +73,33 @@ struct Simulation<'a> {
 pub(super) fn run(seed: u64, trace: &mut Trace) -> Result<(), Violation> {
     let mut rng = Rng::new(seed);
     let is_overloaded = rng.percent(25);
-    let count = if is_overloaded { 40 } else { rng.pick(&[1, 4, 12]) };
-    let jobs = (0..count).map(|index| random_job(&mut rng, index, is_overloaded));
+    let latency = if !is_overloaded && rng.percent(25) { 300 * MS } else { 0 };
+    let count = if is_overloaded || latency > 0 { 40 } else { rng.pick(&[1, 4, 12]) };
+    let jobs = (0..count).map(|index| match random_job(&mut rng, index, is_overloaded) {
+        job if latency == 0 => job,
+        job => CronJob {
+            schedule: every(60),
+            max_delay: Duration::from_secs(3600),
+            max_attempts: 1,
+            needs_candidate: false,
+            ..job
+        },
+    });
     let jobs: BTreeMap<_, _> = jobs.map(|job| (job.name.clone(), job)).collect();
     let mut replicas: Vec<_> = (0..=rng.below(3)).map(|_| Replica::default()).collect();
     let store = jobs.keys().map(|name| (name.clone(), Election::default())).collect();
     let rules = Rules::default();
-    let mut world =
-        Simulation { rng, trace, now: 0, jobs, store, last_token: 0, is_overloaded, rules };
+    let mut world = Simulation {
+        rng,
+        trace,
+        now: 0,
+        jobs,
+        store,
+        last_token: 0,
+        is_overloaded,
+        latency,
+        rules,
+    };
     while world.now < END {
         world.now += STEP;
         world.expire_leases();
@@ -90,6 +111,10 @@ pub(super) fn run(seed: u64, trace: &mut Trace) -> Result<(), Violation> {
     world.check_ticks()
 }
 
+fn every(seconds: u64) -> Schedule {
+    Schedule::every(Duration::from_secs(seconds), Calendar::UTC).expect("whole seconds")
+}
+
 fn random_job(rng: &mut Rng, index: u32, is_overloaded: bool) -> CronJob {
     let period = match index {
         0 => 60,
@@ -98,8 +123,7 @@ fn random_job(rng: &mut Rng, index: u32, is_overloaded: bool) -> CronJob {
     };
     CronJob {
         name: format!("job{index}").parse().expect("a name"),
-        schedule: Schedule::every(Duration::from_secs(period), Calendar::UTC)
-            .expect("whole seconds"),
+        schedule: every(period),
         max_delay: Duration::from_secs(if is_overloaded { 3600 } else { rng.pick(&[5, 3600]) }),
         max_attempts: rng.pick(&[1, 1, 3]),
         backoff: (Duration::from_secs(1), Duration::from_secs(2)),
@@ -127,7 +151,7 @@ impl Simulation<'_> {
             FAULTS_END => &["repair"],
             ..FAULTS_END if self.rng.permille(5) => &["deploy", "outage", "clock jump", "edit"],
             // A tick's attempts must outlast a deploy of all replicas, also after its `--wait`.
-            now if now == 130 * SECOND && !self.is_overloaded => &["restart"],
+            now if now == 130 * SECOND && !self.is_overloaded && self.latency == 0 => &["restart"],
             _ => return,
         };
         let fault = self.rng.pick(faults);
@@ -203,11 +227,16 @@ impl Simulation<'_> {
             }
             Action::Read(id) => {
                 let view = self.store[&name].view.clone();
-                replica.responses.push((self.now + self.rng.below(2 * STEP), id, Ok(view)));
+                replica.responses.push((
+                    self.now + 6 * self.latency + self.rng.below(2 * STEP),
+                    id,
+                    Ok(view),
+                ));
             }
             Action::Watch(token) => _ = replica.watches.insert(name, token),
             Action::Start { id, is_catch_up, stays_queued } => {
-                let startup = if self.is_overloaded { 600 * MS } else { 50 * MS };
+                let startup =
+                    if self.is_overloaded { 600 * MS } else { 50 * MS + 25 * self.latency };
                 let ready_at = self.now + self.rng.between(startup, startup + 2 * STEP);
                 let spec =
                     process::spec(&self.jobs[&name], tick, is_catch_up, replica.lacks_scripts);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use tenure_core::{
     ElectionName, WallTime,
-    job::scheduler::{CronJob, MAX_IN_FLIGHT, START_TIMEOUT},
+    job::scheduler::{CronJob, MAX_FRESH, MAX_IN_FLIGHT, START_TIMEOUT},
 };
 
 use super::{CALM_FROM, END, MAX_SKEW, Replica, SECOND, Simulation};
@@ -57,10 +57,11 @@ impl Rules {
 
 impl Simulation<'_> {
     pub(super) fn check_cost(&self, replica: &Replica, timeout: Duration) -> Result<(), Violation> {
-        let is_recent = |ready_at| self.now + SECOND < ready_at + nanos(START_TIMEOUT);
+        let is_recent = |ready_at| self.now + 10 * SECOND < ready_at + nanos(START_TIMEOUT);
         let processes = replica.processes.iter();
         let undecided = processes.filter(|it| !it.is_decided && is_recent(it.busy_until)).count();
-        if undecided > MAX_IN_FLIGHT || timeout.is_zero() {
+        let is_fast = self.now >= CALM_FROM && self.latency == 0;
+        if undecided > if is_fast { MAX_FRESH } else { MAX_IN_FLIGHT } || timeout.is_zero() {
             let message =
                 format!("{undecided} starts are undecided, and the timeout is {timeout:?}");
             return Err(Violation { invariant: "nothing_piles_up", at_ns: self.now, message });
