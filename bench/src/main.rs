@@ -37,8 +37,9 @@ enum Task {
     /// Time to take and release an uncontended lock: the command, the Rust library and ShedLock,
     /// each beside its peer
     Lock(lock::LockArgs),
-    /// `tenure cron`: the delay from a tick to its command, and the idle cost of 1000 entries
-    Cron(report::CommonArgs),
+    /// `tenure cron`: the delay from a tick to its command, 200 jobs with one tick, and the idle cost of
+    /// 1000 entries
+    Cron(cron::CronArgs),
     /// Clusters of 3 to 1000 processes: time to form, idle cost, failover time
     Scale(scale::ScaleArgs),
     /// The same etcd clients against Tenure and etcd: cost of a put, a transaction, a renewal and a
