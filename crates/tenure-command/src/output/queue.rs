@@ -27,8 +27,7 @@ static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 /// Standard output, for a node's events. A command's results are never queued.
 pub static STDOUT: Stream = Stream::new("standard output", |line| io::stdout().write_all(line));
 /// Standard error, for the log.
-pub static STDERR: Stream =
-    Stream::new("standard error", |line| io::stderr().write_all(line));
+pub static STDERR: Stream = Stream::new("standard error", |line| io::stderr().write_all(line));
 
 /// Queues all further lines. Call it after blocking signals, because threads inherit the mask.
 pub fn enable() {
