@@ -65,7 +65,7 @@ run_jobs() {
 
 # Creates a run record with a schedule and missed ticks.
 record_ticks() {
-    printf '%s\n' CRON_TZ=Europe/Berlin '# tenure: poll --expect-every 36500d' '@every 2s touch ticked' >crontab
+    printf '%s\n' CRON_TZ=Europe/Berlin '# tenure: poll --expect-every 36500d' '@every 2s touch ticked' >./crontab
     for pause in 0 5; do
         sleep $pause
         rm -f ticked
