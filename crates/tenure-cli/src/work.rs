@@ -1,26 +1,23 @@
-//! Text summaries of jobs and services, and access to job records in external stores.
+//! Text summaries of jobs and services.
 
-use std::{collections::BTreeMap, time::Duration};
+mod records;
 
-use tenure::{Elector, Error};
-use tenure_command::{
-    error::{CliResult, Exit, Failure},
-    global::GlobalArgs,
-    output::{
-        human::{Styler, count},
-        plain::escape_invisible,
-        time,
-    },
-    store,
+use std::time::Duration;
+
+use tenure_command::output::{
+    human::{Styler, count},
+    plain::escape_invisible,
+    time,
 };
 use tenure_core::{
-    ElectionName, View, WallTime,
-    backend::{StoreError, StoreUrl},
+    WallTime,
     work::{
         FailureHistory, FailureReason, Job, JobHealth, Run, RunResult, ServiceState, ServiceStatus,
     },
 };
 use tenure_serve::work::{WorkView, summary_run};
+
+pub(crate) use records::{Records, connect, list, read};
 
 /// How long a service's last failure is shown.
 const FAILURE_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
@@ -49,16 +46,6 @@ impl WorkSummary {
     /// The text, coloured if it is a problem.
     pub(crate) fn styled(&self, styled: Styler) -> String {
         if self.is_problem { styled.bad(&self.text) } else { self.text.clone() }
-    }
-
-    /// Ignores an unreadable record unless the election is vacant: the leader may be a service
-    /// whose user may not read run records.
-    pub(crate) fn from_record(record: &JobRecord, view: &View, now: WallTime) -> Option<Self> {
-        match record {
-            Ok(job) => Some(Self::new(WorkView::Job(job), now)),
-            Err(_) if *view != View::Vacant => None,
-            Err(_) => Some(Self { text: String::from("unreadable run record"), is_problem: true }),
-        }
     }
 }
 
@@ -142,53 +129,19 @@ pub(crate) fn format_age(run: &Run, now: WallTime) -> String {
     format!("{} ago", time::span(now.since(run.ended.unwrap_or(run.started))))
 }
 
-/// The records of all jobs with this prefix in an external store.
-pub(crate) async fn list(
-    url: &StoreUrl,
-    prefix: &str,
-    global: &GlobalArgs,
-) -> CliResult<BTreeMap<ElectionName, JobRecord>> {
-    let elector = connect(url, global).await?;
-    let jobs = list_with(&elector, prefix).await;
-    elector.close();
-    jobs
-}
-
-/// Like [`list`], over a connection that is already open.
-pub(crate) async fn list_with(
-    elector: &Elector,
-    prefix: &str,
-) -> CliResult<BTreeMap<ElectionName, JobRecord>> {
-    let jobs = elector.jobs(prefix).await.map_err(|error| unavailable(&error))?;
-    let record = |job: Result<Job, StoreError>| job.map_err(|error| error.to_string());
-    Ok(jobs.into_iter().map(|(name, job)| (name, record(job))).collect())
-}
-
-/// Reads the record of one job from an external store. Returns `None` if the election is not a job.
-pub(crate) async fn read(
-    url: &StoreUrl,
-    name: &ElectionName,
-    global: &GlobalArgs,
-) -> CliResult<Option<JobRecord>> {
-    let elector = connect(url, global).await?;
-    let job = elector.job(name.as_str()).await;
-    elector.close();
-    match job {
-        Ok(job) => Ok(job.map(Ok)),
-        Err(Error::Work(error @ StoreError::Refused { .. })) => Ok(Some(Err(error.to_string()))),
-        Err(error) => Err(unavailable(&error)),
+/// The lines about an election's work in `tenure status`.
+pub(crate) fn status_lines(
+    work: Option<WorkView<'_>>,
+    now: WallTime,
+    styler: Styler,
+) -> Vec<String> {
+    match work {
+        Some(WorkView::Job(job)) => job_lines(job, now, styler),
+        Some(WorkView::Lock) | None => Vec::new(),
+        Some(service) => {
+            vec![format!("  service   {}", WorkSummary::new(service, now).styled(styler))]
+        }
     }
-}
-
-async fn connect(url: &StoreUrl, global: &GlobalArgs) -> CliResult<Elector> {
-    let elector = store::elector_builder(global).only_looks(true).connect(url.expose()).await;
-    elector.map_err(|error| store::to_failure(&error))
-}
-
-fn unavailable(error: &Error) -> Failure {
-    let advice =
-        "check that the store runs; if it cannot list its jobs, name one: tenure jobs NAME";
-    Failure::new(Exit::Unavailable, "cannot read the run records", error, advice)
 }
 
 /// The last run of a job, and its last success if that was another run.

@@ -5,7 +5,7 @@
 //! makes each candidacy's key unique, so a delayed request can never modify, or be mistaken for,
 //! the session's next candidacy.
 
-use tenure_core::{ElectionName, SessionId};
+use tenure_core::{ElectionName, SessionId, backend::RecordKind};
 
 /// The lease ID of a session. It is deterministic, so a retry finds the lease of an attempt whose
 /// response was lost. IDs are unique within a process, and collide between processes only by chance
@@ -44,10 +44,10 @@ impl Keys {
         prefix_range(format!("{}{prefix}", self.0).into_bytes())
     }
 
-    /// The election that a candidacy or a slot belongs to.
+    /// The election that a candidacy, slot or record belongs to.
     pub(crate) fn election_of(&self, key: &[u8]) -> Option<ElectionName> {
         let key = core::str::from_utf8(key).ok()?.strip_prefix(&self.0)?;
-        ElectionName::new(key.split_once(['#', '!'])?.0).ok()
+        ElectionName::new(key.split_once(['#', '!', '%'])?.0).ok()
     }
 
     /// The half-open key range of one election's candidacies.
@@ -64,9 +64,13 @@ impl Keys {
         format!("{}{election}!slot", self.0).into_bytes()
     }
 
-    /// The run record of a job.
-    pub(crate) fn runs(&self, election: &ElectionName) -> Vec<u8> {
-        format!("{}{election}!runs", self.0).into_bytes()
+    /// The key of a record. Releases up to 0.1.5 list every key with a `!`, but none with a `%`.
+    pub(crate) fn record(&self, kind: RecordKind, election: &ElectionName) -> Vec<u8> {
+        let suffix = match kind {
+            RecordKind::Runs => "!runs",
+            RecordKind::Service => "%service",
+        };
+        format!("{}{election}{suffix}", self.0).into_bytes()
     }
 
     /// Returns `None` if the key is not a candidacy key.

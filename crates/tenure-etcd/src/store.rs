@@ -1,7 +1,7 @@
 //! The `Backend` implementation for etcd.
 
 mod list;
-mod runs;
+mod records;
 
 use core::{
     future::{Future, poll_fn},
@@ -19,8 +19,8 @@ use prost::Message;
 use tenure_core::{
     CandidateId, ElectionName, Revision, SessionId, Token, WallTime,
     backend::{
-        Answer, Backend, Bid, Capabilities, Change, Hints, Hold, Holding, Record, RunRecords, Slot,
-        StoreError,
+        Answer, Backend, Bid, Capabilities, Change, Hints, Hold, Holding, Record, RecordKind,
+        RunRecords, Slot, StoreError,
     },
     timing::Ttl,
 };
@@ -515,29 +515,22 @@ impl Backend for Etcd {
         Box::pin(async move { self.shared.list(&prefix).await })
     }
 
-    fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
-        Box::pin(async move { self.shared.run_record(&election).await })
+    fn read_record(&self, kind: RecordKind, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+        Box::pin(self.shared.read_record(kind, election))
     }
 
-    fn list_run_records(&self, prefix: String) -> Answer<'_, RunRecords> {
-        Box::pin(async move { self.shared.list_run_records(&prefix).await })
+    fn list_records(&self, kind: RecordKind, prefix: String) -> Answer<'_, RunRecords> {
+        Box::pin(self.shared.list_records(kind, prefix))
     }
 
-    fn replace_run_record(
+    fn swap_record(
         &self,
+        kind: RecordKind,
         election: ElectionName,
         expected: Option<Vec<u8>>,
-        record: String,
+        record: Option<String>,
     ) -> Answer<'_, bool> {
-        Box::pin(
-            async move { self.shared.replace_run_record(&election, expected, Some(record)).await },
-        )
-    }
-
-    fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
-        Box::pin(
-            async move { self.shared.replace_run_record(&election, Some(expected), None).await },
-        )
+        Box::pin(self.shared.swap_record(kind, election, expected, record))
     }
 
     fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {

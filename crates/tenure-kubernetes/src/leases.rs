@@ -1,7 +1,7 @@
 //! The Leases of one namespace: executes the reads and writes that `tenure-core` decides on.
 
 mod operator;
-mod runs;
+mod records;
 
 use core::time::Duration;
 use std::{collections::BTreeMap, sync::Arc};
@@ -47,6 +47,8 @@ pub(crate) struct LeaseEntry {
     renewed_version: watch::Sender<Option<u64>>,
     /// The last run record seen, to restore it if the Lease is deleted or overwritten.
     run_record: Mutex<Option<String>>,
+    /// While this process holds the Lease: its token, and the service record for its next write.
+    service_record: Mutex<Option<(Token, Option<String>)>>,
     /// The tenure whose holder was last asked to resign.
     pub(crate) handover_token: Mutex<Option<Token>>,
 }
@@ -95,6 +97,7 @@ impl Leases {
                 expiry,
                 renewed_version: watch::Sender::default(),
                 run_record: Mutex::default(),
+                service_record: Mutex::default(),
                 handover_token: Mutex::default(),
             })
         })
@@ -195,6 +198,7 @@ impl Leases {
         if let Some(runs) = object::annotation(&lease.document, object::RUNS) {
             *entry.run_record.lock() = Some(runs.to_owned());
         }
+        entry.service_record.lock().take_if(|(token, _)| *token < lease.token);
         let resign_token = object::annotation(&lease.document, object::RESIGN);
         if resign_token.and_then(|token| token.parse().ok()) == Some(lease.token.get())
             && entry.handover_token.lock().replace(lease.token) != Some(lease.token)
@@ -230,7 +234,22 @@ impl Leases {
         if matches!(edit, LeaseEdit::Restore(_)) {
             entry.restore_runs(&mut updated);
         }
-        self.write(entry, Method::PUT, &format!("{}/{}", self.path(), entry.name), &updated).await
+        if let (LeaseEdit::Renew | LeaseEdit::Release(_), Some((_, record))) =
+            (edit, &*entry.service_record.lock())
+        {
+            object::annotate(&mut updated, object::SERVICE, record.clone());
+        }
+        let path = format!("{}/{}", self.path(), entry.name);
+        let response = self.write(entry, Method::PUT, &path, &updated).await?;
+        match (edit, &response) {
+            (LeaseEdit::Grant(..) | LeaseEdit::Renew, CasResponse::Written(lease)) => {
+                let stored = object::annotation(&updated, object::SERVICE).map(String::from);
+                entry.service_record.lock().get_or_insert((lease.token, stored));
+            }
+            (LeaseEdit::Release(_), CasResponse::Written(_)) => *entry.service_record.lock() = None,
+            _ => {}
+        }
+        Ok(response)
     }
 
     async fn write(
@@ -286,7 +305,7 @@ impl Leases {
     pub(crate) async fn list<T>(
         &self,
         name_prefix: String,
-        select: fn(ElectionName, &Json) -> Option<T>,
+        select: impl Fn(ElectionName, &Json) -> Option<T>,
     ) -> Result<Vec<T>, StoreError> {
         let mut elections = Vec::new();
         let mut cursor = String::new();

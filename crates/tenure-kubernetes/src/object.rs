@@ -28,6 +28,7 @@ const RECORD: &str = "tenure/record";
 const SUCCESSOR: &str = "tenure/next";
 const SLOT: &str = "tenure/slot";
 pub(crate) const RUNS: &str = "tenure/runs";
+pub(crate) const SERVICE: &str = "tenure/service";
 /// The token of the tenure whose holder is asked to resign.
 pub(crate) const RESIGN: &str = "tenure/resign";
 

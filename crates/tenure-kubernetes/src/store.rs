@@ -10,7 +10,8 @@ use serde_json::json;
 use tenure_core::{
     CandidateId, ElectionName, SessionId, Token,
     backend::{
-        Answer, Backend, Bid, Capabilities, Change, Hold, Holding, RunRecords, Slot, StoreError,
+        Answer, Backend, Bid, Capabilities, Change, Hold, Holding, RecordKind, RunRecords, Slot,
+        StoreError,
         judge::{CasOutcome, LeaseRequest},
     },
     timing::{RenewalMode, Ttl},
@@ -271,25 +272,22 @@ impl Backend for Kubernetes {
         Box::pin(self.leases.list(prefix, |election, _| Some(election)))
     }
 
-    fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
-        Box::pin(self.leases.run_record(election))
+    fn read_record(&self, kind: RecordKind, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+        Box::pin(self.leases.read_record(kind, election))
     }
 
-    fn list_run_records(&self, prefix: String) -> Answer<'_, RunRecords> {
-        Box::pin(self.leases.list_run_records(prefix))
+    fn list_records(&self, kind: RecordKind, prefix: String) -> Answer<'_, RunRecords> {
+        Box::pin(self.leases.list_records(kind, prefix))
     }
 
-    fn replace_run_record(
+    fn swap_record(
         &self,
+        kind: RecordKind,
         election: ElectionName,
         expected: Option<Vec<u8>>,
-        record: String,
+        record: Option<String>,
     ) -> Answer<'_, bool> {
-        Box::pin(self.leases.replace_run_record(election, expected, Some(record)))
-    }
-
-    fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
-        Box::pin(self.leases.replace_run_record(election, Some(expected), None))
+        Box::pin(self.leases.swap_record(kind, election, expected, record))
     }
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {

@@ -4,7 +4,7 @@
 //! election's state, and an `Answer` is the future of an operation.
 
 mod connections;
-mod runs;
+mod records;
 
 use std::{
     collections::BTreeSet,
@@ -24,8 +24,8 @@ use tenure_core::{
     CandidateId, ElectionName, Incarnation, Leader, Moment, NameError, Revision, SessionId, Token,
     Value, WallTime,
     backend::{
-        Answer, Backend, Bid, Capabilities, Change, Hints, Hold, Holding, RunRecords, Slot,
-        StoreError,
+        Answer, Backend, Bid, Capabilities, Change, Hints, Hold, Holding, RecordKind, RunRecords,
+        Slot, StoreError,
     },
     timing::Ttl,
 };
@@ -493,25 +493,29 @@ impl Backend for Postgres {
         Box::pin(self.0.list(prefix))
     }
 
-    fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
-        Box::pin(self.0.run_record(election))
+    fn read_record(&self, kind: RecordKind, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+        Box::pin(self.0.read_record(kind, election))
     }
 
-    fn list_run_records(&self, prefix: String) -> Answer<'_, RunRecords> {
-        Box::pin(self.0.list_run_records(prefix))
+    fn list_records(&self, kind: RecordKind, prefix: String) -> Answer<'_, RunRecords> {
+        Box::pin(self.0.list_records(kind, prefix))
     }
 
-    fn replace_run_record(
+    fn swap_record(
         &self,
+        kind: RecordKind,
         election: ElectionName,
         expected: Option<Vec<u8>>,
-        record: String,
+        record: Option<String>,
     ) -> Answer<'_, bool> {
-        Box::pin(self.0.replace_run_record(election, expected, record))
+        Box::pin(self.0.swap_record(kind, election, expected, record))
     }
 
-    fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
-        Box::pin(self.0.remove_run_record(election, expected))
+    fn accepts_writes(&self) -> Answer<'_, bool> {
+        Box::pin(async move {
+            let rows = self.0.client.query(include_str!("../sql/accepts_writes.sql"), &[]).await?;
+            Ok(rows.iter().all(|row| row.get("accepts_writes")))
+        })
     }
 
     fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {

@@ -189,9 +189,10 @@ impl Cluster {
     }
 }
 
-/// Parses the `HOST:PORT` of a redirection. An empty host means the sender's host.
+/// Parses the `HOST:PORT` of a redirection. An empty host means the sender's host, and `?` that the
+/// sender does not know it.
 fn parse_redirect(text: &str, sender: &Address) -> Option<Address> {
-    let (host, port) = text.rsplit_once(':')?;
+    let (host, port) = text.rsplit_once(':').filter(|(host, _)| *host != "?")?;
     let host = if host.is_empty() { &sender.host } else { host.trim_matches(['[', ']']) };
     Some(Address { host: host.to_owned(), port: port.parse().ok()? })
 }

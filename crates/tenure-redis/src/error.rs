@@ -79,7 +79,8 @@ const KNOWN_ERRORS: [(&str, FailureKind, bool, &str); 15] = [
         "CLUSTERDOWN",
         FailureKind::Failover,
         true,
-        "the Redis Cluster is down (-CLUSTERDOWN): some slot has no server",
+        "the Redis Cluster is down (-CLUSTERDOWN): some slot has no server, or this node cannot reach \
+         a majority of the primaries",
     ),
     ("MOVED", FailureKind::Failover, true, REDIRECTED),
     ("ASK", FailureKind::Failover, false, MIGRATING),

@@ -35,6 +35,11 @@ impl ServerInfo {
         self.number("cluster_enabled") != 0
     }
 
+    /// From the reply to `CLUSTER INFO`.
+    pub(crate) fn cluster_nodes(&self) -> usize {
+        self.get("cluster_known_nodes").parse().unwrap_or(0)
+    }
+
     /// Rejects a server that could lose leases or is not a Redis primary.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         // Valkey calls the field `server_mode`.

@@ -4,12 +4,18 @@
 //! can then renew all of a session's leases and read the key that identifies the server's run. Use
 //! several prefixes to spread many elections over a Cluster.
 
-use tenure_core::ElectionName;
+use tenure_core::{ElectionName, backend::RecordKind};
 
 /// The kind of key that holds an election's last token.
 pub(crate) const RECORD: &str = "record:";
-/// The kind of key that holds a job's run record.
-pub(crate) const RUNS: &str = "runs:";
+
+/// The kind of key that holds the record of a job or a service.
+pub(crate) fn work_kind(kind: RecordKind) -> &'static str {
+    match kind {
+        RecordKind::Runs => "runs:",
+        RecordKind::Service => "service:",
+    }
+}
 
 #[derive(Debug, Clone)]
 pub(crate) struct Keys {
@@ -68,9 +74,14 @@ impl Keys {
         format!("{}slot:{election}", self.tag)
     }
 
-    /// The key for a job's run record. It never expires.
-    pub(crate) fn runs(&self, election: &ElectionName) -> String {
-        format!("{}{RUNS}{election}", self.tag)
+    /// The key for the record of a job or a service. It never expires.
+    pub(crate) fn work(&self, kind: RecordKind, election: &ElectionName) -> String {
+        format!("{}{}{election}", self.tag, work_kind(kind))
+    }
+
+    /// A key that never exists.
+    pub(crate) fn absent(&self) -> String {
+        format!("{}absent", self.tag)
     }
 
     /// The key for the candidate for which the election is reserved.

@@ -138,6 +138,7 @@ async fn open(
         scripts,
         capabilities: capabilities::for_deployment(&deployment, max_ttl, has_pubsub),
         max_ttl,
+        servers_in_url: if let Deployment::Cluster(nodes) = &deployment { nodes.len() } else { 1 },
         local_state: Mutex::new(LocalState::default()),
     }))
 }

@@ -14,14 +14,15 @@ use parking_lot::Mutex;
 use tenure_core::{
     CandidateId, ElectionName, SessionId,
     backend::{
-        Answer, Backend, Bid, Capabilities, Change, Hold, Holding, RunRecords, Slot, StoreError,
+        Answer, Backend, Bid, Capabilities, Change, Hold, Holding, RecordKind, RunRecords, Slot,
+        StoreError,
     },
     timing::Ttl,
 };
 
 use crate::{
     dial::Connection,
-    error::is_temporary,
+    error::{is_permission_denied, is_temporary},
     health::{ServerInfo, eviction_error},
     hints::HintStream,
     keys::{self, Keys},
@@ -49,6 +50,7 @@ pub(crate) struct RedisStore {
     pub(crate) capabilities: Capabilities,
     /// The maximum TTL of any candidate, from `longest=` in the URL.
     pub(crate) max_ttl: Duration,
+    pub(crate) servers_in_url: usize,
     pub(crate) local_state: Mutex<LocalState>,
 }
 
@@ -286,28 +288,33 @@ impl RedisStore {
         })
     }
 
-    /// Calls `runs.lua`, which reads, replaces or removes the run record.
-    async fn call_run_record_script<T: redis::FromRedisValue>(
+    /// Calls `runs.lua`, which reads, replaces or removes a record.
+    async fn call_record_script<T: redis::FromRedisValue>(
         &self,
+        kind: RecordKind,
         election: ElectionName,
         arguments: Vec<Vec<u8>>,
     ) -> Result<T, StoreError> {
         let mut script = self.scripts.run_record.prepare_invoke();
-        script.key(self.keys.runs(&election)).arg(arguments);
+        script.key(self.keys.work(kind, &election)).arg(arguments);
         Ok(self.run_job_script(&script).await?.0)
     }
 
-    async fn list_run_records(&self, prefix: String) -> Result<RunRecords, StoreError> {
+    async fn list_records(
+        &self,
+        kind: RecordKind,
+        prefix: String,
+    ) -> Result<RunRecords, StoreError> {
         let mut records = Vec::new();
-        for names in self.scan(keys::RUNS, prefix).await?.chunks(READ_BATCH_SIZE) {
+        for names in self.scan(keys::work_kind(kind), prefix).await?.chunks(READ_BATCH_SIZE) {
             let mut script = self.scripts.read_run_records.prepare_invoke();
-            script.key(names.iter().map(|name| self.keys.runs(name)).collect::<Vec<_>>());
+            script.key(names.iter().map(|name| self.keys.work(kind, name)).collect::<Vec<_>>());
             let (values, _): (Vec<Option<Vec<u8>>>, _) = self.run_job_script(&script).await?;
             for (name, value) in names.iter().zip(values) {
                 let record = match value {
                     Some(value) => Some(Ok(value)),
                     // `MGET` does not tell a removed key from one of the wrong type.
-                    None => self.run_record(name.clone()).await.transpose(),
+                    None => self.read_record(kind, name.clone()).await.transpose(),
                 };
                 records.extend(record.map(|record| (name.clone(), record)));
             }
@@ -351,17 +358,27 @@ impl RedisStore {
         let mut connection = conn.connection.clone();
         let mut elections = BTreeSet::new();
         let pattern = self.keys.pattern(kind, &prefix);
+        let to_error = |error| match self.manager.on_error(&conn, &error) {
+            StoreError::Refused { why } if is_temporary(&error) => StoreError::Unavailable { why },
+            error => error,
+        };
         let mut cursor = 0_u64;
         loop {
             let mut scan = redis::cmd("SCAN");
             scan.arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(SCAN_COUNT);
-            let (next, keys): (u64, Vec<Vec<u8>>) = scan
-                .query_async(&mut connection)
-                .await
-                .map_err(|error| self.manager.on_error(&conn, &error))?;
+            let (next, keys): (u64, Vec<Vec<u8>>) =
+                scan.query_async(&mut connection).await.map_err(to_error)?;
             elections.extend(keys.iter().filter_map(|key| self.keys.election_of(kind, key)));
             cursor = next;
             if cursor == 0 {
+                // `SCAN` is never redirected, so it misses the keys of a slot that is moving or has
+                // moved. In both cases, the read of an absent key is redirected.
+                let mut exists = redis::cmd("EXISTS");
+                exists
+                    .arg(self.keys.absent())
+                    .exec_async(&mut connection)
+                    .await
+                    .map_err(to_error)?;
                 return Ok(elections.into_iter().collect());
             }
         }
@@ -458,26 +475,49 @@ impl Backend for RedisStore {
         Box::pin(self.scan(keys::RECORD, prefix))
     }
 
-    fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
-        Box::pin(self.call_run_record_script(election, Vec::new()))
+    fn read_record(&self, kind: RecordKind, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+        Box::pin(self.call_record_script(kind, election, Vec::new()))
     }
 
-    fn list_run_records(&self, prefix: String) -> Answer<'_, RunRecords> {
-        Box::pin(self.list_run_records(prefix))
+    fn list_records(&self, kind: RecordKind, prefix: String) -> Answer<'_, RunRecords> {
+        Box::pin(self.list_records(kind, prefix))
     }
 
-    fn replace_run_record(
+    fn swap_record(
         &self,
+        kind: RecordKind,
         election: ElectionName,
         expected: Option<Vec<u8>>,
-        record: String,
+        record: Option<String>,
     ) -> Answer<'_, bool> {
-        let arguments = [record.into_bytes()].into_iter().chain(expected).collect();
-        Box::pin(self.call_run_record_script(election, arguments))
+        let arguments = [record.unwrap_or_default().into_bytes()].into_iter().chain(expected);
+        Box::pin(self.call_record_script(kind, election, arguments.collect()))
     }
 
-    fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
-        Box::pin(self.call_run_record_script(election, vec![Vec::new(), expected]))
+    fn accepts_writes(&self) -> Answer<'_, bool> {
+        Box::pin(async move {
+            let conn = self.manager.wait_connected().await?;
+            let mut set = redis::cmd("SET");
+            set.arg(self.keys.absent()).arg("").arg("XX");
+            match set.exec_async(&mut conn.connection.clone()).await {
+                Err(error) if is_temporary(&error) => Ok(false),
+                Err(error) if !is_permission_denied(&error) => {
+                    Err(self.manager.on_error(&conn, &error))
+                }
+                _ => Ok(true),
+            }
+        })
+    }
+
+    fn missing_servers(&self) -> Answer<'_, Option<(usize, usize)>> {
+        Box::pin(async move {
+            let mut connection = self.manager.wait_connected().await?.connection.clone();
+            // This fails outside a Redis Cluster, and without the permission.
+            let info =
+                redis::cmd("CLUSTER").arg("INFO").query_async::<String>(&mut connection).await;
+            let total = ServerInfo::parse(&info.unwrap_or_default()).cluster_nodes();
+            Ok((self.servers_in_url < total).then_some((self.servers_in_url, total)))
+        })
     }
 
     fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {

@@ -9,7 +9,7 @@ mod ensemble;
 mod handshake;
 mod nodes;
 mod queue;
-mod runs;
+mod records;
 mod slots;
 mod store;
 mod url;

@@ -4,13 +4,14 @@
 //! BASE/elections/NAME/SESSION-0000000042    a candidacy: ephemeral, sequential
 //! BASE/slots/NAME                           the election's last claimed slot
 //! BASE/runs/NAME                            the run record of a job
+//! BASE/services/NAME                        the record of a service
 //! BASE/sessions/SESSION                     a session: ephemeral, written to by each renewal
 //! ```
 //!
 //! `SESSION` is Tenure's session ID, so a node's name identifies its creator even if the response
 //! to the create request was lost.
 
-use tenure_core::{ElectionName, SessionId};
+use tenure_core::{ElectionName, SessionId, backend::RecordKind};
 
 /// Builds the paths under one base node.
 #[derive(Debug, Clone)]
@@ -33,12 +34,15 @@ impl Paths {
         self.election(election).replacen(&self.elections(), &self.slots(), 1)
     }
 
-    pub(crate) fn runs(&self) -> String {
-        format!("{}/runs", self.0)
+    pub(crate) fn records(&self, kind: RecordKind) -> String {
+        match kind {
+            RecordKind::Runs => format!("{}/runs", self.0),
+            RecordKind::Service => format!("{}/services", self.0),
+        }
     }
 
-    pub(crate) fn run_record(&self, election: &ElectionName) -> String {
-        self.election(election).replacen(&self.elections(), &self.runs(), 1)
+    pub(crate) fn record(&self, kind: RecordKind, election: &ElectionName) -> String {
+        self.election(election).replacen(&self.elections(), &self.records(kind), 1)
     }
 
     pub(crate) fn sessions(&self) -> String {

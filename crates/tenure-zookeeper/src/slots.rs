@@ -7,7 +7,7 @@ use tenure_core::{
 };
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
-use crate::{ensemble::with_retries, runs::get, store::ZooKeeper};
+use crate::{ensemble::with_retries, records::get, store::ZooKeeper};
 
 /// Maximum attempts to update a node that is being modified concurrently.
 const MAX_CAS_ATTEMPTS: usize = 16;

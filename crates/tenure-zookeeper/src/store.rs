@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 use tenure_core::{
     CandidateId, ElectionName, SessionId,
     backend::{
-        Answer, Backend, Bid, Capabilities, Change, Hold, Holding, RunRecords, Slot, StoreError,
+        Answer, Backend, Bid, Capabilities, Change, Hold, Holding, RecordKind, RunRecords, Slot,
+        StoreError,
     },
     timing::Ttl,
 };
@@ -328,29 +329,31 @@ impl Backend for ZooKeeper {
     }
 
     fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {
-        let parents = [self.paths.elections(), self.paths.slots(), self.paths.runs()];
+        let parents = [
+            self.paths.elections(),
+            self.paths.slots(),
+            self.paths.records(RecordKind::Runs),
+            self.paths.records(RecordKind::Service),
+        ];
         Box::pin(async move { self.list(&parents, &prefix).await })
     }
 
-    fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
-        Box::pin(self.read_runs(election))
+    fn read_record(&self, kind: RecordKind, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+        Box::pin(self.read_record(kind, election))
     }
 
-    fn list_run_records(&self, prefix: String) -> Answer<'_, RunRecords> {
-        Box::pin(self.list_runs(prefix))
+    fn list_records(&self, kind: RecordKind, prefix: String) -> Answer<'_, RunRecords> {
+        Box::pin(self.list_records(kind, prefix))
     }
 
-    fn replace_run_record(
+    fn swap_record(
         &self,
+        kind: RecordKind,
         election: ElectionName,
         expected: Option<Vec<u8>>,
-        record: String,
+        record: Option<String>,
     ) -> Answer<'_, bool> {
-        Box::pin(self.replace_runs(election, expected, Some(record)))
-    }
-
-    fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
-        Box::pin(self.replace_runs(election, Some(expected), None))
+        Box::pin(self.swap_record(kind, election, expected, record))
     }
 
     fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {

@@ -16,7 +16,10 @@ use std::sync::{
 };
 
 use core::{ops::RangeInclusive, time::Duration};
-use tenure_core::{ElectionName, Sighting, backend::Capabilities};
+use tenure_core::{
+    ElectionName, Sighting,
+    backend::{Backend, Capabilities, StoreError},
+};
 #[cfg(has = "client")]
 use tenure_quorum::client::Client;
 use tokio::{
@@ -267,6 +270,26 @@ impl Elector {
             Some(Ok(result)) => result,
             Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             _ => Err(Error::Closed),
+        }
+    }
+
+    /// Sends a request to an external store. At a quorum, returns the default value.
+    #[doc(hidden)]
+    pub async fn with_backend<T, F>(
+        &self,
+        request: impl FnOnce(Arc<dyn Backend>) -> F,
+    ) -> Result<T, Error>
+    where
+        T: Default + Send + 'static,
+        F: Future<Output = Result<T, StoreError>> + Send + 'static,
+    {
+        match self.store() {
+            #[cfg(has = "client")]
+            StoreHandle::Quorum(_) => Ok(T::default()),
+            StoreHandle::Store(backend, ..) => {
+                let response = request(Arc::clone(backend));
+                self.run_on_worker(async move { response.await.map_err(Error::Work) }).await
+            }
         }
     }
 

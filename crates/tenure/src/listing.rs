@@ -5,7 +5,7 @@ use std::sync::Arc;
 use core::time::Duration;
 use tenure_core::{
     ElectionName, Sighting, View,
-    backend::{Backend, Slot},
+    backend::{Backend, Slot, StoreError},
 };
 
 use crate::{Elector, Error, lease_worker::StoreHandle};
@@ -69,12 +69,20 @@ async fn list_from_store(
     backend: Arc<dyn Backend>,
     prefix: String,
 ) -> Result<Vec<(ElectionName, Sighting)>, Error> {
-    let mut names = backend.list(prefix).await.map_err(Error::List)?;
+    let names = backend.list(prefix).await.map_err(Error::List)?;
+    read_views(&*backend, names).await.map_err(Error::List)
+}
+
+/// Reads these elections in batches, and returns them sorted by name.
+pub(crate) async fn read_views(
+    backend: &dyn Backend,
+    mut names: Vec<ElectionName>,
+) -> Result<Vec<(ElectionName, Sighting)>, StoreError> {
     names.sort_unstable();
     names.dedup();
     let mut elections = Vec::new();
     for names in names.chunks(READ_BATCH_SIZE) {
-        let holdings = backend.look(names.to_vec()).await.map_err(Error::List)?;
+        let holdings = backend.look(names.to_vec()).await?;
         elections.extend(names.iter().cloned().zip(holdings.into_iter().map(|holding| Sighting {
             view: holding.holder.map_or(View::Vacant, |(_, leader)| View::Led(leader)),
             revision: holding.revision,

@@ -31,6 +31,6 @@ pub use tenure_core::{
     Incarnation, SessionId,
     backend::{
         Answer, Backend, Bid, Capabilities, Change, Connect, ConnectError, Guarantee, Hold,
-        Holding, Record, RunRecords, Slot, StoreError, StoreUrl,
+        Holding, Record, RecordKind, RunRecords, Slot, StoreError, StoreUrl,
     },
 };

@@ -23,6 +23,7 @@
 //! ```
 
 mod forget;
+mod service;
 mod store;
 
 use std::sync::Arc;
@@ -46,7 +47,7 @@ use crate::{
 
 impl Lead {
     /// Reports on the work of this tenure. The result of a run is still accepted after the lease
-    /// was lost. External stores keep only runs, and ignore other reports. A cluster with a node of
+    /// was lost. External stores ignore [`WorkReport::Lock`]. A cluster with a node of
     /// 0.1.3 drops the reason of a run, and refuses a backfill.
     ///
     /// # Errors
@@ -150,6 +151,11 @@ pub(crate) async fn send_report(
             Err(ClientError::Refused { why: reason }) => Err(StoreError::Refused { why: reason }),
             Err(error) => Err(StoreError::Unavailable { why: error.to_string() }),
         },
-        StoreHandle::Store(backend, ..) => store::write(&*backend, election, report).await,
+        StoreHandle::Store(backend, ..) => match report {
+            WorkReport::Service(_) | WorkReport::ServiceFailure(_) => {
+                store::with_timeout(service::write(&*backend, election, report)).await
+            }
+            _ => store::write(&*backend, election, report).await,
+        },
     }
 }

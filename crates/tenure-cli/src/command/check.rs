@@ -1,5 +1,7 @@
 //! `tenure check`: a Nagios-style plugin that prints one line and returns a status code.
 
+mod partitions;
+
 use std::{io::Write, time::Duration};
 
 use clap::Args;
@@ -17,7 +19,7 @@ use tenure_command::{
 };
 use tenure_core::{
     ElectionName, View, WallTime,
-    work::{ServiceState, ServiceStatus},
+    work::{Job, ServiceState, ServiceStatus},
 };
 use tenure_quorum::{
     client::LeaderConnector,
@@ -26,7 +28,7 @@ use tenure_quorum::{
 };
 use tenure_serve::work::{WorkView, job_of, summary_run};
 
-use crate::work::{self, WorkSummary};
+use crate::work::{Records, WorkSummary};
 
 /// The standard plugin exit codes of Nagios, Icinga, Sensu and others.
 const EXITS: [(&str, &str); 4] = [
@@ -41,7 +43,7 @@ const EXITS: [(&str, &str); 4] = [
 /// Prints one line, with performance data after a `|`, and exits with a Nagios code. Without an
 /// election it checks the quorum. A job is OK after a success and during a run, and a lock also
 /// while it is free. A paused job may be overdue. A paused service is a warning while its
-/// instances wait without a leader.
+/// instances wait without a leader. A partitioned service gets the state of its worst partition.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue_with_codes(
     &[
@@ -115,6 +117,26 @@ struct ElectionInfo<'a> {
     /// Present only for a Tenure cluster: external stores do not provide it.
     detail: Option<&'a ElectionDetail>,
     work: Option<WorkView<'a>>,
+    /// A job is still checked after a service has used its name.
+    job: Option<&'a Job>,
+}
+
+impl<'a> ElectionInfo<'a> {
+    fn in_cluster(detail: &'a ElectionDetail, now: WallTime) -> Self {
+        let line = &detail.line;
+        let (work, job) = (WorkView::of(line, now), job_of(line));
+        Self { election: &line.election, observed: &line.sighting, detail: Some(detail), work, job }
+    }
+
+    fn in_store(
+        election: &'a ElectionName,
+        observed: &'a Sighting,
+        records: &'a Records,
+        now: WallTime,
+    ) -> Self {
+        let (work, job) = (records.view(&observed.view, now), records.readable_job());
+        Self { election, observed, detail: None, work, job }
+    }
 }
 
 /// Runs the command. Always returns a Nagios exit code.
@@ -130,8 +152,7 @@ pub(crate) async fn run(args: CheckArgs, global: &GlobalArgs) -> CliResult<u8> {
             let finding = failure_to_result(&failure);
             let mut text = format!("{election}: {}", finding.text);
             if failure.exit == Exit::NotFound {
-                text +=
-                    &format!("; partitions and slots are checked by number, as in {election}/0");
+                text += &format!("; slots are checked by number, as in {election}/0");
             }
             CheckResult { text, ..finding }
         }));
@@ -192,15 +213,20 @@ async fn check_election(
     global: &GlobalArgs,
 ) -> CliResult<CheckResult> {
     let now = clock::wall_time();
-    let cluster = match targets::resolve(election, global).await? {
+    let cluster = match super::status::resolve(election, global).await? {
         Target::Store(url) => {
             let sighting = store::read_election(&url, election, None, global).await?;
-            let record = work::read(&url, election, global).await?;
-            let work = record.as_ref().and_then(|record| record.as_ref().ok()).map(WorkView::Job);
-            let info = ElectionInfo { election, observed: &sighting, detail: None, work };
+            let records = Records::read(&url, election, global).await?.unwrap_or_default();
+            if sighting.view == View::Vacant
+                && records.readable_job().is_none()
+                && let Some(finding) = partitions::in_store(&url, election, args, global).await?
+            {
+                return Ok(finding);
+            }
+            let info = ElectionInfo::in_store(election, &sighting, &records, now);
             let mut finding = evaluate(&info, args, now);
             // The user may lack the right to read records, so this alone changes no state.
-            if let Some(Err(error)) = record {
+            if let Some(Err(error)) = records.job {
                 finding.text = format!("{}; {}", finding.text, error.replace('\n', "; "));
             }
             return Ok(finding);
@@ -209,11 +235,15 @@ async fn check_election(
     };
     let client = ClusterClient::connect(&cluster, global.request_timeout()).await?;
     client.confirm_with_quorum().await?;
-    let detail = client.detail(election).await?;
-    let work = WorkView::of(&detail.line, now);
-    let info =
-        ElectionInfo { election, observed: &detail.line.sighting, detail: Some(&detail), work };
-    Ok(evaluate(&info, args, now))
+    let detail = client.detail(election).await;
+    let is_unused = match &detail {
+        Ok(detail) => super::forget::is_unused(&detail.line) && job_of(&detail.line).is_none(),
+        Err(failure) => failure.exit == Exit::NotFound,
+    };
+    if is_unused && let Some(finding) = partitions::in_cluster(&client, election, args).await? {
+        return Ok(finding);
+    }
+    Ok(evaluate(&ElectionInfo::in_cluster(&detail?, now), args, now))
 }
 
 fn evaluate(info: &ElectionInfo<'_>, args: &CheckArgs, now: WallTime) -> CheckResult {
@@ -242,9 +272,8 @@ fn evaluate(info: &ElectionInfo<'_>, args: &CheckArgs, now: WallTime) -> CheckRe
         }
         _ => {}
     }
-    // A job is still checked after a service has used its name.
     let current_job = info.work.and_then(WorkView::job);
-    if let Some(job) = current_job.or_else(|| job_of(&info.detail?.line)) {
+    if let Some(job) = current_job.or(info.job) {
         let summary = WorkSummary::new(WorkView::Job(job), now).text;
         let host = summary_run(job).map(|run| format!(", on {}", run.host)).unwrap_or_default();
         let text = format!("job {election}: {summary}{host}");
@@ -435,7 +464,13 @@ mod tests {
         let sighting =
             Sighting { view, revision: Revision::new(7), age: Duration::ZERO, reason: None };
         let election = ElectionName::new("billing").unwrap();
-        let info = ElectionInfo { election: &election, observed: &sighting, detail, work: None };
+        let info = ElectionInfo {
+            election: &election,
+            observed: &sighting,
+            detail,
+            work: None,
+            job: None,
+        };
         evaluate(&info, &args(standbys), WallTime::from_micros(192_000_000))
     }
 

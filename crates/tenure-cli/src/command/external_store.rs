@@ -13,19 +13,20 @@ use tenure_command::{
 };
 use tenure_core::{ElectionName, WallTime, backend::StoreUrl};
 use tenure_quorum::clock;
-use tenure_serve::work::{self as shared, WorkView};
+use tenure_serve::work as shared;
 
-use crate::work::JobRecord;
+use crate::work::Records;
 
 /// One election as JSON, with the same keys as for a quorum. Unknown values are null.
 pub(super) fn to_json(
     election: &ElectionName,
     sighting: &Sighting,
-    record: Option<&JobRecord>,
+    record: Option<&Records>,
 ) -> serde_json::Value {
-    let job = record.and_then(|record| record.as_ref().ok()).map(WorkView::Job);
+    let now = clock::wall_time();
+    let work = record.and_then(|record| record.view(&sighting.view, now));
     let extra = json!({ "candidates": null, "paused": false });
-    let extra = json::with(extra, shared::field(job, clock::wall_time()));
+    let extra = json::with(extra, shared::field(work, now));
     json::with(json::election(election, sighting), extra)
 }
 
@@ -33,7 +34,7 @@ pub(super) fn to_json(
 pub(super) fn status_json(
     election: &ElectionName,
     sighting: &Sighting,
-    record: Option<&JobRecord>,
+    record: Option<&Records>,
 ) -> serde_json::Value {
     let mut line = to_json(election, sighting, record);
     for key in

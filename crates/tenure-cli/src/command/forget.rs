@@ -1,4 +1,4 @@
-//! `tenure forget`: removes unused elections and retired jobs.
+//! `tenure forget`: removes unused elections and retired jobs and services.
 
 use std::{
     collections::BTreeSet,
@@ -21,7 +21,7 @@ use tenure_core::{ElectionName, View, backend::StoreError, ledger::Command};
 use tenure_quorum::wire::ElectionSummary;
 
 use super::evict::prompt_confirm;
-use crate::work;
+use crate::work::Records;
 
 /// Remove idle elections and their history
 ///
@@ -29,8 +29,8 @@ use crate::work;
 /// runs of a job and its last slot, so the job will run again for that slot; on a terminal, forget
 /// asks first. The next candidate recreates the election, and its tokens keep increasing.
 ///
-/// On files and other stores, forget retires a job: it removes the runs and the deadline of
-/// --expect-every. The name, its token and its last slot stay.
+/// On files and other stores, forget retires a job or a stopped service: it removes the runs, the
+/// deadline of --expect-every and the service's state. The name, its token and its last slot stay.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
@@ -42,7 +42,7 @@ use crate::work;
         (Exit::Success, "forgotten; with --prefix, even if nothing matched"),
         (Exit::Negative, "not confirmed"),
         (Exit::Conflict, "the election has a leader or candidates, or is paused"),
-        (Exit::NotFound, "no such election; on other stores, no such job"),
+        (Exit::NotFound, "no such election; on other stores, no such job or service"),
     ]),
 ))]
 pub(crate) struct ForgetArgs {
@@ -90,9 +90,7 @@ impl Connection {
                 let summaries = client.list(prefix).await?.into_iter();
                 Ok(summaries.filter(is_unused).map(|summary| summary.election).collect())
             }
-            Self::Store(elector) => {
-                Ok(work::list_with(elector, prefix).await?.into_keys().collect())
-            }
+            Self::Store(elector) => Ok(Records::list(elector, prefix).await?.into_keys().collect()),
         }
     }
 
@@ -110,8 +108,8 @@ impl Connection {
             Ok(ForgetOutcome::Forgotten) => Ok(()),
             Ok(ForgetOutcome::NotFound) => fail(
                 Exit::NotFound,
-                "no run is recorded under this name, and this store forgets only jobs",
-                "tenure jobs lists them",
+                "no run or service is recorded under this name",
+                &format!("tenure ls lists them; for partitions, give --prefix {election}/"),
             ),
             Ok(ForgetOutcome::InUse) => {
                 fail(Exit::Conflict, "it has a leader", "wait until the run has ended, or stop it")

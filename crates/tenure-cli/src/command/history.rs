@@ -5,7 +5,7 @@ mod timing;
 use clap::Args;
 use tenure_command::{
     cluster_client::ClusterClient,
-    error::{CliResult, Exit},
+    error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     help::{client_exits, epilogue},
     output::{
@@ -13,9 +13,9 @@ use tenure_command::{
         human::{self, Styler},
         json, time,
     },
-    targets::{self, Target},
+    targets::Target,
 };
-use tenure_core::{ElectionName, WallTime};
+use tenure_core::{ElectionName, WallTime, partitions::partition_name};
 use tenure_quorum::{clock, wire::ElectionDetail};
 use tenure_serve::history::{downtime_before, endings};
 
@@ -52,7 +52,7 @@ pub(crate) struct HistoryArgs {
 
 /// Runs the command.
 pub(crate) async fn run(args: &HistoryArgs, global: &GlobalArgs, output: Output) -> CliResult {
-    let cluster = match targets::resolve(&args.election, global).await? {
+    let cluster = match super::status::resolve(&args.election, global).await? {
         Target::Store(url) => {
             return Err(external_store::no_history(&url, &args.election, global).await);
         }
@@ -65,7 +65,20 @@ pub(crate) async fn run(args: &HistoryArgs, global: &GlobalArgs, output: Output)
     if !args.local {
         client.confirm_with_quorum().await?;
     }
-    let detail = client.summary(&args.election).await?;
+    let name = &args.election;
+    let detail = client.summary(name).await;
+    if detail.as_ref().is_err_and(|failure| failure.exit == Exit::NotFound)
+        && let Ok(first) = partition_name(name.as_str(), 0)
+        && client.summary(&first).await.is_ok()
+    {
+        return Err(Failure::new(
+            Exit::NotFound,
+            format!("{name} has no history of its own"),
+            "each of its partitions or slots is a separate election",
+            format!("tenure history {first}; tenure ls {name}/ lists them"),
+        ));
+    }
+    let detail = detail?;
     if output.json {
         for past in to_json(&detail) {
             output.data(&json::text(&past))?;

@@ -25,7 +25,7 @@ use tenure_quorum::{clock, wire::ElectionSummary};
 use tenure_serve::work::{self as shared, WorkView};
 
 use super::{external_store, forget::is_unused};
-use crate::work::{self, JobRecord, WorkSummary};
+use crate::work::{self, Records, WorkSummary};
 
 /// Maximum number of unused elections to list by name.
 const MAX_LISTED_NAMES: usize = 8;
@@ -79,13 +79,15 @@ pub(super) async fn list_all_targets(
         let lines: Vec<_> = match &target {
             Target::Store(url) => {
                 let elections = store::list(url, prefix, global).await?;
-                let jobs = work::list(url, prefix, global).await?;
+                let elector = work::connect(url, global).await?;
+                let records = Records::list(&elector, prefix).await?;
+                elector.close();
                 let lines = elections.iter().map(|(name, observed)| {
-                    external_store::to_json(name, observed, jobs.get(name))
+                    external_store::to_json(name, observed, records.get(name))
                 });
                 let lines = lines.collect();
                 if !output.json {
-                    show_external(elections, &jobs, show_idle, output)?;
+                    show_external(elections, &records, show_idle, output)?;
                 }
                 lines
             }
@@ -134,7 +136,7 @@ impl Row {
 /// Prints the elections of an external store, which does not report waiting candidates.
 fn show_external(
     elections: Vec<(ElectionName, Sighting)>,
-    jobs: &BTreeMap<ElectionName, JobRecord>,
+    records: &BTreeMap<ElectionName, Records>,
     show_idle: bool,
     output: Output,
 ) -> CliResult<()> {
@@ -145,10 +147,8 @@ fn show_external(
     let now = clock::wall_time();
     let rows = elections.into_iter().map(|(election, sighting)| Row {
         cells: external_store::row(&election, &sighting, now),
-        work: jobs
-            .get(&election)
-            .and_then(|record| WorkSummary::from_record(record, &sighting.view, now)),
-        is_job: jobs.contains_key(&election),
+        work: records.get(&election).and_then(|record| record.summary(&sighting.view, now)),
+        is_job: records.get(&election).is_some_and(|record| record.job.is_some()),
         is_idle: sighting.view == View::Vacant,
         election,
     });

@@ -27,7 +27,7 @@ use tenure_serve::{
 };
 
 use super::{history, ls};
-use crate::work::{WorkSummary, job_lines};
+use crate::work::status_lines;
 use holders::Holders;
 
 /// The number of past tenures that fit on one line.
@@ -105,7 +105,7 @@ pub(crate) async fn run(args: &StatusArgs, global: &GlobalArgs, output: Output) 
 }
 
 /// Finds the target that has the election, or else its first slot or partition.
-async fn resolve(election: &ElectionName, global: &GlobalArgs) -> CliResult<Target> {
+pub(super) async fn resolve(election: &ElectionName, global: &GlobalArgs) -> CliResult<Target> {
     if targets::find(election, global).await?.is_none()
         && let Ok(first) = partition_name(election.as_str(), 0)
         && targets::find(&first, global).await?.is_some()
@@ -132,13 +132,7 @@ pub(crate) fn to_text(detail: &ElectionDetail, now: WallTime, styler: Styler) ->
         headline.push_str(&format!("   lease {}", time::span(leader.ttl.get())));
     }
     let mut lines = vec![headline];
-    match WorkView::of(election, now) {
-        Some(WorkView::Job(job)) => lines.extend(job_lines(job, now, styler)),
-        Some(WorkView::Lock) | None => {}
-        Some(service) => {
-            lines.push(format!("  service   {}", WorkSummary::new(service, now).styled(styler)));
-        }
-    }
+    lines.extend(status_lines(WorkView::of(election, now), now, styler));
     if election.paused {
         lines.push(format!("  {}", styler.warning("paused: elects no new leader")));
     }

@@ -21,7 +21,7 @@ use tenure_serve::work::WorkView;
 use super::action::Action;
 use crate::{
     command::succession,
-    work::{self, WorkSummary},
+    work::{Records, WorkSummary},
 };
 
 /// With more elections than this, do not query the quorum leader every second.
@@ -168,17 +168,19 @@ impl DataSource {
         if let Some(store) = &self.store {
             let elections = store.elections(&self.prefix).await;
             let elections = elections.map_err(|error| store::to_failure(&error))?;
-            let jobs = work::list_with(store, &self.prefix).await?;
-            snapshot.rows.extend(elections.into_iter().map(|(election, sighting)| Row {
-                work: jobs.get(&election).and_then(|record| {
-                    WorkSummary::from_record(record, &sighting.view, snapshot.fetched_at)
-                }),
-                election,
-                sighting,
-                candidates: None,
-                paused: false,
-                lease_remaining: None,
-                is_controllable: false,
+            let records = Records::list(store, &self.prefix).await?;
+            snapshot.rows.extend(elections.into_iter().map(|(election, sighting)| {
+                Row {
+                    work: records
+                        .get(&election)
+                        .and_then(|record| record.summary(&sighting.view, snapshot.fetched_at)),
+                    election,
+                    sighting,
+                    candidates: None,
+                    paused: false,
+                    lease_remaining: None,
+                    is_controllable: false,
+                }
             }));
         }
         if let Some(client) = &self.client {

@@ -44,7 +44,16 @@ pub use crate::compat::backend::*;
 /// applied.
 pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
 
-/// Jobs, each with its run record or the reason why the store cannot read that record.
+/// The kinds of opaque record that a store keeps for an election.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RecordKind {
+    /// The runs of a job.
+    Runs,
+    /// The state of a service. Releases up to 0.1.5 must not find it in any listing.
+    Service,
+}
+
+/// Elections, each with its record or the reason why the store cannot read that record.
 pub type RunRecords = Vec<(ElectionName, Result<Vec<u8>, StoreError>)>;
 
 /// A store that can hold elections.
@@ -136,18 +145,26 @@ pub trait Backend: fmt::Debug + Send + Sync {
         Box::pin(async move { Ok(Some(self.take(probe).await?).filter(Slot::is_claimed)) })
     }
 
-    /// The run record of a job, if one is stored. Its content is opaque to the store.
-    fn run_record(&self, _election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+    /// An election's record of this kind, if one is stored. Its content is opaque to the store.
+    fn read_record(
+        &self,
+        _kind: RecordKind,
+        _election: ElectionName,
+    ) -> Answer<'_, Option<Vec<u8>>> {
         Box::pin(core::future::ready(Ok(None)))
     }
 
-    /// The run records of all jobs with this name prefix, in any order. The default sends a request
+    /// The records of all elections with this name prefix, in any order. The default sends a request
     /// for every election, including locks; a store should enumerate the records themselves.
-    fn list_run_records(&self, prefix: String) -> Answer<'_, RunRecords> {
+    fn list_records(&self, kind: RecordKind, prefix: String) -> Answer<'_, RunRecords> {
         Box::pin(async move {
             let mut records = Vec::new();
             for election in self.list(prefix).await? {
-                match self.run_record(election.clone()).await.transpose() {
+                let read = match kind {
+                    RecordKind::Runs => self.run_record(election.clone()),
+                    RecordKind::Service => self.read_record(kind, election.clone()),
+                };
+                match read.await.transpose() {
                     Some(Err(error @ StoreError::Unavailable { .. })) => return Err(error),
                     record => records.extend(record.map(|record| (election, record))),
                 }
@@ -156,23 +173,56 @@ pub trait Backend: fmt::Debug + Send + Sync {
         })
     }
 
-    /// Compare-and-swap: stores `record` durably if the run record is still `expected`, and returns
-    /// whether it did. The record outlives the tenure and does not expire.
-    fn replace_run_record(
+    /// Compare-and-swap: if the stored record is still `expected`, replaces it, or removes it if
+    /// `record` is `None`. Returns whether it did. A record outlives the tenure and does not expire.
+    ///
+    /// A run record must be durable on return. The write of a service record must not delay a
+    /// renewal or a release, and may be concurrent with either.
+    fn swap_record(
         &self,
+        _kind: RecordKind,
         _election: ElectionName,
         _expected: Option<Vec<u8>>,
-        _record: String,
+        _record: Option<String>,
     ) -> Answer<'_, bool> {
-        let reason = alloc::format!("{} keeps no run records", self.capabilities().store);
+        let reason = alloc::format!("{} keeps no such records", self.capabilities().store);
         Box::pin(core::future::ready(Err(StoreError::Refused { why: reason })))
+    }
+
+    /// [`Backend::read_record`] for the runs of a job.
+    fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+        self.read_record(RecordKind::Runs, election)
+    }
+
+    /// [`Backend::list_records`] for the runs of jobs.
+    fn list_run_records(&self, prefix: String) -> Answer<'_, RunRecords> {
+        self.list_records(RecordKind::Runs, prefix)
+    }
+
+    /// [`Backend::swap_record`] for the runs of a job.
+    fn replace_run_record(
+        &self,
+        election: ElectionName,
+        expected: Option<Vec<u8>>,
+        record: String,
+    ) -> Answer<'_, bool> {
+        self.swap_record(RecordKind::Runs, election, expected, Some(record))
     }
 
     /// Removes the run record if it is still `expected`, and returns whether it did. The caller does
     /// not hold the election. Its token and slot stay.
-    fn remove_run_record(&self, _election: ElectionName, _expected: Vec<u8>) -> Answer<'_, bool> {
-        let reason = alloc::format!("{} cannot remove run records", self.capabilities().store);
-        Box::pin(core::future::ready(Err(StoreError::Refused { why: reason })))
+    fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
+        self.swap_record(RecordKind::Runs, election, Some(expected), None)
+    }
+
+    /// False if the store serves reads, but would not commit anyone's write. Changes nothing.
+    fn accepts_writes(&self) -> Answer<'_, bool> {
+        Box::pin(core::future::ready(Ok(true)))
+    }
+
+    /// The number of servers that the URL names and the number that it should name, if it lacks some.
+    fn missing_servers(&self) -> Answer<'_, Option<(usize, usize)>> {
+        Box::pin(core::future::ready(Ok(None)))
     }
 
     /// Records a handover request for the current holder, unless the holder's token differs from

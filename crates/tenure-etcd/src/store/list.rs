@@ -1,10 +1,10 @@
-//! Lists elections and run records, page by page.
+//! Lists elections and records, page by page.
 
 use std::collections::BTreeSet;
 
 use tenure_core::{
     ElectionName,
-    backend::{RunRecords, StoreError},
+    backend::{RecordKind, RunRecords, StoreError},
 };
 use tenure_etcd_api::{KeyValue, RangeRequest};
 
@@ -16,7 +16,7 @@ const KEYS_PER_PAGE: u16 = 5000;
 const VALUES_PER_PAGE: u16 = 500;
 
 impl StoreState {
-    /// Lists the elections that have a candidate, a claimed slot or a run record. Others leave no
+    /// Lists the elections that have a candidate, a claimed slot or a record. Others leave no
     /// keys behind.
     pub(super) async fn list(&self, prefix: &str) -> Result<Vec<ElectionName>, StoreError> {
         let mut elections = BTreeSet::new();
@@ -24,11 +24,18 @@ impl StoreState {
         Ok(elections.into_iter().collect())
     }
 
-    pub(super) async fn list_run_records(&self, prefix: &str) -> Result<RunRecords, StoreError> {
+    pub(super) async fn list_records(
+        &self,
+        kind: RecordKind,
+        prefix: String,
+    ) -> Result<RunRecords, StoreError> {
         let mut records = Vec::new();
-        self.scan(prefix, false, |kv| {
-            let job = self.keys.election_of(&kv.key).filter(|name| self.keys.runs(name) == kv.key);
-            records.extend(job.map(|name| (name, Ok(kv.value))));
+        self.scan(&prefix, false, |kv| {
+            let name = self
+                .keys
+                .election_of(&kv.key)
+                .filter(|name| self.keys.record(kind, name) == kv.key);
+            records.extend(name.map(|name| (name, Ok(kv.value))));
         })
         .await?;
         Ok(records)

@@ -33,7 +33,7 @@ use super::{
 use crate::{
     claim::{SocketLock, lock_election},
     preempt::{AbortOnDrop, preempt},
-    settings::Settings,
+    settings::{Settings, WorkKind},
 };
 
 /// How long to wait for the store to acknowledge a release.
@@ -280,7 +280,12 @@ impl Campaigner {
         let leadership = Arc::new(leadership);
         self.lease.set(Some(Arc::clone(&leadership)));
         self.job.look_up_kind(&self.elector, &self.settings).await;
-        let reporter = Reporter::start(leadership.lead(), self.job.kind, self.updates.clone());
+        let is_quorum = self.elector.client().is_some();
+        // An external store never drops a record by itself, so a single run must not leave one.
+        let is_permanent = self.job.kind == WorkKind::Service
+            && (self.settings.options.restart.forever || self.settings.partition.is_some());
+        let reporter = (is_quorum || is_permanent)
+            .then(|| Reporter::start(leadership.lead(), self.job.kind, self.updates.clone()));
         // A signal or `--wait` ends the retries of a job's start.
         let (started, mut early_command) = tokio::select! {
             biased;
@@ -330,7 +335,35 @@ impl Campaigner {
                 }
             }
         };
-        reporter.flush().await;
+        let flush = async {
+            if let Some(reporter) = reporter {
+                reporter.flush().await;
+            }
+        };
+        let release = self.release(leadership);
+        let is_lost = if is_quorum {
+            // The ledger derives why a tenure ended from the reports that precede its end.
+            flush.await;
+            release.await
+        } else {
+            tokio::join!(biased; flush, release).1
+        };
+        if stay_queued {
+            self.events.send(StoreEvent::Released);
+            return None;
+        }
+        if is_lost {
+            // After a loss the campaign contends again by itself.
+            for campaign in self.campaigns.drain(..) {
+                abandon_campaign(campaign, RETRY_DELAY).await;
+            }
+        }
+        self.leave_queues().await;
+        None
+    }
+
+    /// Ends the tenure. Returns whether it was lost, and neither resigned nor handed over.
+    async fn release(&mut self, leadership: Arc<Leadership>) -> bool {
         let handover_requested = leadership.is_handover_asked();
         let is_resigning = !handover_requested && leadership.check().is_ok();
         self.socket_lock = None;
@@ -345,18 +378,7 @@ impl Campaigner {
                 let _ = tokio::time::timeout(RELEASE_TIMEOUT, withdrawal).await;
             }
         }
-        if stay_queued {
-            self.events.send(StoreEvent::Released);
-            return None;
-        }
-        if !is_resigning && !handover_requested {
-            // After a loss the campaign contends again by itself.
-            for campaign in self.campaigns.drain(..) {
-                abandon_campaign(campaign, RETRY_DELAY).await;
-            }
-        }
-        self.leave_queues().await;
-        None
+        !is_resigning && !handover_requested
     }
 
     /// Takes the socket lock, waits for the eligibility check and takes the slot, before the

@@ -1,20 +1,26 @@
 //! Reports to the store on a service or a lock. A report that fails never stops the work.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
 
 use tenure::{
     Error, Lead,
-    work::{FailureHistory, ServiceState, ServiceStatus, WorkReport},
+    work::{FailureHistory, ServiceFailure, ServiceState, ServiceStatus, WorkReport},
 };
 use tenure_core::Backoff;
 use tokio::{
-    sync::{oneshot, watch},
+    sync::watch,
     time::{sleep, timeout},
 };
 
 use crate::{preempt::AbortOnDrop, settings::WorkKind};
 
-/// How long a release waits for a report.
+/// How long the end of a tenure waits for its last reports.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
@@ -31,9 +37,9 @@ pub(super) struct Reporter {
     kind: WorkKind,
     updates: ServiceUpdates,
     background_task: Option<AbortOnDrop>,
-    failure_task: AbortOnDrop,
-    /// Dropping this lets the failure task finish.
-    close_tx: oneshot::Sender<()>,
+    _failure_task: AbortOnDrop,
+    /// The sequence number of the last failure that got a response.
+    last_failure: Arc<AtomicU32>,
 }
 
 impl Reporter {
@@ -45,39 +51,48 @@ impl Reporter {
             WorkKind::Lock => Some(tokio::spawn(mark_as_lock(leadership.clone()))),
             WorkKind::Job => None,
         };
-        let (close_tx, close_rx) = oneshot::channel();
-        let failure_task = report_failures(leadership.clone(), updates.failures.clone(), close_rx);
-        let failure_task = AbortOnDrop(tokio::spawn(failure_task));
+        let last_failure = Arc::default();
+        let failure_task = report_failures(
+            leadership.clone(),
+            updates.failures.clone(),
+            Arc::clone(&last_failure),
+        );
         Self {
             leadership,
             kind,
             updates,
-            failure_task,
-            close_tx,
             background_task: task.map(AbortOnDrop),
+            _failure_task: AbortOnDrop(tokio::spawn(failure_task)),
+            last_failure,
         }
     }
 
-    /// Waits briefly for the reports that matter after the release. A handover does not wait.
-    pub(super) async fn flush(mut self) {
-        drop(self.close_tx);
-        if self.leadership.check().is_ok() {
-            let _ = timeout(RELEASE_TIMEOUT, &mut self.failure_task.0).await;
+    /// Waits briefly for the reports that matter after the release; a handover has none. The first
+    /// poll sends them, so the release need not wait.
+    pub(super) async fn flush(self) {
+        if self.leadership.check().is_err() {
+            return;
         }
+        let failure = self.updates.failures.borrow().as_slice().last().cloned();
+        let send_failure = async {
+            if let Some(failure) = failure {
+                report_failure(&self.leadership, failure, &self.last_failure).await;
+            }
+        };
         let status = self.updates.status.borrow().clone();
         let final_status = status.filter(|status| {
             matches!(status.state, ServiceState::Restarting | ServiceState::Exited)
         });
-        match (self.kind, self.background_task, final_status) {
-            _ if self.leadership.check().is_err() => {}
-            (WorkKind::Lock, Some(mut task), _) => _ = timeout(RELEASE_TIMEOUT, &mut task.0).await,
-            (WorkKind::Service, _, Some(status)) => {
-                let _ =
-                    timeout(RELEASE_TIMEOUT, self.leadership.report(WorkReport::Service(status)))
-                        .await;
+        let send_state = async {
+            match (self.kind, self.background_task, final_status) {
+                (WorkKind::Lock, Some(mut task), _) => _ = (&mut task.0).await,
+                (WorkKind::Service, _, Some(status)) => {
+                    _ = self.leadership.report(WorkReport::Service(status)).await
+                }
+                _ => {}
             }
-            _ => {}
-        }
+        };
+        let _ = timeout(RELEASE_TIMEOUT, async { tokio::join!(send_failure, send_state) }).await;
     }
 }
 
@@ -87,28 +102,30 @@ async fn mark_as_lock(leadership: Lead) {
     }
 }
 
-/// Reports each failure of this tenure once.
+/// Reports each failure of this tenure.
 async fn report_failures(
     leadership: Lead,
     mut failures: watch::Receiver<FailureHistory>,
-    mut closed: oneshot::Receiver<()>,
+    last_sent: Arc<AtomicU32>,
 ) {
-    let mut last_sent = 0;
     loop {
         let history = failures.borrow_and_update().as_slice().to_vec();
         for failure in history {
-            if failure.token == leadership.token() && failure.sequence > last_sent {
-                last_sent = failure.sequence;
-                if let Err(error) = leadership.report(WorkReport::ServiceFailure(failure)).await {
-                    tracing::debug!(%error, "the failure of the service was not recorded");
-                }
-            }
+            report_failure(&leadership, failure, &last_sent).await;
         }
-        tokio::select! {
-            biased;
-            Ok(()) = failures.changed() => {}
-            _ = &mut closed => return,
+        if failures.changed().await.is_err() {
+            return;
         }
+    }
+}
+
+async fn report_failure(leadership: &Lead, failure: ServiceFailure, last_sent: &AtomicU32) {
+    let sequence = failure.sequence;
+    if failure.token == leadership.token() && sequence > last_sent.load(Ordering::Relaxed) {
+        if let Err(error) = leadership.report(WorkReport::ServiceFailure(failure)).await {
+            tracing::debug!(%error, "the failure of the service was not recorded");
+        }
+        last_sent.fetch_max(sequence, Ordering::Relaxed);
     }
 }
 

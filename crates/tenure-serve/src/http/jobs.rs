@@ -13,7 +13,7 @@ use tenure_quorum::{
 use super::{
     problem::Problem,
     render,
-    source::{ElectionSource, with_timeout},
+    source::{self, ElectionSource, with_timeout},
     target::RequestTarget,
 };
 use crate::work::{self, JobEntry, WorkView};
@@ -138,12 +138,14 @@ pub(super) async fn read(
     }
 }
 
-/// The elections whose leaders report a service. External stores keep no such reports.
+/// The elections whose leaders report a service.
 pub(super) async fn services(source: &ElectionSource) -> Result<Value, Problem> {
-    let ElectionSource::Quorum(client) = source else {
-        return Err(Problem::unsupported_by_store("it does not keep the state of services"));
+    let (summaries, has_more) = match source {
+        ElectionSource::Quorum(client) => client.watched(MAX_SERVICES).await?,
+        ElectionSource::External(elector, _) => {
+            source::services(elector, MAX_SERVICES as usize).await?
+        }
     };
-    let (summaries, has_more) = client.watched(MAX_SERVICES).await?;
     summaries.iter().try_for_each(ensure_current)?;
     let now = clock::wall_time();
     let is_service = |summary: &&ElectionSummary| {

@@ -28,7 +28,7 @@ use super::{
     jobs, operate,
     problem::Problem,
     render, reports, scrape,
-    source::{self, ElectionSource},
+    source::ElectionSource,
     state::ServerState,
     target::{RequestTarget, parse},
     token_file::TokenFile,
@@ -434,10 +434,7 @@ async fn get_election(
         }
         ElectionSource::Quorum(client) => client.clone(),
         ElectionSource::External(..) => {
-            let sighting = state.source.view(&election).await?;
-            return Ok(json_response(&render::summary(&source::lease_only_summary(
-                election, sighting,
-            ))));
+            return Ok(json_response(&render::summary(&state.source.summary(election).await?)));
         }
     };
     if target.text("confirm").is_some() {

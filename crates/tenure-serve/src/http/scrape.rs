@@ -7,7 +7,10 @@ use tenure_core::{
     ElectionName, View,
     work::{ServiceState, ServiceStatus},
 };
-use tenure_quorum::{clock, wire::JobQuery};
+use tenure_quorum::{
+    clock,
+    wire::{ElectionSummary, JobQuery},
+};
 use tokio::time::timeout;
 
 use super::{
@@ -67,15 +70,59 @@ pub(super) async fn handle(
     };
     // Local metrics are reported even if the store does not respond.
     let read = async {
-        read_elections(state, &requested_elections, &mut snapshot).await;
-        if snapshot.is_store_up {
+        if read_elections(state, &requested_elections, &mut snapshot).await.is_some() {
             read_jobs(state, &requested_elections, &mut snapshot).await;
         }
     };
-    let _ = timeout(SCRAPE_TIMEOUT, read).await;
+    let (_, can_commit, services) = tokio::join!(
+        timeout(SCRAPE_TIMEOUT, read),
+        timeout(SCRAPE_TIMEOUT, can_commit(state, &requested_elections)),
+        timeout(SCRAPE_TIMEOUT, list_services(state, &requested_elections)),
+    );
+    let has_slow_majority = snapshot.failure_tolerance.is_some_and(i64::is_negative)
+        && snapshot.cluster.as_ref().is_some_and(|view| !view.health().slow_disks.is_empty());
+    snapshot.is_store_up = matches!(can_commit, Ok(Ok(true))) && !has_slow_majority;
+    // Services must never vanish unnoticed.
+    let (services, has_more) =
+        services.ok().and_then(Result::ok).unwrap_or((Vec::new(), snapshot.is_store_up));
+    snapshot.elections.extend(services);
+    snapshot.omits_elections |= has_more;
     snapshot.own_service = own_service(state, &snapshot);
     let (content_type, text) = negotiate_format(headers, state.metrics.render(&snapshot));
     Ok(full_response(StatusCode::OK, content_type, text))
+}
+
+/// A node without a quorum still responds, and so does a store that rejects all writes.
+async fn can_commit(
+    state: &ServerState,
+    requested_elections: &[ElectionName],
+) -> Result<bool, Problem> {
+    // The view of any election will do, but a user may be allowed to read only its own.
+    let own_election = state.own_candidates.first().map(|(election, _)| election);
+    let election = own_election.or(requested_elections.first()).cloned();
+    let election = election.map_or_else(|| parse("election", "any"), Ok)?;
+    let is_known = state.source.view(&election).await?.view != View::Unknown;
+    match state.source.source()? {
+        ElectionSource::External(elector, _) if is_known => {
+            let probe = elector.with_backend(|store| async move { store.accepts_writes().await });
+            probe.await.map_err(Problem::no_quorum)
+        }
+        _ => Ok(is_known),
+    }
+}
+
+/// All services of an external store, for a process without work of its own: an agent.
+async fn list_services(
+    state: &ServerState,
+    requested_elections: &[ElectionName],
+) -> Result<(Vec<ElectionSummary>, bool), Problem> {
+    let lists_all = requested_elections.is_empty() && state.leads.jobs().is_none();
+    match state.source.source()? {
+        ElectionSource::External(elector, own) if lists_all && own.is_empty() => {
+            source::services(elector, MAX_LABELED_ELECTIONS).await
+        }
+        _ => Ok((Vec::new(), false)),
+    }
 }
 
 /// Limits the counts of led, vacant and unknown elections to the cluster's total. The cluster sends
@@ -139,15 +186,15 @@ async fn read_jobs(
     snapshot.omits_jobs = false;
 }
 
+/// Returns `None` if the store does not respond.
 async fn read_elections(
     state: &ServerState,
     requested_elections: &[ElectionName],
     snapshot: &mut ScrapeSnapshot,
-) {
-    let Ok(source) = state.source.source() else { return };
-    match source {
+) -> Option<()> {
+    match state.source.source().ok()? {
         ElectionSource::Quorum(client) => {
-            let Ok(cluster) = client.cluster().await else { return };
+            let cluster = client.cluster().await.ok()?;
             let lists_all = cluster.elections > 0 && requested_elections.is_empty();
             snapshot.view_counts = clamp_view_counts(snapshot.view_counts, cluster.elections);
             snapshot.voters = render::voter_count(&cluster);
@@ -155,7 +202,7 @@ async fn read_elections(
             snapshot.cluster = Some(cluster);
             if lists_all {
                 let limit = u32::try_from(MAX_LABELED_ELECTIONS).unwrap_or(u32::MAX);
-                let Ok((mut summaries, has_more)) = client.watched(limit).await else { return };
+                let (mut summaries, has_more) = client.watched(limit).await.ok()?;
                 // An older node ignores the limit.
                 summaries.truncate(MAX_LABELED_ELECTIONS);
                 (snapshot.elections, snapshot.omits_elections) = (summaries, has_more);
@@ -184,8 +231,7 @@ async fn read_elections(
                 requested_elections
             };
             for name in names {
-                let Ok(sighting) = state.source.view(name).await else { return };
-                snapshot.elections.push(source::lease_only_summary(name.clone(), sighting));
+                snapshot.elections.push(state.source.summary(name.clone()).await.ok()?);
             }
             // An agent has no election of its own. A read of any name shows whether the store is up.
             let mut views: Vec<_> =
@@ -194,11 +240,11 @@ async fn read_elections(
                 views.extend(state.source.view(&placeholder).await.map(|sighting| sighting.view));
             }
             if views.iter().all(|view| *view == View::Unknown) {
-                return;
+                return None;
             }
         }
     }
-    snapshot.is_store_up = true;
+    Some(())
 }
 
 #[cfg(test)]

@@ -7,16 +7,20 @@ use std::{
 
 use parking_lot::Mutex;
 use tenure::{Elector, Error};
-use tenure_core::{ElectionName, Sighting, backend::StoreError};
+use tenure_core::{ElectionName, Sighting, View, backend::StoreError};
 use tenure_quorum::{
     client::Client,
+    clock,
     wire::{ClientRequest, ElectionSummary, Reply},
 };
 
 use super::{problem::Problem, render::UNKNOWN_CANDIDATES};
+use crate::work::WorkView;
 
 /// Timeout of a request to an external store.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for the record of one service.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A Tenure quorum or an external store.
 #[derive(Debug, Clone)]
@@ -80,6 +84,20 @@ impl SharedSource {
         }
     }
 
+    /// One election of an external store, with the state of its service.
+    pub(super) async fn summary(&self, election: ElectionName) -> Result<ElectionSummary, Problem> {
+        let sighting = self.view(&election).await?;
+        let work = match self.source()? {
+            ElectionSource::External(elector, _) if sighting.view != View::Unknown => {
+                // Who leads is still worth a response.
+                let read = tokio::time::timeout(RECORD_TIMEOUT, elector.service(&election)).await;
+                read.ok().and_then(Result::ok).flatten()
+            }
+            _ => None,
+        };
+        Ok(ElectionSummary { work: work.map(Into::into), ..lease_only_summary(election, sighting) })
+    }
+
     /// Elections with this prefix, starting after `after`, and whether more follow.
     pub(super) async fn page(
         &self,
@@ -111,6 +129,23 @@ impl SharedSource {
             false,
         ))
     }
+}
+
+/// Up to `limit` services of an external store, problems first, and whether there are more.
+pub(super) async fn services(
+    elector: &Elector,
+    limit: usize,
+) -> Result<(Vec<ElectionSummary>, bool), Problem> {
+    let services =
+        with_timeout(elector.services("")).await?.map_err(|error| store_error(&error))?;
+    let has_more = services.len() > limit;
+    let mut summaries = Vec::from_iter(services.into_iter().map(|(name, (sighting, work))| {
+        ElectionSummary { work: Some(work.into()), ..lease_only_summary(name, sighting) }
+    }));
+    let now = clock::wall_time();
+    summaries.sort_by_key(|it| WorkView::of(it, now).is_some_and(|work| !work.is_problem(now)));
+    summaries.truncate(limit);
+    Ok((summaries, has_more))
 }
 
 /// The summary of an election on a store that does not report waiting candidates.

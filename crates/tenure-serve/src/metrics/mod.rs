@@ -76,7 +76,7 @@ const REASONS: [EndReason; 6] = [
 pub(crate) struct ScrapeSnapshot {
     /// This port also exports a node's metrics.
     pub(crate) exports_node_metrics: bool,
-    /// The quorum or store responded.
+    /// The quorum or store can commit.
     pub(crate) is_store_up: bool,
     /// The node's view of the cluster. `None` if it did not respond.
     pub(crate) cluster: Option<ClusterView>,
@@ -434,7 +434,7 @@ fn is_between_runs(summary: &ElectionSummary, snapshot: &ScrapeSnapshot) -> bool
     is_intermittent(summary, snapshot) && matches!(summary.candidates, 0 | UNKNOWN_CANDIDATES)
 }
 
-/// Whether the election was last used for a run or as a lock. External stores know only of runs.
+/// Whether the election was last used for a run or as a lock. External stores know no locks.
 fn is_intermittent(summary: &ElectionSummary, snapshot: &ScrapeSnapshot) -> bool {
     match &summary.work {
         Some(work) => work.is_intermittent(),

@@ -91,7 +91,7 @@ impl WorkMetrics {
                 Err(_) => set_one(&self.last_result, name, "result", "unreadable"),
             }
         }
-        // This process knows its own service best, and external stores keep no such reports.
+        // This process knows its own service best.
         if let Some((name, status)) = &snapshot.own_service {
             self.set_service(name, status, snapshot.now);
         }

@@ -14,7 +14,7 @@ use tenure_core::{
     CandidateId, ElectionName, Moment, SessionId, Token, View,
     backend::{
         Answer, Backend, Bid, Capabilities, Change, Connect, ConnectError, ElectionUpdate,
-        Guarantee, Hold, Holding, RunRecords, Slot, StoreError,
+        Guarantee, Hold, Holding, RecordKind, RunRecords, Slot, StoreError,
     },
     ledger::{Command, EventKind, Ledger, Outcome, Refusal, SessionEnd, Standing},
     timing::Ttl,
@@ -49,7 +49,7 @@ struct MemState {
     leases: BTreeMap<SessionId, (Ttl, Moment)>,
     /// Revoked tenures, and until when they are valid locally for their holders.
     evictions: BTreeMap<ElectionName, (Token, Moment)>,
-    run_records: BTreeMap<ElectionName, Vec<u8>>,
+    records: BTreeMap<(RecordKind, ElectionName), Vec<u8>>,
     /// Slots that were amended without a tenure, which the ledger does not accept.
     amended_slots: BTreeMap<ElectionName, Slot>,
     workers: Vec<WeakUnboundedSender<WorkerCommand>>,
@@ -349,34 +349,34 @@ impl Backend for MemBackend {
         ready(Ok(state.ledger.elections(&prefix).map(|(name, _)| name.clone()).collect()))
     }
 
-    fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
-        ready(Ok(self.store.state().run_records.get(&election).cloned()))
+    fn read_record(&self, kind: RecordKind, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+        ready(Ok(self.store.state().records.get(&(kind, election)).cloned()))
     }
 
-    fn list_run_records(&self, prefix: String) -> Answer<'_, RunRecords> {
+    fn list_records(&self, kind: RecordKind, prefix: String) -> Answer<'_, RunRecords> {
         let state = self.store.state();
-        let records =
-            state.run_records.iter().filter(|(name, _)| name.as_str().starts_with(&prefix));
-        ready(Ok(records.map(|(name, record)| (name.clone(), Ok(record.clone()))).collect()))
+        let records = state
+            .records
+            .iter()
+            .filter(|((of, name), _)| *of == kind && name.as_str().starts_with(&prefix));
+        ready(Ok(records.map(|((_, name), record)| (name.clone(), Ok(record.clone()))).collect()))
     }
 
-    fn replace_run_record(
+    fn swap_record(
         &self,
+        kind: RecordKind,
         election: ElectionName,
         expected: Option<Vec<u8>>,
-        record: String,
+        record: Option<String>,
     ) -> Answer<'_, bool> {
-        let mut state = self.store.state();
-        let is_unchanged = state.run_records.get(&election) == expected.as_ref();
+        let records = &mut self.store.state().records;
+        let key = (kind, election);
+        let is_unchanged = records.get(&key) == expected.as_ref();
         if is_unchanged {
-            state.run_records.insert(election, record.into_bytes());
+            records.remove(&key);
+            records.extend(record.map(|record| (key, record.into_bytes())));
         }
         ready(Ok(is_unchanged))
-    }
-
-    fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
-        let records = &mut self.store.state().run_records;
-        ready(Ok(records.get(&election) == Some(&expected) && records.remove(&election).is_some()))
     }
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {

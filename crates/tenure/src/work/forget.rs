@@ -1,4 +1,4 @@
-//! Retires a job.
+//! Retires a job or a service.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tenure_core::ledger::{Command, Outcome, Refusal};
 use tenure_core::{
     ElectionName,
-    backend::{Backend, StoreError},
+    backend::{Backend, RecordKind, StoreError},
     job::unrecorded_success,
 };
 
@@ -19,7 +19,7 @@ use crate::{Elector, Error, lease_worker::StoreHandle};
 pub enum ForgetOutcome {
     /// The job is gone until it runs again.
     Forgotten,
-    /// No run is recorded under this name or, at a quorum, there is no such election.
+    /// No run or service is recorded under this name or, at a quorum, there is no such election.
     NotFound,
     /// The election has a leader or, at a quorum, has candidates or is paused. The job stays.
     InUse,
@@ -28,6 +28,7 @@ pub enum ForgetOutcome {
 impl Elector {
     /// Retires a job: removes its runs and its deadline. Tokens keep increasing. An external store
     /// keeps the last slot. A quorum removes the whole election, so there that slot can run again.
+    /// It also removes the state of a stopped service.
     ///
     /// # Errors
     /// [`Error::Name`] for an invalid name. [`Error::Work`], [`Error::Refused`] or [`Error::Client`]
@@ -62,17 +63,25 @@ async fn remove_record(
     election: ElectionName,
 ) -> Result<ForgetOutcome, StoreError> {
     for attempt in 0..store::MAX_ATTEMPTS {
-        let Some(stored) = backend.run_record(election.clone()).await? else {
+        let runs = backend.run_record(election.clone()).await?;
+        let service = backend.read_record(RecordKind::Service, election.clone()).await?;
+        if runs.is_none() && service.is_none() {
             // A removal that the store's client had to retry looks like a conflict.
             return Ok(if attempt == 0 {
                 ForgetOutcome::NotFound
             } else {
                 ForgetOutcome::Forgotten
             });
-        };
+        }
         if backend.look(vec![election.clone()]).await?.iter().any(|state| state.holder.is_some()) {
             return Ok(ForgetOutcome::InUse);
         }
+        if service.is_some()
+            && !backend.swap_record(RecordKind::Service, election.clone(), service, None).await?
+        {
+            continue;
+        }
+        let Some(stored) = runs else { return Ok(ForgetOutcome::Forgotten) };
         // The run record may be the only proof that the last slot succeeded.
         if let Ok(job) = store::decode(&election, &stored)
             && let Some(slot) = backend.slot(election.clone()).await?

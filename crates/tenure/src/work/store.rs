@@ -1,6 +1,6 @@
 //! Run records in an external store: one JSON document for each job, updated by compare-and-swap.
 
-mod document;
+pub(super) mod document;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,7 +18,7 @@ use crate::listing::READ_BATCH_SIZE;
 /// Maximum number of compare-and-swap attempts. On Kubernetes, each renewal can cause a conflict.
 pub(super) const MAX_ATTEMPTS: usize = 8;
 /// Maximum number of records that are read concurrently.
-const CONCURRENT_READS: usize = 16;
+pub(super) const CONCURRENT_READS: usize = 16;
 /// Time limit for reading or updating one record.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 type DecodedJob = Result<Job, StoreError>;
 
 pub(super) fn conflict_error(election: &ElectionName) -> StoreError {
-    let reason = format!("another client keeps changing the run record of {election}");
+    let reason = format!("another client keeps changing the record of {election}");
     StoreError::Unavailable { why: reason }
 }
 
@@ -138,7 +138,9 @@ pub(super) async fn list(
 
 /// A refusal, as for a key of the wrong type or a file without permission, concerns one job only.
 /// Any other error fails the listing.
-fn keep_refusal<T>(result: Result<T, StoreError>) -> Result<Result<T, StoreError>, StoreError> {
+pub(super) fn keep_refusal<T>(
+    result: Result<T, StoreError>,
+) -> Result<Result<T, StoreError>, StoreError> {
     match result {
         Ok(_) | Err(StoreError::Refused { .. }) => Ok(result),
         Err(error) => Err(error),

@@ -22,6 +22,8 @@ use super::{Diagnostic, addresses, directory, is_risky};
 
 /// Number of timed requests.
 const LATENCY_SAMPLES: usize = 9;
+/// A majority of this many servers survives two failures.
+const ENOUGH_SERVERS: usize = 5;
 
 /// The results for a store.
 pub(super) struct StoreReport {
@@ -66,6 +68,9 @@ pub(super) async fn probe(
     }
     let missing_permissions =
         elector.election(election).missing_permissions().await.unwrap_or_default();
+    let missing_servers =
+        elector.with_backend(|store| async move { store.missing_servers().await });
+    let missing_servers = missing_servers.await.unwrap_or_default();
     elector.close();
     latencies.sort_unstable();
     let median = latencies[LATENCY_SAMPLES / 2];
@@ -75,6 +80,16 @@ pub(super) async fn probe(
     if !missing_permissions.is_empty() {
         let finding = format!("a candidate would lack {}", missing_permissions.join(", "));
         report.checks.push(Diagnostic::warn_if(true, "rights", finding, "allow that in the Role"));
+    }
+    if let Some((named, total)) = missing_servers.filter(|(named, _)| *named < ENOUGH_SERVERS) {
+        let finding = format!(
+            "the URL names {named} of the cluster's {total} nodes, and elections need a majority of those"
+        );
+        let advice = format!(
+            "name {} nodes, including replicas, in every candidate's URL",
+            total.min(ENOUGH_SERVERS)
+        );
+        report.checks.push(Diagnostic::warn_if(true, "nodes", finding, advice));
     }
     report.checks.extend(directory::check(url));
     report.checks.extend(addresses::check(url, global).await);

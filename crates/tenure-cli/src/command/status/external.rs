@@ -17,7 +17,7 @@ use tenure_quorum::clock;
 use super::holders::Holders;
 use crate::{
     command::external_store::status_json,
-    work::{self, JobRecord, job_lines},
+    work::{Records, status_lines},
 };
 
 /// Tells the user what an external store does not report.
@@ -30,7 +30,7 @@ pub(super) async fn status(
     global: &GlobalArgs,
 ) -> CliResult {
     let sighting = store::read_election(url, election, None, global).await?;
-    let record = work::read(url, election, global).await?;
+    let record = Records::read(url, election, global).await?;
     let may_have_holders = sighting.view == View::Vacant && record.is_none();
     let holders = if may_have_holders { find_holders(url, election, global).await } else { None };
     if let Some(holders) = holders.as_ref().filter(|holders| !holders.has_own_election) {
@@ -80,7 +80,7 @@ async fn find_holders(
 fn to_text(
     election: &ElectionName,
     sighting: &Sighting,
-    record: Option<&JobRecord>,
+    record: Option<&Records>,
     now: WallTime,
     styler: Styler,
 ) -> String {
@@ -91,8 +91,10 @@ fn to_text(
         human::sighting(sighting, now, styler),
         lease.map(|lease| format!("   lease {lease}")).unwrap_or_default(),
     )];
-    match record {
-        Some(Ok(job)) => lines.extend(job_lines(job, now, styler)),
+    let work = record.and_then(|record| record.view(&sighting.view, now));
+    lines.extend(status_lines(work, now, styler));
+    match record.and_then(|record| record.job.as_ref()) {
+        Some(Ok(_)) => {}
         Some(Err(error)) => lines.push(format!("  {}", styler.bad(error))),
         None => lines.push(format!("  {}", styler.dim(LEADER_ONLY_NOTE))),
     }

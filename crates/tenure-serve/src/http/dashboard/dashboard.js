@@ -172,7 +172,7 @@ async function loadWork() {
   isLoadingWork = true;
   const snapshot = () => JSON.stringify([[...model.jobs], [...model.services], model.jobsError, model.hasMoreJobs]);
   const [, page, name] = location.hash.split('/');
-  const [jobs, services] = await Promise.all([get(`v1/jobs?limit=${MAX_JOBS}`), model.onlyLeases ? null : get('v1/services')]);
+  const [jobs, services] = await Promise.all([get(`v1/jobs?limit=${MAX_JOBS}`), get('v1/services')]);
   /** @type {import('./model.js').Job[]} */
   const list = jobs?.ok ? jobs.data.jobs : [];
   if (page === 'election' && jobs?.data.more) list.push(...(await get(`v1/jobs?prefix=${name}`))?.data.jobs ?? []);

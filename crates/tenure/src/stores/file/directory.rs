@@ -14,10 +14,11 @@ use std::{
 };
 
 use core::time::Duration;
+use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use tenure_core::{
     ElectionName, Incarnation, Leader, Revision, SessionId, Token,
-    backend::{Bid, Hold, Holding, RunRecords, Slot, StoreError},
+    backend::{Bid, Hold, Holding, RecordKind, RunRecords, Slot, StoreError},
 };
 
 use super::{
@@ -151,7 +152,9 @@ impl Directory {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 entries => entries.map_err(|error| store_error(directory, &error))?,
             };
-            let files = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+            let entries: io::Result<Vec<_>> = entries.collect();
+            let entries = entries.map_err(|error| store_error(directory, &error))?;
+            let files = entries.iter().filter_map(|entry| entry.file_name().into_string().ok());
             let names = files.filter(|file| file.ends_with(suffix) && !names::is_shortened(file));
             elections.extend(names.filter_map(|file| names::from_file_name(&file)));
         }
@@ -316,12 +319,13 @@ impl Directory {
         Ok(latest_slot)
     }
 
-    /// Reads a job's run record. An oversized file is truncated, and so fails to parse.
-    pub(super) fn run_record(
+    /// Reads the record of a job or service. An oversized file is truncated, and so fails to parse.
+    pub(super) fn read_record(
         &self,
+        kind: RecordKind,
         election: &ElectionName,
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        let path = self.file_path(election, "runs");
+        let path = self.file_path(election, extension(kind));
         let mut record = Vec::new();
         let file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(&path);
         match file.and_then(|file| file.take(MAX_RECORD_LEN).read_to_end(&mut record)) {
@@ -331,38 +335,44 @@ impl Directory {
         }
     }
 
-    pub(super) fn list_run_records(&self, prefix: &str) -> Result<RunRecords, StoreError> {
-        let read = |name| self.run_record(&name).transpose().map(|record| (name, record));
-        Ok(self.list(prefix, ".runs")?.into_iter().filter_map(read).collect())
+    pub(super) fn list_records(
+        &self,
+        kind: RecordKind,
+        prefix: &str,
+    ) -> Result<RunRecords, StoreError> {
+        let read = |name| self.read_record(kind, &name).transpose().map(|record| (name, record));
+        let names = self.list(prefix, &format!(".{}", extension(kind)))?;
+        Ok(names.into_iter().filter_map(read).collect())
     }
 
-    /// Removes the run record if it still equals `expected`. The caller holds the lock.
-    pub(super) fn remove_run_record(
-        &self,
-        election: &ElectionName,
-        expected: &[u8],
-    ) -> Result<bool, StoreError> {
-        if self.run_record(election)?.as_deref() != Some(expected) {
-            return Ok(false);
-        }
-        let path = self.file_path(election, "runs");
-        let result = fs::remove_file(&path).and_then(|()| File::open(&self.path)?.sync_all());
-        result.map(|()| true).map_err(|error| store_error(&path, &error))
+    /// A service record has its own lock, so that a release never waits for its write.
+    pub(super) fn lock_service_record(&self, election: &ElectionName) -> Result<File, StoreError> {
+        let path = self.file_path(election, "svl");
+        let locked = access::open(&path).and_then(|file| {
+            flock(&file, FlockOperation::LockExclusive)?;
+            Ok(file)
+        });
+        locked.map_err(|error| store_error(&path, &error))
     }
 
-    /// Replaces the run record if it still equals `expected`. The caller holds the lock.
-    pub(super) fn replace_run_record(
+    /// Replaces or removes the record if it still equals `expected`. The caller holds its lock.
+    pub(super) fn swap_record(
         &self,
+        kind: RecordKind,
         election: &ElectionName,
         expected: Option<&[u8]>,
-        record: &str,
+        record: Option<String>,
     ) -> Result<bool, StoreError> {
-        if self.run_record(election)?.as_deref() != expected {
+        if self.read_record(kind, election)?.as_deref() != expected {
             return Ok(false);
         }
-        let path = self.file_path(election, "runs");
-        let write_result = self.replace(&path, &self.file_path(election, "new"), record.as_bytes());
-        write_result.map(|()| true).map_err(|error| job_write_error(&path, &error))
+        let path = self.file_path(election, extension(kind));
+        let temp = self.file_path(election, if kind == RecordKind::Runs { "new" } else { "svn" });
+        let result = match record {
+            Some(record) => self.replace(&path, &temp, record.as_bytes()),
+            None => fs::remove_file(&path).and_then(|()| File::open(&self.path)?.sync_all()),
+        };
+        result.map(|()| true).map_err(|error| job_write_error(&path, &error))
     }
 
     fn replace(&self, path: &Path, temp: &Path, text: &[u8]) -> io::Result<()> {
@@ -387,6 +397,14 @@ impl Directory {
         let _ = fs::remove_file(&temp);
         result?;
         File::open(&self.path)?.sync_all()
+    }
+}
+
+/// An extension has at most four bytes.
+fn extension(kind: RecordKind) -> &'static str {
+    match kind {
+        RecordKind::Runs => "runs",
+        RecordKind::Service => "svc",
     }
 }
 

@@ -40,7 +40,7 @@ use tenure_core::{
     CandidateId, ElectionName, SessionId,
     backend::{
         Answer, Backend, Bid, Capabilities, Change, Connect, ConnectError, Guarantee, Hold,
-        Holding, RunRecords, Slot, StoreError,
+        Holding, RecordKind, RunRecords, Slot, StoreError,
     },
     timing::Ttl,
 };
@@ -76,6 +76,7 @@ struct IoQueues {
     renewals: IoQueue,
     reads: IoQueue,
     closes: IoQueue,
+    services: IoQueue,
 }
 
 /// The lock files that this process holds or waits for. A waiter keeps its file open, because
@@ -516,33 +517,39 @@ impl Backend for FileStore {
         })
     }
 
-    fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+    fn read_record(&self, kind: RecordKind, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
         self.run_blocking(Arc::clone(&self.queues.reads), move |directory, _| {
-            directory.run_record(&election)
+            directory.read_record(kind, &election)
         })
     }
 
-    fn list_run_records(&self, prefix: String) -> Answer<'_, RunRecords> {
+    fn list_records(&self, kind: RecordKind, prefix: String) -> Answer<'_, RunRecords> {
         self.run_blocking(Arc::clone(&self.queues.reads), move |directory, _| {
-            directory.list_run_records(&prefix)
+            directory.list_records(kind, &prefix)
         })
     }
 
-    fn replace_run_record(
+    fn swap_record(
         &self,
+        kind: RecordKind,
         election: ElectionName,
         expected: Option<Vec<u8>>,
-        record: String,
+        record: Option<String>,
     ) -> Answer<'_, bool> {
-        self.while_held(election.clone(), move |directory| {
-            directory.replace_run_record(&election, expected.as_deref(), &record)
-        })
-    }
-
-    fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
-        self.while_vacant(election.clone(), move |directory| {
-            directory.remove_run_record(&election, &expected)
-        })
+        let (name, is_removal) = (election.clone(), record.is_none());
+        let swap = move |directory: &Directory| {
+            directory.swap_record(kind, &name, expected.as_deref(), record)
+        };
+        match kind {
+            RecordKind::Runs if is_removal => self.while_vacant(election, swap),
+            RecordKind::Runs => self.while_held(election, swap),
+            RecordKind::Service => {
+                self.run_blocking(Arc::clone(&self.queues.services), move |directory, _| {
+                    let _lock = directory.lock_service_record(&election)?;
+                    swap(directory)
+                })
+            }
+        }
     }
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {

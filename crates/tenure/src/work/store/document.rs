@@ -68,7 +68,7 @@ pub(super) fn merge(
 
 /// A three-way merge: adds to `updated` what was lost when `original` was decoded as `known`. Runs
 /// are matched by their tokens.
-fn restore_unknown(original: &Json, known: &Json, updated: &mut Json) {
+pub(in crate::work) fn restore_unknown(original: &Json, known: &Json, updated: &mut Json) {
     if original.is_null() || known.get("token") != updated.get("token") {
         return;
     }

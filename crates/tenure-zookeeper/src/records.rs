@@ -1,9 +1,9 @@
-//! Run records: one persistent node for each job.
+//! Records: one persistent node for each job or service.
 
 use futures_util::future::try_join_all;
 use tenure_core::{
     ElectionName,
-    backend::{RunRecords, StoreError},
+    backend::{RecordKind, RunRecords, StoreError},
 };
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
@@ -16,21 +16,26 @@ use crate::{
 const READ_BATCH_SIZE: usize = 128;
 
 impl ZooKeeper {
-    pub(crate) async fn read_runs(
+    pub(crate) async fn read_record(
         &self,
+        kind: RecordKind,
         election: ElectionName,
     ) -> Result<Option<Vec<u8>>, StoreError> {
         let client = self.ensemble.shared_client().await?;
-        let path = self.paths.run_record(&election);
+        let path = self.paths.record(kind, &election);
         let stored = with_retries!(self.ensemble, None, get(&client, &path))?;
         Ok(stored.map(|(bytes, _)| bytes))
     }
 
-    pub(crate) async fn list_runs(&self, prefix: String) -> Result<RunRecords, StoreError> {
-        let names = self.list(&[self.paths.runs()], &prefix).await?;
+    pub(crate) async fn list_records(
+        &self,
+        kind: RecordKind,
+        prefix: String,
+    ) -> Result<RunRecords, StoreError> {
+        let names = self.list(&[self.paths.records(kind)], &prefix).await?;
         let client = &self.ensemble.shared_client().await?;
         let read = |name: ElectionName| async move {
-            match client.get_data(&self.paths.run_record(&name)).await {
+            match client.get_data(&self.paths.record(kind, &name)).await {
                 Ok((bytes, _)) => Ok(Some((name, Ok(bytes)))),
                 Err(Error::NoNode) => Ok(None),
                 Err(error @ Error::NoAuth) => Ok(Some((name, Err(to_store_error(&error, None))))),
@@ -47,23 +52,25 @@ impl ZooKeeper {
     }
 
     /// Replaces the record, or removes it if `record` is `None`.
-    pub(crate) async fn replace_runs(
+    pub(crate) async fn swap_record(
         &self,
+        kind: RecordKind,
         election: ElectionName,
         expected: Option<Vec<u8>>,
         record: Option<String>,
     ) -> Result<bool, StoreError> {
         let client = self.ensemble.shared_client().await?;
-        let path = self.paths.run_record(&election);
+        let path = self.paths.record(kind, &election);
         with_retries!(
             self.ensemble,
             None,
-            self.compare_and_swap(&client, &path, expected.as_ref(), record.as_deref())
+            self.compare_and_swap(kind, &client, &path, expected.as_ref(), record.as_deref())
         )
     }
 
     async fn compare_and_swap(
         &self,
+        kind: RecordKind,
         client: &Client,
         path: &str,
         expected: Option<&Vec<u8>>,
@@ -79,7 +86,7 @@ impl ZooKeeper {
             (None, Some(record)) if expected.is_none() => {
                 let acl = self.new_node_acl(client).await?;
                 let options = CreateMode::Persistent.with_acls(Acls::new(&acl));
-                match client.create(&self.paths.runs(), &[], &options).await {
+                match client.create(&self.paths.records(kind), &[], &options).await {
                     Ok(_) | Err(Error::NodeExists) => {}
                     Err(error) => return Err(error),
                 }

@@ -1,9 +1,9 @@
-//! Run records, stored as the row `NAME!runs` of the slots table. Election names cannot contain
-//! `!`.
+//! Records, stored as the rows `NAME!runs` and `NAME!service` of the slots table. Election names
+//! cannot contain `!`.
 
 use tenure_core::{
     ElectionName,
-    backend::{RunRecords, StoreError},
+    backend::{RecordKind, RunRecords, StoreError},
 };
 use tokio_postgres::types::Type;
 
@@ -13,26 +13,36 @@ use super::StoreState;
 const PAGE_SIZE: usize = 1000;
 
 impl StoreState {
-    pub(super) async fn run_record(
+    pub(super) async fn read_record(
         &self,
+        kind: RecordKind,
         election: ElectionName,
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        let row = self.slots_row(&key(&election)).await?;
+        let row = self.slots_row(&key(kind, &election)).await?;
         Ok(row.map(|row| row.get::<_, String>("slot").into_bytes()))
     }
 
-    pub(super) async fn list_run_records(&self, prefix: String) -> Result<RunRecords, StoreError> {
+    pub(super) async fn list_records(
+        &self,
+        kind: RecordKind,
+        prefix: String,
+    ) -> Result<RunRecords, StoreError> {
         let mut records = Vec::new();
         if !self.has_slots_table().await? {
             return Ok(records);
         }
         let query = format!("{} LIMIT {PAGE_SIZE}", self.sql.list_run_records);
+        let suffix = suffix(kind);
         let mut cursor = prefix.clone();
         loop {
-            let params = [(&prefix as _, Type::TEXT), (&cursor as _, Type::TEXT)];
+            let params = [
+                (&prefix as _, Type::TEXT),
+                (&cursor as _, Type::TEXT),
+                (&suffix as _, Type::TEXT),
+            ];
             let rows = self.query_slots(&query, &params).await;
             let rows = match rows.map_err(|error| self.slots_error(error, &self.read_grant)) {
-                // To a user who may read only the leases, any election may be a job.
+                // To a user who may read only the leases, any election may have a record.
                 Err(error @ StoreError::Refused { .. }) => {
                     let names = self.list(prefix).await?.into_iter();
                     return Ok(names.map(|name| (name, Err(error.clone()))).collect());
@@ -40,7 +50,7 @@ impl StoreState {
                 rows => rows?,
             };
             records.extend(rows.iter().filter_map(|row| {
-                let name = row.get::<_, &str>("election").strip_suffix("!runs")?;
+                let name = row.get::<_, &str>("election").strip_suffix(suffix)?;
                 Some((ElectionName::new(name).ok()?, Ok(row.get::<_, String>("slot").into_bytes())))
             }));
             let Some(last) = rows.get(PAGE_SIZE - 1) else { return Ok(records) };
@@ -48,42 +58,39 @@ impl StoreState {
         }
     }
 
-    pub(super) async fn remove_run_record(
+    pub(super) async fn swap_record(
         &self,
-        election: ElectionName,
-        expected: Vec<u8>,
-    ) -> Result<bool, StoreError> {
-        let key = key(&election);
-        let expected = String::from_utf8_lossy(&expected).into_owned();
-        let params = [
-            (&self.lock_timeout as _, Type::TEXT),
-            (&key as _, Type::TEXT),
-            (&expected as _, Type::TEXT),
-        ];
-        let rows = self.query_slots(&self.sql.remove_run_record, &params).await;
-        Ok(!rows.map_err(|error| self.slots_error(error, &self.write_grant))?.is_empty())
-    }
-
-    pub(super) async fn replace_run_record(
-        &self,
+        kind: RecordKind,
         election: ElectionName,
         expected: Option<Vec<u8>>,
-        record: String,
+        record: Option<String>,
     ) -> Result<bool, StoreError> {
-        self.ensure_slots_table().await?;
-        let key = key(&election);
+        let key = key(kind, &election);
         let expected = expected.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        let params = [
+        let mut params = vec![
             (&self.lock_timeout as _, Type::TEXT),
             (&key as _, Type::TEXT),
-            (&record as _, Type::TEXT),
             (&expected as _, Type::TEXT),
         ];
-        let rows = self.query_slots(&self.sql.replace_run_record, &params).await;
+        let statement = if let Some(record) = &record {
+            self.ensure_slots_table().await?;
+            params.insert(2, (record as _, Type::TEXT));
+            &self.sql.replace_run_record
+        } else {
+            &self.sql.remove_run_record
+        };
+        let rows = self.query_slots(statement, &params).await;
         Ok(!rows.map_err(|error| self.slots_error(error, &self.write_grant))?.is_empty())
     }
 }
 
-fn key(election: &ElectionName) -> String {
-    format!("{election}!runs")
+fn key(kind: RecordKind, election: &ElectionName) -> String {
+    format!("{election}{}", suffix(kind))
+}
+
+fn suffix(kind: RecordKind) -> &'static str {
+    match kind {
+        RecordKind::Runs => "!runs",
+        RecordKind::Service => "!service",
+    }
 }

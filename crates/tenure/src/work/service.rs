@@ -1,0 +1,179 @@
+//! Service records in an external store: one JSON document for each service, with its latest state
+//! and failures, updated by compare-and-swap.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+use tenure_core::{
+    ElectionName, Sighting,
+    backend::{Backend, RecordKind, StoreError},
+    work::{Work, WorkReport},
+};
+use tokio::task::JoinSet;
+
+use super::store::{self, document::restore_unknown, keep_refusal};
+use crate::{Elector, Error, listing::read_views};
+
+const FORMAT_VERSION: u64 = 1;
+
+#[derive(Serialize, Deserialize)]
+struct Document<W> {
+    format: u64,
+    work: W,
+}
+
+impl Elector {
+    /// The record of a service in an external store. `None` if there is none that this user may
+    /// read, or if the name was last used for a job.
+    #[doc(hidden)]
+    pub async fn service(&self, election: &ElectionName) -> Result<Option<Work>, Error> {
+        let election = election.clone();
+        self.with_backend(|backend| {
+            store::with_timeout(async move {
+                let stored = backend.read_record(RecordKind::Service, election.clone()).await;
+                let Ok(Some(stored)) = keep_refusal(stored)? else { return Ok(None) };
+                let work = decode(&stored);
+                Ok((!has_later_run(&*backend, &election, &work).await?).then_some(work))
+            })
+        })
+        .await
+    }
+
+    /// Like [`Elector::service`], for all services with this prefix, and with their leaders.
+    #[doc(hidden)]
+    pub async fn services(
+        &self,
+        prefix: &str,
+    ) -> Result<BTreeMap<ElectionName, (Sighting, Work)>, Error> {
+        let prefix = prefix.to_owned();
+        self.with_backend(|backend| list(backend, prefix)).await
+    }
+}
+
+async fn list(
+    backend: Arc<dyn Backend>,
+    prefix: String,
+) -> Result<BTreeMap<ElectionName, (Sighting, Work)>, StoreError> {
+    let mut records = BTreeMap::new();
+    for (name, record) in backend.list_records(RecordKind::Service, prefix).await? {
+        records.extend(keep_refusal(record)?.map(|stored| (name, decode(&stored))));
+    }
+    let views =
+        store::with_timeout(read_views(&*backend, records.keys().cloned().collect())).await?;
+    let mut candidates = views.into_iter().zip(records.into_values());
+    let mut services = BTreeMap::new();
+    while candidates.len() > 0 {
+        let batch = candidates.by_ref().take(store::CONCURRENT_READS);
+        let reads = batch.map(|((name, sighting), work)| {
+            let backend = Arc::clone(&backend);
+            store::with_timeout(async move {
+                let tenures = sighting.view.leader().zip(work.service.as_ref());
+                let is_service = tenures
+                    .is_some_and(|(leader, status)| leader.token == status.token)
+                    || !has_later_run(&*backend, &name, &work).await?;
+                Ok(is_service.then_some((name, (sighting, work))))
+            })
+        });
+        for service in reads.collect::<JoinSet<_>>().join_all().await {
+            services.extend(service?);
+        }
+    }
+    Ok(services)
+}
+
+async fn has_later_run(
+    backend: &dyn Backend,
+    election: &ElectionName,
+    service: &Work,
+) -> Result<bool, StoreError> {
+    let stored = keep_refusal(backend.run_record(election.clone()).await)?.ok().flatten();
+    let mut work = service.clone();
+    work.job = stored.and_then(|stored| store::decode(election, &stored).ok());
+    Ok(work.is_intermittent())
+}
+
+/// Merges a report into the record. Writes nothing if the record already has it.
+pub(super) async fn write(
+    backend: &dyn Backend,
+    election: ElectionName,
+    report: WorkReport,
+) -> Result<(), StoreError> {
+    for _ in 0..store::MAX_ATTEMPTS {
+        let stored = backend.read_record(RecordKind::Service, election.clone()).await?;
+        let record = merge(stored.as_deref().unwrap_or_default(), report.clone())?;
+        if record.is_none()
+            || backend.swap_record(RecordKind::Service, election.clone(), stored, record).await?
+        {
+            return Ok(());
+        }
+    }
+    Err(store::conflict_error(&election))
+}
+
+/// An unreadable record still marks a service, whose state is then unknown.
+fn decode(stored: &[u8]) -> Work {
+    match serde_json::from_slice(stored) {
+        Ok(Document { format: FORMAT_VERSION, work }) => work,
+        _ => Work::default(),
+    }
+}
+
+/// Replaces a damaged record, but keeps unknown fields, and refuses a newer format.
+fn merge(stored: &[u8], report: WorkReport) -> Result<Option<String>, StoreError> {
+    let original: Json = serde_json::from_slice(stored).unwrap_or_default();
+    if original["format"].as_u64() > Some(FORMAT_VERSION) {
+        let reason = String::from("the service record is from a newer version of Tenure");
+        return Err(StoreError::Refused { why: reason });
+    }
+    let mut work = decode(stored);
+    let is_readable = work != Work::default();
+    let encode = |work: &Work| json!(Document { format: FORMAT_VERSION, work });
+    let known = encode(&work);
+    work.apply(report, 0);
+    let mut updated = encode(&work);
+    if updated == known {
+        return Ok(None);
+    }
+    if is_readable {
+        restore_unknown(&original, &known, &mut updated);
+    }
+    Ok(Some(updated.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_core::{
+        Token, WallTime,
+        work::{FailureReason, ServiceFailure},
+    };
+
+    use super::*;
+
+    fn add_failure(stored: &str, sequence: u32) -> Result<Option<String>, StoreError> {
+        let at = WallTime::from_micros(sequence.into());
+        let failure = ServiceFailure::new(Token::new(7), sequence, "a", at, FailureReason::Crashed);
+        merge(stored.as_bytes(), WorkReport::ServiceFailure(failure))
+    }
+
+    #[test]
+    fn damaged_record_is_replaced_and_a_newer_one_is_not() {
+        let fresh = add_failure("", 1).unwrap().unwrap();
+        for damaged in ["{", "[]", r#"{"format":1,"work":{"service":5}}"#] {
+            assert_eq!(add_failure(damaged, 1).unwrap().unwrap(), fresh);
+        }
+        assert!(add_failure(r#"{"format":2}"#, 1).is_err());
+    }
+
+    #[test]
+    fn record_changes_only_by_the_report() {
+        let mut stored = add_failure("", 1).unwrap().unwrap().replacen('{', r#"{"later":1,"#, 1);
+        assert_eq!(add_failure(&stored, 1), Ok(None));
+        for sequence in 2..=4 {
+            stored = add_failure(&stored, sequence).unwrap().unwrap();
+        }
+        let failures = decode(stored.as_bytes()).failures;
+        assert!(failures.as_slice().iter().map(|failure| failure.sequence).eq(2..=4));
+        assert!(stored.contains(r#""later":1"#), "{stored}");
+    }
+}
