@@ -5,7 +5,8 @@
 //! in [`tenure_core::timing::adaptive`]. The samples are:
 //! - on the quorum leader, the time until a quorum acknowledges a heartbeat, and how late the
 //!   leader woke up to send one;
-//! - on a follower, how much later than the heartbeat interval the leader's next message arrived.
+//! - on a follower, how much later than the heartbeat interval the leader's next message arrived;
+//! - on every voter, the round trip to the majority that would remain after losing one voter.
 //!
 //! No sample includes an fsync, but a vote waits for two. A candidate whose campaign times out
 //! therefore uses a longer timeout next time.
@@ -138,6 +139,14 @@ impl AdaptiveTimeout {
     pub(crate) fn on_elected(&mut self) {
         if let Some(estimator) = &mut self.estimator {
             estimator.begin_with(self.current);
+        }
+    }
+
+    /// Keeps the timeout long enough for a majority at this distance. Otherwise a new leader would
+    /// step down before its first response.
+    pub(crate) fn allow_for(&mut self, round_trip: Duration) {
+        if let Some(estimator) = &mut self.estimator {
+            estimator.begin_with(round_trip * 4);
         }
     }
 

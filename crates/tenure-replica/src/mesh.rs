@@ -46,6 +46,8 @@ const URGENT_PING_DIVISOR: u32 = 10;
 
 /// A node that is awake may ping early by up to `ping_interval` divided by this value.
 const EARLY_PING_DIVISOR: u32 = 4;
+/// How much one sample can raise the estimate of a round trip.
+const ROUND_TRIP_STEP: Duration = Duration::from_millis(10);
 
 /// The peers that one voter hears, as reported by that voter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +64,10 @@ struct ReachabilityRow {
     /// The latency of the voter's disk in milliseconds. Older nodes omit it.
     #[serde(default)]
     disk_latency_ms: u32,
+    /// The voter's clock when it sent the row, plus the time that other nodes have held it. When the
+    /// row returns to that voter, the rest is the round trip. Older nodes omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    clock_ns: Option<u64>,
 }
 
 /// All rows that the sender knows, shared between its pings to all peers. Opaque outside this
@@ -106,6 +112,7 @@ struct KnownRow {
     reachable_peers: Vec<NodeId>,
     election_timeout_us: Option<u32>,
     disk_latency_ms: u32,
+    clock_ns: Option<u64>,
     /// When the version last advanced, by this node's clock.
     updated_at: Moment,
 }
@@ -121,6 +128,7 @@ struct Peer {
     /// When a ping last went out on that link.
     last_ping_at: Option<Moment>,
     row: Option<KnownRow>,
+    round_trip: Duration,
 }
 
 /// One voter's view of reachability between voters.
@@ -205,6 +213,7 @@ impl Mesh {
                     last_sent_at: None,
                     last_ping_at: None,
                     row: None,
+                    round_trip: Duration::ZERO,
                 });
             }
         }
@@ -231,6 +240,15 @@ impl Mesh {
     /// The disk latency that another voter advertised recently, or zero.
     pub(crate) fn disk_latency_of(&self, node: NodeId, now: Moment) -> Duration {
         Duration::from_millis(self.fresh_row(node, now).map_or(0, |row| row.disk_latency_ms.into()))
+    }
+
+    /// The round trip to the majority that would remain without the nearest voter.
+    pub(crate) fn fallback_round_trip(&self, now: Moment) -> Duration {
+        let live = self.peers.iter().filter(|peer| !self.is_link_down(peer, now));
+        let mut round_trips: Vec<_> = live.map(|peer| peer.round_trip).collect();
+        round_trips.sort_unstable();
+        let needed_peers = self.peers.len().div_ceil(2);
+        round_trips.get(needed_peers).or(round_trips.last()).copied().unwrap_or_default()
     }
 
     /// The voters that another voter recently reported hearing.
@@ -280,6 +298,11 @@ impl Mesh {
                 continue;
             }
             if row.node == self.me {
+                if let Some(sent_at) = row.clock_ns.filter(|_| row.version <= self.version)
+                    && let Some(peer) = self.peer_mut(from)
+                {
+                    peer.record_round_trip(now.since(Moment::from_nanos(sent_at)));
+                }
                 // Our own row from before a restart. Continue from its version, or peers would
                 // ignore new rows.
                 self.version = self.version.max(row.version);
@@ -298,12 +321,13 @@ impl Mesh {
         let mut hears: Vec<NodeId> = row.hears.iter().copied().filter(is_known).collect();
         hears.sort_unstable();
         hears.dedup();
-        let ReachabilityRow { version, patience_us, disk_latency_ms, .. } = *row;
+        let ReachabilityRow { version, patience_us, disk_latency_ms, clock_ns, .. } = *row;
         let row = KnownRow {
             version,
             reachable_peers: hears,
             election_timeout_us: patience_us,
             disk_latency_ms,
+            clock_ns,
             updated_at: now,
         };
         let previous = self.peers[index].row.replace(row);
@@ -347,6 +371,7 @@ impl Mesh {
             hears,
             patience_us: self.election_timeout_us,
             disk_latency_ms: self.disk_latency_ms,
+            clock_ns: Some(now.as_nanos()),
         });
         rows.extend(self.peers.iter().filter_map(|peer| {
             let row = peer.row.as_ref()?;
@@ -356,6 +381,10 @@ impl Mesh {
                 hears: row.reachable_peers.clone(),
                 patience_us: row.election_timeout_us,
                 disk_latency_ms: row.disk_latency_ms,
+                clock_ns: self.fresh_row(peer.id, now).and_then(|row| {
+                    row.clock_ns?
+                        .checked_add(now.as_nanos().saturating_sub(row.updated_at.as_nanos()))
+                }),
             })
         }));
         let rows = ReachabilityTable(Arc::new(rows));
@@ -456,6 +485,11 @@ impl Mesh {
 }
 
 impl Peer {
+    /// The estimate falls at once and rises slowly: it measures the distance, not a stall.
+    fn record_round_trip(&mut self, sample: Duration) {
+        self.round_trip = sample.min(self.round_trip + ROUND_TRIP_STEP);
+    }
+
     /// Whether a ping can be skipped: the link has traffic in both directions and the last ping is
     /// recent.
     fn is_busy(&self, ping_interval: Duration, now: Moment) -> bool {

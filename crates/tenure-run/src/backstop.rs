@@ -83,12 +83,14 @@ impl BackstopPipe {
         }
     }
 
-    /// Call after the command has exited: once its group is empty, the id may be reused.
-    pub(crate) fn clear_if_empty(&mut self) {
+    /// Clears the group if it is empty, and returns whether it is.
+    pub(crate) fn clear_if_empty(&mut self) -> bool {
         let group = self.group.and_then(to_pid);
-        if group.is_some_and(process_tree::is_group_empty) {
+        let is_empty = group.is_some_and(process_tree::is_group_empty);
+        if is_empty {
             self.set_group(None);
         }
+        is_empty
     }
 }
 

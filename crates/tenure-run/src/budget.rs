@@ -20,6 +20,9 @@ use tenure_core::{
     timing::{Drift, RenewalMode, Ttl, adaptive::TtlRange, holder_deadline},
 };
 
+use crate::cpu_quota::CpuQuota;
+
+const DEFAULT_KILL_MARGIN: Duration = Duration::from_millis(250);
 /// Default time from the soft stop to the hard kill.
 const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_millis(1500);
 /// From the stop signal to the kill in an orderly stop. Docker kills a container after 10 s.
@@ -49,9 +52,10 @@ pub(crate) struct TimingArgs {
     /// [default: 1500ms; less when a short lease runs out, see --dry-run]
     #[arg(long, value_name = "DUR", value_parser = args::duration)]
     pub(crate) stop_timeout: Option<Duration>,
-    /// Kill the command this long before the lease runs out
-    #[arg(long, value_name = "DUR", default_value = "250ms", value_parser = args::positive_duration)]
-    pub(crate) kill_margin: Duration,
+    /// Kill the command this long before the lease runs out [default: 250ms; up to 5s under a limit
+    /// of less than one CPU]
+    #[arg(long, value_name = "DUR", value_parser = args::positive_duration)]
+    pub(crate) kill_margin: Option<Duration>,
     /// How much the clocks' rates may differ
     #[arg(long, value_name = "SHARE", default_value = "1%", value_parser = args::drift)]
     pub(crate) drift: Drift,
@@ -81,6 +85,8 @@ pub(crate) struct Defaults {
     /// How far `ttl` may be raised to fit the other flags. Beyond it, failover after losing a host
     /// would take surprisingly long.
     max_ttl: Duration,
+    /// How far a CPU quota may raise `ttl`. The recovery of a lost cluster waits for 15 s.
+    max_ttl_under_quota: Ttl,
     /// `ttl` is raised in steps of this size.
     ttl_step: Duration,
     /// The command must survive a store outage of this length, whenever it starts.
@@ -97,6 +103,7 @@ impl Defaults {
     pub(crate) const SERVICE: Self = Self {
         ttl: Ttl::USUAL,
         max_ttl: Duration::from_secs(10),
+        max_ttl_under_quota: Ttl::OF_JOBS,
         ttl_step: DEFAULT_TTL_STEP,
         min_outage_tolerance: Duration::from_secs(3),
         at_risk_stop_timeout: Duration::from_millis(300),
@@ -107,6 +114,7 @@ impl Defaults {
     pub(crate) const JOB: Self = Self {
         ttl: Ttl::OF_JOBS,
         max_ttl: Duration::from_secs(30),
+        max_ttl_under_quota: Ttl::OF_JOBS,
         ttl_step: DEFAULT_TTL_STEP,
         min_outage_tolerance: Duration::from_secs(10),
         at_risk_stop_timeout: DEFAULT_STOP_TIMEOUT,
@@ -134,7 +142,12 @@ impl Defaults {
 
     /// These defaults, for a store that caps the TTL at `max_ttl`.
     pub(crate) fn with_max_ttl(self, max_ttl: Ttl) -> Self {
-        Self { ttl: self.ttl.min(max_ttl), max_ttl: self.max_ttl.min(max_ttl.get()), ..self }
+        Self {
+            ttl: self.ttl.min(max_ttl),
+            max_ttl: self.max_ttl.min(max_ttl.get()),
+            max_ttl_under_quota: self.max_ttl_under_quota.min(max_ttl),
+            ..self
+        }
     }
 
     /// The default TTL, raised as far as the other timing flags require.
@@ -189,6 +202,48 @@ impl Budget {
         Ok((lease, validated?))
     }
 
+    /// This valid budget, with the default margin and lease widened for a CPU quota. It stays valid.
+    pub(crate) fn under_quota(
+        mut self,
+        quota: CpuQuota,
+        timing: &TimingArgs,
+        defaults: &Defaults,
+        accept: impl Fn(&Self) -> bool,
+    ) -> Self {
+        if timing.kill_margin.is_some() {
+            return self;
+        }
+        // The quota delays renewals as much as the kill, so both get the same extra time.
+        if timing.ttl.is_none() {
+            let extra = quota.kill_margin().saturating_sub(self.kill_margin) * 5 / 2;
+            let steps = u32::try_from(extra.as_millis().div_ceil(defaults.ttl_step.as_millis()));
+            let ttl = Ttl::new(self.ttl.get() + defaults.ttl_step * steps.unwrap_or(0));
+            self.ttl = ttl.unwrap_or(self.ttl).min(defaults.max_ttl_under_quota).max(self.ttl);
+        }
+        let room = self.stop_window(self.ttl).saturating_sub(self.at_risk_stop_timeout) / 2;
+        let widest = whole_millis(room).min(quota.kill_margin());
+        std::iter::successors(Some(widest), |margin| margin.checked_sub(DEFAULT_TTL_STEP))
+            .take_while(|margin| *margin > self.kill_margin)
+            .map(|kill_margin| Self { kill_margin, ..self })
+            .find(accept)
+            .unwrap_or(self)
+    }
+
+    /// Names the quota and the times, and warns if the margin is too short for it.
+    pub(crate) fn quota_notice(&self, quota: CpuQuota) -> String {
+        let Self { ttl, kill_margin, .. } = self;
+        let notice =
+            format!("limited to {quota}: using --kill-margin {kill_margin:?} and --ttl {ttl}");
+        let needed = quota.kill_margin();
+        if *kill_margin >= needed {
+            return notice;
+        }
+        format!(
+            "warning: {notice}, but killing a busy command can take {needed:?}, so it may outlive its \
+             lease; raise these (on Redis, also longest=) or the CPU limit"
+        )
+    }
+
     /// A warning if `--stop-timeout` takes so much of the default lease that a short outage of the
     /// store stops the command.
     pub(crate) fn warning(&self, timing: &TimingArgs, defaults: &Defaults) -> Option<String> {
@@ -221,7 +276,7 @@ impl Budget {
     /// stop timeout.
     fn for_ttl(ttl: Ttl, timing: &TimingArgs, defaults: &Defaults) -> Self {
         let drift = timing.drift;
-        let kill_margin = timing.kill_margin;
+        let kill_margin = timing.kill_margin.unwrap_or(DEFAULT_KILL_MARGIN);
         let recovery_time = defaults.recovery_time;
         let stop_timeout = timing.stop_timeout.unwrap_or(DEFAULT_STOP_TIMEOUT);
         let at_risk_stop_timeout = stop_timeout;
@@ -338,6 +393,11 @@ impl Budget {
         deadline - self.kill_margin
     }
 
+    /// When the deadman thread kills the command. The supervisor's loop gets a short head start.
+    pub(crate) fn deadman_kill_at(&self, deadline: Moment) -> Moment {
+        self.kill_at(deadline) + self.kill_margin.min(DEFAULT_KILL_MARGIN) / 4
+    }
+
     /// When the front process (the supervisor's parent) kills the command. The supervisor gets the
     /// first half of the margin.
     pub(crate) fn front_kill_at(&self, deadline: Moment) -> Moment {
@@ -376,176 +436,4 @@ pub(super) fn whole_millis(length: Duration) -> Duration {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use clap::Parser;
-    use proptest::prelude::*;
-
-    fn budget(ttl: u64, stop: u64, margin: u64) -> Budget {
-        Budget {
-            ttl: Ttl::try_from(ttl).unwrap(),
-            drift: Drift::default(),
-            drain_timeout: Duration::from_millis(stop),
-            stop_timeout: Duration::from_millis(stop),
-            at_risk_stop_timeout: Duration::from_millis(stop),
-            kill_margin: Duration::from_millis(margin),
-            recovery_time: DEFAULT_RECOVERY_TIME,
-            renewal_mode: RenewalMode::Pipelined,
-        }
-    }
-
-    #[derive(clap::Parser)]
-    struct Cli {
-        #[command(flatten)]
-        time: TimingArgs,
-    }
-
-    /// The TTL bounds and the time to stop, in milliseconds, or the error's advice.
-    fn choose(
-        flags: &str,
-        defaults: Defaults,
-        accept: impl Fn(&Budget) -> bool,
-    ) -> Result<[u128; 3], String> {
-        let Cli { time: timing } =
-            Cli::parse_from(["run"].into_iter().chain(flags.split_whitespace()));
-        let (lease, budget) =
-            Budget::choose(&timing, &defaults, accept).map_err(|failure| failure.advice)?;
-        assert_eq!(budget.ttl, lease.shortest());
-        let durations = [lease.shortest().get(), lease.longest().get(), budget.time_to_stop()];
-        Ok(durations.map(|length| length.as_millis()))
-    }
-
-    #[test]
-    fn default_ttl_tolerates_a_store_outage() {
-        let service = Defaults::SERVICE;
-        let job = Defaults::JOB;
-        for (flags, defaults, expected) in [
-            ("", service, [4800, 4800, 550]),
-            ("", job, [15_000, 15_000, 1750]),
-            ("--stop-timeout 500ms", service, [5000, 5000, 750]),
-            ("--stop-timeout 1500ms", service, [6200, 6200, 1750]),
-            ("--stop-timeout 3s", service, [8000, 8000, 3250]),
-            ("--stop-timeout 1s", job, [15_000, 15_000, 1250]),
-            ("--ttl 5s", service, [5000, 5000, 1750]),
-            ("--ttl 5s", job, [5000, 5000, 1750]),
-            ("--ttl 3s..10s", service, [3000, 10_000, 1750]),
-            ("--ttl 2s", service, [2000, 2000, 750]),
-        ] {
-            assert_eq!(choose(flags, defaults, |_| true), Ok(expected), "{flags:?}");
-        }
-        let slow = service.with_recovery_time(Duration::from_secs(1));
-        assert_eq!(choose("", slow, |_| true), Ok([5500, 5500, 550]));
-        let accept = |budget: &Budget| budget.ttl.get() >= Duration::from_secs(5);
-        assert_eq!(choose("", service, accept), Ok([5000, 5000, 550]));
-        for defaults in [service, job] {
-            let Cli { time: timing } = Cli::parse_from(["run"]);
-            assert!(
-                Budget::for_ttl(defaults.ttl, &timing, &defaults).outage_tolerance()
-                    >= defaults.min_outage_tolerance
-            );
-        }
-        for (flags, expected_advice) in [
-            ("--stop-timeout 10s", "--ttl 12.2"),
-            ("--ttl 568ms", "--ttl 569ms"),
-            ("--ttl 1s --stop-timeout 1500ms", "--ttl 2.394s"),
-        ] {
-            let error = choose(flags, service, |_| true).unwrap_err();
-            assert!(error.contains(expected_advice), "{flags:?}: {error}");
-        }
-        assert_eq!(choose("--ttl 569ms", service, |_| true), Ok([569, 569, 392]));
-    }
-
-    #[test]
-    fn drain_timeout_does_not_depend_on_the_lease() {
-        for (flags, seconds) in [
-            ("", 8),
-            ("--ttl 1s", 8),
-            ("--stop-timeout 2s", 2),
-            ("--drain-timeout 1h", 3600),
-            ("--drain-timeout 30s --stop-timeout 2s", 30),
-        ] {
-            let Cli { time: timing } =
-                Cli::parse_from(["run"].into_iter().chain(flags.split_whitespace()));
-            let (_, budget) = Budget::choose(&timing, &Defaults::SERVICE, |_| true).unwrap();
-            assert_eq!(budget.drain_timeout, Duration::from_secs(seconds), "{flags:?}");
-            assert_eq!(budget.warning(&timing, &Defaults::SERVICE), None, "{flags:?}");
-        }
-    }
-
-    #[test]
-    fn stop_timeout_that_takes_most_of_the_default_lease_gets_a_warning() {
-        let defaults = Defaults::SERVICE.on_kubernetes();
-        let Cli { time: timing } = Cli::parse_from(["run", "--stop-timeout", "10s"]);
-        let (_, budget) = Budget::choose(&timing, &defaults, |_| true).unwrap();
-        let warning = budget.warning(&timing, &defaults).unwrap();
-        assert!(
-            warning.contains("--ttl 19.") && warning.contains("--drain-timeout 10s"),
-            "{warning}"
-        );
-    }
-
-    /// Regression: the budget assumed 15.5 s, and the store rounded that up.
-    #[test]
-    fn default_ttl_on_kubernetes_is_in_whole_seconds() {
-        assert_eq!(choose("", Defaults::JOB.on_kubernetes(), |_| true), Ok([16_000, 16_000, 1750]));
-    }
-
-    #[test]
-    fn default_ttl_is_capped_by_the_store_maximum() {
-        let bounded = Defaults::JOB.with_max_ttl(Ttl::try_from(10_000).unwrap());
-        assert_eq!(choose("", bounded, |_| true), Ok([10_000, 10_000, 1750]));
-    }
-
-    #[test]
-    fn invalid_budget_suggests_the_minimum_ttl() {
-        assert!(budget(5000, 1500, 250).validate().is_ok());
-        let error = budget(1000, 1500, 250).validate().unwrap_err();
-        insta::assert_snapshot!(error.to_text(false), @r"
-        error: a ttl of 1s leaves no time to stop the command inside the lease
-          why: after a renewal the lease is valid for 990ms; the next renewal may take 300ms to be acknowledged, and stopping takes up to 1.75s (--stop-timeout 1.5s and --kill-margin 250ms)
-          next: --ttl 2.394s, or less than 690ms for --stop-timeout and --kill-margin together
-        ");
-        assert!(budget(2394, 1500, 250).validate().is_ok());
-        assert!(budget(2393, 1500, 250).validate().is_err());
-    }
-
-    #[test]
-    fn one_day_stop_timeout_fits_no_ttl() {
-        let error = budget(5000, 86_400_000, 250).validate().unwrap_err();
-        assert!(error.advice.contains("no lease is long enough"), "{}", error.advice);
-    }
-
-    proptest! {
-        /// The suggested TTL is valid, and no shorter one is.
-        #[test]
-        fn suggested_ttl_is_minimal(
-            ttl in 10u64..20_000, stop in 0u64..20_000, margin in 1u64..5_000, ppm in 0u32..200_000,
-        ) {
-            let budget = Budget { drift: Drift::from_ppm(ppm), ..budget(ttl, stop, margin) };
-            let smallest = budget.smallest_ttl().unwrap();
-            let with_ttl = |ttl| Budget { ttl, ..budget };
-            prop_assert!(with_ttl(smallest).validate().is_ok());
-            if let Ok(shorter) = Ttl::new(smallest.get() - Duration::from_millis(1)) {
-                prop_assert!(with_ttl(shorter).validate().is_err());
-            }
-            prop_assert_eq!(budget.validate().is_ok(), budget.ttl >= smallest);
-        }
-
-        /// Every step comes after the one before, and all of them inside the lease.
-        #[test]
-        fn stop_steps_are_ordered_within_the_lease(ttl in 100u64..20_000, stop in 0u64..20_000, margin in 4u64..5_000) {
-            let budget = budget(ttl, stop, margin);
-            let sent_at = Moment::from_nanos(1 << 50);
-            let deadline = holder_deadline(sent_at, budget.ttl, budget.drift);
-            let soft_stop_at = budget.soft_stop_at(deadline);
-            let kill_at = budget.kill_at(deadline);
-            prop_assert!(soft_stop_at <= kill_at && kill_at < budget.front_kill_at(deadline));
-            prop_assert!(budget.front_kill_at(deadline) <= budget.kill_timer_at(deadline));
-            prop_assert!(budget.kill_timer_at(deadline) < deadline);
-            prop_assert_eq!(budget.deadline_from_front_kill(budget.front_kill_at(deadline)), deadline);
-            if budget.validate().is_ok() {
-                prop_assert!(soft_stop_at > sent_at + budget.renew_interval());
-            }
-        }
-    }
-}
+mod tests;

@@ -31,7 +31,10 @@ use tenure_command::{
 use tenure_core::Moment;
 use tenure_quorum::clock;
 
-use crate::{budget::Budget, cgroup, process_tree, store_thread::SharedLease};
+use crate::{
+    budget::Budget, cgroup, process_tree, shared_deadline::SharedDeadline,
+    store_thread::SharedLease,
+};
 
 /// After the deadline, the kill is repeated with exponential backoff from this interval.
 const MIN_KILL_INTERVAL: Duration = Duration::from_millis(5);
@@ -46,6 +49,7 @@ impl Deadman {
     /// Starts the thread.
     pub(crate) fn start(
         lease: SharedLease,
+        shm: SharedDeadline,
         budget: Budget,
         cgroup: Option<PathBuf>,
         realtime: Option<ThreadHook>,
@@ -55,7 +59,7 @@ impl Deadman {
         let spawned = std::thread::Builder::new().name("deadman".into()).spawn(move || {
             // Real-time priority was just checked, and normal scheduling also meets the deadline.
             let _ = realtime.map_or(Ok(()), |hook| hook());
-            watcher.enforce_deadline(&lease, budget, cgroup.as_deref());
+            watcher.enforce_deadline(&lease, &shm, budget, cgroup.as_deref());
         });
         spawned
             .map_err(|error| Failure::io("cannot start a thread", &error, "free some memory"))?;
@@ -74,6 +78,7 @@ impl Deadman {
     fn enforce_deadline(
         &self,
         lease: &SharedLease,
+        shm: &SharedDeadline,
         budget: Budget,
         cgroup: Option<&std::path::Path>,
     ) {
@@ -82,16 +87,14 @@ impl Deadman {
             let armed = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
             drop(self.0.1.wait_while(armed, |armed| !*armed));
             let now = clock::moment();
-            // The supervisor's loop gets the first quarter of the kill margin. The front process
-            // acts one quarter later than this thread.
-            let kill_at =
-                lease.deadline().map(|deadline| budget.kill_at(deadline) + budget.kill_margin / 4);
-            match kill_at {
+            match lease.deadline().map(|deadline| budget.deadman_kill_at(deadline)) {
                 Some(kill_at) if kill_at > now => {
                     interval = MIN_KILL_INTERVAL;
                     sleep_until(kill_at);
                 }
                 _ if self.is_armed() => {
+                    let front_kill_at = shm.read().ok().flatten();
+                    shm.kill_group(front_kill_at.map(|at| budget.deadline_from_front_kill(at)));
                     if let Some(group) = cgroup {
                         let _ = cgroup::kill(group);
                     }

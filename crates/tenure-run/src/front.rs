@@ -187,6 +187,7 @@ impl Helpers {
         let stdin = io::stdin();
         ipc.send(hello, Some(stdin.as_fd()))
             .map_err(|error| Failure::out_of_resources("cannot forward standard input", error))?;
+        shm.set_group(None);
         shm.write(None)
             .and_then(|()| ipc.send(&Message::SharedMemory, Some(shm.file().as_fd())))
             .map_err(|error| Failure::out_of_resources("cannot share memory", error))?;
@@ -402,6 +403,8 @@ impl Front {
             return;
         };
         self.kill_interval = (self.kill_interval * 2).min(MAX_KILL_INTERVAL);
+        // SIGSTOP ends the work at once, and lets the scan see what was still alive.
+        self.shm.signal_group(Signal::STOP);
         if let Some(group) = &armed.cgroup {
             // The process table scan below finds whatever this misses.
             let _ = cgroup::kill(group);
@@ -522,6 +525,7 @@ impl Front {
     /// Kills the supervisor's orphans until the kernel reports no children. Returns whether any
     /// outlived the lease.
     fn kill_orphans(&mut self) -> bool {
+        self.shm.signal_group(Signal::STOP);
         let own_pid = std::process::id();
         let group = self.helpers.armed.as_ref().and_then(|armed| armed.cgroup.clone());
         let is_late = self.helpers.armed.as_ref().is_some_and(|armed| {

@@ -30,6 +30,7 @@ mod children;
 mod claim;
 mod commands;
 mod connection;
+mod cpu_quota;
 mod cron;
 mod deadman;
 mod dry_run;
@@ -160,7 +161,9 @@ fn run_with_options(
     if !is_supervisor && own_partition.is_none() {
         global.warn_if_dir_ignored();
         settings.warn_if_unknown_zone(output);
-        for notice in &settings.warnings {
+        // The scheduler reports the quota once, for all its ticks.
+        let quota_notice = settings.quota_notice.as_ref().filter(|_| !settings.options.is_cron);
+        for notice in settings.warnings.iter().chain(quota_notice) {
             output.info(&format!("tenure: {}: {notice}", settings.election));
         }
     }

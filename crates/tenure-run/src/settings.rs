@@ -23,6 +23,7 @@ use tenure_quorum::clock;
 use crate::{
     address,
     budget::{Budget, Defaults},
+    cpu_quota::CpuQuota,
     hooks::{self, Hooks},
     machine::{Config, OnExit, SIGNAL_DEBOUNCE},
     options::{self as args, OnLost, Options, RestartArgs},
@@ -59,6 +60,8 @@ pub(crate) struct Settings {
     pub(crate) verbose: bool,
     /// Warnings about likely mistakes.
     pub(crate) warnings: Vec<String>,
+    /// The CPU quota and the resulting times, if it is below one CPU.
+    pub(crate) quota_notice: Option<String>,
 }
 
 /// What is reported to the store about the work.
@@ -98,13 +101,16 @@ impl Settings {
             recovery_time.map_or(defaults, |recovery| defaults.with_recovery_time(recovery));
         let accept = |budget: &Budget| address::fits_budget(&options.address, budget);
         // The command must be stoppable within the minimum TTL.
-        let (ttl_range, budget) =
-            Budget::choose(timing, &defaults, accept).map_err(to_start_error)?;
+        let (_, budget) = Budget::choose(timing, &defaults, accept).map_err(to_start_error)?;
         let realtime = realtime::hook_if_enabled(timing.realtime).map_err(to_start_error)?;
         check_conflicts(&election, &options, has_slot, global).map_err(to_start_error)?;
         let job = slots::job_spec(&options, clock::wall_time()).map_err(to_start_error)?;
         options.monitoring.web.check().map_err(to_start_error)?;
         let mut warnings = Vec::from_iter(budget.warning(&options.timing, &defaults));
+        let quota = CpuQuota::current();
+        let budget =
+            quota.map_or(budget, |quota| budget.under_quota(quota, timing, &defaults, accept));
+        let ttl_range = timing.ttl.unwrap_or(budget.ttl.into());
         warnings.append(&mut options.flag_warnings);
         let has_timeout_flag =
             global.timeout.is_some() && std::env::var_os("TENURE_TIMEOUT").is_none();
@@ -163,6 +169,7 @@ impl Settings {
             partition: None,
             verbose,
             warnings,
+            quota_notice: quota.map(|quota| budget.quota_notice(quota)),
         })
     }
 

@@ -1,5 +1,5 @@
-//! Shared memory that holds the command's kill deadline, and the token of the tenure that took the
-//! job's `--once-per` slot.
+//! Shared memory that holds the command's kill deadline and process group, and the token of the
+//! tenure that took the job's `--once-per` slot.
 //!
 //! The socket between the front process and the supervisor has a bounded buffer. A front process
 //! that was stopped for minutes (Ctrl-Z) would read a stale deadline from it and kill a healthy
@@ -11,13 +11,20 @@ use std::{
     os::{fd::OwnedFd, unix::fs::FileExt},
 };
 
-use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::{
+    fs::{MemfdFlags, memfd_create},
+    process::{Pid, Signal, kill_process_group},
+};
 use tenure_core::{Moment, Token};
+use tenure_quorum::clock;
 
 /// Offset of the token that took a slot. The deadline is at offset 0.
 const SLOT_OFFSET: u64 = 8;
 /// Offset of the last token that finished its slot's work.
 const DONE_OFFSET: u64 = 16;
+/// Offset of the command's process group, and of the last one that was killed.
+const GROUP_OFFSET: u64 = 24;
+const KILLED_GROUP_OFFSET: u64 = 32;
 
 /// A handle to the shared memory.
 #[derive(Debug)]
@@ -56,6 +63,34 @@ impl SharedDeadline {
         Ok((nanos > 0).then(|| Moment::from_nanos(nanos)))
     }
 
+    pub(crate) fn set_group(&self, group: Option<u32>) {
+        self.write_at(GROUP_OFFSET, group.unwrap_or(0).into());
+    }
+
+    /// Signals the command's process group, and returns its id if it exists. Do this before scanning
+    /// `/proc`: under a CPU quota, a scan takes seconds while the command is busy.
+    pub(crate) fn signal_group(&self, signal: Signal) -> Option<u64> {
+        let group = self.read_u64(GROUP_OFFSET).ok()?;
+        kill_process_group(Pid::from_raw(group.try_into().ok()?)?, signal).ok().map(|()| group)
+    }
+
+    /// Kills the command's process group, and reports if the first kill comes after the deadline.
+    /// Returns whether the group exists.
+    pub(crate) fn kill_group(&self, deadline: Option<Moment>) -> bool {
+        let now = clock::moment();
+        let Some(group) = self.signal_group(Signal::KILL) else { return false };
+        if self.read_u64(KILLED_GROUP_OFFSET).ok() != Some(group) {
+            self.write_at(KILLED_GROUP_OFFSET, group);
+            if let Some(deadline) = deadline.filter(|deadline| now > *deadline) {
+                tracing::error!(
+                    "killed the command {:.1?} after its lease ended: it may have run beside the next leader",
+                    now.since(deadline)
+                );
+            }
+        }
+        true
+    }
+
     /// Records that this tenure has taken the last attempt at a slot, so that a restarted supervisor can tell
     /// its own slot from one that another instance took.
     pub(crate) fn record_slot_taken(&self, token: Token) {
@@ -68,8 +103,8 @@ impl SharedDeadline {
         self.write_at(SLOT_OFFSET, 0);
     }
 
-    fn write_at(&self, offset: u64, token: u64) {
-        if let Err(error) = self.0.write_all_at(&token.to_ne_bytes(), offset) {
+    fn write_at(&self, offset: u64, value: u64) {
+        if let Err(error) = self.0.write_all_at(&value.to_ne_bytes(), offset) {
             tracing::error!(%error, "cannot write to shared memory");
         }
     }

@@ -177,12 +177,15 @@ impl Supervisor {
             deadlines
                 .extend(deadline.and_then(|at| self.workload.addresses.next_deadline(at, now)));
         }
-        let poll_timeout =
-            deadlines.into_iter().min().and_then(|at| Timespec::try_from(at.since(now)).ok());
+        let wake_at = deadlines.into_iter().min().map(|at| at.max(now));
+        let poll_timeout = wake_at.and_then(|at| Timespec::try_from(at.since(now)).ok());
         let mut sources = vec![PollFd::new(&self.signals, PollFlags::IN), self.candidacy.poll_fd()];
         sources.extend(self.workload.front.poll_fds());
         // EINTR is harmless: every source is polled afterwards.
         let _ = poll(&mut sources, poll_timeout.as_ref());
+        if let Some(wake_at) = wake_at {
+            self.workload.safeguards.record_delay(clock::moment().since(wake_at));
+        }
     }
 
     /// Handles all pending events.
@@ -281,12 +284,14 @@ impl Supervisor {
             Effect::StopLeftovers => _ = self.workload.children.soft_stop(),
             Effect::HardKill => {
                 self.workload.safeguards.disarm_kill_timer();
+                let has_group =
+                    self.workload.safeguards.shm.kill_group(self.machine.armed_deadline());
                 let outcome = self.workload.children.hard_kill();
                 // A kill is repeated until nothing is left, and reported once.
                 match outcome {
                     _ if self.machine.kill_count() > 1 => {}
-                    KillOutcome::NothingAlive => {}
-                    KillOutcome::Killed => {
+                    KillOutcome::NothingAlive if !has_group => {}
+                    KillOutcome::NothingAlive | KillOutcome::Killed => {
                         let is_drain = cause.is_some_and(StopCause::is_orderly);
                         self.event_log.emit(&Event::ChildKilled { token, is_drain });
                     }
@@ -443,7 +448,7 @@ impl Supervisor {
                     }
                 }
                 WaitResult::NoChange if self.workload.children.command_pid().is_some() => break,
-                WaitResult::NoChange => break self.workload.safeguards.backstop.clear_if_empty(),
+                WaitResult::NoChange => break self.workload.safeguards.clear_group_if_empty(),
                 WaitResult::NoChildren => break self.on_no_children(),
             }
         }
@@ -516,7 +521,7 @@ impl Supervisor {
     fn on_no_children(&mut self) {
         self.workload.children.clear();
         // Even if this instance keeps leading without a command, the group id may now be reused.
-        self.workload.safeguards.backstop.set_group(None);
+        self.workload.safeguards.set_group(None);
         if let Some(status) = self.deferred_exit.take() {
             self.on_exit_of(ChildKind::Command, status);
         }

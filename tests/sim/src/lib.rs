@@ -35,7 +35,9 @@ pub use invariants::Violation;
 pub use jobs::{JobMutant, run_jobs};
 pub use mutant::Mutant;
 pub use parallel::run_seeds;
-pub use partition::{ELECTION_TIMEOUT_MS, Partition, PartitionRecovery, run_partition};
+pub use partition::{
+    ELECTION_TIMEOUT_MS, Partition, PartitionRecovery, run_far_voter, run_partition,
+};
 pub use recovery::{SurvivorRecovery, run_survivor};
 pub use report::Report;
 pub use run::{RunOutcome, run};

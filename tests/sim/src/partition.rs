@@ -1,5 +1,8 @@
 //! Named partial partitions, run against full replicas with sessions and leases.
 
+use core::time::Duration;
+
+use tenure_core::timing::Ttl;
 use tenure_world::Rng;
 
 use crate::{
@@ -54,4 +57,20 @@ pub fn run_partition(shape: Partition, seed: u64) -> Result<PartitionRecovery, V
     let rng = Rng::new(seed);
     let mut world = World::build(rng, Setup::basic(voters, 3), FaultConfig::none(), None, false);
     world.run_partition(shape)
+}
+
+/// Kills the quorum leader of three voters with default timing, of which another one is 300 ms away.
+/// Returns the milliseconds until the next commit.
+///
+/// # Errors
+/// If an invariant is violated.
+pub fn run_far_voter(seed: u64) -> Result<u64, Violation> {
+    let setup = Setup {
+        ttl: Ttl::USUAL,
+        heartbeat: Duration::from_millis(125),
+        // This selects the adaptive election timeout.
+        snapshot_every: 100,
+        ..Setup::basic(3, 3)
+    };
+    World::build(Rng::new(seed), setup, FaultConfig::none(), None, false).run_far_voter()
 }

@@ -2,7 +2,7 @@
 //! outage. Bounds are in election timeouts, and come from measurements with one-hop relaying.
 #![allow(clippy::print_stdout)] // the tests report the measured times
 
-use tenure_sim::{ELECTION_TIMEOUT_MS, Partition, run_partition};
+use tenure_sim::{ELECTION_TIMEOUT_MS, Partition, run_far_voter, run_partition};
 
 const SEEDS: u64 = 12;
 
@@ -57,4 +57,11 @@ fn leader_that_cannot_receive_is_replaced() {
 #[test]
 fn cloudflare_one_way_cut_causes_no_outage() {
     assert_recovers_within(Partition::Cloudflare3, 1);
+}
+
+#[test]
+fn far_voter_replaces_a_near_one_before_a_service_stops() {
+    let times: Vec<u64> = (0..40).map(|seed| run_far_voter(seed).unwrap()).collect();
+    println!("next commit after {times:?} ms");
+    assert!(times.iter().all(|millis| *millis <= 2500));
 }

@@ -15,6 +15,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     975, 1453,
     // A node responded via each neighbour in turn, never via the only open path.
     3657,
+    // Behind broken links, the quorum leader needed a follower's slow disk, and did not hand over.
+    771_232_533, 882_340_461,
     // A lone voter mistook its wait for the timeout for an absence.
     3483,
     // Leases of two heartbeats whose renewals waited for a heartbeat each.

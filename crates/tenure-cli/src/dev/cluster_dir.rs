@@ -233,8 +233,9 @@ fn new_cluster(config: &DevConfig) -> io::Result<ClusterFile> {
     })
 }
 
+/// Nearly all of an idle cluster's work is renewals. Keeps them below 700 a second for 1000 nodes.
 fn default_ttl_ms(nodes: u16) -> u64 {
-    if nodes < LARGE_CLUSTER_NODES { 1_000 } else { 3_000 }
+    if nodes < LARGE_CLUSTER_NODES { 1_000 } else { (u64::from(nodes) * 30).clamp(3_000, 15_000) }
 }
 
 #[allow(clippy::expect_used)]

@@ -9,6 +9,7 @@ mod cluster_dir;
 pub(crate) mod control;
 mod heights;
 mod input;
+mod joins;
 pub(crate) mod messages;
 mod model;
 mod note;
@@ -46,7 +47,7 @@ pub(crate) struct DevConfig {
     pub(crate) voters: u8,
     /// Number of zones. Defaults to the previous value, or none.
     pub(crate) zones: Option<u8>,
-    /// Lease TTL. Defaults to the previous value, or 1 s. Large clusters default to 3 s, because
+    /// Lease TTL. Defaults to the previous value, or 1 s. Large clusters get up to 15 s, because
     /// all nodes share one host's CPUs.
     pub(crate) ttl: Option<Ttl>,
     /// The election. Defaults to the previous one, or `demo`.

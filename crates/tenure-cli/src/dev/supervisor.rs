@@ -1,9 +1,9 @@
 //! The supervisor of `tenure dev`: a single-task event loop that manages the nodes.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::BTreeMap,
     io::{self, IsTerminal},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use ratatui::crossterm::event::Event as TerminalEvent;
@@ -39,6 +39,7 @@ use super::{
     cluster_dir::ClusterDir,
     control,
     input::Input,
+    joins::Joins,
     messages::ControlResponse,
     model::{ClusterModel, NodeState, ProcessState},
     note::Note,
@@ -50,12 +51,10 @@ use super::{
 };
 use crate::events::NodeRecord;
 
-/// Maximum number of nodes that join the cluster at the same time.
-const MAX_CONCURRENT_JOINS: usize = 16;
-
 /// Maximum number of nodes that the HTTP server connects to.
 const MAX_HTTP_BACKENDS: usize = 16;
 
+const ELECTION_TIMEOUT_PER_NODE: Duration = Duration::from_millis(2);
 /// How often to check request deadlines and redraw the screen.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -67,10 +66,7 @@ pub(super) struct Supervisor {
     pub(super) children: BTreeMap<NodeName, NodeProcess>,
     pub(super) inputs: UnboundedSender<Input>,
     pub(super) pending: Vec<PendingAction>,
-    /// Nodes that are waiting for their turn to join.
-    join_queue: VecDeque<NodeName>,
-    /// Nodes that have been started and are still joining.
-    joining: BTreeSet<NodeName>,
+    joins: Joins,
     /// Nodes to restart as soon as their old process has exited.
     pub(super) restart_queue: Vec<NodeName>,
     pub(super) printer: EventPrinter,
@@ -163,7 +159,13 @@ impl Supervisor {
         let ttl = ttl.map_err(|error| invalid_file(error.to_string()))?;
         let election = ElectionName::new(cluster_dir.file.election.as_str());
         let election = election.map_err(|error| invalid_file(error.to_string()))?;
-        let timing = RaftTiming::choose(Some(ttl), None, None)?;
+        let mut timing = RaftTiming::choose(Some(ttl), None, None)?;
+        // On one host, the voters wait for the CPU behind all relays. A relay's keepalives and
+        // timeouts follow the election timeout too.
+        let node_count = u32::try_from(cluster_dir.file.nodes.len()).unwrap_or(u32::MAX);
+        let timeout = (ELECTION_TIMEOUT_PER_NODE * node_count).min(ttl.get() / 4);
+        timing.election_timeout = timing.election_timeout.max(timeout);
+        timing.heartbeat = timing.heartbeat.max(timeout / 8);
         let voters = config.voters;
         let settings =
             NodeSettings { ttl, timing, voters, lease_events: is_interactive, etcd: config.etcd };
@@ -177,8 +179,7 @@ impl Supervisor {
             children: BTreeMap::new(),
             inputs,
             pending: Vec::new(),
-            join_queue: VecDeque::new(),
-            joining: BTreeSet::new(),
+            joins: Joins::default(),
             restart_queue: Vec::new(),
             printer: EventPrinter { output, is_interactive },
             screen: None,
@@ -215,7 +216,7 @@ impl Supervisor {
             if is_founder || self.cluster_dir.data_dir(&name).join("identity.json").exists() {
                 self.start(&name)?;
             } else {
-                self.join_queue.push_back(name);
+                self.joins.queued.push_back(name);
             }
         }
         Ok(())
@@ -263,7 +264,7 @@ impl Supervisor {
         self.model.on_event(&parsed);
         if matches!(parsed.event, crate::events::NodeEvent::NodeStarted { .. }) {
             self.is_dirty = true;
-            self.joining.remove(&parsed.stamp.node);
+            self.joins.on_joined(&parsed.stamp.node, Instant::now());
         }
         if is_lease_event || self.printer.is_interactive {
             return;
@@ -281,7 +282,6 @@ impl Supervisor {
             return;
         }
         self.children.remove(name);
-        self.joining.remove(name);
         self.model.on_exited(name, status.to_owned(), clock::monotonic_nanos());
         // Save later: the survivors need the disk to elect the next leader.
         self.is_dirty = true;
@@ -294,7 +294,10 @@ impl Supervisor {
                 self.exit_result = Some(Err(failure));
             }
         } else if !self.is_ready && self.exit_result.is_none() {
-            self.exit_result = Some(Err(self.startup_failure(name, status)));
+            let failure = self.startup_failure(name, status);
+            if failure.exit != Exit::Unavailable || !self.joins.retry(name) {
+                self.exit_result = Some(Err(failure));
+            }
         } else {
             self.fail_pending_starts(name, status);
         }
@@ -399,20 +402,17 @@ impl Supervisor {
 
     /// Starts the next queued nodes, once the cluster is up.
     fn start_queued_joins(&mut self) {
-        while self.joining.len() < MAX_CONCURRENT_JOINS
-            && !self.join_queue.is_empty()
-            && (!self.joining.is_empty() || self.model.agreed_leader().is_some())
+        while let Some(name) =
+            self.joins.next(|| self.model.agreed_leader().is_some(), Instant::now())
         {
-            let Some(name) = self.join_queue.pop_front() else { return };
-            match self.start(&name) {
-                Ok(()) => _ = self.joining.insert(name),
-                Err(failure) => self.exit_result = Some(Err(failure)),
+            if let Err(failure) = self.start(&name) {
+                self.exit_result = Some(Err(failure));
             }
         }
     }
 
     fn check_ready(&mut self) {
-        if self.is_ready || !self.join_queue.is_empty() || !self.joining.is_empty() {
+        if self.is_ready || !self.joins.is_done() {
             return;
         }
         let all_running =
@@ -473,8 +473,10 @@ impl Supervisor {
 
     /// Updates `cluster.json`, which other processes read.
     pub(super) fn save(&mut self) {
+        let nodes: BTreeMap<_, _> =
+            self.model.nodes.iter().map(|node| (&node.name, node)).collect();
         for entry in &mut self.cluster_dir.file.nodes {
-            let node = self.model.nodes.iter().find(|node| node.name == entry.node);
+            let node = nodes.get(&entry.node);
             entry.pid = node.and_then(|node| node.pid);
             entry.socket = node.and_then(|node| node.socket.clone());
         }

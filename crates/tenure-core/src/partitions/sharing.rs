@@ -2,7 +2,11 @@
 //!
 //! A *seat* is a separate election through which a participant announces its presence and capacity.
 
-use alloc::{collections::BTreeMap, vec, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec,
+    vec::Vec,
+};
 use core::time::Duration;
 
 use super::{
@@ -63,6 +67,8 @@ pub struct PartitionBalancer {
     probation: BTreeMap<u32, u32>,
     /// The leader of each partition. The outer `None` means not yet reported.
     leaders: Vec<Option<Option<CandidateId>>>,
+    /// The partitions whose last report is out of date, as during an outage.
+    unknown: BTreeSet<u32>,
     states: Vec<PartitionState>,
     health: HealthTracker,
     standby: Standby,
@@ -88,6 +94,7 @@ impl PartitionBalancer {
             eligible: None,
             probation: BTreeMap::new(),
             leaders: vec![None; count],
+            unknown: BTreeSet::new(),
             states: vec![PartitionState::None; count],
             health: HealthTracker::default(),
             standby: Standby::default(),
@@ -152,6 +159,7 @@ impl PartitionBalancer {
     pub fn set_leader(&mut self, partition: u32, leader: Option<CandidateId>) {
         if let Some(entry) = self.leaders.get_mut(index(partition)) {
             *entry = Some(leader);
+            self.unknown.remove(&partition);
         }
     }
 
@@ -172,8 +180,9 @@ impl PartitionBalancer {
     }
 
     /// Records that this partition's leader is unknown. The last report stays in effect, but the
-    /// partition no longer counts as stable.
+    /// partition no longer counts as stable, and does not move.
     pub fn mark_leader_unknown(&mut self, partition: u32) {
+        self.unknown.insert(partition);
         self.health.mark_unknown(partition);
         self.standby.on_occupied(partition);
     }
@@ -374,7 +383,14 @@ impl PartitionBalancer {
         for (number, (state, planned)) in (0..).zip(self.states.iter_mut().zip(planned)) {
             // The plan lags behind a check that has just failed.
             let is_mine = planned.as_ref() == Some(&self.id) && allows(&self.eligible, number);
+            // An outage takes every participant's seat, and loses a release: the partition would stay
+            // blocked for a whole lease afterwards.
+            let is_frozen = !may_release && self.unknown.contains(&number);
             let (next, action) = match *state {
+                PartitionState::Contending if is_frozen => (PartitionState::Contending, None),
+                PartitionState::Leading | PartitionState::Surplus(_) if is_frozen => {
+                    (PartitionState::Leading, None)
+                }
                 PartitionState::None if is_mine => {
                     (PartitionState::Contending, Some(Action::Contend(number)))
                 }

@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::{
     admission, client_conn,
     conn::{Conn, Stream},
+    descriptors::is_reserved,
     event::TransportEvent,
     framing::{FrameError, FrameReader, Packet, ReadTimeout, write_packet},
     owner::PeerUser,
@@ -139,7 +140,7 @@ async fn handshake(
     let pidfd = pidfd
         .filter(|_| shared.config.local_proof)
         .and_then(|pidfd| pidfd.verify(&hello.host, &shared.identity.host));
-    match admit(shared, conn, &hello, pidfd.is_some()).await {
+    match admit(shared, conn, &hello, pidfd.as_ref()).await {
         Ok(admitted) => {
             let mut welcome = shared.welcome();
             if let AdmittedPeer::Client(_, PeerUser::Other(_)) = admitted {
@@ -201,7 +202,7 @@ async fn admit(
     shared: &Arc<TransportShared>,
     conn: &Arc<Conn>,
     hello: &Hello,
-    has_pidfd: bool,
+    pidfd: Option<&PeerPidfd>,
 ) -> Result<AdmittedPeer, Rejected> {
     if conn.lacks_encryption() {
         return Err(Rejected::Unencrypted);
@@ -223,14 +224,20 @@ async fn admit(
     if peer_user != PeerUser::Trusted && hello.dialler != DiallerKind::Client {
         return Err(Rejected::OtherUser);
     }
+    let has_pidfd = pidfd.is_some();
+    let has_room = !is_reserved(&**conn) && !pidfd.is_some_and(is_reserved);
     let (id, name, directory) = match &hello.dialler {
         DiallerKind::Node { id, name, directory, .. } => (id, name, directory),
         DiallerKind::Member { id, name, directory, .. } => {
             shared.check_node(*id, name, *directory, hello.speaks)?;
-            return shared.register_client().map(|client| AdmittedPeer::Client(client, peer_user));
+            return shared
+                .register_client(has_room)
+                .map(|client| AdmittedPeer::Client(client, peer_user));
         }
         DiallerKind::Client => {
-            return shared.register_client().map(|client| AdmittedPeer::Client(client, peer_user));
+            return shared
+                .register_client(has_room)
+                .map(|client| AdmittedPeer::Client(client, peer_user));
         }
     };
     shared.check_node(*id, name, *directory, hello.speaks)?;

@@ -41,6 +41,9 @@ mod client_certs;
 mod client_conn;
 pub(crate) mod conn;
 #[cfg(node)]
+#[doc(hidden)]
+pub mod descriptors;
+#[cfg(node)]
 mod dialler;
 #[cfg(node)]
 mod event;

@@ -6,7 +6,10 @@
 //! child can keep using a socket inherited from a dead process. So the pid that the peer claims in
 //! its handshake must match the one that the kernel recorded.
 
-use std::{io, os::fd::OwnedFd};
+use std::{
+    io,
+    os::fd::{AsFd, BorrowedFd, OwnedFd},
+};
 
 use nix::sys::socket::{getsockopt, sockopt};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -20,6 +23,12 @@ use crate::wire::HostIdentity;
 pub(crate) struct PeerPidfd {
     pidfd: AsyncFd<OwnedFd>,
     pid: u32,
+}
+
+impl AsFd for PeerPidfd {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.pidfd.as_fd()
+    }
 }
 
 impl PeerPidfd {

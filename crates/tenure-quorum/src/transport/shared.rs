@@ -10,7 +10,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rustix::process::{Resource, getrlimit};
 use tenure_core::{ClusterId, Incarnation, NodeId, NodeName, WallTime, ledger::Versions};
 use tokio::{
     sync::{Notify, Semaphore, SetOnce, mpsc::UnboundedSender},
@@ -22,6 +21,7 @@ use super::{
     admission::{MemberTable, NodeIdentity},
     client_certs::ClientCertificates,
     conn::Conn,
+    descriptors,
     event::TransportEvent,
     refusals::{Reason, RefusalCounters},
 };
@@ -41,10 +41,10 @@ pub struct TransportConfig {
     /// Whether processes on the same host use Unix sockets and hold each other's pidfd. Default
     /// true.
     pub local_proof: bool,
-    /// Maximum number of clients. Default 20 000, capped at half the open file limit.
+    /// Maximum number of clients. Default 20 000. The open file limit may admit fewer.
     pub max_clients: u32,
     /// Maximum number of connections in the handshake; exceeding it closes the oldest. Default 256,
-    /// capped at an eighth of the open file limit.
+    /// capped at a sixteenth of the open file limit.
     pub max_strangers: usize,
     /// If set, connections between hosts use mutual TLS. Default `None`.
     pub credentials: Option<Credentials>,
@@ -52,13 +52,11 @@ pub struct TransportConfig {
 
 impl Default for TransportConfig {
     fn default() -> Self {
-        let max_open_files = getrlimit(Resource::Nofile).current.unwrap_or(u64::from(u32::MAX));
-        let max_open_files = u32::try_from(max_open_files).unwrap_or(u32::MAX);
         Self {
             limit: Duration::from_secs(2),
             local_proof: true,
-            max_clients: (max_open_files / 2).clamp(1, 20_000),
-            max_strangers: (max_open_files / 8).clamp(1, 256) as usize,
+            max_clients: 20_000,
+            max_strangers: descriptors::max_handshakes() as usize,
             credentials: None,
         }
     }
@@ -377,9 +375,12 @@ impl TransportShared {
     }
 
     /// Registers a client. Fails if there are too many.
-    pub(crate) fn register_client(self: &Arc<Self>) -> Result<ClientGuard, Rejected> {
-        let max = self.config.max_clients;
+    pub(crate) fn register_client(
+        self: &Arc<Self>,
+        has_room: bool,
+    ) -> Result<ClientGuard, Rejected> {
         let mut registry = self.registry();
+        let max = if has_room { self.config.max_clients } else { registry.client_count };
         if registry.client_count >= max {
             return Err(Rejected::Full { max });
         }

@@ -219,6 +219,7 @@ fn corrupt_rows_are_ignored() {
     let now = net.now;
     let mesh = net.meshes.get_mut(&id(1)).expect("known");
     let row = |node, version| ReachabilityRow {
+        clock_ns: None,
         node: id(node),
         version,
         hears: Vec::new(),

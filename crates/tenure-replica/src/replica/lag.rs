@@ -96,6 +96,7 @@ impl Replica {
             self.lag.left_out_since.is_some_and(|at| now.since(at) > self.config.write_timeout());
         let latency = self.disk_latency.get(now);
         self.mesh.set_disk_latency(latency);
+        self.bypass_slow_disk(now);
         if latency <= self.lag_limit() {
             self.lag.last_slow_at.take_if(|at| now.since(*at) >= RECOVERY_TIME);
             return;
@@ -110,19 +111,7 @@ impl Replica {
         // If all disks are slow, or the quorum needs this one, another node would do no better.
         let is_outpaced = self.contact.time_behind(now) > self.lag_limit()
             && faster_count > self.voters.len() / 2;
-        // Behind broken links, this leader may need its own disk although another voter would not.
-        let hears_faster_majority = |id| {
-            let heard = self.mesh.heard_by(id, now).unwrap_or_default();
-            let majority = self
-                .voters
-                .iter()
-                .filter(|other| (**other == id || heard.contains(other)) && is_faster(**other));
-            latency > crate::SLOW_DISK && majority.count() > self.voters.len() / 2
-        };
-        let successor = self.choose_successor(
-            |id| is_faster(id) && (is_outpaced || hears_faster_majority(id)),
-            now,
-        );
+        let successor = self.choose_successor(|id| is_faster(id) && is_outpaced, now);
         if is_outpaced || self.is_lagging() {
             self.lag.last_slow_at = Some(now);
         }
@@ -131,19 +120,49 @@ impl Replica {
         }
     }
 
+    /// Behind broken links, this leader may need a slow disk, its own or a follower's, although
+    /// another voter would not. That voter then takes over.
+    fn bypass_slow_disk(&mut self, now: Moment) {
+        let is_slow = |id: &NodeId| self.disk_latency_of(*id, now) > self.lag_limit();
+        if self.leader_state.is_none() || !self.voters.iter().any(is_slow) {
+            return;
+        }
+        let own_latency = Some(self.disk_latency.get(now)).filter(|own| *own > crate::SLOW_DISK);
+        let latency = self.majority_disk_latency(now).max(own_latency.unwrap_or_default());
+        let is_faster = |id| self.disk_latency_of(id, now) * FASTER_FACTOR <= latency;
+        let hears_faster_majority = |id| {
+            let heard = self.mesh.heard_by(id, now).unwrap_or_default();
+            let majority = self
+                .voters
+                .iter()
+                .filter(|other| (**other == id || heard.contains(other)) && is_faster(**other));
+            is_faster(id) && majority.count() > self.voters.len() / 2
+        };
+        if latency > self.lag_limit()
+            && let Some(successor) = self.choose_successor(hears_faster_majority, now)
+        {
+            self.transfer_unless_recent(successor, now);
+        }
+    }
+
+    /// The slowest disk of the fastest majority that this node hears.
+    fn majority_disk_latency(&self, now: Moment) -> Duration {
+        let mut latencies: Vec<_> =
+            self.heard_voters(now).map(|id| self.disk_latency_of(id, now)).collect();
+        latencies.sort_unstable();
+        latencies.get(self.voters.len() / 2).copied().unwrap_or_default()
+    }
+
     /// Whether this term's election still waits for a vote from a slow disk that the majority needs.
     /// A new term would discard that vote, and so would every later one.
     pub(super) fn awaits_slow_vote(&self, now: Moment) -> bool {
         if self.leader().is_some() {
             return false;
         }
-        let mut latencies: Vec<_> =
-            self.heard_voters(now).map(|id| self.disk_latency_of(id, now)).collect();
-        latencies.sort_unstable();
-        let latency = latencies.get(self.voters.len() / 2).copied().unwrap_or_default();
+        let latency = self.majority_disk_latency(now);
         // The vote may wait behind one other write.
         latency > MIN_LAG_LIMIT
-            && self.consensus.votes_counted() < latencies.len()
+            && self.consensus.votes_counted() < self.heard_voters(now).count()
             && now.since(self.lag.term_started_at) < (2 * latency).min(self.config.write_timeout())
     }
 

@@ -27,8 +27,17 @@ impl Replica {
                 TimeoutRole::Follower(advertised_timeout(leader))
             }),
         };
+        self.adaptive_timeout.allow_for(self.mesh.fallback_round_trip(now.moment));
         self.adaptive_timeout.update(role);
         self.mesh.set_election_timeout(self.adaptive_timeout.timeout());
+    }
+
+    /// The round trip to the majority that would remain after losing one voter, if even the maximum
+    /// election timeout is too short for it.
+    #[must_use]
+    pub fn excessive_round_trip(&self, now: Moment) -> Option<Duration> {
+        let round_trip = self.mesh.fallback_round_trip(now);
+        (round_trip * 3 / 2 > self.config.election_timeout).then_some(round_trip)
     }
 
     /// Samples the gap between Raft messages from the leader.

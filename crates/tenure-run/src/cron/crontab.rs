@@ -24,6 +24,8 @@ pub(super) struct Crontab {
     pub(super) variables: Vec<(String, String)>,
     pub(super) has_derived_names: bool,
     pub(super) warnings: Vec<String>,
+    /// The times that its jobs use under a CPU quota.
+    pub(super) quota_notices: std::collections::BTreeSet<String>,
 }
 
 #[derive(Debug, PartialEq)]

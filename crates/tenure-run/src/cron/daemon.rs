@@ -95,6 +95,9 @@ pub(super) fn run(args: &CronArgs, source: &Source<'_>, store: &StoreTarget) -> 
     let crontab = source.load(&content)?;
     let server = args.web.bind()?;
     report_store(store, output);
+    for text in &crontab.quota_notices {
+        notice(output, text.clone());
+    }
     let started_at = clock::wall_time();
     runtime::block_on(async {
         let reader = Reader::connect(store, global).await?;

@@ -312,6 +312,7 @@ impl<'a> Parser<'a> {
             Settings::new(name.clone(), options, self.source.global).map_err(|(_, failure)| {
                 format!("{}: {}; {}", failure.message, failure.reason, failure.advice)
             })?;
+        self.crontab.quota_notices.extend(settings.quota_notice.clone());
         self.crontab.entries.push(Entry {
             job: CronJob {
                 name,

@@ -4,6 +4,7 @@
 use std::{
     os::fd::{AsFd, OwnedFd},
     path::PathBuf,
+    time::Duration,
 };
 
 use tenure_command::error::{CliResult, Failure};
@@ -33,8 +34,9 @@ pub(super) struct Safeguards {
     pub(super) shm: SharedDeadline,
     /// The front process has received its copy of the file lock.
     lock_is_shared: bool,
-    pub(super) backstop: BackstopPipe,
+    backstop: BackstopPipe,
     group: Option<Cgroup>,
+    reported_delay: Duration,
 }
 
 impl Safeguards {
@@ -47,7 +49,10 @@ impl Safeguards {
         let budget = settings.budget;
         let group = settings.options.child.cgroup.then(Cgroup::create).transpose()?;
         let cgroup = group.as_ref().map(|group| group.path().to_owned());
-        let deadman = Deadman::start(lease.clone(), budget, cgroup, settings.realtime)?;
+        let thread_shm = shm
+            .try_clone()
+            .map_err(|error| Failure::out_of_resources("cannot start a thread", error))?;
+        let deadman = Deadman::start(lease.clone(), thread_shm, budget, cgroup, settings.realtime)?;
         let kill_timer = KillTimer::new()
             .map_err(|error| Failure::out_of_resources("cannot create a timer", error))?;
         let armed_deadline = None;
@@ -61,12 +66,38 @@ impl Safeguards {
             lock_is_shared,
             backstop,
             group,
+            reported_delay: Duration::ZERO,
         })
     }
 
     /// The control group in which everything runs, when there is one.
     pub(super) fn cgroup(&self) -> Option<PathBuf> {
         self.group.as_ref().map(|group| group.path().to_owned())
+    }
+
+    /// Sets the process group to kill, or none.
+    pub(super) fn set_group(&mut self, group: Option<u32>) {
+        self.shm.set_group(group);
+        self.backstop.set_group(group);
+    }
+
+    /// Call after the command has exited: once its group is empty, the id may be reused.
+    pub(super) fn clear_group_if_empty(&mut self) {
+        if self.backstop.clear_if_empty() {
+            self.shm.set_group(None);
+        }
+    }
+
+    /// Warns of a wakeup that was too late for a timely kill, and again whenever the delay doubles.
+    pub(super) fn record_delay(&mut self, delay: Duration) {
+        let margin = self.budget.kill_margin;
+        if self.is_armed() && delay > margin.max(self.reported_delay * 2) {
+            self.reported_delay = delay;
+            tracing::warn!(
+                "tenure was scheduled {delay:.1?} late, which exceeds --kill-margin {margin:?}: the \
+                 command could outlive its lease; raise the margin, or provide more CPU"
+            );
+        }
     }
 
     pub(super) fn is_armed(&self) -> bool {
@@ -100,7 +131,7 @@ impl Safeguards {
         }
         let Some(kill_at) = kill_at else {
             self.lock_is_shared = false;
-            self.backstop.set_group(None);
+            self.set_group(None);
             return front.send(&Message::Disarmed);
         };
         debug_assert!(token.is_some(), "work runs only during a tenure");

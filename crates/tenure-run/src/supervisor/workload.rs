@@ -57,9 +57,7 @@ impl Workload {
             self.failure = Some(Failure::io("cannot start the command", &error, "try again"));
             Input::StartFailed(FAILED)
         })?;
-        self.safeguards
-            .backstop
-            .set_group(Some(command_pid).filter(|_| self.children.has_own_group()));
+        self.safeguards.set_group(Some(command_pid).filter(|_| self.children.has_own_group()));
         if self.children.has_terminal() {
             self.front.send(&Message::Foreground { command_pid });
         }

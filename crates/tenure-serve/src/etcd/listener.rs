@@ -11,6 +11,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustix::process::{Resource, getrlimit};
 use tenure_core::NodeName;
 use tenure_quorum::node::Node;
+use tenure_quorum::transport::descriptors;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -121,6 +122,9 @@ async fn serve(
     let permits = Arc::new(Semaphore::new(max_connections()));
     loop {
         let (socket, _) = next_connection(|| socket.accept()).await;
+        if descriptors::is_reserved(&socket) {
+            continue;
+        }
         let Ok(permit) = permits.clone().try_acquire_owned() else { continue };
         let port = port.clone();
         let tls = certificates.as_ref().map(Certificates::current);

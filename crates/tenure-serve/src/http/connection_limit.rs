@@ -17,6 +17,8 @@ use super::body::Body;
 
 /// Maximum number of connections, unless the file limit is lower.
 const MAX_CONNECTIONS: usize = 6144;
+/// Connections that may use reserved descriptors, so that probes work while clients hold all others.
+const MAX_RESERVED: usize = 4;
 
 /// The connection limit of a port. It leaves file descriptors for this process's nodes and clients.
 pub(super) fn max_connections() -> usize {
@@ -46,6 +48,7 @@ struct ConnectionEntry {
     /// The tick at which the connection became idle.
     idle_since_tick: u64,
     has_requested: bool,
+    is_reserved: bool,
     evict_notify: Arc<Notify>,
 }
 
@@ -67,10 +70,16 @@ impl ConnectionLimiter {
 
     /// Takes a free permit, or evicts the connection that has been idle longest. `None` if all
     /// connections are active.
-    pub(super) fn acquire(self: &Arc<Self>) -> Option<ConnectionPermit> {
+    pub(super) fn acquire(self: &Arc<Self>, is_reserved: bool) -> Option<ConnectionPermit> {
         let mut table = self.lock();
-        if table.by_id.len() >= self.capacity {
-            let idle = table.by_id.iter().filter(|(_, entry)| entry.active_requests == 0);
+        let rivals = || table.by_id.iter().filter(|(_, entry)| entry.is_reserved || !is_reserved);
+        let is_full = if is_reserved {
+            rivals().count() >= MAX_RESERVED
+        } else {
+            table.by_id.len() >= self.capacity
+        };
+        if is_full {
+            let idle = rivals().filter(|(_, entry)| entry.active_requests == 0);
             let oldest = idle.min_by_key(|(_, entry)| entry.idle_since_tick);
             let oldest = oldest.map(|(id, _)| *id)?;
             table.by_id.remove(&oldest)?.evict_notify.notify_one();
@@ -81,6 +90,7 @@ impl ConnectionLimiter {
             active_requests: 0,
             idle_since_tick: id,
             has_requested: false,
+            is_reserved,
             evict_notify: Arc::clone(&evict_notify),
         };
         table.by_id.insert(id, entry);
@@ -180,19 +190,19 @@ mod tests {
     #[test]
     fn longest_idle_connection_is_evicted_and_active_ones_never() {
         let limiter = ConnectionLimiter::new(3);
-        let mut permits: Vec<_> = (0..3).map(|_| limiter.acquire().unwrap()).collect();
+        let mut permits: Vec<_> = (0..3).map(|_| limiter.acquire(false).unwrap()).collect();
         let first = permits[0].begin_request();
         drop(permits[1].begin_request());
         // The second connection was active after the third was opened.
-        let fourth = limiter.acquire().unwrap();
+        let fourth = limiter.acquire(false).unwrap();
         let is_evicted = |permit: &ConnectionPermit| !limiter.lock().by_id.contains_key(&permit.id);
         assert_eq!(permits.iter().map(is_evicted).collect::<Vec<_>>(), [false, false, true]);
         let active = [permits[1].begin_request(), fourth.begin_request()];
-        assert!(limiter.acquire().is_none());
+        assert!(limiter.acquire(false).is_none());
         // Dropping an evicted permit does not free a second slot.
         permits.pop();
-        assert!(limiter.acquire().is_none());
+        assert!(limiter.acquire(false).is_none());
         drop((first, active));
-        assert!(limiter.acquire().is_some());
+        assert!(limiter.acquire(false).is_some());
     }
 }

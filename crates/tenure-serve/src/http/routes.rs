@@ -384,7 +384,9 @@ fn acquire_permit(
     permits: &Arc<Semaphore>,
     kind: &str,
 ) -> Result<tokio::sync::OwnedSemaphorePermit, Problem> {
-    Arc::clone(permits).try_acquire_owned().map_err(|_| {
+    // A candidate needs eight descriptors.
+    let permit = Arc::clone(permits).try_acquire_owned().ok();
+    permit.filter(|_| tenure_quorum::transport::descriptors::has_room_for(8)).ok_or_else(|| {
         Problem::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "full",

@@ -9,6 +9,7 @@ use std::{
 };
 
 use tenure_quorum::client::is_loopback;
+use tenure_quorum::transport::descriptors;
 use tokio::{
     net::TcpListener,
     sync::{Semaphore, oneshot},
@@ -240,9 +241,10 @@ async fn accept(
     let rejections = Arc::new(Semaphore::new(MAX_PENDING_REJECTIONS));
     loop {
         let (stream, peer) = crate::accept::next_connection(|| listener.accept()).await;
-        if let Some(permit) = limiter.acquire() {
+        let is_reserved = descriptors::is_reserved(&stream);
+        if let Some(permit) = limiter.acquire(is_reserved) {
             tokio::spawn(connection::serve(stream, peer, Arc::clone(&listener_state), permit));
-        } else if listener_state.certificates.is_none()
+        } else if !is_reserved && listener_state.certificates.is_none()
             // A TLS handshake just to reject the client would cost more than most responses.
             && let Ok(permit) = Arc::clone(&rejections).try_acquire_owned()
         {

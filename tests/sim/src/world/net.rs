@@ -73,6 +73,8 @@ pub(crate) struct Net {
     pub(crate) hosts: Vec<Host>,
     pub(crate) conns: BTreeMap<u64, Conn>,
     last_conn_id: u64,
+    /// A host in another region, and its extra one-way latency.
+    pub(crate) far_host: Option<(usize, u64)>,
     /// Active cuts (network partitions) by id. Each is a list of (from, to) host pairs that are
     /// blocked.
     pub(crate) cuts: BTreeMap<u64, Vec<(usize, usize)>>,
@@ -121,6 +123,10 @@ impl World {
         let base = self.faults.latency_us;
         let jitter = self.faults.jitter_us;
         let mut latency = base * 1000 + self.rng.below(jitter * 1000);
+        if let Some((_, distance)) = self.net.far_host.filter(|(host, _)| [from, to].contains(host))
+        {
+            latency += distance + self.rng.below(distance / 8);
+        }
         if self.rng.permille(self.faults.loss_rate) {
             self.fault_counts.add(Kind::Loss);
             latency += 200 * MS;

@@ -7,6 +7,7 @@ use super::{
     shape::{chain, inbound_blocked, isolated, star},
 };
 use crate::{
+    event::Actor,
     invariants::Violation,
     partition::{Partition, PartitionRecovery},
 };
@@ -29,18 +30,7 @@ impl World {
             self.make_node_lag(hub)?;
         }
         let cut_id = self.cut_shape(shape, leader, hub);
-        let initial_commit_index = self.invariants.commit_index();
-        let start = self.now;
-        while self.invariants.commit_index() == initial_commit_index {
-            if self.now > start + COMMIT_TIMEOUT_MS * MS {
-                let message =
-                    format!("nothing was committed within {COMMIT_TIMEOUT_MS} ms of {shape:?}");
-                self.invariants.liveness.record(self.now, message);
-            }
-            self.propose_on_all_nodes();
-            self.run_until(self.now + 5 * MS)?;
-        }
-        let commit_ms = (self.now - start) / MS;
+        let commit_ms = self.wait_for_commit()?;
         self.run_until(self.now + 3000 * MS)?;
         let tenure_survived = self.leaders().first().map(|(_, _, token)| *token) == initial_token;
         let quorum_leader_changed = self.quorum_leader() != leader;
@@ -53,6 +43,33 @@ impl World {
             tenure_survived,
             recovery_ms: (self.now - healed_at) / MS,
         })
+    }
+
+    pub(crate) fn run_far_voter(&mut self) -> Result<u64, Violation> {
+        self.wait_until_served()?;
+        let far = (self.quorum_leader() + 1 + self.rng.index(2)) % 3;
+        self.net.far_host = Some((self.nodes[far].host, 150 * MS));
+        // Long enough for the timeouts to adapt.
+        self.run_for(30_000 * MS)?;
+        let leader = self.quorum_leader();
+        self.kept_down.insert(Actor::Node(leader));
+        self.crash_node(leader, false);
+        self.wait_for_commit()
+    }
+
+    /// Returns the milliseconds until the next commit.
+    fn wait_for_commit(&mut self) -> Result<u64, Violation> {
+        let initial_commit_index = self.invariants.commit_index();
+        let start = self.now;
+        while self.invariants.commit_index() == initial_commit_index {
+            if self.now > start + COMMIT_TIMEOUT_MS * MS {
+                let message = format!("nothing was committed within {COMMIT_TIMEOUT_MS} ms");
+                self.invariants.liveness.record(self.now, message);
+            }
+            self.propose_on_all_nodes();
+            self.run_until(self.now + 5 * MS)?;
+        }
+        Ok((self.now - start) / MS)
     }
 
     fn wait_until_served(&mut self) -> Result<(), Violation> {

@@ -153,6 +153,10 @@ impl World {
         world.init_restarts(seed);
         world.init_versions(seed);
         world.init_stalls(seed);
+        if mutant.is_none() && seed % 13 == 12 {
+            let distance = (world.setup.ttl_ns() / 40).min(world.setup.election_timeout_ns() / 8);
+            world.net.far_host = Some((world.nodes[0].host, distance));
+        }
         world.rejoins = mutant.is_none() && seed % 4 == 2;
         world
     }

@@ -514,3 +514,26 @@ fn refused_partition_is_retried_after_backoff() {
     );
     assert_eq!(participant.decide(now + SETTLE), [Action::Contend(0)]);
 }
+
+#[test]
+fn seat_that_is_lost_in_an_outage_moves_no_partition_until_the_store_is_back() {
+    let mut balancer = PartitionBalancer::new(id(0), 2, SETTLE);
+    let at = |settles: u32| Moment::from_nanos(1) + SETTLE * settles;
+    for number in 0..2 {
+        balancer.observe_seat(number, Some((id(index(number)), Capacity { weight: 1, max: None })));
+    }
+    balancer.set_seated(true);
+    balancer.set_leader(0, None);
+    balancer.set_leader(1, Some(id(1)));
+    assert_eq!(balancer.decide(at(0)), [Action::Contend(0)]);
+    assert!(balancer.granted(0));
+
+    balancer.set_seated(false);
+    balancer.mark_leader_unknown(0);
+    for settles in 1..10 {
+        assert_eq!(balancer.decide(at(settles)), []);
+    }
+    balancer.set_leader(0, Some(id(0)));
+    assert_eq!(balancer.decide(at(10)), []);
+    assert_eq!(balancer.decide(at(11)), [Action::HandOver(0, Some(id(1)))]);
+}

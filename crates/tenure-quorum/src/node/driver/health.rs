@@ -15,6 +15,7 @@ impl Driver {
         self.disk.set_last_available(replica.last_available(clock::now()));
         let is_lagging = replica.is_lagging();
         self.health_log.on_disk(is_lagging || replica.is_disk_slow(self.identity.node, now));
+        self.health_log.on_distance(replica.excessive_round_trip(now), now);
         // A lagging node is current again after each flush, which is no news.
         let has_quorum = self.voter.is_fresh() || (is_lagging && replica.leader().is_some());
         self.health_log.on_quorum(has_quorum, now, || replica.unavailable_reason(now));
