@@ -5,6 +5,7 @@ mod advice;
 mod candidates;
 mod certificates;
 mod data_dirs;
+mod descriptors;
 mod founders;
 mod handover;
 mod leader_death;

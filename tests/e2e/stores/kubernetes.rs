@@ -31,6 +31,7 @@ pub(crate) fn poll_condition(description: &str, condition: impl Fn() -> bool) {
 fn commands_and_shipped_manifests_work_on_real_api_server() {
     let server = Kubernetes::start().unwrap();
     commands_work_as_on_every_store(&server);
+    super::services::assert_verdicts(&server.url(), server.dir());
     a_proxy_is_used_unless_the_server_is_exempt(&server);
     if !Command::new("unshare").args(["-Urm", "true"]).status().is_ok_and(|status| status.success())
     {

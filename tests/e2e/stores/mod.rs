@@ -7,4 +7,5 @@ pub(crate) mod kubernetes;
 mod maintenance;
 pub(crate) mod outages;
 mod sentinel;
+mod services;
 mod wrong_clock;

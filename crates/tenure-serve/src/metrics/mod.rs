@@ -223,7 +223,7 @@ impl Metrics {
 
         self.work.register(group);
 
-        let help = "Whether the quorum, or the other store, responds";
+        let help = "Whether the quorum, or the other store, responds and can commit";
         group.add("tenure_store_up", help, self.store_up.clone());
         let build: Family<Labels, Gauge> = Family::default();
         let version = label("version", env!("CARGO_PKG_VERSION"));

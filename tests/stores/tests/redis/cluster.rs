@@ -116,3 +116,41 @@ fn url_with_three_nodes_abandons_stale_primary() {
         old.kill();
     });
 }
+
+/// Regression: `SCAN` is not redirected, so the list was empty.
+#[tokio::test]
+async fn listing_fails_while_the_slot_moves_and_then_follows_it() {
+    let (_dir, nodes) = cluster();
+    let [source, target, _] = &nodes;
+    let [source_id, target_id] = [source, target].map(|node| cli(node, "CLUSTER MYID"));
+    // The replica becomes a primary without slots.
+    cli(target, "CLUSTER RESET SOFT");
+    let bus = cli(source, "CONFIG GET cluster-port").replace("cluster-port", "");
+    cli(target, &format!("CLUSTER MEET 127.0.0.1 {} {}", source.port(), bus.trim()));
+    wait_until("a primary", || cli(target, "CLUSTER INFO").contains("cluster_state:ok"));
+    cli(source, "SET {tenure}:runs:nightly damaged");
+    let reader =
+        tenure::Elector::builder().only_looks(true).connect(&source.url()).await.expect("Redis");
+    assert_eq!(reader.jobs("").await.expect("a list").len(), 1);
+    let missing = reader.with_backend(|store| async move { store.missing_servers().await });
+    assert_eq!(missing.await.expect("a response"), Some((1, 3)));
+
+    let set_slot = format!("CLUSTER SETSLOT {}", cli(source, "CLUSTER KEYSLOT {tenure}"));
+    wait_until("an import", || cli(target, &format!("{set_slot} IMPORTING {source_id}")) == "OK");
+    wait_until("a move", || cli(source, &format!("{set_slot} MIGRATING {target_id}")) == "OK");
+    cli(source, &format!("MIGRATE 127.0.0.1 {} {{tenure}}:runs:nightly 0 5000", target.port()));
+    let error = reader.jobs("").await.expect_err("an incomplete list").to_string();
+    assert!(error.contains("moving the slot"), "{error}");
+
+    for node in [target, source] {
+        assert_eq!(cli(node, &format!("{set_slot} NODE {target_id}")), "OK");
+    }
+    let started = Instant::now();
+    loop {
+        match reader.jobs("").await {
+            Ok(jobs) => return assert_eq!(jobs.len(), 1),
+            Err(error) => assert!(started.elapsed() < TEST_TIMEOUT, "{error}"),
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
