@@ -72,7 +72,11 @@ fn no_command_is_ready_while_its_store_is_frozen() {
         journal.wait(0, event, |line| line.node == "campaign" && line.event == event);
     };
     wait_for_campaign_event("waiting");
+    // The dashboard shows what this stream says.
+    let mut agent_events = instances[3].1.subscribe("/v1/events", "");
+    agent_events.wait("now", "web");
     redis.signal(Signal::STOP);
+    assert_eq!(agent_events.wait("quorum_lost", "web")["view"], "unknown");
     wait_for_campaign_event("unanswered");
     wait_for_readiness(503, 0);
     for (name, web, _) in &instances[..2] {
@@ -81,6 +85,7 @@ fn no_command_is_ready_while_its_store_is_frozen() {
         assert!(election.contains("unknown"), "{name}: {election}");
     }
     redis.signal(Signal::CONT);
+    agent_events.wait("quorum_restored", "web");
     wait_for_readiness(200, 1);
 }
 

@@ -28,7 +28,7 @@ fn stop(mut service: Wrapper) {
 
 fn wait_for_verdict(url: &str, name: &str, state: &str, text: &str) {
     poll_condition(&format!("{state} with {text:?}"), || {
-        let line = tenure("check").arg(name).url(url).run().stdout;
+        let line = tenure("check").arg(name).url(url).run().out;
         line.starts_with(state) && line.contains(text)
     });
 }
@@ -52,7 +52,7 @@ pub(super) fn assert_verdicts(url: &str, dir: &Path) {
     let work = |name| tenure("status --json").arg(name).url(url).run().json()["work"].take();
     let crashing = start(url, dir, "web", "", "exit 3");
     wait_for_verdict(url, "web", "CRITICAL", "repeated failures");
-    assert!(tenure("ls web").url(url).ok().stdout.contains("web"));
+    assert!(tenure("ls web").url(url).ok().out.contains("web"));
     stop(crashing);
 
     // The failures outlast their instance.
@@ -75,7 +75,7 @@ pub(super) fn assert_verdicts(url: &str, dir: &Path) {
     silent.request_stop(Signal::TERM);
     silent.wait();
     tenure("forget web").url(url).ok();
-    assert!(!tenure("ls --json").url(url).ok().stdout.contains("service"));
+    assert!(!tenure("ls web --json").url(url).ok().out.contains("service"));
 
     let mut lost = start(url, dir, "web", "", SLEEPER);
     wait_for_verdict(url, "web", "OK", "'web restarts'=0");
@@ -98,7 +98,7 @@ pub(super) fn assert_verdicts(url: &str, dir: &Path) {
     wait_for_verdict(url, "orders/0", "OK", "restarts");
     stop(partitioned);
     wait_for_verdict(url, "orders", "CRITICAL", "nobody leads orders");
-    assert!(tenure("ls orders/0").url(url).ok().stdout.contains("stopped"));
+    assert!(tenure("ls orders/0").url(url).ok().out.contains("stopped"));
 }
 
 #[test]

@@ -13,6 +13,8 @@ use super::{
 /// An input to the supervisor.
 #[derive(Debug)]
 pub(super) enum Input {
+    /// A node whose join timed out may try again.
+    RetryJoin(NodeName),
     /// A node printed a line.
     NodeOutput(String),
     /// A node process exited.

@@ -17,7 +17,7 @@ const MAX_TIMEOUTS: usize = MAX_WINDOW + 4;
 /// The nodes that have not joined yet.
 #[derive(Debug, Default)]
 pub(super) struct Joins {
-    pub(super) queued: VecDeque<NodeName>,
+    queued: VecDeque<NodeName>,
     started_at: BTreeMap<NodeName, Instant>,
     window: usize,
     timeouts: usize,
@@ -42,14 +42,15 @@ impl Joins {
         }
     }
 
-    /// Queues a node again after its join has timed out. Returns false if it is time to give up.
-    pub(super) fn retry(&mut self, name: &NodeName) -> bool {
-        let may_retry = self.timeouts < MAX_TIMEOUTS && self.started_at.remove(name).is_some();
-        if may_retry {
-            (self.window, self.timeouts) = (1, self.timeouts + 1);
-            self.queued.push_back(name.clone());
-        }
-        may_retry
+    /// Returns whether to retry a join that has timed out.
+    pub(super) fn on_timeout(&mut self, name: &NodeName) -> bool {
+        (self.window, self.timeouts) = (1, self.timeouts + 1);
+        self.timeouts <= MAX_TIMEOUTS && self.started_at.contains_key(name)
+    }
+
+    pub(super) fn enqueue(&mut self, name: NodeName) {
+        self.started_at.remove(&name);
+        self.queued.push_back(name);
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -81,8 +82,9 @@ mod tests {
         }
         for timeouts in 0..=MAX_TIMEOUTS {
             let [name] = &start_all(&mut joins, now)[..] else { panic!("{joins:?}") };
-            assert_eq!(joins.retry(name), timeouts < MAX_TIMEOUTS);
+            assert_eq!(joins.on_timeout(name), timeouts < MAX_TIMEOUTS);
+            joins.enqueue(name.clone());
         }
-        assert_eq!(joins.queued.len(), 20);
+        assert_eq!(joins.queued.len(), 21);
     }
 }

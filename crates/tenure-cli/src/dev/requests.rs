@@ -336,6 +336,20 @@ impl Supervisor {
         });
     }
 
+    /// A join that timed out may still have taken the node's name, so this removes it first.
+    pub(super) fn retry_join(&self, name: NodeName) {
+        let cluster = Cluster::new(live_endpoints(&self.model), None);
+        let inputs = self.inputs.clone();
+        tokio::spawn(async move {
+            let remove = WriteRequest::Member(MemberRequest::Remove { name: name.clone() });
+            // If the name stays taken, the next join reports that.
+            if let Ok(client) = ClusterClient::connect(&cluster, Duration::from_secs(60)).await {
+                let _ = client.write(remove).await;
+            }
+            let _ = inputs.send(Input::RetryJoin(name));
+        });
+    }
+
     fn status(&self) -> DevStatus {
         let model = &self.model;
         let nodes = model.nodes.iter().map(|node| {

@@ -216,7 +216,7 @@ impl Supervisor {
             if is_founder || self.cluster_dir.data_dir(&name).join("identity.json").exists() {
                 self.start(&name)?;
             } else {
-                self.joins.queued.push_back(name);
+                self.joins.enqueue(name);
             }
         }
         Ok(())
@@ -254,6 +254,7 @@ impl Supervisor {
                 self.on_cluster_response(*pending, result);
             }
             Input::KeyResult(response) => self.on_key_result(response),
+            Input::RetryJoin(name) => self.joins.enqueue(name),
             Input::Terminal(event) => self.on_terminal(&event),
         }
     }
@@ -295,7 +296,9 @@ impl Supervisor {
             }
         } else if !self.is_ready && self.exit_result.is_none() {
             let failure = self.startup_failure(name, status);
-            if failure.exit != Exit::Unavailable || !self.joins.retry(name) {
+            if failure.exit == Exit::Unavailable && self.joins.on_timeout(name) {
+                self.retry_join(name.clone());
+            } else {
                 self.exit_result = Some(Err(failure));
             }
         } else {

@@ -354,7 +354,7 @@ async fn join(
     {
         Outcome::Member { id } => {
             // The node that responded has applied the join, so its view includes this node.
-            let view = client.cluster().await.map_err(join_error)?;
+            let view = client.with_timeout(JOIN_TIMEOUT).cluster().await.map_err(join_error)?;
             let name = config.name.clone();
             let identity =
                 Identity { cluster: view.cluster, node: id, name, directory: directory_id };

@@ -9,7 +9,7 @@
 mod throttle;
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     fmt::Write,
     pin::pin,
     sync::{Arc, OnceLock},
@@ -259,7 +259,7 @@ impl EventHub {
                     for election in own_elections {
                         tokio::spawn(Arc::clone(self).observe(elector.clone(), election.clone()));
                     }
-                    tokio::spawn(Arc::clone(self).poll_store());
+                    tokio::spawn(Arc::clone(self).poll_store(own_elections.clone()));
                 }
             }
         };
@@ -303,11 +303,11 @@ impl EventHub {
 
     /// Polls a lease-only store for its other elections, but only while there are readers: listing
     /// may scan the whole store.
-    async fn poll_store(self: Arc<Self>) {
+    async fn poll_store(self: Arc<Self>, own_elections: Vec<ElectionName>) {
         loop {
             let summaries = match self.next_id.receiver_count() {
                 0 => Vec::new(),
-                _ => self.source.page("", None).await.unwrap_or_default().0,
+                _ => self.list_store(&own_elections).await,
             };
             for summary in summaries {
                 let known = self.log.lock().last_views.get(&summary.election).copied();
@@ -318,6 +318,31 @@ impl EventHub {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Also covers the known elections that the listing lacks, so that no former leader stays shown:
+    /// some stores keep nothing of a vacant election, and during an outage all are unknown.
+    async fn list_store(&self, own_elections: &[ElectionName]) -> Vec<ElectionSummary> {
+        let listing = self.source.page("", None).await;
+        let failure = listing.as_ref().err().map(|problem| problem.detail.clone());
+        let mut summaries = listing.unwrap_or_default().0;
+        let listed: BTreeSet<_> =
+            summaries.iter().map(|it| &it.election).chain(own_elections).collect();
+        let missing: Vec<_> = (self.log.lock().last_views.iter())
+            .filter(|(name, last)| {
+                !listed.contains(name) && (failure.is_some() || last.view != "vacant")
+            })
+            .map(|(name, last)| (name.clone(), last.revision))
+            .collect();
+        for (election, revision) in missing {
+            let sighting = match failure.clone() {
+                Some(reason) => unknown(reason),
+                None => self.summary_of(&election).await.sighting,
+            };
+            let revision = revision.max(sighting.revision);
+            summaries.push(source::lease_only_summary(election, Sighting { revision, ..sighting }));
+        }
+        summaries
     }
 
     fn on_push(&self, push: &Arc<Push>) {
@@ -507,13 +532,18 @@ impl EventHub {
         {
             return detail.line;
         }
-        let sighting = self.source.view(election).await.unwrap_or_else(|problem| Sighting {
-            view: View::Unknown,
-            revision: Revision::default(),
-            age: Duration::MAX,
-            reason: Some(problem.detail),
-        });
+        let sighting =
+            self.source.view(election).await.unwrap_or_else(|problem| unknown(problem.detail));
         source::lease_only_summary(election.clone(), sighting)
+    }
+}
+
+fn unknown(reason: String) -> Sighting {
+    Sighting {
+        view: View::Unknown,
+        revision: Revision::default(),
+        age: Duration::MAX,
+        reason: Some(reason),
     }
 }
 

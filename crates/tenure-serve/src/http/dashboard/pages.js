@@ -192,7 +192,7 @@ export function electionsPage({ loadDetail, loadRuns, draw }) {
     oninput: (/** @type {any} */ event) => { model.filter = event.target.value; draw(); } });
   const problemsCheckbox = el('input', { type: 'checkbox', checked: model.onlyProblems, onchange: (/** @type {any} */ event) => { model.onlyProblems = event.target.checked; draw(); } });
   /** @type {[string, string][]} */
-  const headers = [['Election', 'name'], ['Leader', 'name'], ['Work', 'short'], ['Token', 'short'], ['For', 'short'], ['Lease', 'short'], ['Waiting', 'short'], [window.name, 'wide'], ['Longest gap', 'short']];
+  const headers = [['Election', 'name'], ['Leader', 'name'], ['Work', 'work'], ['Token', 'short'], ['For', 'short'], ['Lease', 'short'], ['Waiting', 'short'], [window.name, 'wide'], ['Longest gap', 'short']];
   const more = found.length > shown.length && el('p', {}, el('button', { onclick: () => { model.rows += 200; draw(); } }, `Show more: ${found.length - shown.length} are left`));
   const emptyMessage = all.length ? 'No election matches.' : !model.isEmpty ? 'Loading …' : ['No elections yet. This starts one: ', el('code', {}, commandLine('tenure campaign NAME'))];
   return [el('h1', {}, 'Elections'), summary(all),
