@@ -87,7 +87,7 @@ impl Reporter {
             match (self.kind, self.background_task, final_status) {
                 (WorkKind::Lock, Some(mut task), _) => _ = (&mut task.0).await,
                 (WorkKind::Service, _, Some(status)) => {
-                    _ = self.leadership.report(WorkReport::Service(status)).await
+                    _ = self.leadership.report(WorkReport::Service(status)).await;
                 }
                 _ => {}
             }
