@@ -175,6 +175,16 @@ fn alerts_need_only_an_agent() {
     prometheus.wait_until_resolved("ElectionLeaderless", labels);
     prometheus.wait_until_resolved("ServiceFailing", labels);
 
+    for changes in 0..2 {
+        let service = start(&url, dir.path(), "api", "", SLEEPER);
+        wait_for_verdict(&url, "api", "OK", "restarts");
+        prometheus.wait_for_query(
+            &format!(r#"sum(tenure_leader_changes_total{{election="api"}}) == {changes}"#),
+            true,
+        );
+        stop(service);
+    }
+
     wait_for_store_up(&web, 1);
     server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]).unwrap();
     wait_for_store_up(&web, 0);
@@ -191,4 +201,16 @@ fn service_runs_and_hands_over_while_its_record_is_blocked() {
     tenure("lock web --wait 20s -- true").url(&url).ok();
     stop(crashing);
     assert!(!dir.path().join("web.svc").exists());
+}
+
+#[test]
+fn refused_record_is_logged_and_stops_no_work() {
+    let dir = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", dir.path().display());
+    fs::write(dir.path().join("web.svc"), r#"{"format":2}"#).unwrap();
+    let service = start(&url, dir.path(), "web", "", SLEEPER);
+    service.wait_for_output("runs");
+    poll_condition("a warning", || service.process.stderr().contains("newer version"));
+    tenure("check web").url(&url).ok();
+    stop(service);
 }

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Once,
         atomic::{AtomicU32, Ordering},
     },
     time::Duration,
@@ -12,7 +12,7 @@ use tenure::{
     Error, Lead,
     work::{FailureHistory, ServiceFailure, ServiceState, ServiceStatus, WorkReport},
 };
-use tenure_core::Backoff;
+use tenure_core::{Backoff, backend::StoreError};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -155,6 +155,10 @@ async fn send_with_retries(leadership: &Lead, report: WorkReport) {
     let mut backoff = RETRY_BACKOFF;
     while let Err(Error::Work(error)) = leadership.report(report.clone()).await {
         tracing::debug!(%error, "the state of the service was not recorded");
+        if matches!(error, StoreError::Refused { .. }) {
+            static WARNED: Once = Once::new();
+            WARNED.call_once(|| tracing::warn!(%error, "cannot record the service's state, so checks and alerts will miss its failures"));
+        }
         sleep(backoff.next_delay()).await;
     }
 }

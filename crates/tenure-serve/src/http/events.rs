@@ -94,6 +94,8 @@ struct EventLog {
     entries: VecDeque<LogEntry>,
     /// The last known state of each election.
     last_views: ByName<LastView>,
+    /// The highest token seen in each election of a lease-only store.
+    highest_tokens: ByName<Option<Token>>,
     /// Operator actions, oldest first. `recording_started_at` is when recording started.
     operator_events: VecDeque<Value>,
     recording_started_at: Option<WallTime>,
@@ -104,20 +106,13 @@ struct EventLog {
 struct LastView {
     view: &'static str,
     token: Option<Token>,
-    /// The highest token seen so far.
-    highest_token: Option<Token>,
     revision: Revision,
 }
 
 impl LastView {
-    fn of(sighting: &Sighting, highest_token: Option<Token>) -> Self {
+    fn of(sighting: &Sighting) -> Self {
         let token = sighting.view.leader().map(|leader| leader.token);
-        Self {
-            view: json::view(&sighting.view),
-            token,
-            highest_token: token.max(highest_token),
-            revision: sighting.revision,
-        }
+        Self { view: json::view(&sighting.view), token, revision: sighting.revision }
     }
 }
 
@@ -143,15 +138,17 @@ impl EventLog {
         self.entries.push_back(entry);
     }
 
-    /// The highest token seen so far for an election.
-    fn highest_token(&self, election: &ElectionName) -> Option<Token> {
-        self.last_views.get(election)?.highest_token
+    /// Returns whether the leader follows an earlier one.
+    fn record_token(&mut self, election: &ElectionName, sighting: &Sighting) -> bool {
+        let token = sighting.view.leader().map(|leader| leader.token);
+        let highest = self.highest_tokens.get_or_default(election);
+        token > *highest && std::mem::replace(highest, token).is_some()
     }
 
     /// Logs the new events and state changes in a push (an election update from the node).
     fn apply(&mut self, push: &Arc<Push>) {
         let previous = self.last_views.get(&push.election).copied();
-        let current = LastView::of(&push.sighting, self.highest_token(&push.election));
+        let current = LastView::of(&push.sighting);
         self.last_views.insert(push.election.clone(), current);
         (0..push.events.len()).for_each(|index| self.add(push, EntryKind::Event(index)));
         let event_name = match (previous.map(|previous| previous.view), current.view) {
@@ -174,7 +171,8 @@ impl EventLog {
         if render::known_candidate_count(summary.candidates).is_none()
             && !self.last_views.contains(&summary.election)
         {
-            self.last_views.insert(summary.election.clone(), LastView::of(&summary.sighting, None));
+            self.last_views.insert(summary.election.clone(), LastView::of(&summary.sighting));
+            self.record_token(&summary.election, &summary.sighting);
         }
     }
 }
@@ -345,21 +343,23 @@ impl EventHub {
         summaries
     }
 
+    /// A lease-only store has no events, so a higher token counts as one change.
+    pub(super) fn infer_leader_change(&self, election: &ElectionName, sighting: &Sighting) {
+        let has_changed = self.log.lock().record_token(election, sighting);
+        if has_changed {
+            self.metrics.count_leader_change(election);
+        }
+    }
+
     fn on_push(&self, push: &Arc<Push>) {
         self.metrics.count_events(&push.events);
-        let (next, leader_changed) = {
-            let mut log = self.log.lock();
-            let previous_token = log.highest_token(&push.election);
-            log.apply(push);
-            (
-                log.next_id(),
-                previous_token.is_some() && log.highest_token(&push.election) > previous_token,
-            )
-        };
-        // A lease-only store has no events, so infer a leader change from the token.
-        if leader_changed && render::known_candidate_count(push.candidates).is_none() {
-            self.metrics.count_leader_change(&push.election);
+        if render::known_candidate_count(push.candidates).is_none() {
+            self.infer_leader_change(&push.election, &push.sighting);
         }
+        let mut log = self.log.lock();
+        log.apply(push);
+        let next = log.next_id();
+        drop(log);
         self.next_id.send_if_modified(|known| std::mem::replace(known, next) != next);
     }
 

@@ -85,6 +85,9 @@ pub(super) async fn handle(
     // Services must never vanish unnoticed.
     let (services, has_more) =
         services.ok().and_then(Result::ok).unwrap_or((Vec::new(), snapshot.is_store_up));
+    for service in &services {
+        state.event_hub.infer_leader_change(&service.election, &service.sighting);
+    }
     snapshot.elections.extend(services);
     snapshot.omits_elections |= has_more;
     snapshot.own_service = own_service(state, &snapshot);
