@@ -17,6 +17,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     3657,
     // Behind broken links, the quorum leader needed a follower's slow disk, and did not hand over.
     771_232_533, 882_340_461,
+    // It handed over although the fast voter that it lacked was just reconnecting.
+    913_000_170,
     // A lone voter mistook its wait for the timeout for an absence.
     3483,
     // Leases of two heartbeats whose renewals waited for a heartbeat each.

@@ -34,6 +34,8 @@ pub(super) struct LagState {
     left_out_since: Option<Moment>,
     /// That has lasted longer than an election: the quorum leader has no route to this node.
     is_left_out: bool,
+    /// Since when another voter would commit faster than this leader.
+    bypass_since: Option<Moment>,
 }
 
 impl Replica {
@@ -123,6 +125,7 @@ impl Replica {
     /// Behind broken links, this leader may need a slow disk, its own or a follower's, although
     /// another voter would not. That voter then takes over.
     fn bypass_slow_disk(&mut self, now: Moment) {
+        let since = self.lag.bypass_since.take().unwrap_or(now);
         let is_slow = |id: &NodeId| self.disk_latency_of(*id, now) > self.lag_limit();
         if self.leader_state.is_none() || !self.voters.iter().any(is_slow) {
             return;
@@ -141,7 +144,11 @@ impl Replica {
         if latency > self.lag_limit()
             && let Some(successor) = self.choose_successor(hears_faster_majority, now)
         {
-            self.transfer_unless_recent(successor, now);
+            self.lag.bypass_since = Some(since);
+            // A fast voter that returns may reach another voter a moment before it reaches this one.
+            if own_latency.is_some() || now.since(since) > 2 * self.config.election_timeout {
+                self.transfer_unless_recent(successor, now);
+            }
         }
     }
 
