@@ -2,9 +2,11 @@
 
 use rustix::process::Signal;
 
+use crate::stores::kubernetes::poll_condition;
 use crate::support::{
     DEMO,
     cluster::ClusterSpec,
+    process::PidFd,
     wrapper::{IGNORES_TERM, OverlapDetector, SLEEPER, Wrapper, write_hanging_check},
 };
 
@@ -168,4 +170,19 @@ fn a_command_that_fails_is_restarted_with_the_same_token() {
         .collect();
     assert_eq!(starts.len(), 3);
     assert!(starts.iter().all(|token| *token == starts[0]), "{starts:?}");
+}
+
+#[test]
+fn delay_beyond_the_kill_margin_is_reported() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let wrapper = Wrapper::with_args(&cluster, "w1", "--ttl 16s", SLEEPER);
+    wrapper.wait_for_output("runs");
+    let supervisor = PidFd::new(wrapper.supervisor_pid());
+    // The supervisor wakes up every second. A pause counts only if it begins during that wait.
+    poll_condition("a warning", || {
+        supervisor.signal(Signal::STOP);
+        std::thread::sleep(std::time::Duration::from_millis(1500));
+        supervisor.signal(Signal::CONT);
+        wrapper.process.stderr().contains("exceeds --kill-margin 250ms")
+    });
 }
