@@ -54,7 +54,7 @@ use crate::{
     shared_deadline::SharedDeadline,
     sigint::{CtrlC, SigintWatcher},
     signals::{SIGCHLD, SIGINT, SIGTSTP, SignalReader},
-    supervisor_loss::{LOST_VAR, REASON_KILLED, REASON_STALLED, advice},
+    supervisor_loss::{LOST_VAR, REASON_KILLED, REASON_STALLED, advice, report_unconfirmed_kill},
 };
 
 /// After the deadline, the kill is repeated with backoff while the supervisor is unresponsive.
@@ -529,7 +529,11 @@ impl Front {
         let own_pid = std::process::id();
         let group = self.helpers.armed.as_ref().and_then(|armed| armed.cgroup.clone());
         let is_late = self.helpers.armed.as_ref().is_some_and(|armed| {
-            let expired = clock::moment() >= self.budget.deadline_from_front_kill(armed.kill_at);
+            let deadline = self.budget.deadline_from_front_kill(armed.kill_at);
+            let expired = clock::moment() >= deadline;
+            if expired && !armed.has_killed {
+                report_unconfirmed_kill(clock::moment().since(deadline));
+            }
             let any_alive =
                 || !matches!(process_tree::signal_all(own_pid, &[], Signal::KILL), Ok(0));
             armed.is_late || (expired && any_alive())

@@ -1,9 +1,19 @@
 //! What the user and the next supervisor are told after a supervisor was killed.
 
+use std::time::Duration;
+
 use tenure_core::Token;
 
 /// Set for a restarted supervisor: the token of the lost tenure, and the reason.
 pub(crate) const LOST_VAR: &str = "TENURE_RUN_LOST";
+
+/// The kernel and the backstop do not say when they killed the command, and they need the CPU too.
+pub(crate) fn report_unconfirmed_kill(overdue: Duration) {
+    tracing::error!(
+        "the command's death was still unconfirmed {overdue:.1?} after its lease ended: it may have \
+         run beside the next leader"
+    );
+}
 
 /// Advice for the user when the supervisor was killed and is not restarted.
 pub(crate) fn advice(is_late: bool, had_started: bool, took_slot: bool) -> String {

@@ -120,6 +120,6 @@ fn killed_background_work_is_reported_when_quiet_and_recorded() {
     let dir = tempfile::tempdir().unwrap();
     let url = file_url(dir.path());
     let result = job(&url, "--once-per v1 -q", "sleep 1000 &").expect(0);
-    assert!(result.err.contains("`wait`"), "{result:?}");
+    assert!(result.err.contains("--wait-children"), "{result:?}");
     assert_eq!(summary(&url)["last_run"]["reason"], "leftovers_killed");
 }

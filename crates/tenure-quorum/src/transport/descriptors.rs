@@ -12,7 +12,7 @@ use rustix::{
 };
 
 /// Reserved for files, peers and probes.
-const RESERVED_FOR_NODE: u32 = 96;
+const RESERVED_FOR_NODE: u32 = 64;
 
 fn limit() -> u32 {
     getrlimit(Resource::Nofile).current.and_then(|max| max.try_into().ok()).unwrap_or(u32::MAX)

@@ -206,7 +206,7 @@ pub enum Rejected {
     )]
     OtherUser,
     /// Too many connections.
-    #[error("too many connections ({max})")]
+    #[error("too many connections ({max} on this port); check the node's ulimit -n")]
     Full {
         /// The limit.
         max: u32,

@@ -120,12 +120,17 @@ async fn serve(
     let publish_port = port.clone();
     tokio::spawn(async move { publish_port.publish_address().await });
     let permits = Arc::new(Semaphore::new(max_connections()));
+    let mut refused = 0_u64;
     loop {
         let (socket, _) = next_connection(|| socket.accept()).await;
-        if descriptors::is_reserved(&socket) {
+        let permit = permits.clone().try_acquire_owned().ok();
+        let Some(permit) = permit.filter(|_| !descriptors::is_reserved(&socket)) else {
+            refused += 1;
+            if refused.is_power_of_two() {
+                tracing::warn!(refused, "the etcd port has too many connections; check ulimit -n");
+            }
             continue;
-        }
-        let Ok(permit) = permits.clone().try_acquire_owned() else { continue };
+        };
         let port = port.clone();
         let tls = certificates.as_ref().map(Certificates::current);
         tokio::spawn(async move {
