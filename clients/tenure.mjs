@@ -58,7 +58,7 @@ async function ask(url, token, method, path, how = {}) {
   const response = await fetch(new URL(path, place), { method, headers, body, signal: how.signal });
   if (response.ok) return response;
   // Something on the way may say so, which has words of its own.
-  const other = { title: `${response.status} ${response.statusText}`, detail: 'this is no answer of Tenure', next: 'See what stands between', code: 'other', retryable: response.status >= 500 };
+  const other = { title: `${response.status} ${response.statusText}`, detail: 'the response is not from Tenure', next: 'Check the URL and any proxy', code: 'other', retryable: response.status >= 500 };
   throw new Refused({ ...other, ...await response.json().catch(() => null) });
 }
 
@@ -158,7 +158,7 @@ async function* tenures(url, election, id, options, end) {
         // The id is free again when the former lease is over. A wrong URL or certificate shows at the first try.
         const mayPass = error instanceof Refused ? error.retryable || error.code === 'duplicate' : !isFirst || isAway(error);
         if (!mayPass) throw error;
-        if (isFirst) console.warn(`tenure: cannot contend for ${election} yet, trying on: ${/** @type {any} */ (error).cause ?? error}`);
+        if (isFirst) console.warn(`tenure: cannot contend for ${election} yet, retrying: ${/** @type {any} */ (error).cause ?? error}`);
       }
       if (!options.signal.aborted) await sleep(500);
     }

@@ -42,7 +42,7 @@ class Refused(Exception):
 
 def problem(response: http.client.HTTPResponse) -> dict[str, Any]:
     """What went wrong, also when something on the way says so, which has words of its own."""
-    other = {"title": f"{response.status} {response.reason}", "detail": "this is no answer of Tenure", "next": "See what stands between", "code": "other", "retryable": response.status >= 500}
+    other = {"title": f"{response.status} {response.reason}", "detail": "the response is not from Tenure", "next": "Check the URL and any proxy", "code": "other", "retryable": response.status >= 500}
     try:
         return {**other, **json.loads(response.read())}
     except (ValueError, TypeError):
@@ -197,7 +197,7 @@ class Campaign:
         except (ConnectionRefusedError, Refused) as error:
             if isinstance(error, Refused) and not error.passes:
                 raise
-            logging.getLogger("tenure").warning("Tenure does not let it contend yet, trying on: %s", error)
+            logging.getLogger("tenure").warning("cannot join the election yet, retrying: %s", error)
 
     def __iter__(self) -> Iterator[Leadership]:
         while os.getpid() == self._pid and not self._closed.is_set():

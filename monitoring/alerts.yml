@@ -13,21 +13,21 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "Nobody leads {{ $labels.election }}"
-          description: "No process does this work. See who contends: tenure status {{ $labels.election }}"
+          summary: "No leader for {{ $labels.election }}"
+          description: "No process is doing this work. List the candidates: tenure status {{ $labels.election }}"
       - alert: ElectionTwoLeaders
         expr: sum by (job, election) (tenure_is_leader) > 1
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} processes say that they lead {{ $labels.election }}"
+          summary: "{{ $value }} processes claim leadership of {{ $labels.election }}"
           description: "Only one process may lead. Stop all but the one with the highest token, and keep their logs."
       - alert: ElectionsNotWatched
         expr: max by (job) (tenure_elections_left_out) == 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The nodes of {{ $labels.job }} leave elections out of their metrics"
+          summary: "The nodes of {{ $labels.job }} omit elections from their metrics"
           description: "A node reports 500 elections at most, so the others raise no alert. Name those that matter in the scrape job, under params.election."
       - alert: ElectionFlapping
         # An upgrade finishes within `for`. "(others)" aggregates many elections, so it says nothing about any one.
@@ -39,15 +39,15 @@ groups:
         for: 20m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.election }} changed its leader {{ $value | humanize }} times in 15 minutes"
-          description: "See why each leader left: tenure history {{ $labels.election }}"
+          summary: "{{ $labels.election }} changed leader {{ $value | humanize }} times in 15 minutes"
+          description: "Check the cause of each change: tenure history {{ $labels.election }}"
       - alert: ElectionPausedTooLong
         expr: max by (job, election) (tenure_election_paused) == 1
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "An operator paused {{ $labels.election }} more than an hour ago"
-          description: "Nobody takes over when the leader goes. End the pause: tenure resume {{ $labels.election }}"
+          description: "There will be no failover while it is paused. Resume it: tenure resume {{ $labels.election }}"
       - alert: LeaseTight
         # Even a late renewal resets the lease, so the rule measures how often the remaining lease is short.
         # A single late renewal does not fire, even with a long scrape interval.
@@ -56,15 +56,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.candidate }} renews its lease on {{ $labels.election }} late"
-          description: "The leader of {{ $labels.election }} is about to lose its lease. Look at the load of its machine and of the network."
+          description: "The leader of {{ $labels.election }} is about to lose its lease. Check its host's load and the network."
 
       - alert: StoreUnreachable
         expr: tenure_store_up == 0
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot ask who leads"
-          description: "This process stops its work when its lease ends. See whether the store runs: tenure doctor --url URL"
+          summary: "{{ $labels.instance }} cannot reach its store"
+          description: "This process stops its work when its lease expires. Check the store: tenure doctor --url URL"
 
   - name: tenure-work
     rules:
@@ -108,7 +108,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} leaves jobs out of its metrics"
+          summary: "{{ $labels.job }} omits jobs from its metrics"
           description: "A run record is unreadable, or there are more than 1000 jobs. Forget old ones, or name those that matter in the scrape job, under params.election. See which: tenure jobs"
 
   - name: tenure-quorum
@@ -118,8 +118,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: "Start the process again. If a node has lost its machine for good, add another node: tenure cluster add"
+          summary: "{{ $labels.instance }} is down"
+          description: "Restart the process. If a node's host is permanently lost, add another node: tenure cluster add"
       # Three cases: no node has had recent quorum contact; none has had any since it started, so none reports an age; all
       # nodes are down and the remaining workers cannot connect. Workers of other jobs may use another store.
       - alert: QuorumLost
@@ -132,7 +132,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has lost its quorum"
-          description: "The cluster elects nobody, and every leader stops when its lease ends. Start the missing nodes."
+          description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store."
       - alert: QuorumOneFailureFromLoss
         expr: max by (job) (tenure_quorum_failure_tolerance) == 0 and max by (job) (tenure_quorum_voters) > 1
         for: 10m
@@ -148,15 +148,15 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} hears no quorum, although other nodes do"
-          description: "Look at the network between this node and the others."
+          summary: "{{ $labels.instance }} is partitioned from the quorum"
+          description: "Check the network between this node and the others."
       - alert: QuorumLeaderFlapping
         expr: round(max by (job) (increase(tenure_raft_leader_changes_total[15m]))) > 3
         for: 20m
         labels: {severity: warning}
         annotations:
-          summary: "The quorum of {{ $labels.job }} changed its leader {{ $value | humanize }} times in 15 minutes"
-          description: "The nodes hear each other too late. Look at load, disks and network, or give a longer --election-timeout."
+          summary: "The quorum of {{ $labels.job }} changed leader {{ $value | humanize }} times in 15 minutes"
+          description: "Heartbeats are delayed. Check CPU load, disks and network, or raise --election-timeout."
       - alert: DiskSlow
         # A write that hangs never reaches the histogram.
         expr: >-
@@ -172,20 +172,20 @@ groups:
         expr: tenure_cert_expiry_timestamp_seconds - time() < 7 * 86400 unless tenure_cert_ends_soon == 0
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
-          description: "The other nodes and the clients then refuse this node. Issue another certificate: tenure certs issue --renew NAME"
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: "The other nodes and the clients will then reject this node. Renew the certificate: tenure certs issue --renew NAME"
       - alert: ClientCertificateEndsSoon
         # Nodes report only certificates in their last month, or in the last fifth of their lifetime.
         expr: min by (job, client) (tenure_client_cert_expiry_timestamp_seconds) - time() < 7 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of client {{ $labels.client }} ends in {{ $value | humanizeDuration }}"
-          description: "Every service that uses it then stops. Issue another certificate, and copy it to their hosts: tenure certs issue --renew --client {{ $labels.client }}"
+          summary: "The certificate of client {{ $labels.client }} expires in {{ $value | humanizeDuration }}"
+          description: "Every service that uses it will then stop. Renew the certificate, and copy it to their hosts: tenure certs issue --renew --client {{ $labels.client }}"
       - alert: ConnectionsRefused
         # A probe that only checks whether the port is open counts as "vanished".
         expr: sum by (job, instance, reason) (increase(tenure_refused_connections_total{reason!="vanished"}[10m])) > 10
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refuses connections: {{ $labels.reason }}"
+          summary: "{{ $labels.instance }} is rejecting connections: {{ $labels.reason }}"
           description: "See what the reason means, and what to do: tenure explain {{ $labels.reason }}"

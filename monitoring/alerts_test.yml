@@ -22,8 +22,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: t, election: a}
             exp_annotations:
-              summary: Nobody leads a
-              description: "No process does this work. See who contends: tenure status a"
+              summary: No leader for a
+              description: "No process is doing this work. List the candidates: tenure status a"
       - {eval_time: 150s, alertname: ElectionLeaderless, exp_alerts: []}
 
   - name: a pause silences the leaderless and overdue alerts until any node has seen its end
@@ -61,7 +61,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: t, election: a}
             exp_annotations:
-              summary: 2 processes say that they lead a
+              summary: 2 processes claim leadership of a
               description: "Only one process may lead. Stop all but the one with the highest token, and keep their logs."
 
   - name: changes are counted once, however many nodes saw them
@@ -94,8 +94,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: t, election: b}
             exp_annotations:
-              summary: b changed its leader 30 times in 15 minutes
-              description: "See why each leader left: tenure history b"
+              summary: b changed leader 30 times in 15 minutes
+              description: "Check the cause of each change: tenure history b"
       - {eval_time: 60m, alertname: ElectionFlapping, exp_alerts: []}
 
   - name: elections without numbers of their own
@@ -110,7 +110,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: t}
             exp_annotations:
-              summary: "The nodes of t leave elections out of their metrics"
+              summary: "The nodes of t omit elections from their metrics"
               description: "A node reports 500 elections at most, so the others raise no alert. Name those that matter in the scrape job, under params.election."
 
   - name: the quorum, on its way down
@@ -142,8 +142,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: t, instance: n2}
             exp_annotations:
-              summary: "n2 hears no quorum, although other nodes do"
-              description: "Look at the network between this node and the others."
+              summary: "n2 is partitioned from the quorum"
+              description: "Check the network between this node and the others."
       - {eval_time: 9m, alertname: QuorumLost, exp_alerts: []}
       - eval_time: 17m
         alertname: QuorumLost
@@ -151,7 +151,7 @@ tests:
           - exp_labels: {severity: critical, job: t}
             exp_annotations:
               summary: "t has lost its quorum"
-              description: "The cluster elects nobody, and every leader stops when its lease ends. Start the missing nodes."
+              description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store."
 
   - name: nodes that have heard no quorum since they were started
     interval: 15s
@@ -179,14 +179,14 @@ tests:
           - exp_labels: {severity: critical, job: t}
             exp_annotations:
               summary: "t has lost its quorum"
-              description: "The cluster elects nobody, and every leader stops when its lease ends. Start the missing nodes."
+              description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store."
       - eval_time: 2m
         alertname: NodeCutOff
         exp_alerts:
           - exp_labels: {severity: warning, job: cut, instance: n1}
             exp_annotations:
-              summary: "n1 hears no quorum, although other nodes do"
-              description: "Look at the network between this node and the others."
+              summary: "n1 is partitioned from the quorum"
+              description: "Check the network between this node and the others."
 
   - name: all nodes are gone, with and without a worker that is left, and all but one; a worker's Redis is gone
     interval: 15s
@@ -219,11 +219,11 @@ tests:
           - exp_labels: {severity: critical, job: tenure-a}
             exp_annotations:
               summary: "tenure-a has lost its quorum"
-              description: "The cluster elects nobody, and every leader stops when its lease ends. Start the missing nodes."
+              description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store."
           - exp_labels: {severity: critical, job: tenure-b}
             exp_annotations:
               summary: "tenure-b has lost its quorum"
-              description: "The cluster elects nobody, and every leader stops when its lease ends. Start the missing nodes."
+              description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store."
 
   - name: each renewal comes late, and one did
     interval: 5s
@@ -243,7 +243,7 @@ tests:
           - exp_labels: {severity: warning, job: t, instance: n1, election: a, candidate: n1}
             exp_annotations:
               summary: "n1 renews its lease on a late"
-              description: "The leader of a is about to lose its lease. Look at the load of its machine and of the network."
+              description: "The leader of a is about to lose its lease. Check its host's load and the network."
       - {eval_time: 5m, alertname: LeaseTight, exp_alerts: []}
 
   - name: a lease that is renewed late, a long pause, a certificate, a node that is gone
@@ -288,50 +288,50 @@ tests:
           - exp_labels: {severity: warning, job: t, instance: n1, election: a, candidate: n1}
             exp_annotations:
               summary: "n1 renews its lease on a late"
-              description: "The leader of a is about to lose its lease. Look at the load of its machine and of the network."
+              description: "The leader of a is about to lose its lease. Check its host's load and the network."
       - eval_time: 61m
         alertname: ElectionPausedTooLong
         exp_alerts:
           - exp_labels: {severity: warning, job: t, election: a}
             exp_annotations:
               summary: "An operator paused a more than an hour ago"
-              description: "Nobody takes over when the leader goes. End the pause: tenure resume a"
+              description: "There will be no failover while it is paused. Resume it: tenure resume a"
       - eval_time: 0m
         alertname: CertificateEndsSoon
         exp_alerts:
           - exp_labels: {severity: warning, job: t, instance: n1}
             exp_annotations:
-              summary: The certificate of n1 ends in 1d 0h 0m 0s
-              description: "The other nodes and the clients then refuse this node. Issue another certificate: tenure certs issue --renew NAME"
+              summary: The certificate of n1 expires in 1d 0h 0m 0s
+              description: "The other nodes and the clients will then reject this node. Renew the certificate: tenure certs issue --renew NAME"
       - {eval_time: 9m, alertname: NodeDown, exp_alerts: []}
       - eval_time: 11m
         alertname: NodeDown
         exp_alerts:
           - exp_labels: {severity: warning, job: my-tenure, instance: n2}
             exp_annotations:
-              summary: n2 does not answer
-              description: "Start the process again. If a node has lost its machine for good, add another node: tenure cluster add"
+              summary: n2 is down
+              description: "Restart the process. If a node's host is permanently lost, add another node: tenure cluster add"
       - {eval_time: 1m, alertname: StoreUnreachable, exp_alerts: []}
       - eval_time: 2m
         alertname: StoreUnreachable
         exp_alerts:
           - exp_labels: {severity: warning, job: t, instance: w1}
             exp_annotations:
-              summary: w1 cannot ask who leads
-              description: "This process stops its work when its lease ends. See whether the store runs: tenure doctor --url URL"
+              summary: w1 cannot reach its store
+              description: "This process stops its work when its lease expires. Check the store: tenure doctor --url URL"
       - eval_time: 25m
         alertname: QuorumLeaderFlapping
         exp_alerts:
           - exp_labels: {severity: warning, job: t}
             exp_annotations:
-              summary: The quorum of t changed its leader 60 times in 15 minutes
-              description: "The nodes hear each other too late. Look at load, disks and network, or give a longer --election-timeout."
+              summary: The quorum of t changed leader 60 times in 15 minutes
+              description: "Heartbeats are delayed. Check CPU load, disks and network, or raise --election-timeout."
       - eval_time: 30m
         alertname: ConnectionsRefused
         exp_alerts:
           - exp_labels: {severity: warning, job: t, instance: n1, reason: other_ca}
             exp_annotations:
-              summary: "n1 refuses connections: other_ca"
+              summary: "n1 is rejecting connections: other_ca"
               description: "See what the reason means, and what to do: tenure explain other_ca"
       - eval_time: 20m
         alertname: DiskSlow
@@ -372,8 +372,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: t, client: web}
             exp_annotations:
-              summary: The certificate of client web ends in 1d 0h 0m 0s
-              description: "Every service that uses it then stops. Issue another certificate, and copy it to their hosts: tenure certs issue --renew --client web"
+              summary: The certificate of client web expires in 1d 0h 0m 0s
+              description: "Every service that uses it will then stop. Renew the certificate, and copy it to their hosts: tenure certs issue --renew --client web"
 
   - name: a failed job alerts, unless another attempt is running and the last did not time out
     interval: 5s
@@ -468,5 +468,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: t}
             exp_annotations:
-              summary: t leaves jobs out of its metrics
+              summary: t omits jobs from its metrics
               description: "A run record is unreadable, or there are more than 1000 jobs. Forget old ones, or name those that matter in the scrape job, under params.election. See which: tenure jobs"

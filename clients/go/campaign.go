@@ -128,7 +128,7 @@ func (c *campaign) contend(ctx context.Context, params url.Values) (*registratio
 			// Probably this attempt's earlier request, which its port is about to withdraw.
 		case c.single && hasCode(err, "not_elected", "slot_taken", "duplicate", "banned"):
 			if inDoubt != nil && (hasCode(err, "duplicate") || !hasCode(inDoubt, "no_quorum")) {
-				return nil, fmt.Errorf("tenure: the turn is taken, perhaps by a request of this process that failed: %w", inDoubt)
+				return nil, fmt.Errorf("tenure: the slot is already claimed, perhaps by a request of this process that failed: %w", inDoubt)
 			}
 			return nil, fmt.Errorf("%w: %w", ErrSkipped, err)
 		case c.ports.isFatal(err):

@@ -281,7 +281,7 @@ func (c *candidacy) release(ctx context.Context, result error) {
 			if query.Has("result") {
 				action = "record the result and release"
 			}
-			c.log.Warn("tenure: could not "+action+"; retrying until the lease is over", "token", token, "error", err)
+			c.log.Warn("tenure: could not "+action+"; retrying until the lease expires", "token", token, "error", err)
 			c.ports.advance()
 			c.deliver(ctx, action, c.requestTimeout(), http.MethodDelete, c.path+"?"+query.Encode())
 		}

@@ -137,7 +137,7 @@ func TestTLSToPlainPortIsPermanentError(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), testnode.Timeout)
 	defer cancel()
 	err := Lead(ctx, "e", idle, WithURLs(strings.Replace(testnode.StartNode(t).URL, "http", "https", 1)))
-	if !strings.Contains(fmt.Sprint(err), "does not encrypt") {
+	if !strings.Contains(fmt.Sprint(err), "does not use TLS") {
 		t.Error(err)
 	}
 }

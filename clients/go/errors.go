@@ -13,13 +13,13 @@ import (
 
 var (
 	// ErrSkipped says that it is not this process's turn in [Try] or [Once].
-	ErrSkipped = errors.New("tenure: it is not this process's turn")
+	ErrSkipped = errors.New("tenure: not elected")
 	// ErrExpiring says that the lease was not renewed in time: a fifth of it is left at most.
-	ErrExpiring = errors.New("tenure: the lease is running out")
+	ErrExpiring = errors.New("tenure: the lease is about to expire")
 	// ErrHandOver says that an operator wants another candidate to lead.
-	ErrHandOver = errors.New("tenure: the leadership is to be handed over")
+	ErrHandOver = errors.New("tenure: handover requested")
 	// ErrLost says that this process does not lead any more.
-	ErrLost = errors.New("tenure: the leadership is over")
+	ErrLost = errors.New("tenure: leadership has ended")
 )
 
 // A Problem is an error response from a port: what happened, why, and what to do next.
@@ -90,7 +90,7 @@ func connectionError(host string, err error) error {
 	case errors.As(err, new(*tls.CertificateVerificationError)):
 		return tlsError{fmt.Errorf("tenure: the certificate of %s cannot be trusted: %w; name its CA in TENURE_HTTP_CA, and use a name that it lists", host, err)}
 	case errors.As(err, new(tls.RecordHeaderError)):
-		return tlsError{fmt.Errorf("tenure: %s does not encrypt: write http://, or start it with --http-certs", host)}
+		return tlsError{fmt.Errorf("tenure: %s does not use TLS: write http://, or start it with --http-certs", host)}
 	case errors.As(err, &alert) && alert.Op == "remote error" && alert.Err.Error() != "tls: internal error":
 		return tlsError{fmt.Errorf("tenure: %s refuses the connection: %w; name a certificate of its CA in TENURE_HTTP_CERT and TENURE_HTTP_KEY", host, err)}
 	}

@@ -43,13 +43,13 @@ func (c *candidacy) renew(ctx context.Context) {
 			idleSince = now()
 		} else if now()-idleSince > reg.ttl {
 			// Each resume renews the lease, which would keep others out although no body can run.
-			c.log.Warn("tenure: giving up the leadership, because no check succeeds", "error", err)
+			c.log.Warn("tenure: releasing leadership: lease checks keep failing", "error", err)
 			c.end(fmt.Errorf("%w: %v", errNoChecks, err), true)
 			return
 		}
 		if lastWarning == 0 || now()-lastWarning > reg.ttl {
 			lastWarning = now()
-			c.log.Warn("tenure: leaving a port", "port", reg.url, "error", err)
+			c.log.Warn("tenure: switching ports", "port", reg.url, "error", err)
 		}
 		c.ports.advance()
 		if key == "" {

@@ -16,7 +16,7 @@ import (
 )
 
 // ErrNotLeader says that this process must not start the job.
-var ErrNotLeader = errors.New("tenure: this scheduler does not lead")
+var ErrNotLeader = errors.New("tenure: this scheduler is not the leader")
 
 // A term is a leadership that jobs share.
 type term struct {
@@ -93,11 +93,11 @@ func (e *Elector) Lead(ctx context.Context, election string, options ...tenure.O
 	})
 	e.report.Store(&report)
 	return client.Lead(ctx, election, func(ctx context.Context, l *tenure.Leadership) error {
-		slog.Info("tenure: this scheduler now runs the jobs", "election", election, "token", l.Token)
+		slog.Info("tenure: acquired leadership, running jobs", "election", election, "token", l.Token)
 		e.set(&term{ctx, l})
 		<-ctx.Done()
 		e.set(nil)
-		slog.Info("tenure: this scheduler now skips its ticks", "election", election, "cause", context.Cause(ctx))
+		slog.Info("tenure: no longer the leader, skipping ticks", "election", election, "cause", context.Cause(ctx))
 		e.tasks.Wait()
 		return nil
 	})

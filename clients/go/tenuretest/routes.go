@@ -82,7 +82,7 @@ func (p *Port) admit(w http.ResponseWriter, r *http.Request) (*election, *candid
 	case !validName.MatchString(name) || !validName.MatchString(id):
 		writeProblem(w, http.StatusBadRequest, "bad_request", "a name has 1 to 255 letters, digits and ._:/@-")
 	case e.find(id) != nil:
-		writeProblem(w, http.StatusConflict, "duplicate", id+" contends already")
+		writeProblem(w, http.StatusConflict, "duplicate", id+" is already in use")
 	case e.leader != nil && (slot != "" || query.Has("wait_ms")):
 		writeProblem(w, http.StatusConflict, "not_elected", e.leader.ID+" leads")
 	case slot != "" && cmp.Or(query.Get("slot_since"), slot) <= e.slot:
@@ -106,7 +106,7 @@ func (p *Port) check(w http.ResponseWriter, r *http.Request) {
 	defer p.mu.Unlock()
 	switch c := p.election(r.PathValue("election")).find(r.PathValue("id")); {
 	case c == nil:
-		writeProblem(w, http.StatusNotFound, "no_candidate", "it does not contend")
+		writeProblem(w, http.StatusNotFound, "no_candidate", "not a candidate")
 	case c.Token == 0 || c.lost:
 		writeJSON(w, object{"leads": false})
 	default:
@@ -122,7 +122,7 @@ func (p *Port) release(w http.ResponseWriter, r *http.Request) {
 	token, _ := strconv.ParseUint(r.URL.Query().Get("token"), 10, 64)
 	switch c := e.find(r.PathValue("id")); {
 	case c == nil:
-		writeProblem(w, http.StatusNotFound, "no_candidate", "it does not contend")
+		writeProblem(w, http.StatusNotFound, "no_candidate", "not a candidate")
 	case c.Token != token:
 		writeProblem(w, http.StatusConflict, "token_changed", "it has another token")
 	default:

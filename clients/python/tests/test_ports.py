@@ -95,7 +95,7 @@ def test_tls_and_tokens(harness: Harness, node: tenure.LocalNode) -> None:
         leads(tenure.Ports(url, ca=ca, cert=folder / "stranger.crt", key=folder / "stranger.key"))
     with pytest.raises(tenure.Error, match="cannot be used"):
         tenure.Ports(url, cert=folder / "client.crt", key=folder / "tls.key")
-    with pytest.raises(tenure.Error, match="does not speak TLS"):
+    with pytest.raises(tenure.Error, match="does not use TLS"):
         leads(node.url.replace("http:", "https:"))
 
 

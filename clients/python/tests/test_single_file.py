@@ -105,6 +105,6 @@ def test_a_killed_leader_starts_again_under_its_id(harness: Harness) -> None:
 def test_candidate_waits_for_its_node(harness: Harness) -> None:
     address = free_address()
     early = run(harness, LEADS, TENURE_HTTP=address)
-    assert "trying on" in until("a complaint", lambda: early.output)
+    assert "retrying" in until("a complaint", lambda: early.output)
     harness.node(f"--http={address}")
     early.wait_for("elected")

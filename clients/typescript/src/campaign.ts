@@ -99,7 +99,7 @@ class Campaign<T> {
     const { election, ttlMs, waitUntil, isSingleAttempt, options } = this.#request;
     const subject = options.slot === undefined ? election : `${election} for slot ${options.slot}`;
     const unknown = (why: string) =>
-      new Unavailable(`cannot tell whose turn it is in ${subject}: ${why}. The body did not run`, { cause: error });
+      new Unavailable(`cannot determine the leader of ${subject}: ${why}. The body did not run`, { cause: error });
     if (hasCode(error, 'slot_taken', 'not_elected') && this.#mayHaveSlot && options.slot !== undefined) {
       throw unknown('an earlier request of this process may have taken the slot');
     }

@@ -121,7 +121,7 @@ export class Candidacy {
       const isOver = (failure: unknown) => !resume && hasCode(failure, 'no_candidate', 'token_changed');
       if (this.token === undefined || isOver(error) || !(isHeld || result.result)) return;
       const action = `${result.result ? 'record the result and release' : 'release'} ${this.#request.election}`;
-      this.#selector.log(`could not ${action}: ${messageOf(error)}. Retrying until its lease is over`);
+      this.#selector.log(`could not ${action}: ${messageOf(error)}. Retrying until its lease expires`);
       const query = { ...ownQuery, port: resume ? undefined : portId };
       await this.#selector.failed(error, undefined);
       await deliver(this.#selector, action, this.ttlMs, (next) =>

@@ -256,8 +256,8 @@ export class HttpPort implements Port {
     }
     if (/wrong version number|packet length too long/.test(error.message)) {
       return refused(
-        `cannot encrypt to ${this.name}`,
-        'it does not speak TLS',
+        `cannot use TLS with ${this.name}`,
+        'it does not use TLS',
         'write http://, or give it --http-certs',
       );
     }

@@ -143,7 +143,7 @@ export class TenureService implements OnApplicationBootstrap, OnModuleDestroy {
   async #lead(first: Leadership): Promise<void> {
     const { election } = this.#options;
     this.#lastToken = first.token;
-    this.#logger.log(`leads ${election} with token ${first.token}`);
+    this.#logger.log(`acquired leadership of ${election} with token ${first.token}`);
     // After a stall, new jobs start as soon as the token is renewed, even while older ones still run.
     for (let next: Leadership | undefined = first; next; next = await resume(next)) {
       this.#leadership = next;
@@ -151,7 +151,7 @@ export class TenureService implements OnApplicationBootstrap, OnModuleDestroy {
       if (next.check()) await once(next.signal, 'abort');
     }
     await Promise.allSettled(this.#jobs);
-    this.#logger.log(`leads ${election} no more (${this.leadership.signal.reason.reason})`);
+    this.#logger.log(`no longer leading ${election} (${this.leadership.signal.reason.reason})`);
     this.#leadership = undefined;
   }
 

@@ -28,7 +28,7 @@ export async function leader(election: string, options: ConnectOptions = {}): Pr
       if (!selector.mayRetry(error)) throw error;
       await selector.failed(error, options.signal);
       if (!selector.allFailed) continue;
-      throw new Unavailable(`cannot tell who leads ${election}: ${messageOf(error)}. Retry later`, { cause: error });
+      throw new Unavailable(`the leader of ${election} is unknown: ${messageOf(error)}`, { cause: error });
     }
   }
 }

@@ -28,7 +28,7 @@ interface Election {
 }
 
 function refused(code: string, detail: string, next = 'check the state of the election, then retry'): Refused {
-  return new Refused({ title: 'nothing was changed', detail, next, code });
+  return new Refused({ title: 'request refused', detail, next, code });
 }
 
 function viewOf({ tenure }: Election): View {
@@ -74,7 +74,7 @@ class MemoryPort implements Port {
     signal.throwIfAborted();
     const election = this.election(candidate.election);
     if (election.registrations.some((other) => other.id === candidate.id)) {
-      throw refused('duplicate', `${candidate.id} contends already`, 'give every candidate a unique id');
+      throw refused('duplicate', `${candidate.id} is already in use`, 'give every candidate a unique id');
     }
     const registration: Registration = { id: candidate.id, query, lines: [{ event: 'contends' }] };
     election.registrations.push(registration);

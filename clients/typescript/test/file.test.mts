@@ -65,7 +65,7 @@ describe('tenure.mjs', { concurrency: 4 }, () => {
     await first.waitFor(/step/);
     // It is always rejected, however slowly it starts, since the first one still lives.
     const second = worker(t, url, '');
-    await until('the refusal', () => /contends for e already/.test(second.errors));
+    await until('the refusal', () => /is already a candidate of e/.test(second.errors));
     first.process.kill('SIGKILL');
     await second.waitFor(/step/);
   });

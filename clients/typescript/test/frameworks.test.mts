@@ -28,7 +28,7 @@ describe('frameworks', { concurrency: 4 }, () => {
     const alone = Child.of(t, CRON.replace('{ cron }', '{ ttlMs: 200, waitMs: 0 }'), {
       TENURE_HTTP: await freeAddress(),
     });
-    await until('the error', () => /cannot tell whose turn it is in nightly/.test(alone.errors));
+    await until('the error', () => /cannot determine the leader of nightly/.test(alone.errors));
     assert.deepEqual(alone.matches(DONE), []);
   });
 
@@ -118,9 +118,9 @@ describe('frameworks', { concurrency: 4 }, () => {
     const stale = () => a.matches(/^(?:cron|interval) (\d+)/).filter((token) => BigInt(token) < second).length;
     const before = stale();
     a.process.kill('SIGCONT');
-    await a.waitFor(/leads jobs no more/);
+    await a.waitFor(/no longer leading jobs/);
     b.process.kill('SIGTERM');
-    await a.waitFor(/leads jobs with token/, 1);
+    await a.waitFor(/acquired leadership of jobs/, 1);
     // One job may have been frozen between its check and its line. At the thaw two are due.
     assert(stale() <= before + 1, a.lines.join('\n'));
   });

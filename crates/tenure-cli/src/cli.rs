@@ -32,11 +32,11 @@ use crate::command::Command;
     after_help = epilogue(
         &[
             ("tenure dev", "a cluster on this machine, with a live view"),
-            ("tenure leader demo", "who leads"),
+            ("tenure leader demo", "show the leader"),
             ("tenure run web --forever -- ./serve", "a service that runs in one place at a time"),
             ("tenure run nightly --once-per 1d -- ./job", "a job that runs once a day"),
             ("tenure leader demo --all", "the view of every node"),
-            ("tenure campaign demo", "contend, and hold leadership until ctrl-C"),
+            ("tenure campaign demo", "contend, and hold leadership until Ctrl-C"),
         ],
         &ALL_EXITS,
     )
@@ -137,8 +137,8 @@ fn rewrite_help_command(raw_args: impl Iterator<Item = OsString>) -> Vec<OsStrin
 
 fn unused_flag_error(flag: &str) -> clap::Error {
     let text = format!(
-        "{flag} does nothing here\nthis command works on one local node's data (--data-dir), and \
-         finds everything else there"
+        "{flag} has no effect here\nthis command works on one local node's data (--data-dir), and finds \
+         everything else there"
     );
     clap::Error::raw(ErrorKind::ArgumentConflict, text)
 }

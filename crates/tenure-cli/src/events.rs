@@ -3,10 +3,12 @@
 use serde::{Deserialize, Serialize};
 use tenure_command::{
     cluster_client::RaftRole,
+    log::EVENTS_TARGET as TARGET,
     output::{json, time},
 };
 use tenure_core::{CandidateId, ElectionName, NodeName, Sighting, Token, View};
 use tenure_quorum::clock;
+use tracing::{info, warn};
 
 /// An event in a node process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,6 +111,60 @@ pub(crate) enum NodeEvent {
     Other,
 }
 
+impl NodeEvent {
+    pub(crate) fn log(&self, node: &NodeName) {
+        let _span = tracing::error_span!(target: TARGET, "event", %node).entered();
+        match self {
+            Self::NodeStarted { addr, cluster, http, alone, .. } => {
+                info!(target: TARGET, address = addr, http, cluster, "listening");
+                if *alone {
+                    info!(target: TARGET, "started without peers (add nodes with --join {addr})");
+                }
+            }
+            Self::EtcdStarted { url } => info!(target: TARGET, url, "serving the etcd API"),
+            Self::NodesAwaited { nodes } => {
+                info!(target: TARGET, peers = join_names(nodes), "waiting for peers");
+            }
+            Self::NodesHeard { nodes } => {
+                info!(target: TARGET, peers = join_names(nodes), "connected to peers");
+            }
+            Self::Role { role: RaftRole::Relay, .. } => info!(target: TARGET, "became relay"),
+            // Another event follows when it knows the leader.
+            Self::Role { role: RaftRole::Follower, leader: None, term } => {
+                tracing::debug!(target: TARGET, term, "no Raft leader");
+            }
+            Self::Role { role, term, .. } => {
+                info!(target: TARGET, term, "became Raft {}", role_name(*role));
+            }
+            Self::QuorumLeader { term } => info!(target: TARGET, term, "quorum established"),
+            Self::View { election, belief: ElectionView { view, leader, reason, .. } } => {
+                let (leader, token) =
+                    leader.as_ref().map(|leader| (leader.id.as_str(), leader.token.get())).unzip();
+                let message = match view {
+                    ViewKind::Led => "leader changed",
+                    ViewKind::Vacant => "election has no leader",
+                    ViewKind::Unknown => "leader is unknown",
+                };
+                info!(target: TARGET, %election, leader, token, reason, "{message}");
+            }
+            Self::Elected { election, token } => {
+                info!(target: TARGET, %election, token = token.get(), "acquired leadership");
+            }
+            Self::Lost { election, token, reason } if reason == "resigned" => {
+                info!(target: TARGET, %election, token = token.get(), "released leadership");
+            }
+            Self::Lost { election, token, reason } => {
+                warn!(target: TARGET, %election, token = token.get(), reason, "lost leadership");
+            }
+            Self::HandOver { election, token } => {
+                info!(target: TARGET, %election, token = token.get(), "handing over leadership");
+            }
+            Self::Stopping { reason } => info!(target: TARGET, reason, "shutting down"),
+            Self::Lease { .. } | Self::Other => {}
+        }
+    }
+}
+
 /// The state of an election, as a node sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -170,17 +226,6 @@ impl From<&Sighting> for ElectionView {
     }
 }
 
-impl ElectionView {
-    /// A short human-readable description.
-    pub(crate) fn to_text(&self) -> String {
-        match (&self.leader, &self.reason) {
-            (Some(leader), _) => format!("led by {} with token {}", leader.id, leader.token),
-            (None, Some(reason)) => format!("{} ({reason})", self.view.as_str()),
-            (None, None) => self.view.as_str().to_owned(),
-        }
-    }
-}
-
 /// The name of a Raft role, as used in output.
 pub(crate) fn role_name(role: RaftRole) -> &'static str {
     match role {
@@ -194,7 +239,7 @@ pub(crate) fn role_name(role: RaftRole) -> &'static str {
 }
 
 fn join_names(nodes: &[NodeName]) -> String {
-    nodes.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ")
+    nodes.iter().map(NodeName::as_str).collect::<Vec<_>>().join(",")
 }
 
 /// The fields that every node event has.
@@ -235,50 +280,6 @@ impl NodeRecord {
         json::line(event, header)
     }
 
-    /// Formats an event for humans. Returns `None` for events that are too noisy.
-    pub(crate) fn to_text(header: &EventHeader, event: &NodeEvent) -> Option<String> {
-        let description = match event {
-            NodeEvent::NodeStarted { addr, cluster, http, alone, .. } => {
-                let founding = format!(
-                    " and runs cluster {cluster}, started alone: others join with --join {addr}"
-                );
-                let founding_note = alone.then_some(founding).unwrap_or_default();
-                let page = http.as_ref().map(|page| format!("; see {page}")).unwrap_or_default();
-                format!("is reached at {addr}{founding_note}{page}")
-            }
-            NodeEvent::EtcdStarted { url } => format!("serves clients of etcd at {url}"),
-            NodeEvent::NodesAwaited { nodes } => format!("waits for {}", join_names(nodes)),
-            NodeEvent::NodesHeard { nodes } => {
-                format!(
-                    "{} {} there",
-                    join_names(nodes),
-                    if nodes.len() == 1 { "is" } else { "are" }
-                )
-            }
-            NodeEvent::Role { role: RaftRole::Relay, .. } => {
-                String::from("member: it asks a voter and keeps no log")
-            }
-            NodeEvent::Role { role, term, .. } => format!("{} in term {term}", role_name(*role)),
-            NodeEvent::QuorumLeader { term } => format!("leads the quorum in term {term}"),
-            NodeEvent::View { election, belief: view } => {
-                format!("sees {election} {}", view.to_text())
-            }
-            NodeEvent::Elected { election, token } => {
-                format!("is elected leader of {election} with token {token}")
-            }
-            NodeEvent::Lost { election, token, reason } => {
-                format!("does not lead {election} any more (token {token}, {reason})")
-            }
-            NodeEvent::HandOver { election, token } => {
-                format!("hands {election} over (token {token})")
-            }
-            NodeEvent::Stopping { reason } => format!("stops ({reason})"),
-            NodeEvent::Lease { .. } | NodeEvent::Other => return None,
-        };
-        let clock = time::time_of_day(&header.at);
-        Some(format!("{clock}  {:<4} {description}", header.node))
-    }
-
     /// Parses one line of JSON. Returns `None` if it is not an event.
     pub(crate) fn parse(line: &str) -> Option<Self> {
         serde_json::from_str(line).ok()
@@ -317,11 +318,9 @@ mod tests {
         round_trip(&NodeEvent::Role { role: RaftRole::PreCandidate, term: 1, leader: None });
         round_trip(&NodeEvent::Stopping { reason: "SIGTERM".into() });
         let nodes = ["n2", "n3"].map(|name| NodeName::new(name).unwrap()).to_vec();
-        let awaited = NodeEvent::NodesAwaited { nodes: nodes.clone() };
+        let awaited = NodeEvent::NodesAwaited { nodes };
         assert!(round_trip(&awaited).ends_with(r#""nodes":["n2","n3"]}"#));
-        assert!(NodeRecord::to_text(&header(), &awaited).unwrap().ends_with(" waits for n2, n3"));
-        let heard = NodeEvent::NodesHeard { nodes };
-        assert!(NodeRecord::to_text(&header(), &heard).unwrap().ends_with(" n2, n3 are there"));
+
         for alone in [false, true] {
             let addr = "a:1".into();
             let cluster = "00".into();
@@ -329,11 +328,6 @@ mod tests {
             let started =
                 NodeEvent::NodeStarted { id: 1, addr, socket: None, cluster, http, alone };
             assert_eq!(round_trip(&started).contains("alone"), alone);
-            let line = NodeRecord::to_text(&header(), &started).unwrap();
-            assert!(
-                line.contains("alone") == alone && line.ends_with("; see http://a:2/"),
-                "{line}"
-            );
         }
     }
 

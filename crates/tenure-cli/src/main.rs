@@ -20,6 +20,7 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use tenure_command::{
     error::{Exit, Failure},
+    log,
     output::{Color, Output, queue},
     sanitize,
 };
@@ -38,13 +39,14 @@ fn main() -> ExitCode {
     };
     let global = cli.global.with_env_defaults();
     let output = global.output();
+    cli.command.init_log(&global);
     if global.lacks_url {
         output.failure(&Failure::new(
             usage_exit(),
             "--url is empty",
             "--url says where the election is; without it each host would elect its own leader. \
              Perhaps a variable in the command line is not set",
-            "give a URL, or leave --url out to elect among the processes of this machine",
+            "give a URL, or omit --url to elect among the processes of this machine",
         ));
         return match cli.command {
             command::Command::Check(_) => {
@@ -84,7 +86,11 @@ fn abort_on_panic() {
             std::thread::sleep(queue::FLUSH_TIMEOUT);
             std::process::abort();
         });
-        default_hook(info);
+        if log::takes_all_output() && std::env::var_os("RUST_BACKTRACE").is_none() {
+            tracing::error!("{info}");
+        } else {
+            default_hook(info);
+        }
         queue::flush();
         std::process::abort();
     }));
@@ -123,6 +129,12 @@ fn print_clap_error(error: &clap::Error) -> Exit {
         let _ = error.print();
         return usage_exit();
     }
+    let own_args: Vec<_> = std::env::args_os().take_while(|arg| arg != "--").collect();
+    if own_args.join("=".as_ref()).to_string_lossy().contains("--log-format=json")
+        || std::env::var("TENURE_LOG_FORMAT").is_ok_and(|format| format == "json")
+    {
+        log::init_json();
+    }
     let output = Output { json: wants_json, quiet: false, color: Color::Auto };
     let hint = unquoted_script_hint(error)
         .or_else(|| holder_count_hint(error))
@@ -148,7 +160,7 @@ fn print_clap_error(error: &clap::Error) -> Exit {
     let mut details: Vec<_> =
         [reason].into_iter().filter(|details| !details.is_empty()).chain(lines).collect();
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
-        details = vec!["there is nothing to do without a command"];
+        details = vec!["a subcommand is required"];
     } else if details.is_empty() && error.kind() == ErrorKind::InvalidSubcommand {
         details.push(if first_line.contains("'log") {
             "Tenure stores no logs; try history, jobs or watch"
@@ -156,7 +168,7 @@ fn print_clap_error(error: &clap::Error) -> Exit {
             "there is no such command"
         });
     } else if details.is_empty() {
-        details.push("this command does not take that");
+        details.push("this command has no such argument");
     }
     let failure = Failure::new(
         usage_exit(),
@@ -193,7 +205,7 @@ fn unquoted_script_hint(error: &clap::Error) -> Option<Failure> {
         let script = sanitize::redact(&format!("{script} {next_arg}"));
         Failure::new(
             usage_exit(),
-            "what follows -c is not quoted",
+            "the argument of -c is not quoted",
             "-c takes one argument: the whole shell command",
             format!("{command} ... -c '{script} ...'"),
         )
@@ -214,7 +226,7 @@ fn holder_count_hint(error: &clap::Error) -> Option<Failure> {
     let holders: u16 = args.nth(1)?.to_str()?.parse().ok()?;
     Some(Failure::new(
         usage_exit(),
-        "no number follows -n",
+        "-n takes no number",
         "-n means not to wait; --slots sets how many may lead at once",
         format!("{command} NAME --slots {holders} -- COMMAND"),
     ))

@@ -70,11 +70,14 @@ fn describe_service(status: &ServiceStatus, failures: &FailureHistory, now: Wall
         let reason = match (last.reason, last.exit) {
             (FailureReason::CheckFailed, _) => String::from("health check failed"),
             (FailureReason::PromoteFailed, _) => String::from("--on-promote failed"),
-            (_, Some(exit)) if last.exit != status.last_exit => format!("failed with {exit}"),
-            _ => String::from("failed"),
+            (_, Some(exit)) if last.exit != status.last_exit => format!("exited with {exit}"),
+            _ => String::from("exited"),
         };
         let age = time::span(now.since(last.at));
-        parts.push(format!("{reason} on {} {age} ago", escape_invisible(last.id.as_str())));
+        parts.push(format!(
+            "last failure: {reason} on {} {age} ago",
+            escape_invisible(last.id.as_str())
+        ));
     }
     parts.join(", ")
 }

@@ -51,7 +51,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         return Err(refuse(NO_FIXED_LENGTH));
     }
     if has_digit_group(spelling) {
-        return Err(refuse("is ambiguous: leave the comma out, or write a fraction with a point"));
+        return Err(refuse("is ambiguous: omit the comma, or write a fraction with a point"));
     }
     // After hours, or the `T` of ISO 8601, it can only mean minutes.
     if text.ends_with('M') && !spelling.contains(['h', 't']) {
@@ -111,7 +111,7 @@ fn syntax_error(text: &str) -> &'static str {
     {
         "is too long"
     } else if parses(text.replace([' ', '_', ',', '\''], "")) {
-        "has a separator in its number: leave it out"
+        "has a separator in its number: omit it"
     } else {
         "is not a duration: give whole numbers, and each unit once, the largest first, like 1h30m"
     }

@@ -66,7 +66,7 @@ impl Check {
             Self::Command(command) => timeout(time_limit, execute(command)).await,
             Self::Probe(uri) => timeout(time_limit, probe(uri)).await,
         };
-        result.map_err(|_| format!("no result within {time_limit:?}"))?
+        result.map_err(|_| format!("timed out after {time_limit:?}"))?
     }
 }
 
@@ -168,6 +168,6 @@ mod tests {
         let check = |scheme| parse(&format!("{scheme}://{}", listener.local_addr().unwrap()));
         assert_eq!(check("tcp").unwrap().run(TIME_LIMIT).await, Ok(()));
         let result = check("http").unwrap().run(Duration::from_millis(50)).await;
-        assert_eq!(result, Err(String::from("no result within 50ms")));
+        assert_eq!(result, Err(String::from("timed out after 50ms")));
     }
 }

@@ -25,6 +25,9 @@ use crate::{
     output::time,
 };
 
+/// The first line of a refusal, unless the command knows a more specific one.
+pub const REFUSED: &str = "request refused";
+
 /// Default timeout for operations that wait for a leader to act.
 pub const LEADER_ACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -108,7 +111,7 @@ impl ClusterClient {
                 let reason = sighting
                     .reason
                     .as_deref()
-                    .unwrap_or("this node has not heard from a quorum recently");
+                    .unwrap_or("this node has no recent contact with a quorum");
                 return no_quorum_failure(reason);
             }
         }
@@ -124,8 +127,8 @@ impl ClusterClient {
     /// Reads the node's view of an arbitrary election, which shows whether the node has a quorum.
     async fn probe_quorum(&self) -> CliResult<Sighting> {
         let name = ElectionName::new("any");
-        let election =
-            name.map_err(|error| Failure::new(Exit::Internal, "a bug", error, "report it"))?;
+        let election = name
+            .map_err(|error| Failure::new(Exit::Internal, "internal error", error, "report it"))?;
         self.view(&election).await
     }
 
@@ -265,7 +268,7 @@ pub async fn next_push(watch: &mut Watch) -> CliResult<Push> {
             // A `Lost` event just before the end carries the reason for a refusal.
             None => {
                 return Err(last_reason.map_or_else(
-                    || no_quorum_failure("the connection ended"),
+                    || no_quorum_failure("the connection was closed"),
                     |reason| denied_failure(&reason),
                 ));
             }
@@ -289,7 +292,7 @@ fn timed_out(timeout: Duration) -> Failure {
     Failure::new(
         Exit::Unavailable,
         format!("no response within {}", time::span(timeout)),
-        "the node is stopped, overloaded or cut off",
+        "the node is stopped, overloaded or unreachable",
         "try again, or wait longer with --timeout",
     )
 }
@@ -310,20 +313,20 @@ pub fn client_failure(error: &ClientError) -> Failure {
         // The released error type has no variant for this.
         ClientError::Unreachable { why, .. } if why.starts_with("the DNS lookup") => Failure::new(
             Exit::Unavailable,
-            "the names of the nodes cannot be resolved in time",
+            "timed out resolving the nodes' host names",
             why,
             "wait longer with --timeout, or give IP addresses in --url",
         ),
         ClientError::Unreachable { .. } => Failure::new(
             Exit::Unavailable,
-            "no node of the cluster responds",
+            "cannot connect to the cluster",
             error,
             "check that its nodes are running (for a local cluster: tenure dev status), or check \
              the addresses in --url",
         ),
         ClientError::Rejected { .. } => Failure::new(
             Exit::Denied,
-            "the node does not serve this client",
+            "the node rejected this client",
             error,
             "check --url, and that versions match: tenure version",
         ),
@@ -342,14 +345,14 @@ pub fn client_failure(error: &ClientError) -> Failure {
         {
             Failure::new(
                 Exit::Denied,
-                format!("{endpoint} does not speak TLS, but this client has a certificate"),
+                format!("{endpoint} does not use TLS, but this client has a certificate"),
                 reason,
                 "check the port: this may be an HTTP port, and nodes use 7400 by default",
             )
         }
         ClientError::Untrusted { endpoint, why: reason } => Failure::new(
             Exit::Denied,
-            format!("{endpoint} and this client do not trust each other"),
+            format!("TLS verification with {endpoint} failed"),
             reason,
             "give a certificate of the cluster's CA: --certs DIR (tenure certs --help)",
         ),
@@ -400,7 +403,7 @@ pub fn unexpected_reply(reply: &Reply) -> Failure {
 pub fn no_election_failure(election: &ElectionName) -> Failure {
     Failure::new(
         Exit::NotFound,
-        format!("there is no election {election}"),
+        format!("election {election} not found"),
         "it never had a candidate, or the cluster has forgotten it",
         "tenure ls lists all elections",
     )
@@ -441,7 +444,7 @@ pub fn refusal_failure(refusal: &Refusal) -> Failure {
         Refusal::Member { .. } => (Exit::Conflict, "tenure cluster status shows the nodes"),
         Refusal::Later { .. } => (Exit::Unavailable, "try again in a moment"),
     };
-    Failure::new(exit, "nothing was changed", refusal, next)
+    Failure::new(exit, REFUSED, refusal, next)
 }
 
 #[cfg(test)]
@@ -476,7 +479,7 @@ mod tests {
         let refusal =
             Refusal::TokenChanged { expected: Token::new(7), current: Some(Token::new(9)) };
         insta::assert_snapshot!(refusal_failure(&refusal).to_text(false), @r"
-        error: nothing was changed
+        error: request refused
           why: expected token 7, but the current token is 9
           next: check the current leader with tenure leader ELECTION, then retry
         ");

@@ -186,13 +186,13 @@ mod tests {
     use super::*;
 
     fn failure() -> Failure {
-        Failure::new(Exit::Unavailable, "who leads is not known", "no quorum", "start a node")
+        Failure::new(Exit::Unavailable, "the leader is unknown", "no quorum", "start a node")
     }
 
     #[test]
     fn human_format_has_error_why_and_next() {
         insta::assert_snapshot!(failure().to_text(false), @r"
-        error: who leads is not known
+        error: the leader is unknown
           why: no quorum
           next: start a node
         ");

@@ -46,13 +46,13 @@ pub struct GlobalArgs {
     /// Print data and errors only
     #[arg(short, long, global = true)]
     pub quiet: bool,
-    /// Log more; twice for even more. TENURE_LOG takes a filter like `tenure_quorum=debug`
+    /// Log more; twice for even more. TENURE_LOG takes a level, or a filter like `warn,tenure_quorum=debug`
     #[arg(short, long, action = clap::ArgAction::Count, global = true)]
     pub verbose: u8,
     /// When to use colours; honours NO_COLOR
     #[arg(long, value_enum, default_value_t = Color::Auto, value_name = "WHEN", global = true)]
     pub color: Color,
-    /// Format of log lines on standard error
+    /// Format of log lines
     #[arg(
         long,
         env = "TENURE_LOG_FORMAT",

@@ -1,80 +1,135 @@
-//! Log lines on standard error.
+//! The log. Every line is a `tracing` event, which is filtered here and formatted in `format`.
 
-use std::io;
+mod format;
 
-use tracing::{Metadata, level_filters::LevelFilter};
-use tracing_subscriber::{filter::Targets, fmt, prelude::*};
-
-use crate::{
-    global::{GlobalArgs, LogFormat},
-    output::queue::{DROPS_TARGET, Priority, STDERR},
+use std::{
+    io::{self, IsTerminal},
+    sync::OnceLock,
 };
 
+use serde::{Deserialize, Serialize};
+use tracing::level_filters::LevelFilter;
+use tracing_subscriber::{filter::Targets, prelude::*};
+
+use crate::{
+    error::Failure,
+    global::{GlobalArgs, LogFormat},
+    output::{Color, json, queue},
+};
+
+/// The target of the events that `node`, `dev` and `campaign` log on standard output.
+pub const EVENTS_TARGET: &str = "tenure::stdout";
+/// The target of the warnings that `--quiet` keeps: the work does not run as it was configured.
+pub const NOTICE_TARGET: &str = "tenure::notice";
+const FAILURE_TARGET: &str = "tenure::failure";
 const AUDIT_TARGET: &str = "tenure::audit";
 
-/// Filter for commands that report store refusals themselves.
-pub const WITHOUT_REFUSALS: &str = "warn,tenure::refusals=off";
-/// Filter for a node, which prints its role changes and stop reason itself.
-pub const NODE_FILTER: &str = "warn,tenure=info,tenure_quorum=info,tenure_quorum::roles=warn,\
-     tenure_quorum::stops=off,tenure_replica=info";
+/// Turns off the library's lines for a command that reports elections itself.
+pub const WITHOUT_ELECTIONS: &str = "tenure::elections=off";
+/// The same for a command that also reports the store's refusals.
+pub const WITHOUT_REFUSALS: &str = "tenure::elections=off,tenure::refusals=off";
+/// The same for a node, which reports why it stops.
+pub const NODE_FILTER: &str = "tenure::elections=off,tenure_quorum::stops=off";
 
-/// Sets up logging from TENURE_LOG, else from `-v`/`-q`, else from the command's default filter.
-pub fn init(global: &GlobalArgs, default_filter: &str) {
-    let at_level = |level: LevelFilter| Targets::new().with_default(level);
-    let level = match (global.quiet, global.verbose) {
-        (true, _) => at_level(LevelFilter::ERROR),
-        // Commands print their campaign events and a store's outage themselves. ZooKeeper's client
-        // would add a warning for each attempt to reconnect.
-        (false, 0) => default_filter
-            .parse()
-            .unwrap_or_else(|_| at_level(LevelFilter::WARN))
-            .with_target("tenure::elections", LevelFilter::OFF)
-            .with_target("zookeeper_client::session", LevelFilter::ERROR),
-        (false, 1) => at_level(LevelFilter::INFO),
-        (false, 2) => at_level(LevelFilter::DEBUG),
-        (false, _) => at_level(LevelFilter::TRACE),
-    };
-    // Avoid `EnvFilter`: its regex support would be a tenth of the binary.
-    let env_filter = std::env::var("TENURE_LOG").ok().and_then(|text| text.parse::<Targets>().ok());
-    let filter = env_filter.unwrap_or_else(|| level.with_target(AUDIT_TARGET, LevelFilter::INFO));
-    let registry =
-        tracing_subscriber::registry().with(filter.with_target(DROPS_TARGET, LevelFilter::WARN));
-    let stderr_layer = || fmt::layer().with_writer(LogWriter(Priority::Normal));
-    // Initializing twice keeps the first subscriber, which is fine.
-    let _ = match global.log_format {
-        LogFormat::Text => registry
-            .with(stderr_layer().with_ansi(global.color.is_enabled_for(&io::stderr())))
-            .try_init(),
-        LogFormat::Json => registry.with(stderr_layer().json().flatten_event(true)).try_init(),
-    };
+static CONFIG: OnceLock<Config> = OnceLock::new();
+static CONTEXT: OnceLock<Vec<(String, String)>> = OnceLock::new();
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Config {
+    is_json: bool,
+    color: Color,
+    filter: String,
 }
 
-/// Passes log lines to [`STDERR`]. The formatter writes each line with one call.
-struct LogWriter(Priority);
-
-impl fmt::MakeWriter<'_> for LogWriter {
-    type Writer = Self;
-
-    fn make_writer(&self) -> Self {
-        Self(self.0)
-    }
-
-    fn make_writer_for(&self, metadata: &Metadata<'_>) -> Self {
-        Self(match metadata.target() {
-            AUDIT_TARGET => Priority::Audit,
-            DROPS_TARGET => Priority::Essential,
-            _ => self.0,
-        })
+/// Sets up logging from TENURE_LOG, else from `-v` or `-q`, else from `default_filter`.
+/// `duplicates` turns off the targets whose events the command reports itself.
+pub fn init(global: &GlobalArgs, default_filter: &str, duplicates: &str, is_child: bool) {
+    // ZooKeeper's client warns of each attempt to reconnect.
+    let duplicates = format!("{duplicates},zookeeper_client::session=error");
+    let flags = match (global.quiet, global.verbose) {
+        (true, _) => &format!("error,{NOTICE_TARGET}=warn,{duplicates}"),
+        (false, 0) => &format!("{default_filter},{FAILURE_TARGET}=error,{duplicates}"),
+        (false, 1) if global.json => &format!("info,{duplicates}"),
+        (false, 1) => "info,tenure_run=debug",
+        (false, 2) => "debug",
+        (false, _) => "trace",
+    };
+    let (env, invalid) = parse_filter(&std::env::var("TENURE_LOG").unwrap_or_default());
+    // A later directive replaces an earlier one for the same target.
+    let filter = match env.default_level() {
+        None => format!("{flags},{AUDIT_TARGET}=info,{env}"),
+        Some(level) if level < LevelFilter::DEBUG => format!("{duplicates},{env}"),
+        Some(_) => env.to_string(),
+    };
+    install(Config { is_json: global.log_format == LogFormat::Json, color: global.color, filter });
+    // A child that repeats its parent's command line need not repeat the warning.
+    if !invalid.is_empty() && !is_child {
+        let expected = "off, error, warn, info, debug, trace or TARGET=LEVEL";
+        let value = invalid.join(",");
+        tracing::warn!(target: queue::DROPS_TARGET, value, expected, "ignoring an invalid level in TENURE_LOG");
     }
 }
 
-impl io::Write for LogWriter {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        STDERR.print(line, self.0);
-        Ok(line.len())
-    }
+/// Sets up logging in JSON for an error in the command line.
+pub fn init_json() {
+    install(Config { is_json: true, color: Color::Never, filter: "error".into() });
+}
 
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+fn install(config: Config) {
+    let config = CONFIG.get_or_init(|| config);
+    let filter = parse_filter(&config.filter).0.with_target(queue::DROPS_TARGET, LevelFilter::WARN);
+    let _ = tracing_subscriber::registry().with(filter).with(format::Lines(config)).try_init();
+}
+
+/// Returns the filter and its invalid directives. `EnvFilter` would be a tenth of the binary, and
+/// the parser of `Targets` takes a misspelt level for a target.
+fn parse_filter(text: &str) -> (Targets, Vec<String>) {
+    let (mut filter, mut invalid) = (Targets::new(), Vec::new());
+    for directive in text.split(',').map(crate::args::trimmed).filter(|text| !text.is_empty()) {
+        let (target, level) = directive.split_once('=').unwrap_or(("", directive));
+        let is_module = directive.starts_with("tenure") || directive.contains([':', '_']);
+        match (target.trim(), level.trim().to_lowercase().replace("warning", "warn").parse()) {
+            ("", Ok::<LevelFilter, _>(level)) => filter = filter.with_default(level),
+            ("", _) if is_module => filter = filter.with_target(directive, LevelFilter::TRACE),
+            (target, Ok(level)) => filter = filter.with_target(target, level),
+            _ => invalid.push(directive.to_owned()),
+        }
+    }
+    (filter, invalid)
+}
+
+/// Adds these fields to every further line of this process. Only the first call counts.
+pub fn set_context(fields: &[(&str, &str)]) {
+    CONTEXT.get_or_init(|| fields.iter().map(|&(key, text)| (key.into(), text.into())).collect());
+}
+
+/// Whether errors and hints are log lines too. In text, a terminal and a command that has not
+/// begun its work get the plain form.
+pub fn takes_all_output() -> bool {
+    let has_begun = CONTEXT.get().is_some() || queue::is_enabled();
+    CONFIG.get().is_some_and(|config| config.is_json || (has_begun && !io::stderr().is_terminal()))
+}
+
+/// Logs a failure. Its cause and advice are fields in JSON, and labelled as usual in text.
+pub(crate) fn failure(Failure { exit, message, reason: why, advice: next }: &Failure) {
+    if CONFIG.get().is_some_and(|config| config.is_json) {
+        return tracing::error!(target: FAILURE_TARGET, why, next, code = exit.code(), "{message}");
+    }
+    // The parentheses keep the fields out of a command that the advice ends with.
+    let parts = [("why", why), ("next", next)].into_iter().filter(|part| !part.1.is_empty());
+    let parts = Vec::from_iter(parts.map(|(label, text)| format!("{label}: {text}")));
+    tracing::error!(target: FAILURE_TARGET, "{message} ({})", parts.join("; ").replace('\n', "; "));
+}
+
+/// This log's settings, as an argument for a helper process. Its environment is the user's command's.
+pub fn export() -> String {
+    json::text(&(CONFIG.get(), CONTEXT.get()))
+}
+
+/// Sets up logging from the result of [`export`].
+pub fn import(settings: &std::ffi::OsStr) {
+    if let Ok((config, context)) = serde_json::from_slice(settings.as_encoded_bytes()) {
+        CONTEXT.get_or_init(|| context);
+        install(config);
     }
 }

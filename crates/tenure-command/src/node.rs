@@ -26,7 +26,7 @@ pub fn require_loopback(address: &str, name: &NodeName) -> CliResult<()> {
         return Ok(());
     }
     Err(Failure::usage(
-        format!("{address} can be reached from other machines"),
+        format!("{address} is reachable from other machines"),
         "without certificates, connections are neither encrypted nor authenticated: every machine \
          that reaches this node could take over every election",
         format!(
@@ -78,7 +78,7 @@ fn is_local_address(address: &str) -> bool {
 
 /// Converts a node startup error into a failure.
 pub fn start_failure(error: &NodeError) -> Failure {
-    let message = "the node cannot start";
+    let message = "cannot start the node";
     let failure = |exit, advice: &str| Failure::new(exit, message, error, advice);
     match error {
         NodeError::Config(_) => failure(Exit::Usage, "tenure node --help"),
@@ -125,7 +125,7 @@ fn bind_exit(error: &BindError) -> Exit {
 fn bind_advice(error: &BindError) -> String {
     let advice = match (error, bind_exit(error)) {
         (BindError::Tcp { .. }, Exit::Conflict) => {
-            "stop the process that uses that port, or give another one with --listen"
+            "stop the process that uses that port, or use another one with --listen"
         }
         (BindError::Tcp { .. }, Exit::Denied) => "give a port above 1023 with --listen",
         (BindError::Tcp { address, .. }, _) if is_host_name(address) => {
@@ -137,7 +137,7 @@ fn bind_advice(error: &BindError) -> String {
         }
         (BindError::Tcp { .. }, _) => "give an address of this machine with --listen",
         (_, Exit::Conflict) => "stop that process first",
-        (_, _) => "give another data directory with --data-dir",
+        (_, _) => "use another data directory with --data-dir",
     };
     advice.to_owned()
 }
@@ -164,7 +164,7 @@ fn storage_failure(error: &StorageError) -> Failure {
     let text = error.to_string();
     let parts = text.split_once(". ").or_else(|| text.split_once(": "));
     let (reason, advice) = parts.unwrap_or((&text, "check --data-dir"));
-    Failure::new(exit, "the data directory cannot be used", reason, advice)
+    Failure::new(exit, "cannot use the data directory", reason, advice)
 }
 
 #[cfg(test)]

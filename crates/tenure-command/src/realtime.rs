@@ -52,7 +52,7 @@ pub fn hook_if_enabled(is_enabled: bool) -> CliResult<Option<ThreadHook>> {
             Exit::Denied,
             "--realtime is not allowed here",
             format!("the kernel refused to schedule a thread in real time: {error}"),
-            format!("allow it: {PERMISSION_HINT}; or leave --realtime out"),
+            format!("allow it: {PERMISSION_HINT}; or omit --realtime"),
         )
     })?;
     Ok(Some(enable_for_current_thread))

@@ -34,12 +34,26 @@ pub fn grace_period(url: &StoreUrl, ttl: Ttl) -> Duration {
 }
 
 /// Why a candidate waits right after a handover.
-pub const HANDOVER_NOTE: &str = "after a handover, it lets other candidates go first";
+pub const HANDOVER_NOTE: &str = "yielding to other candidates after a handover";
 
-/// The status of a candidate that waits although there is no leader.
-pub fn waiting_message(blackout: Option<&str>) -> String {
-    let suffix = blackout.map(|suffix| format!(": {suffix}")).unwrap_or_default();
-    format!("waits until it may lead{suffix}")
+/// Logs the start and the end of each outage that lasts longer than an election of the quorum.
+pub async fn log_outages(elector: Elector, election: String) -> Option<()> {
+    let mut observer = elector.observe(&election).await.ok()?;
+    let mut wait_until = async |is_down: bool| {
+        while (observer.latest().view == View::Unknown) != is_down {
+            observer.changed().await?;
+        }
+        Some(observer.latest().reason)
+    };
+    loop {
+        wait_until(true).await?;
+        if tokio::time::timeout(Duration::from_secs(1), wait_until(false)).await.is_err() {
+            let reason = wait_until(true).await?;
+            tracing::warn!(reason, "store is unavailable, retrying");
+            wait_until(false).await?;
+            tracing::info!("store is available again");
+        }
+    }
 }
 
 /// An elector builder with the timeout and certificates from the command line.
@@ -74,12 +88,7 @@ pub async fn list(
     let listing = tokio::time::timeout(global.request_timeout(), elector.elections(prefix));
     let listing = listing.await.map_err(|_| {
         let reason = "no answer in time";
-        Failure::new(
-            Exit::Unavailable,
-            "the store does not list its elections",
-            reason,
-            "try again",
-        )
+        Failure::new(Exit::Unavailable, "cannot list elections", reason, "try again")
     })?;
     elector.close();
     listing.map_err(|error| to_failure(&error))
@@ -129,7 +138,7 @@ pub async fn read_election(
         unknown => {
             let refusal = tokio::time::timeout(Duration::ZERO, elector.refusals().next()).await;
             if let Ok(Some(reason)) = refusal {
-                let message = "the store does not say who leads";
+                let message = "cannot read the leader from the store";
                 return Err(Failure::new(
                     Exit::Unavailable,
                     message,
@@ -144,9 +153,9 @@ pub async fn read_election(
 
 /// The failure for a store that cannot tell who leads.
 pub fn leader_unknown(reason: Option<String>) -> Failure {
-    let cause = reason.unwrap_or_else(|| String::from("no answer in time"));
+    let cause = reason.unwrap_or_else(|| String::from("the request timed out"));
     let advice = "check that the store is running, and try again";
-    Failure::new(Exit::Unavailable, "who leads is not known", cause, advice)
+    Failure::new(Exit::Unavailable, "the leader is unknown", cause, advice)
 }
 
 /// The reason for a refusal, without the "refused" prefix.
@@ -170,7 +179,7 @@ pub fn to_failure(error: &Error) -> Failure {
         Error::Client(error) => cluster_client::client_failure(error),
         Error::OtherCluster { at, known, found } => Failure::new(
             Exit::Denied,
-            format!("another cluster answers at {at}"),
+            format!("cluster id mismatch at {at}"),
             format!(
                 "it was cluster {known} before, and is {found} now. If the first one is still \
                  running elsewhere, both elect leaders"
@@ -188,32 +197,30 @@ pub fn to_failure(error: &Error) -> Failure {
         | Error::TtlTooShort { .. } => {
             let advice = match error {
                 Error::TtlTooShort { shortest, .. } => format!("--ttl {shortest:?}, or longer"),
-                Error::Name(_) => String::from("give another name"),
-                _ => String::from("give another --ttl"),
+                Error::Name(_) => String::from("use another name"),
+                _ => String::from("use another --ttl"),
             };
-            Failure::usage("cannot contend", error, advice)
+            Failure::usage("cannot campaign", error, advice)
         }
         Error::Store(store) => connect_failure(store),
         Error::List(StoreError::Refused { why: reason }) => Failure::usage(
-            "this store does not say which elections it has",
+            "this store cannot list elections",
             reason,
             "name them: tenure leader ELECTION, tenure status ELECTION, tenure watch ELECTION...",
         ),
         Error::List(reason) => {
-            Failure::new(Exit::Unavailable, "the elections are not known", reason, "try again")
+            Failure::new(Exit::Unavailable, "cannot list elections", reason, "try again")
         }
-        _ => Failure::new(Exit::Internal, "cannot contend", error, "start the process again"),
+        _ => Failure::new(Exit::Internal, "cannot campaign", error, "start the process again"),
     }
 }
 
 fn connect_failure(error: &ConnectError) -> Failure {
     match error {
-        ConnectError::Url { .. } => {
-            Failure::usage("the URL does not name a store", error, "give another --url")
-        }
+        ConnectError::Url { .. } => Failure::usage("invalid store URL", error, "use another --url"),
         ConnectError::Unavailable { .. } => Failure::new(
             Exit::Unavailable,
-            "the store cannot be reached",
+            "cannot connect to the store",
             error,
             "check that it is running at the address of --url, and try again",
         ),
@@ -228,12 +235,12 @@ mod tests {
     use super::*;
     use tenure_core::{CandidateId, ledger::Refusal};
 
-    /// Regression: "refused for now: refused: candidate b is banned".
+    /// Regression: "refused for now: refused: candidate b is temporarily".
     #[test]
     fn refusal_reason_has_no_refused_prefix() {
         let election = ElectionName::new("billing").unwrap();
         let refusal = Refusal::Banned { election, candidate: CandidateId::new("b").unwrap() };
-        assert!(refusal_reason(&Error::Refused(refusal)).starts_with("candidate b is banned"));
+        assert!(refusal_reason(&Error::Refused(refusal)).starts_with("candidate b is temporarily"));
         assert_eq!(refusal_reason(&Error::Closed), Error::Closed.to_string());
     }
 

@@ -117,8 +117,7 @@ fn find_cluster(global: &GlobalArgs) -> CliResult<Cluster> {
     match &global.url {
         Some(url) if store::is_external_store(url.expose()) => Err(Failure::usage(
             "this command needs a quorum of Tenure nodes",
-            "other stores report only who leads: they keep no history and accept no operator \
-             commands",
+            "other stores keep no history and accept no operator commands",
             "to hand over, send SIGTERM to the leader's process; run, lock, campaign, leader, ls, \
              status, watch, top, jobs and forget work on every store",
         )),
@@ -152,7 +151,7 @@ fn no_cluster(global: &GlobalArgs) -> Failure {
     Failure::new(
         Exit::Unavailable,
         "no cluster found",
-        format!("you gave no --url, and there is no local cluster in {}", dir.display()),
+        format!("--url is not set, and there is no local cluster in {}", dir.display()),
         advice.to_owned() + &file_store_hint.unwrap_or_default(),
     )
 }
@@ -227,8 +226,8 @@ pub async fn explain_if_in_files(
     };
     Failure::new(
         failure.exit,
-        format!("{election} is led in files of this machine, by {}", leader.id),
-        "files record only who leads: operator commands need a quorum of Tenure nodes",
+        format!("{election} uses local files, and its leader is {}", leader.id),
+        "operator commands need a quorum of Tenure nodes",
         "end its `tenure run` with SIGTERM: then a waiting instance takes over",
     )
 }
@@ -365,7 +364,7 @@ fn describe_dev(global: &GlobalArgs) -> String {
 fn dev_duplicate_note(global: &GlobalArgs) -> String {
     let dir = dev::dev_dir(global);
     let dir = dir.display();
-    format!("the running tenure dev has an election of that name, too: --dir {dir} means that one")
+    format!("the running tenure dev also has an election of that name: select it with --dir {dir}")
 }
 
 /// A note for when the user may have meant another target: a running `tenure dev` has an election

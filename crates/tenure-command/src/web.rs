@@ -41,7 +41,7 @@ impl HttpArgs {
             "--http-token-file needs --http",
             "this option protects the --http port, and there is none; --http-probes needs no \
              authentication",
-            "add --http HOST:PORT, or leave it out",
+            "add --http HOST:PORT, or omit it",
         ))
     }
 
@@ -81,7 +81,7 @@ fn bind_failure(error: &BindError) -> Failure {
             let (exit, advice) = match source.kind() {
                 ErrorKind::AddrInUse => (
                     Exit::Conflict,
-                    "stop the process that uses that port, or give another one with --http",
+                    "stop the process that uses that port, or use another one with --http",
                 ),
                 ErrorKind::PermissionDenied => (Exit::Denied, "give a port above 1023 with --http"),
                 _ => (Exit::Internal, "give an address of this machine with --http"),

@@ -439,8 +439,7 @@ fn with_hint(status: &Status) -> String {
          grant-permission ROLE readwrite --prefix=true tenure/, or whatever prefix= in the URL says); \
          commands that only read need read"
     } else if message.contains("space exceeded") {
-        "its disk quota is used up: compact, defragment and disarm the alarm (etcdctl alarm \
-         disarm)"
+        "its disk quota is exceeded: compact, defragment and disarm the alarm (etcdctl alarm disarm)"
     } else if status.code() == Code::Unimplemented {
         "it needs etcd 3.4 or later with the v3 interface"
     } else {

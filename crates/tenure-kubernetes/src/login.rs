@@ -190,8 +190,7 @@ async fn run(plugin: &Plugin, cluster: &ClusterConfig) -> Result<Json, String> {
     })?;
     let completion = async { (read_all(child.stdout.take()).await, child.wait().await) };
     let completion = timeout(PLUGIN_TIMEOUT, completion).await;
-    let (output, exit) =
-        completion.map_err(|_| format!("has not ended within {PLUGIN_TIMEOUT:?}"))?;
+    let (output, exit) = completion.map_err(|_| format!("timed out after {PLUGIN_TIMEOUT:?}"))?;
     // A program that reaps all its children, as `tenure run` does, leaves no status to wait for.
     if let Some(status) = exit.ok().filter(|status| !status.success()) {
         return Err(format!("has failed ({status}): check whether kubectl can log in"));

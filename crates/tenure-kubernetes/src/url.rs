@@ -117,9 +117,7 @@ impl KubernetesUrl {
         for (name, value) in parts.settings {
             let is_duplicate = match name.as_str() {
                 "context" | "kubeconfig" if value.is_empty() => {
-                    return Err(invalid_url(format!(
-                        "{name}= is empty: fill it in, or leave it out"
-                    )));
+                    return Err(invalid_url(format!("{name}= is empty: fill it in, or omit it")));
                 }
                 "context" => target.context.replace(value).is_some(),
                 "kubeconfig" => target.kubeconfig.replace(value.into()).is_some(),

@@ -229,7 +229,7 @@ impl StoreState {
         let jump =
             self.clock_jumps.lock().observe(server_micros, sent_at, tenure_clock::now(), max_ttl);
         if let Some(micros) = jump {
-            tracing::warn!(micros, "the database server's clock was set");
+            tracing::warn!(micros, "the database server's clock was stepped");
         }
     }
 

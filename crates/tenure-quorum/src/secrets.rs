@@ -8,7 +8,7 @@ use std::path::Path;
 pub fn warn_if_exposed(path: &Path) {
     if let Some((access, mode)) = exposure(path).filter(|_| std::process::id() != 1) {
         let path = path.display();
-        tracing::warn!("every user of this machine may {access} {path}: chmod {mode} {path}");
+        tracing::warn!("every user of this machine may {access} {path} (chmod {mode} {path})");
     }
 }
 

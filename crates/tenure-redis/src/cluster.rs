@@ -117,7 +117,7 @@ impl Cluster {
         let mut errors = Vec::new();
         let mut unusable_count = 0;
         while let Some((node, vote)) = pending.next().await {
-            match vote.unwrap_or_else(|_| Err(Failure::no_response("no response in time"))) {
+            match vote.unwrap_or_else(|_| Err(Failure::no_response("the request timed out"))) {
                 Ok(vote) => {
                     if let Some(result) = on_vote(vote) {
                         return Ok(result);

@@ -185,7 +185,7 @@ impl Dialer {
             // One timeout covers all round trips of the handshake.
             let handshake = self.handshake(address.clone(), core::mem::take(&mut may_redirect));
             let result = timeout(self.response_timeout * 2, handshake).await;
-            match result.unwrap_or_else(|_| Err(Failure::no_response("no response in time"))) {
+            match result.unwrap_or_else(|_| Err(Failure::no_response("the request timed out"))) {
                 Ok(Handshake::Connected(connection)) => return Ok(*connection),
                 Ok(Handshake::Redirected(owner)) => address = owner,
                 Err(error) => {
@@ -208,7 +208,7 @@ impl Dialer {
             && !error.is_connection_refusal()
             && !error.is_timeout()
         {
-            failure.message += "; if that port has TLS, use rediss://";
+            failure.message += "; the server is stopping, or requires TLS (rediss://)";
         } else if !self.is_fixed_address(address) && is_name_mismatch(error) {
             failure.message += match self.sentinels {
                 Some(_) => ", or set resolve-hostnames and announce-hostnames on the sentinels",

@@ -214,9 +214,9 @@ pub(crate) fn classify(error: &RedisError) -> (Failure, bool) {
         }
         ErrorKind::InvalidClientConfig | ErrorKind::Client => (Failure::unusable(message), true),
         ErrorKind::Server(_) | ErrorKind::Extension | ErrorKind::UnexpectedReturnType => {
-            (Failure::rejected(format!("Redis refuses it: {message}")), false)
+            (Failure::rejected(format!("Redis returned an error: {message}")), false)
         }
-        _ if error.is_timeout() => (Failure::no_response("no response in time"), true),
+        _ if error.is_timeout() => (Failure::no_response("the request timed out"), true),
         _ => (Failure::no_response(message), true),
     }
 }

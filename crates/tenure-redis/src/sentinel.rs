@@ -155,7 +155,7 @@ impl Sentinels {
         let (id, peers) = match query {
             Err(_) => {
                 return Err(Failure::no_response(format!(
-                    "sentinel {sentinel}: no response in time"
+                    "sentinel {sentinel}: the request timed out"
                 )));
             }
             Ok(Err(error)) => return Err(self.classify_error(&sentinel, &error)),
@@ -354,15 +354,15 @@ impl Tally {
             message
         } else if self.unresponsive.is_empty() {
             format!(
-                "{message}. If sentinels were removed for good, restart this process with a URL that names the others"
+                "{message}. If sentinels were removed permanently, restart this process with a URL that names the others"
             )
         } else {
             // Sentinels never forget each other by themselves. A reset also drops the replicas,
             // which a sentinel learns again only from the primary.
             format!(
-                "{message}. Not responding: {}; only if those are gone for good, and not just cut \
-                 off: while the primary is up, run SENTINEL RESET {name} on the others, one after \
-                 another, and then restart this process with a URL that names only those",
+                "{message}. Not responding: {}; only if those are gone permanently, and not just cut off: \
+                 while the primary is up, run SENTINEL RESET {name} on the others, one after another, and \
+                 then restart this process with a URL that names only those",
                 self.unresponsive.join(", ")
             )
         }

@@ -193,9 +193,9 @@ impl RedisConfig {
                 ("ssl_cert_reqs", Some(_)) => {
                     if !value.to_lowercase().ends_with("required") {
                         return Err(String::from(
-                            "without certificate verification anyone could impersonate the server \
-                             and get the password: leave ssl_cert_reqs out, and name the \
-                             certificates to trust with ca=FILE",
+                            "without certificate verification anyone could impersonate the server and get \
+                             the password: omit ssl_cert_reqs, and name the certificates to trust with \
+                             ca=FILE",
                         ));
                     }
                 }

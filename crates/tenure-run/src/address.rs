@@ -96,7 +96,7 @@ pub(crate) fn check(addresses: &[Address], budget: &Budget) -> CliResult<()> {
             Err(_) => {
                 return Err(Failure::new(
                     Exit::NotFound,
-                    format!("there is no network device {}", address.device),
+                    format!("network device {} not found", address.device),
                     format!("--address assigns {} to that device", address.ip),
                     "ip link shows the devices",
                 ));
@@ -105,7 +105,7 @@ pub(crate) fn check(addresses: &[Address], budget: &Budget) -> CliResult<()> {
         if permanent_addresses.contains(&address.ip) {
             return Err(Failure::new(
                 Exit::Conflict,
-                format!("this host has {} already, regardless of which host leads", address.ip),
+                format!("this host already has {}", address.ip),
                 "the network configuration or another program has assigned it permanently",
                 format!(
                     "remove it there, then run: ip address del {}/{} dev {}",
@@ -124,7 +124,7 @@ pub(crate) fn is_device_unavailable(error: &io::Error) -> bool {
 }
 
 fn network_error(error: &io::Error) -> Failure {
-    let summary = "the network of this host cannot be changed";
+    let summary = "cannot configure this host's network";
     if Errno::from_io_error(error) == Some(Errno::AFNOSUPPORT) {
         let advice = "in a unit, add: RestrictAddressFamilies=AF_NETLINK AF_PACKET";
         return Failure::io(summary, error, advice);

@@ -230,18 +230,18 @@ impl Budget {
     }
 
     /// Names the quota and the times, and warns if the margin is too short for it.
-    pub(crate) fn quota_notice(&self, quota: CpuQuota) -> String {
+    pub(crate) fn quota_notice(&self, quota: CpuQuota) -> Result<String, String> {
         let Self { ttl, kill_margin, .. } = self;
         let notice =
             format!("limited to {quota}: using --kill-margin {kill_margin:?} and --ttl {ttl}");
         let needed = quota.kill_margin();
         if *kill_margin >= needed {
-            return notice;
+            return Ok(notice);
         }
-        format!(
-            "warning: {notice}, but killing a busy command can take {needed:?}, so it may outlive its \
+        Err(format!(
+            "{notice}, but killing a busy command can take {needed:?}, so it may outlive its \
              lease; raise these (on Redis, also longest=) or the CPU limit"
-        )
+        ))
     }
 
     /// A warning if `--stop-timeout` takes so much of the default lease that a short outage of the
@@ -249,7 +249,7 @@ impl Budget {
     pub(crate) fn warning(&self, timing: &TimingArgs, defaults: &Defaults) -> Option<String> {
         let advice = self.advice(timing, defaults).filter(|_| timing.ttl.is_none())?;
         Some(format!(
-            "with --stop-timeout {:?}, the command is stopped if the store is silent for more than \
+            "with --stop-timeout {:?}, the command is stopped if the store is unavailable for more than \
              {:?}; {advice}",
             self.stop_timeout,
             whole_millis(self.outage_tolerance())

@@ -76,10 +76,10 @@ fn with_path(path: &Path, error: &io::Error) -> io::Error {
 fn unsupported(error: &io::Error) -> Failure {
     Failure::new(
         Exit::Internal,
-        "--cgroup does not work here",
+        "--cgroup is not supported here",
         error,
-        "leave --cgroup out, or have the group delegated: Delegate=yes in a systemd unit, or \
-         systemd-run --user --scope -p Delegate=yes tenure run ...",
+        "omit --cgroup, or have the group delegated: Delegate=yes in a systemd unit, or systemd-run \
+         --user --scope -p Delegate=yes tenure run ...",
     )
 }
 

@@ -298,6 +298,9 @@ impl Children {
         for (pid, child) in &mut self.running {
             if child.deadline.is_some_and(|deadline| now >= deadline) {
                 child.deadline = None;
+                if let ChildKind::Background(hook) = child.kind {
+                    tracing::warn!(hook, "hook timed out");
+                }
                 signal_group(*pid, Signal::KILL);
             }
         }
@@ -453,7 +456,7 @@ pub(crate) fn hook_command(
     };
     let mut command = launch.command(&hook.file, &hook.file.clone().into());
     command.args(&hook.arguments);
-    command.args((context.explains_failure && hook.is_probe()).then_some(crate::probe::EXPLAIN));
+    command.args((context.explains_failure && hook.is_probe()).then(tenure_command::log::export));
     environment::prepare(&mut command, settings, id, context);
     let stderr = io::stderr().as_fd().try_clone_to_owned()?;
     command.stdin(Stdio::null()).stdout(Stdio::from(stderr)).process_group(0);

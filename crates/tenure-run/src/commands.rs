@@ -21,7 +21,7 @@ pub const EXITS: [(&str, &str); 13] = [
     ),
     ("120", "tenure lost leadership, and the command stopped in time"),
     ("121", "tenure lost leadership, and had to kill the command"),
-    ("122", "alarm: tenure could not confirm the command's death before the lease ran out"),
+    ("122", "alarm: tenure could not confirm the command's death before the lease expired"),
     ("123", "the store did not say who leads: nothing ran here, and perhaps nowhere"),
     ("124", "another candidate leads, and --wait is over or -n is set (-E changes this code)"),
     ("125", "tenure itself failed; the message says why"),

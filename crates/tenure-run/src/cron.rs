@@ -37,6 +37,7 @@ use tenure_quorum::clock;
 use boot::Boot;
 use crontab::{Crontab, Entry, Source};
 pub(crate) use progress::ScheduledTick;
+pub(crate) use start::START_VAR;
 use start::{Reason, Start};
 
 /// How many ticks `--dry-run` shows for each job.
@@ -63,7 +64,7 @@ const SHOWN_TICKS: usize = 3;
 pub struct CronArgs {
     /// The crontab
     file: PathBuf,
-    /// The application, which prefixes the names of entries that have none; needed with a URL
+    /// The application, which prefixes the names of entries that have none; with a URL, these need it
     #[arg(long, value_name = "APP")]
     name: Option<ElectionName>,
     /// Read the file again when it has changed
@@ -100,10 +101,8 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
         let source = Source::new(args, global);
         let crontab = source.load(&source.read())?;
         if crontab.has_derived_names && args.name.is_none() {
-            tick_log::notice(
-                global.output(),
-                "with a URL, entries without names need --name APP".into(),
-            );
+            let hint = "with a URL, entries without names need --name APP";
+            tick_log::notice(global.output(), Ok(hint.into()));
         }
         print_ticks(&crontab, global.output())?;
         return Ok(Exit::Success.code());
@@ -129,7 +128,7 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
         let app = args.name.as_ref().map(|app| format!(" --name {app}")).unwrap_or_default();
         let advice = format!("tenure cron {file}{app} --dry-run lists the jobs");
         return Err(Failure::usage(
-            format!("there is no job {name}"),
+            format!("job {name} not found"),
             format!("{file} has no such entry"),
             advice,
         ));

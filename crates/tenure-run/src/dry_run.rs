@@ -53,17 +53,17 @@ pub(super) fn render(settings: &Settings, as_json: bool) -> String {
     [
         format!("{} through {}", settings.election, settings.store.describe()),
         line(
-            "the store may be silent for",
+            "tolerated store outage",
             budget.outage_tolerance(),
             "the command keeps running, whenever the outage starts",
         ),
         line(
-            "a lost host is replaced within",
+            "failover after a host failure",
             failover_time,
             settings.store.expiry_lag_note().unwrap_or(""),
         ),
         line(
-            "an orderly stop may take",
+            "graceful stop timeout",
             budget.drain_timeout,
             "--drain-timeout, while renewals succeed",
         ),
@@ -73,7 +73,7 @@ pub(super) fn render(settings: &Settings, as_json: bool) -> String {
         } else {
             format!("with the shortest lease, {ttl:?}; it adapts, to {max_ttl:?} at most")
         },
-        line("renews every", renew_interval, ""),
+        line("renewal interval", renew_interval, ""),
         line("tenure stops the command after", soft_stop_offset, &soft_stop_note(&budget)),
         line("tenure kills what is left after", kill_offset, "--kill-margin before the deadline"),
         line(
@@ -85,12 +85,12 @@ pub(super) fn render(settings: &Settings, as_json: bool) -> String {
         line("another may lead after", failover_time, "ttl plus the drift, measured from receipt"),
         line("minimum ttl for this stop timeout", min_ttl, ""),
         String::from(
-            "promised: never two commands of this election at once, while clocks differ by less \
-             than the drift",
+            "guaranteed: at most one command of this election runs, while clock rates differ by less than \
+             the drift",
         ),
         String::from(
-            "not promised: tenure cannot take back what reached the kernel or the network; send \
-             $TENURE_TOKEN with your writes",
+            "not guaranteed: writes already in flight cannot be stopped; send $TENURE_TOKEN with your \
+             writes",
         ),
     ]
     .into_iter()

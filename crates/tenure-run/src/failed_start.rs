@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{SigSet, Signal};
 use tenure::job::driver::JobDriver;
-use tenure_command::{args, error::CliResult, output::Output, runtime, store};
+use tenure_command::{args, error::CliResult, log::NOTICE_TARGET, runtime, store};
 use tenure_core::{
     job::{Decision, JobMachine, JobSpec, Mode, RunEnd, StartError, scheduler::Progress},
     work::ExitStatus,
@@ -23,7 +23,7 @@ use crate::{
 const START_DELAY: Duration = Duration::from_secs(2);
 
 /// Waits for the lease for at most one ttl, and says so if a due run could not be recorded.
-pub(crate) fn record(settings: &Settings, code: u8, output: Output) {
+pub(crate) fn record(settings: &Settings, code: u8) {
     let options = &settings.options;
     let has_command = !options.command.is_empty() || options.child.shell.is_some();
     // A typo in a rerun says nothing about the job, and its author sees the error.
@@ -36,9 +36,7 @@ pub(crate) fn record(settings: &Settings, code: u8, output: Output) {
     if let Some(reason) =
         result.unwrap_or_else(|failure| Some(format!("{}: {}", failure.message, failure.reason)))
     {
-        let message =
-            format!("tenure: {}: did not record this failed start: {reason}", settings.election);
-        Output { quiet: false, ..output }.info(&message);
+        tracing::warn!(target: NOTICE_TARGET, reason, "could not record the failed start");
     }
 }
 

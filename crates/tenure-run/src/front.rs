@@ -124,14 +124,14 @@ pub(crate) fn run(manager: ServiceManager, settings: &Settings, output: Output) 
     let signals = SignalReader::install()
         .map_err(|error| Failure::out_of_resources("cannot handle signals", error))?;
     queue::enable();
-    predecessor::wait_for_exit(settings, &signals, output);
+    predecessor::wait_for_exit(settings, &signals);
     let inherited = process_tree::descendant_names(std::process::id());
     if !inherited.is_empty() {
-        output.info(&format!(
-            "tenure: if its supervisor fails, tenure also kills the processes that it has \
-             inherited: {}. To protect them, start tenure without exec",
-            inherited.join(", ")
-        ));
+        let processes = inherited.join(", ");
+        tracing::warn!(
+            processes,
+            "inherited child processes will be killed if the supervisor fails; start tenure without exec"
+        );
     }
     set_child_subreaper(Some(getpid()))
         .map_err(|error| Failure::out_of_resources("cannot adopt orphans", error))?;
@@ -417,18 +417,19 @@ impl Front {
             let _ = process_tree::kill_all(std::process::id(), &excluded);
             let unkillable = process_tree::unkillable(std::process::id());
             if !unkillable.is_empty() {
-                let unkillable = unkillable.join(", ");
-                return self.output.info(&format!(
-                    "tenure: the lease is ending, and tenure is not permitted to kill {unkillable}"
-                ));
-            }
-            self.output.info(if armed.is_late {
-                "tenure: the supervisor did not act in time (is it stopped?), nor did this process: \
-                 killed what was left of the command only after its lease was over"
+                tracing::error!(
+                    processes = unkillable.join(", "),
+                    "lease is expiring, but the kill is not permitted"
+                );
+            } else if armed.is_late {
+                tracing::error!(
+                    "supervisor is unresponsive, killed the command after its lease expired"
+                );
             } else {
-                "tenure: the supervisor did not act in time (is it stopped?): killed the command \
-                 before its lease was over"
-            });
+                tracing::warn!(
+                    "supervisor is unresponsive, killed the command before its lease expired"
+                );
+            }
         }
     }
 
@@ -489,15 +490,15 @@ impl Front {
             End::Code(code) if !was_armed || process_tree::try_wait() == WaitResult::NoChildren => {
                 return NextStep::Exit(code);
             }
-            End::Code(code) => format!("the supervisor ended with code {code}"),
-            End::Signal(signal) => format!("the supervisor was killed by signal {signal}"),
+            End::Code(code) => format!("supervisor exited with code {code}"),
+            End::Signal(signal) => format!("supervisor was killed by signal {signal}"),
         };
         let is_late = self.kill_orphans();
         // The lock protects nothing now, and the backoff may be long.
         self.helpers.lock = None;
         let detail = if is_late {
-            "a descendant of the command was still alive when the lease expired, and may have \
-             run at the same time as another leader; it is dead now"
+            "a descendant of the command outlived the lease, and may have overlapped with another leader; \
+             it is dead now"
         } else if was_armed {
             "the command and all its descendants were killed; leadership ends with the lease"
         } else {
@@ -506,8 +507,9 @@ impl Front {
         if self.standby_delay.is_some() && self.stop_signal.is_none() {
             let armed = self.helpers.armed.take();
             let stalled = armed.as_ref().is_some_and(|armed| clock::moment() >= armed.kill_at);
-            self.output.info(&format!("tenure: {summary}: {detail}. Contends again"));
+
             let reason = if stalled { REASON_STALLED } else { REASON_KILLED };
+            tracing::warn!(reason, detail, "{summary}, restarting it");
             return NextStep::Restart(format!(
                 "{} {reason}",
                 armed.map_or(0, |armed| armed.token.get())

@@ -1,13 +1,24 @@
 //! Schedules health checks and counts their failures.
 
-use std::time::Duration;
+use std::{io, time::Duration};
 
 use tenure_core::Moment;
 
-use crate::{children::ChildKind, machine::Phase, settings::Settings};
+use crate::{
+    children::ChildKind,
+    machine::{End, Phase},
+    settings::Settings,
+};
 
-/// The message for an instance that is not ready to campaign.
-pub(crate) const NOT_READY: &str = "--ready-check fails; tenure keeps trying";
+/// How a check has failed, if it has. A check is killed at its deadline.
+pub(crate) fn check_error(result: io::Result<End>, is_overdue: bool) -> Option<String> {
+    Some(match result {
+        Ok(End::Code(0)) => return None,
+        Ok(End::Signal(_)) if is_overdue => "timed out (--check-interval)".into(),
+        Ok(status) => format!("failed with {status}"),
+        Err(error) => format!("could not be started: {error}"),
+    })
+}
 
 /// The outcome of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +41,7 @@ pub(crate) struct Health {
     failures: u32,
     /// The failing ready check has been reported.
     not_ready_reported: bool,
-    next_check_at: Moment,
+    pub(crate) next_check_at: Moment,
     is_running: bool,
     /// This instance is waiting for the link of an `--address` device.
     pub(crate) link_down: bool,

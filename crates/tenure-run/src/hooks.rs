@@ -107,7 +107,7 @@ fn resolve_hook(
 
 fn insecure_file(file: &Path, reason: &str) -> Failure {
     let advice = format!("chown root {0}; chmod go-w {0}", file.display());
-    Failure::new(Exit::Internal, format!("{} is refused", file.display()), reason, advice)
+    Failure::new(Exit::Internal, format!("refusing to run {}", file.display()), reason, advice)
 }
 
 fn invalid_hook(flag: &str, failure: Failure) -> Failure {

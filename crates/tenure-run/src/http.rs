@@ -138,9 +138,9 @@ pub(crate) fn bind(listen: &ListenAddress) -> CliResult<BoundListener> {
         let (exit, advice) = match error.kind() {
             io::ErrorKind::AddrInUse => (
                 Exit::Conflict,
-                "stop the process that listens there, or give another address with --listen",
+                "stop the process that listens there, or use another address with --listen",
             ),
-            _ => (Exit::Internal, "give another address with --listen"),
+            _ => (Exit::Internal, "use another address with --listen"),
         };
         Failure::new(exit, format!("cannot serve HTTP on {endpoint}"), error, advice)
     })

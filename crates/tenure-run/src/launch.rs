@@ -22,6 +22,7 @@ use nix::errno::Errno;
 use rustix::process::Signal;
 use tenure_command::{
     error::{Exit, Failure},
+    log,
     output::{Color, Output},
     process,
 };
@@ -69,7 +70,7 @@ impl LaunchSpec {
         command
             .arg(if self.take_terminal { "terminal" } else { "-" })
             .arg(self.signal_mask.to_string());
-        command.arg(program).arg(arg0);
+        command.arg(log::export()).arg(program).arg(arg0);
         command
     }
 
@@ -110,8 +111,8 @@ impl LaunchSpec {
 /// Entry point of the launcher process.
 pub(crate) fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
     let output = Output { json: false, quiet: false, color: Color::Auto };
-    let Some((launch, program, arg0)) =
-        LaunchSpec::parse(&mut args).and_then(|launch| Some((launch, args.next()?, args.next()?)))
+    let (Some(launch), Some(log_settings), Some(program), Some(arg0)) =
+        (LaunchSpec::parse(&mut args), args.next(), args.next(), args.next())
     else {
         output.failure(&Failure::usage(
             "this is an internal command",
@@ -139,6 +140,7 @@ pub(crate) fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
     // Report the failure: the supervisor assumes that the command started if `error_fd` is closed
     // without data.
     let _ = error_fd.map(|mut error_fd| error_fd.write_all(b"!"));
+    log::import(&log_settings);
     output.failure(&failure);
     code.into()
 }
@@ -206,5 +208,5 @@ pub(crate) fn start_failure(program: &Path, error: &io::Error) -> Failure {
         }
         _ => "name its interpreter: -- sh FILE",
     };
-    Failure::new(Exit::Internal, format!("{} cannot be started", program.display()), error, advice)
+    Failure::new(Exit::Internal, format!("cannot start {}", program.display()), error, advice)
 }

@@ -178,7 +178,7 @@ impl LeaderTracker {
         match leader {
             None => String::from("another candidate"),
             Some(leader) if leader.id == self.own_id => {
-                format!("another process called {}", self.own_id)
+                format!("another process with id {}", self.own_id)
             }
             Some(leader) => leader.id.to_string(),
         }
@@ -187,7 +187,7 @@ impl LeaderTracker {
     /// The error if the store denies this instance, which is different from losing the election.
     pub(crate) fn denial_failure(&self, store: &str) -> Option<Failure> {
         let reason = self.denial_reason.as_ref()?;
-        let summary = format!("cannot contend through {store}");
+        let summary = format!("cannot campaign on {store}");
         Some(Failure::new(Exit::Internal, summary, reason, "fix that, and start it again"))
     }
 
@@ -199,12 +199,11 @@ impl LeaderTracker {
         connected: bool,
         idle_reason: Option<&str>,
     ) -> Failure {
-        let summary =
-            "not elected in time, and whether another candidate leads is not known: nothing ran";
+        let summary = "not elected in time, and the leader is unknown: nothing ran";
         let is_vacant =
             self.observation.as_ref().is_some_and(|observation| observation.view == View::Vacant);
         let (reason, advice) = if !connected {
-            (format!("{store} was not reached"), "check --url, and that the store is running")
+            (format!("{store} is unreachable"), "check --url, and that the store is running")
         } else if let Some(refusal_reason) = &self.refusal_reason {
             (format!("this candidate was refused: {refusal_reason}"), "see tenure status")
         } else if is_vacant && self.has_slots {
@@ -220,8 +219,8 @@ impl LeaderTracker {
         } else if is_vacant {
             return Failure::new(
                 Exit::Unavailable,
-                "not elected in time, and no other candidate leads: nothing ran",
-                format!("{store} has not let any candidate lead so far"),
+                "not elected in time, and there is no leader: nothing ran",
+                format!("{store} has not elected any candidate yet"),
                 match idle_reason {
                     Some(reason) => format!("allow more time with --wait: {reason}"),
                     None => String::from(
@@ -232,7 +231,8 @@ impl LeaderTracker {
                 },
             );
         } else {
-            let reason = self.unknown_reason().unwrap_or_else(|| String::from("no answer in time"));
+            let reason =
+                self.unknown_reason().unwrap_or_else(|| String::from("the request timed out"));
             (format!("{store}: {reason}"), "check that a majority of its nodes is running")
         };
         let advice = format!("{advice}; then start this again, or allow more time with --wait");

@@ -90,8 +90,10 @@ impl Renewals {
         let interval = self.mode.interval(ttl);
         match (self.deadline, deadline) {
             (Some(previous), Some(deadline)) if deadline > previous + interval / 4 => {
-                (self.deadline, self.extended_at, self.overdue_reported) =
-                    (Some(deadline), now, false);
+                (self.deadline, self.extended_at) = (Some(deadline), now);
+                if std::mem::take(&mut self.overdue_reported) {
+                    tracing::info!("lease renewal succeeded again");
+                }
                 Some(Renewal::Acknowledged)
             }
             (Some(_), Some(_)) => {

@@ -108,15 +108,30 @@ pub fn run(job: Job, global: &GlobalArgs) -> CliResult<u8> {
     run_with_options(election, options, global)
 }
 
+/// Sets up the log for a [`Job`], or for [`cron()`].
+pub fn init_log(global: &GlobalArgs, is_cron: bool) {
+    let text = "warn,tenure_run=info,tenure::notice=info,tenure_quorum::node::health_log=info";
+    let is_set = |variable| std::env::var_os(variable).is_some();
+    // The supervisor and the scheduler report the store's refusals themselves.
+    let reports_refusals = is_cron || is_set(ipc::SUPERVISOR_VAR);
+    let duplicates = if reports_refusals { log::WITHOUT_REFUSALS } else { log::WITHOUT_ELECTIONS };
+    let is_child = [ipc::SUPERVISOR_VAR, cron::START_VAR, partitions::PARTITION_VAR].map(is_set);
+    log::init(
+        global,
+        if global.json { "warn" } else { text },
+        duplicates,
+        is_child.contains(&true),
+    );
+}
+
 fn run_with_options(
     election: ElectionName,
     options: Options,
     global: &GlobalArgs,
 ) -> CliResult<u8> {
     let output = global.output();
-    // The supervisor reports the store's refusals itself.
     let is_supervisor = std::env::var_os(ipc::SUPERVISOR_VAR).is_some();
-    log::init(global, if is_supervisor { log::WITHOUT_REFUSALS } else { "warn" });
+
     let fail = |(code, failure): (u8, Failure)| {
         // Low exit codes are reserved for the command.
         let exit = if failure.exit == Exit::Usage { Exit::Internal } else { failure.exit };
@@ -144,10 +159,12 @@ fn run_with_options(
         Ok(settings) => settings,
         Err(error) => return fail(error),
     };
+    let suffix = own_partition.map(|partition| format!("/{partition}")).unwrap_or_default();
+    log::set_context(&[("election", &format!("{}{suffix}", settings.election))]);
     if let Some((code, failure)) = settings.start_error.clone() {
         let exit = fail((code, failure));
         if !is_supervisor {
-            failed_start::record(&settings, code, output);
+            failed_start::record(&settings, code);
         }
         return exit;
     }
@@ -160,11 +177,14 @@ fn run_with_options(
     };
     if !is_supervisor && own_partition.is_none() {
         global.warn_if_dir_ignored();
-        settings.warn_if_unknown_zone(output);
+        settings.warn_if_unknown_zone();
         // The scheduler reports the quota once, for all its ticks.
         let quota_notice = settings.quota_notice.as_ref().filter(|_| !settings.options.is_cron);
-        for notice in settings.warnings.iter().chain(quota_notice) {
-            output.info(&format!("tenure: {}: {notice}", settings.election));
+        settings.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        match quota_notice {
+            Some(Ok(notice)) => tracing::info!("{notice}"),
+            Some(Err(warning)) => tracing::warn!("{warning}"),
+            None => {}
         }
     }
     if settings.options.dry_run {
@@ -176,7 +196,7 @@ fn run_with_options(
         && settings.store.local_scope().is_some()
         && let Some(warning) = targets::ambiguity_note(&settings.election, global)
     {
-        output.info(&format!("tenure: {}: {warning}", settings.election));
+        tracing::warn!("{warning}");
     }
     let partition_count = settings.options.candidate.partitions.filter(|_| own_partition.is_none());
     let result = if let Some(partitions) = partition_count {
@@ -210,7 +230,7 @@ fn exec_command(settings: Settings) -> (u8, Failure) {
         return error;
     }
     let Some(program) = settings.program else {
-        return (FAILED, Failure::usage("there is no command to run", "", "give one after --"));
+        return (FAILED, Failure::usage("missing command", "", "give one after --"));
     };
     let mut command = std::process::Command::new(&program.file);
     command.arg0(&program.name).args(&program.arguments);

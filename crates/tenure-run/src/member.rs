@@ -114,7 +114,7 @@ fn precedence(url: Option<ValueSource>, peers: Option<ValueSource>) -> Precedenc
     use ValueSource::{CommandLine, EnvVariable};
     match (url, peers) {
         (Some(CommandLine), Some(CommandLine)) => {
-            Precedence::Conflict("--url cannot go with --peers")
+            Precedence::Conflict("--url cannot be used with --peers")
         }
         (Some(EnvVariable), Some(EnvVariable)) => {
             Precedence::Conflict("TENURE_URL and TENURE_PEERS are both set in the environment")

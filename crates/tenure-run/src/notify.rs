@@ -112,7 +112,7 @@ impl ServiceManager {
         let Some(name) = name.filter(|_| mode != Notify::Off) else { return Ok(Self::default()) };
         Self::connect(&name, mode).map_err(|error| {
             Failure::io(
-                format!("cannot talk to the service manager at {}", name.to_string_lossy()),
+                format!("cannot notify the service manager at {}", name.to_string_lossy()),
                 &error,
                 "unset NOTIFY_SOCKET, or add --notify off",
             )
@@ -154,7 +154,7 @@ impl ServiceManager {
     /// A standby is ready, also with `--notify pass`: its command may not start for months.
     pub(crate) fn notify_standby(&self) {
         if self.proxy.is_some() {
-            self.send(b"READY=1\nSTATUS=waits to lead", &[]);
+            self.send(b"READY=1\nSTATUS=waiting for leadership", &[]);
         }
     }
 

@@ -54,7 +54,7 @@ use signals::{SignalRequest, Signals};
 pub(crate) use checks::CheckPermit;
 
 /// A holder's partition and parent PID, as in `7:4711`. Not passed on to the command.
-const PARTITION_VAR: &str = "TENURE_RUN_PARTITION";
+pub(crate) const PARTITION_VAR: &str = "TENURE_RUN_PARTITION";
 /// A holder that has released its partition gets this long to exit, and so to say why.
 const EXIT_GRACE: Duration = Duration::from_secs(1);
 
@@ -145,7 +145,7 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
     // partitions until their commands are dead, so this process's death may be reported at once.
     let builder = builder.timeout(settings.request_timeout).local_proof(true);
     let on_error = |failure: Failure| {
-        warn!("{}: {}; retrying", failure.message, failure.reason);
+        warn!(reason = failure.reason, "store is unavailable, retrying");
     };
     // There is no embedded node: `Settings` rejects `--partitions` with `--peers`.
     let (elector, _) = tokio::select! {
@@ -195,7 +195,7 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
     let mode =
         if settings.options.monitoring.notify == Notify::Off { Notify::Off } else { Notify::Auto };
     let manager = ServiceManager::from_env(mode)?;
-    manager.notify("READY=1\nSTATUS=takes its share of the partitions");
+    manager.notify("READY=1\nSTATUS=balancing partitions");
     let is_forced = coordinator.run(&mut signals, manager).await.map_err(to_failure)?;
     if is_forced && has_no_children {
         reap_all_children().await.map_err(|error| io_failure("cannot handle signals", &error))?;
@@ -237,7 +237,7 @@ impl Coordinator {
                     }
                     (SignalRequest::Stop(signal), None) => {
                         self.stop_signal = signal;
-                        info!("asked to stop: waiting for successors, then handing over every partition");
+                        info!("shutting down, handing over all partitions");
                         self.shares.leave();
                         stop_requested_at = Some(Instant::now());
                     }
@@ -269,10 +269,8 @@ impl Coordinator {
             ShareAction::Contend(partition) => self.contend(*partition),
             ShareAction::Leave(partition) => self.stop_holder(*partition),
             ShareAction::HandOver(partition, successor) => {
-                match successor {
-                    Some(successor) => info!("partition {partition} goes to {successor}"),
-                    None => info!("partition {partition} is given up"),
-                }
+                let to = successor.as_ref().map(CandidateId::as_str);
+                info!(partition, to, "handing over partition");
                 self.stop_holder(*partition);
             }
             ShareAction::Wait(peer, count) => {
@@ -302,7 +300,7 @@ impl Coordinator {
                 );
             }
             Err(error) => {
-                warn!("cannot contend for partition {partition}: {error}");
+                warn!(partition, %error, "cannot start the partition's process");
                 self.shares.failed(partition);
             }
         }
@@ -401,10 +399,8 @@ impl Coordinator {
                 holder.observer.abort();
                 self.holders.remove(&partition);
                 match &status {
-                    Ok(status) if !is_stopping => {
-                        info!("partition {partition}: ended with {status}");
-                    }
-                    Err(error) => warn!("partition {partition}: {error}"),
+                    Ok(status) if !is_stopping => info!(partition, %status, "partition exited"),
+                    Err(error) => warn!(partition, %error, "cannot wait for the partition"),
                     Ok(_) => {}
                 }
                 if is_ineligible {

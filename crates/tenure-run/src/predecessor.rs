@@ -11,7 +11,7 @@ use std::{
 };
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use tenure_command::output::{Output, time::span};
+
 use tenure_quorum::{client::is_loopback, storage::is_in_use, transport::is_listening};
 use tokio::net::TcpSocket;
 
@@ -63,17 +63,12 @@ impl Display for Resource {
 
 /// Waits for an exiting supervisor to free the resources that this process needs. Prints a message,
 /// because a port may belong to an unrelated process; binding it then fails as usual.
-pub(super) fn wait_for_exit(settings: &Settings, signals: &SignalReader, output: Output) {
+pub(super) fn wait_for_exit(settings: &Settings, signals: &SignalReader) {
     let timing = &settings.options.timing;
     let timeout =
         if timing.no_wait { Duration::ZERO } else { timing.wait.unwrap_or(MAX_WAIT).min(MAX_WAIT) };
     wait(&resources(settings), timeout, signals, |resource| {
-        output.info(&format!(
-            "tenure: {}: {resource} is in use, perhaps by a process that is exiting: waiting up \
-             to {}",
-            settings.election,
-            span(timeout)
-        ));
+        tracing::info!(%resource, ?timeout, "resource is in use, waiting for its release");
     });
 }
 

@@ -35,8 +35,8 @@ pub(crate) async fn preempt(
             Some(EndReason::Evicted) if was_refused => {}
             Some(EndReason::Transferred | EndReason::Evicted) => {
                 tracing::warn!(
-                    "{election}: the lead was moved to {} on request, so --preempt leaves it \
-                     there; to take it back: tenure transfer {election} --to {candidate}",
+                    "not preempting {}, which an operator made the leader (to override: tenure transfer \
+                     {election} --to {candidate})",
                     leader.id
                 );
                 continue;

@@ -3,17 +3,10 @@
 
 use std::{ffi::OsString, process::ExitCode};
 
-use tenure_command::{
-    check,
-    error::Exit,
-    output::{Color, Output},
-    runtime::block_on,
-};
+use tenure_command::{check, error::Exit, log, runtime::block_on};
 
 /// First argument of the probe process.
 pub(crate) const SUBCOMMAND: &str = "__probe";
-/// The argument after the URL that makes the probe print why it fails.
-pub(crate) const EXPLAIN: &str = "explain";
 
 pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let Some(uri) = arguments.next().and_then(|url| url.to_str()?.parse().ok()) else {
@@ -23,7 +16,8 @@ pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let Err(reason) = result.unwrap_or_else(|failure| Err(failure.reason)) else {
         return Exit::Success.into();
     };
-    let quiet = arguments.next().is_none_or(|argument| argument != EXPLAIN);
-    Output { json: false, quiet, color: Color::Never }.info(&format!("tenure: {reason}"));
+    // The log's settings follow the URL only if the failure is news.
+    arguments.next().inspect(|settings| log::import(settings));
+    tracing::warn!(error = reason, "probe failed");
     Exit::Negative.into()
 }

@@ -56,7 +56,7 @@ pub(crate) fn resolve_program(options: &Options) -> Result<Option<Program>, Star
         }
         let failure = Failure::new(
             Exit::Internal,
-            "there is no command to run",
+            "missing command",
             "nothing follows --, and there is no -c",
             "end the line with -- and the command: -- ./job",
         );
@@ -99,7 +99,7 @@ fn check_cwd(dir: &Path) -> Result<(), Failure> {
             Exit::Internal,
             summary,
             error,
-            "give another directory with --cwd, or create it",
+            "use another directory with --cwd, or create it",
         )
     })
 }
@@ -162,7 +162,7 @@ pub(crate) fn check_interpreter(
     let Some(end) = line.iter().position(|byte| *byte == b'\n') else { return Ok(()) };
     let display = file.display();
     let refuse = |reason: String, advice: String| -> Result<(), StartError> {
-        let summary = format!("{display} cannot be started");
+        let summary = format!("cannot start {display}");
         Err((launch::NOT_FOUND, Failure::new(Exit::Internal, summary, reason, advice)))
     };
     let line = &line[..end];

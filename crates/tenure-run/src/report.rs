@@ -1,6 +1,6 @@
-//! The supervisor's output: ordered JSON events, and messages for some of them.
+//! The supervisor's output: ordered JSON events, and log lines for some of them.
 //!
-//! A dedicated thread writes them, so that a slow or stopped reader cannot block the supervisor.
+//! Other threads write them, so that a slow or stopped reader cannot block the supervisor.
 
 mod messages;
 
@@ -15,11 +15,18 @@ use std::{
 use serde::Serialize;
 use tenure_command::{
     error::{CliResult, Failure},
-    output::{Output, json, plain, queue::Queue, time},
+    output::{
+        Output, json,
+        queue::{Priority, Queue, STDERR},
+        time,
+    },
 };
 use tenure_core::{CandidateId, ElectionName, Token, job::SkipReason};
 
-use crate::options::MonitoringArgs;
+use crate::{
+    machine::{End, StopCause},
+    options::MonitoringArgs,
+};
 
 /// Lines beyond this backlog are dropped and counted.
 const QUEUE_CAPACITY: usize = 1024;
@@ -162,7 +169,7 @@ pub(crate) enum Event {
     Changed {
         leader: Option<CandidateId>,
         leader_token: Option<Token>,
-        /// This is the first leader that this waiting instance reports.
+        /// This instance waits behind that leader.
         #[serde(skip)]
         is_awaited: bool,
     },
@@ -182,7 +189,14 @@ pub(crate) enum Event {
         is_job: bool,
     },
     /// The command will be restarted after a delay.
-    Restarts { token: Option<Token>, restarts: u32, pause_ms: u64, code: u8 },
+    Restarts {
+        token: Option<Token>,
+        restarts: u32,
+        pause_ms: u64,
+        code: u8,
+        #[serde(skip)]
+        needs_check: bool,
+    },
     /// Renewals are not acknowledged, and the lease is about to expire.
     AtRisk { token: Token, remaining_ms: u64 },
     /// The stop signal is being sent to all children.
@@ -190,9 +204,8 @@ pub(crate) enum Event {
     /// Processes were killed.
     ChildKilled {
         token: Option<Token>,
-        /// The stop was an orderly one.
         #[serde(skip)]
-        is_drain: bool,
+        cause: Option<StopCause>,
     },
     /// The kernel does not permit signals to these processes.
     KillRefused { token: Option<Token>, processes: Vec<String> },
@@ -211,7 +224,13 @@ pub(crate) enum Event {
     /// This instance hands over: nothing runs any more.
     Handover { token: Token },
     /// This instance releases leadership: nothing runs any more.
-    Resigned { token: Token },
+    Resigned {
+        token: Token,
+        #[serde(skip)]
+        cause: Option<StopCause>,
+        #[serde(skip)]
+        exit: Option<End>,
+    },
     /// This instance has lost leadership.
     Lost { token: Token, reason: &'static str },
     /// A hook has exited.
@@ -219,7 +238,11 @@ pub(crate) enum Event {
     /// A hook was not run.
     HookSkipped { hook: &'static str, reason: &'static str },
     /// The health check has failed this many times in a row.
-    CheckFailed { failures: u32 },
+    CheckFailed {
+        failures: u32,
+        #[serde(skip)]
+        error: String,
+    },
     /// This instance is exiting.
     Exiting {
         code: u8,
@@ -253,14 +276,7 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-#[derive(Debug)]
-struct OutputLine {
-    json: String,
-    message: Option<String>,
-    is_error: bool,
-}
-
-/// Queues events for the writer thread.
+/// Writes each event to the events file, and to the log or as `--json`.
 #[derive(Debug)]
 pub(crate) struct EventLog {
     pub(crate) election: ElectionName,
@@ -268,13 +284,14 @@ pub(crate) struct EventLog {
     pub(crate) scope: Option<&'static str>,
     /// The tick, under `tenure cron`.
     pub(crate) tick: Option<String>,
-    /// Routine messages are printed as text: neither `--quiet` nor `--json` is set.
+    /// Events are logged: `--json` is not set.
     pub(crate) prints_text: bool,
-    /// The name in messages. With `--slots`, `election` changes.
-    name: ElectionName,
+
     id: CandidateId,
     front_pid: u32,
-    queue: Queue<OutputLine>,
+    queue: Option<Queue<String>>,
+    /// An outage was logged, and its end was not.
+    is_in_outage: bool,
     dropped: u64,
 }
 
@@ -287,33 +304,27 @@ impl EventLog {
         monitoring: &MonitoringArgs,
         output: Output,
     ) -> CliResult<Self> {
-        let mut events = match (&monitoring.events_fd, &monitoring.events_file) {
+        let events = match (&monitoring.events_fd, &monitoring.events_file) {
             (Some(number), _) => Some(EventFile { file: inherited_fd(*number)?, path: None }),
             (None, Some(path)) => Some(EventFile { file: open(path)?, path: Some(path.clone()) }),
             (None, None) => None,
         };
-        let write = move |line: OutputLine, _| {
-            if let Some(file) = &mut events
-                && file.write(&(line.json.clone() + "\n")).is_err()
-            {
-                // The reader is gone. Keep supervising the command.
-                events = None;
-            }
-            if output.json {
-                print_line(&line.json);
-            } else if let Some(message) = line.message.filter(|_| !output.quiet || line.is_error) {
-                let text = format!("tenure: {message}");
-                print_line(&plain::escape_invisible(&text));
-            }
+        // If the reader is gone, keep supervising the command.
+        let start = |mut file: EventFile| {
+            Queue::start("report", move |line: String, _| _ = file.write(&line))
         };
-        let queue = Queue::start("report", write)
+        // Start the log's thread before the command can use up the process limit.
+        STDERR.print(b"", Priority::Normal);
+        let queue = events
+            .map(start)
+            .transpose()
             .map_err(|error| Failure::io("cannot start a thread", &error, "free some memory"))?;
         Ok(Self {
-            name: election.clone(),
+            is_in_outage: false,
             election,
             scope: None,
             tick: None,
-            prints_text: !output.quiet && !output.json,
+            prints_text: !output.json,
             id,
             front_pid,
             queue,
@@ -339,30 +350,31 @@ impl EventLog {
             supervisor: std::process::id(),
             dropped: self.dropped,
         };
-        let mut message = event.message();
-        if let (Event::Standby { .. } | Event::Elected { .. }, Some(scope)) = (event, self.scope) {
-            message = message.map(|text| format!("{text} (among {scope})"));
+        let line = json::line(event, &common) + "\n";
+        let is_printed = self.prints_text || STDERR.print(line.as_bytes(), Priority::Normal);
+        let is_queued = self.queue.as_ref().is_none_or(|queue| queue.push(line, QUEUE_CAPACITY));
+        self.dropped = if is_printed && is_queued { 0 } else { self.dropped + 1 };
+        match event {
+            Event::Unanswered { .. } => self.is_in_outage = true,
+            Event::Standby { .. } | Event::Elected { .. } => self.end_outage(),
+            _ => {}
         }
-        let message = match &self.tick {
-            Some(tick) => {
-                event.cron_message().map(|text| format!("{}: {tick}: {text}", self.election))
-            }
-            None => message.map(|text| format!("{}: {text}", self.name)),
-        };
-        let line =
-            OutputLine { json: json::line(event, &common), message, is_error: event.is_error() };
-        self.dropped = if self.queue.push(line, QUEUE_CAPACITY) { 0 } else { self.dropped + 1 };
+        if self.prints_text {
+            event.log(self);
+        }
+    }
+
+    /// Call when the store has responded.
+    pub(crate) fn end_outage(&mut self) {
+        if std::mem::take(&mut self.is_in_outage) {
+            tracing::info!("store is available again");
+        }
     }
 
     /// Waits for the queue to drain, with a timeout.
     pub(crate) fn finish(&mut self) {
-        self.queue.flush(Instant::now() + FLUSH_TIMEOUT);
+        self.queue.as_ref().map(|queue| queue.flush(Instant::now() + FLUSH_TIMEOUT));
     }
-}
-
-/// Writes with one call, because the jobs of a crontab share the stream.
-fn print_line(line: &str) {
-    let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
 }
 
 /// Where events are written.

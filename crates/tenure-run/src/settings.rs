@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure_command::{
     error::{CliResult, Failure},
     global::GlobalArgs,
-    output::Output,
+    log::NOTICE_TARGET,
     realtime::{self, ThreadHook},
     service,
     targets::{self, files},
@@ -61,7 +61,7 @@ pub(crate) struct Settings {
     /// Warnings about likely mistakes.
     pub(crate) warnings: Vec<String>,
     /// The CPU quota and the resulting times, if it is below one CPU.
-    pub(crate) quota_notice: Option<String>,
+    pub(crate) quota_notice: Option<Result<String, String>>,
 }
 
 /// What is reported to the store about the work.
@@ -145,7 +145,7 @@ impl Settings {
         let verbose = global.verbose > 0;
         if options.candidate.partitions.is_some() && matches!(store, StoreTarget::Quorum(_)) {
             return Err(to_start_error(Failure::usage(
-                "--partitions cannot go with --peers",
+                "--partitions cannot be used with --peers",
                 "a separate process holds each partition, and only one can be the node",
                 "run tenure node on these machines, and give its --url",
             )));
@@ -175,18 +175,13 @@ impl Settings {
 
     /// Warns if `TZ` is unknown here. Without `tzdata`, hosts would disagree on the day and run its
     /// job twice.
-    pub(crate) fn warn_if_unknown_zone(&self, output: Output) {
+    pub(crate) fn warn_if_unknown_zone(&self) {
         // Hours start at the same time in most zones.
         if let Some(OncePer::Period(length, zone)) = &self.options.candidate.once_per
             && *length > Duration::from_secs(3600)
             && let Some(name) = zone.unknown_name()
         {
-            let warning = format!(
-                "this machine does not have the time zone {name:?} in TZ, so --once-per uses \
-                 UTC; the names come with the package tzdata"
-            );
-            // `--quiet` leaves only errors in the log.
-            if output.quiet { tracing::error!("{warning}") } else { tracing::warn!("{warning}") }
+            tracing::warn!(target: NOTICE_TARGET, zone = name, "unknown time zone in TZ, using UTC for --once-per; install tzdata");
         }
     }
 
@@ -194,7 +189,7 @@ impl Settings {
     pub(crate) fn for_partition(mut self, partition: u32) -> CliResult<Self> {
         let election = partition_name(self.election.as_str(), partition);
         self.election = election.map_err(|error| {
-            Failure::usage("too long a name for --partitions", error, "use a shorter name")
+            Failure::usage("the name is too long for --partitions", error, "use a shorter name")
         })?;
         self.partition = self.options.candidate.partitions.map(|count| (partition, count));
         Ok(self)
@@ -320,7 +315,7 @@ fn check_conflicts(
 ) -> CliResult<()> {
     if options.slot_election(election, options.candidate.slots - 1).is_none() {
         return Err(Failure::usage(
-            format!("{election} is too long a name for --slots"),
+            format!("the name is too long for --slots: {election}"),
             format!("each slot is a separate election, called {election}/N"),
             "use a shorter name",
         ));
@@ -328,7 +323,7 @@ fn check_conflicts(
     let restarts = options.restart.restarts();
     if restarts && (options.job.time_limit.is_some() || options.job.expect_every.is_some()) {
         return Err(Failure::usage(
-            "--time-limit and --expect-every cannot go with --forever or --on-exit restart",
+            "--time-limit and --expect-every cannot be used with --forever or --on-exit restart",
             "they are for jobs, which end; a service runs until it is stopped",
             "remove one of them; --check detects a service that hangs",
         ));
@@ -342,14 +337,14 @@ fn check_conflicts(
     }
     if has_slot && (restarts || options.candidate.slots > 1) {
         return Err(Failure::usage(
-            "--once-per and --at-most-every cannot go with --forever, --on-exit restart or --slots",
+            "--once-per and --at-most-every cannot be used with --forever, --on-exit restart or --slots",
             "they start the command more than once for each slot",
             "remove one of them",
         ));
     }
     if options.candidate.preempt && options.candidate.slots > 1 {
         return Err(Failure::usage(
-            "--preempt cannot go with --slots",
+            "--preempt cannot be used with --slots",
             "each slot has its own leader, so tenure cannot tell which one to preempt",
             "remove one of them",
         ));
@@ -357,7 +352,7 @@ fn check_conflicts(
     let has_many_leaders = options.candidate.slots > 1 || options.candidate.partitions.is_some();
     if has_many_leaders && !options.address.is_empty() {
         return Err(Failure::usage(
-            "an address cannot go with --slots or --partitions",
+            "an address cannot be used with --slots or --partitions",
             "several hosts would lead at once, and each would have the address",
             "remove one of them",
         ));
@@ -365,7 +360,7 @@ fn check_conflicts(
     if has_many_leaders && global.url.as_ref().is_some_and(|url| service::strip_params(url) != *url)
     {
         return Err(Failure::usage(
-            "a service or label cannot go with --slots or --partitions",
+            "a service or label cannot be used with --slots or --partitions",
             "several pods would lead at once, and a service or label follows one",
             "remove one of them",
         ));
@@ -386,7 +381,7 @@ fn check_listen_exposure(options: &Options) -> CliResult<()> {
             Err(Failure::usage(
                 "--insecure-listen needs --peers, or --listen with an address of this host",
                 "without them, no other machine can reach this process",
-                "leave it out",
+                "omit it",
             ))
         } else {
             Ok(())
@@ -396,7 +391,7 @@ fn check_listen_exposure(options: &Options) -> CliResult<()> {
         Ok(())
     } else {
         Err(Failure::usage(
-            format!("{address} can be reached from other machines"),
+            format!("{address} is reachable from other machines"),
             "any machine could query the leader there; the port is read-only and not encrypted",
             "add --insecure-listen if you want that, for example for a kubelet's probes; or give \
              127.0.0.1:PORT or unix:PATH",

@@ -83,7 +83,7 @@ impl SharedDeadline {
             self.write_at(KILLED_GROUP_OFFSET, group);
             if let Some(deadline) = deadline.filter(|deadline| now > *deadline) {
                 tracing::error!(
-                    "killed the command {:.1?} after its lease ended: it may have run beside the next leader",
+                    "killed the command {:.1?} after its lease expired: it may have overlapped with the next leader",
                     now.since(deadline)
                 );
             }

@@ -237,7 +237,7 @@ impl StoreTarget {
             _ => Failure::new(
                 // A waiting instance retries transient errors.
                 if error.is_retryable() { Exit::Unavailable } else { Exit::Internal },
-                format!("cannot contend through {}", self.describe()),
+                format!("cannot campaign on {}", self.describe()),
                 error,
                 match client_env::applied() {
                     Some(file) => format!("check {}, which names this store", file.path.display()),
@@ -337,7 +337,7 @@ fn node_failure(error: &NodeError) -> Failure {
     }
     Failure::new(
         Exit::Internal,
-        "the member of the quorum in this process cannot start",
+        "cannot start the embedded node",
         embedded_node::adapt_advice(&error.to_string()),
         "check --peers, --node-id and --data-dir; tenure node --help says what they mean",
     )

@@ -81,9 +81,9 @@ pub(crate) async fn serve(
     leadership_registry.count_renewals(&elector);
     if settings.options.candidate.preempt && elector.client().is_none() {
         let failure = Failure::usage(
-            "--preempt does not work here",
+            "--preempt is not supported here",
             format!("{} does not support priorities", elector.capabilities().store),
-            "a quorum of Tenure nodes (--peers, tenure://...) does; or leave --preempt out",
+            "a quorum of Tenure nodes (--peers, tenure://...) does; or omit --preempt",
         );
         return report_fatal(failure, &events, &mut commands).await;
     }

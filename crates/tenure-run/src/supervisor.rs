@@ -90,16 +90,12 @@ pub(crate) fn run(settings: Settings, output: Output) -> CliResult<u8> {
     };
     supervisor.run_final_hooks();
     supervisor.event_log.finish();
-    let Supervisor { machine, candidacy, tenure, workload, .. } = &supervisor;
+    let Supervisor { machine, candidacy, settings, workload, .. } = &supervisor;
     let failure = workload.failure.as_ref();
-    messages::print_exit_messages(
-        code,
-        machine.cause(),
-        failure,
-        candidacy,
-        &tenure.election,
-        output,
-    );
+    messages::print_exit_messages(code, machine.cause(), failure, candidacy, output);
+    if settings.options.tick.is_some() {
+        crate::cron::ScheduledTick::flush_log(workload.children.stdin());
+    }
     Ok(code)
 }
 
@@ -292,8 +288,7 @@ impl Supervisor {
                     _ if self.machine.kill_count() > 1 => {}
                     KillOutcome::NothingAlive if !has_group => {}
                     KillOutcome::NothingAlive | KillOutcome::Killed => {
-                        let is_drain = cause.is_some_and(StopCause::is_orderly);
-                        self.event_log.emit(&Event::ChildKilled { token, is_drain });
+                        self.event_log.emit(&Event::ChildKilled { token, cause });
                     }
                     KillOutcome::Denied(processes) => self.report_kill_denied(Some(processes)),
                 }
@@ -322,7 +317,7 @@ impl Supervisor {
     /// prevent that, but a fatal error does, such as an unreadable certificate.
     fn notify_waiting(&mut self) {
         if self.candidacy.has_tried_store && self.machine.phase() == Phase::Campaigning {
-            self.workload.front.notify("READY=1\nSTATUS=waits to lead");
+            self.workload.front.notify("READY=1\nSTATUS=waiting for leadership");
         }
     }
 
@@ -378,7 +373,11 @@ impl Supervisor {
             match cause {
                 Some(StopCause::Lost) => {}
                 Some(StopCause::Handover) => self.event_log.emit(&Event::Handover { token }),
-                _ => self.event_log.emit(&Event::Resigned { token }),
+                _ => self.event_log.emit(&Event::Resigned {
+                    token,
+                    cause,
+                    exit: self.machine.exit_status(),
+                }),
             }
             if cause.is_some_and(StopCause::is_loss) {
                 self.workload.children.queue_hook(self.hook_context("loss", false));
@@ -512,8 +511,8 @@ impl Supervisor {
             ChildKind::Background(hook) => {
                 self.event_log.emit(&Event::HookEnded { hook, code, signal });
             }
-            ChildKind::Check | ChildKind::ReadyCheck => self.on_check_result(kind, succeeded),
-            ChildKind::EligibleCheck => self.on_eligible_check_result(succeeded),
+            ChildKind::Check | ChildKind::ReadyCheck => self.on_check_result(kind, Ok(status)),
+            ChildKind::EligibleCheck => self.on_eligible_check_result(Ok(status)),
         }
     }
 

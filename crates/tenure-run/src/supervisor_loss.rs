@@ -10,8 +10,8 @@ pub(crate) const LOST_VAR: &str = "TENURE_RUN_LOST";
 /// The kernel and the backstop do not say when they killed the command, and they need the CPU too.
 pub(crate) fn report_unconfirmed_kill(overdue: Duration) {
     tracing::error!(
-        "the command's death was still unconfirmed {overdue:.1?} after its lease ended: it may have \
-         run beside the next leader"
+        "the command's exit was still unconfirmed {overdue:.1?} after its lease expired: it may have \
+         overlapped with the next leader"
     );
 }
 

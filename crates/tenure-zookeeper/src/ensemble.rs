@@ -172,7 +172,7 @@ pub(crate) fn to_store_error(error: &Error, session: Option<SessionId>) -> Store
             ),
         },
         (Error::QuotaExceeded, _) => StoreError::Refused {
-            why: String::from("the quota of the nodes is used up (listquota in zkCli)"),
+            why: String::from("the quota of the nodes is exceeded (listquota in zkCli)"),
         },
         (Error::Unimplemented | Error::UnmarshalError { .. }, _) => {
             StoreError::Refused { why: format!("{error}; it needs ZooKeeper 3.5 or later") }

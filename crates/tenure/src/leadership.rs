@@ -28,7 +28,7 @@ use crate::{
 
 /// Leadership is lost. The work must stop if it has not already.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("leadership of {election} with token {token} is lost: {}", .loss.as_str())]
+#[error("lost leadership of {election} with token {token}: {}", .loss.as_str())]
 pub struct Lost {
     /// The election.
     pub election: ElectionName,

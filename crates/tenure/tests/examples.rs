@@ -109,15 +109,20 @@ fn sigterm_hands_over_before_grace_expires_and_is_logged() {
     one.wait_for_line("tick 1 ");
     let mut two = start("two");
     let mut log = BufReader::new(two.child.stderr.take().unwrap()).lines().map(Result::unwrap);
-    log.find(|line| line.contains("waits for its turn")).unwrap();
+    log.find(|line| line.contains("waiting for leadership")).unwrap();
     one.stop(Signal::TERM);
     two.wait_for_line("tick 1 ");
     let log = std::io::read_to_string(one.child.stderr.take().unwrap()).unwrap();
     let lines: Vec<_> = log.lines().collect();
     let [leads, resigns] = lines[..] else { panic!("{log}") };
     let fields = "election=examples/scheduler candidate=one token=";
-    assert!(leads.contains(&format!(r#"INFO tenure::elections: leads event="elected" {fields}"#)));
-    assert!(resigns.contains(&format!(r#"resigns event="resigned" {fields}"#)), "{log}");
+    assert!(leads.contains(&format!(
+        r#"INFO tenure::elections: acquired leadership event="elected" {fields}"#
+    )));
+    assert!(
+        resigns.contains(&format!(r#"released leadership event="resigned" {fields}"#)),
+        "{log}"
+    );
 }
 
 /// Returns the status line and the body.

@@ -30,15 +30,15 @@ fn operator_actions_are_logged_with_their_caller() {
         });
         let lines: Vec<_> = log.lines().filter(|line| line.contains("operator action")).collect();
         let expected = [
-            format!(r#"action="pause" subject="demo" {caller}"#),
-            format!(r#"action="forget" subject="old" {caller}"#),
-            format!(r#"action="forget" subject="demo" {caller}"#),
-            format!(r#"action="config set" subject="key" {caller}"#),
-            format!(r#"action="resume" subject="demo" {user}"#),
+            format!("action=pause subject=demo {caller}"),
+            format!("action=forget subject=old {caller}"),
+            format!("action=forget subject=demo {caller}"),
+            format!(r#"action="config set" subject=key {caller}"#),
+            format!("action=resume subject=demo {user}"),
         ];
         assert_eq!(lines.len(), expected.len(), "{log}");
         assert!(lines.iter().zip(expected).all(|(line, text)| line.contains(&text)), "{log}");
-        let outcomes: Vec<_> = lines.iter().filter_map(|line| line.rsplit('"').nth(1)).collect();
+        let outcomes: Vec<_> = lines.iter().filter_map(|line| line.rsplit('=').next()).collect();
         assert_eq!(outcomes, ["accepted", "accepted", "refused", "accepted", "accepted"]);
         assert!(!log.contains("secret"), "{log}");
     }
@@ -54,7 +54,7 @@ fn action_that_is_retried_during_an_outage_is_logged_once() {
     cluster.tenure_at("n1", "config set first value --timeout 8s").run();
     cluster.tenure_at("n1", "config set second value --timeout 2s").run();
     let log = poll_until("the second action in the log", || {
-        Some(cluster.process("n1").stderr()).filter(|log| log.contains(r#"subject="second""#))
+        Some(cluster.process("n1").stderr()).filter(|log| log.contains("subject=second "))
     });
-    assert_eq!(log.matches(r#"subject="first""#).count(), 1, "{log}");
+    assert_eq!(log.matches("subject=first ").count(), 1, "{log}");
 }

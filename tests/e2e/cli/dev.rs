@@ -61,9 +61,9 @@ fn all_dev_subcommands_work_in_one_session() {
     let killed = leader.0.clone();
     let leader = next_leader(&dev, "dev kill leader", &leader);
     assert_eq!(state_of(&dev.status(), &killed), "down");
-    dev.tenure(&format!("dev kill {killed}")).run().expect(4).assert_error(&["does not run"]);
+    dev.tenure(&format!("dev kill {killed}")).run().expect(4).assert_error(&["is not running"]);
     let restarted = dev.tenure("dev restart --json").ok().json();
-    assert_eq!(restarted["note"], format!("{killed} runs again"), "{restarted}");
+    assert_eq!(restarted["note"], format!("{killed} is running again"), "{restarted}");
     assert_eq!(state_of(&dev.status(), &killed), "running");
     dev.tenure("dev restart").run().expect(4).assert_error(&["no node is down"]);
 
@@ -199,7 +199,7 @@ fn without_a_directory_all_commands_find_the_same_one() {
     let mut child = command.stdout(std::process::Stdio::piped()).spawn().unwrap();
     let lines = std::io::BufReader::new(child.stdout.take().unwrap());
     let mut lines = std::io::BufRead::lines(lines).map_while(Result::ok);
-    let ready = lines.find(|line| line.contains("ready: n1 leads with token"));
+    let ready = lines.find(|line| line.contains("cluster is ready leader=n1"));
     assert!(ready.is_some(), "no ready message was printed");
     let local_tenure = |args: &str| tenure(args).env("XDG_RUNTIME_DIR", home.path());
     local_tenure("leader demo").ok();

@@ -88,7 +88,7 @@ fn file_store_reports_the_leader_but_has_no_quorum_features() {
     assert!(tenure("status demo").url(&url).ok().out.contains("led by c0 (here:1)"));
     let all = tenure("ls --json").url(&url).ok().json();
     assert_eq!((&all[0]["leader"]["id"], &all[0]["candidates"]), (&"c0".into(), &Value::Null));
-    tenure("status other").url(&url).run().expect(6).assert_error(&["no election other"]);
+    tenure("status other").url(&url).run().expect(6).assert_error(&["other not found"]);
     let relative = tenure(&format!("leader {DEMO}")).url("file://locks").run().expect(2);
     relative.assert_error(&["full path", "file:///var/lock/jobs"]);
     let foreign = tenure(&format!("leader {DEMO}")).url("gopher://h").run().expect(2);

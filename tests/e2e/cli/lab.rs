@@ -254,7 +254,7 @@ fn page_link_matches_terminal_output() {
     assert_eq!(link, json!(format!("#way=lease&nodes=5&seed=7&do={faults}")));
     let command = browser.eval("document.getElementById('command').textContent");
     let args = command.as_str().unwrap().strip_prefix("tenure ").unwrap().to_owned();
-    assert!(tenure(&args).ok().out.contains("writes over the work of a later leader"));
+    assert!(tenure(&args).ok().out.contains("overwrote a later leader's work"));
 }
 
 #[test]

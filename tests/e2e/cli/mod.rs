@@ -10,6 +10,7 @@ mod history;
 mod interrupted;
 pub(crate) mod job_alerts;
 mod lab;
+mod logs;
 mod operators;
 mod readme;
 mod settings;

@@ -21,7 +21,7 @@ fn common_mistakes_name_their_cause() {
     let standby = cluster.other_live_node(&[&cluster.leader().id]);
     cluster.wait_for_candidate(&standby);
     let typo = cluster.tenure(&format!("transfer {DEMO} --to n")).run().expect(6);
-    typo.assert_error(&["no candidate is called n", &format!("did you mean {standby}?")]);
+    typo.assert_error(&["no candidate is named n", &format!("did you mean {standby}?")]);
 
     let http = crate::support::web::HttpClient::of(&cluster, "n1").0;
     let ls = |url: &str| tenure("ls --timeout 2s").url(url).run().expect(3);
@@ -62,21 +62,21 @@ fn elections_are_found_in_both_files_and_dev_cluster() {
     local_tenure("history nightly")
         .run()
         .expect(2)
-        .assert_error(&["keeps no past tenures", "led by w1"]);
+        .assert_error(&["keeps no history", "led by w1"]);
     // Regression: these commands reported that the election never had a candidate.
     for args in
         ["resign nightly", "transfer nightly --to w2", "evict nightly --yes", "pause nightly"]
     {
         local_tenure(args).run().expect(6).assert_error(&[
-            "nightly is led in files",
-            "by w1",
+            "nightly uses local files",
+            "leader is w1",
             "SIGTERM",
         ]);
     }
     local_tenure("resign never-run")
         .run()
         .expect(6)
-        .assert_error(&["there is no election never-run"]);
+        .assert_error(&["election never-run not found"]);
     let all = local_tenure("ls --json").ok().json();
     let names: Vec<_> =
         all.as_array().unwrap().iter().map(|entry| entry["election"].as_str()).collect();
@@ -88,16 +88,16 @@ fn elections_are_found_in_both_files_and_dev_cluster() {
     second.wait_for_output("runs");
     let both = local_tenure(&format!("leader {DEMO}")).ok();
     assert!(both.out.starts_with("w2 "), "{both:?}");
-    assert!(both.err.contains("has an election of that name, too"), "{both:?}");
+    assert!(both.err.contains("has an election of that name"), "{both:?}");
     let stderr =
         local_tenure(&format!("lock {DEMO} -n {FAST_TIMINGS} -- true")).run().expect(124).err;
-    assert!(stderr.contains("w2 leads") && stderr.contains("--dir"), "{stderr}");
+    assert!(stderr.contains("the leader is w2") && stderr.contains("--dir"), "{stderr}");
     // Once `tenure dev` is down, only the file store is searched.
     dev.record_shutdown();
     local_tenure("dev down").ok();
     assert_eq!(local_tenure("leader nightly -q").ok().out, "w1\n");
     let vacant = local_tenure("leader never-run").run().expect(1).err;
-    assert!(vacant.contains("nobody leads") && vacant.contains("on this machine"), "{vacant}");
+    assert!(vacant.contains("no leader") && vacant.contains("on this machine"), "{vacant}");
     worker.process.request_stop(Signal::TERM);
     second.process.request_stop(Signal::TERM);
 }
@@ -112,16 +112,16 @@ fn check_top_and_doctor_report_cluster_health() {
     assert!(healthy.out.contains(&format!(" | '{DEMO} leaders'=1 ")), "{healthy:?}");
     assert!(check(&format!("{DEMO} --standbys 5")).expect(1).out.starts_with("WARNING: "));
     assert!(check(&format!("{DEMO} nobody")).expect(2).out.starts_with("CRITICAL: nobody: "));
-    assert!(check("").expect(0).out.contains("3 of 3 voters are heard, 1 more may fail"));
+    assert!(check("").expect(0).out.contains("3 of 3 voters are reachable, 1 more may fail"));
     assert!(check("--no-such-flag").expect(3).out.starts_with("UNKNOWN: "));
     // A threshold this high could never trigger a warning.
     assert!(check(&format!("{DEMO} --changes 32")).expect(3).out.starts_with("UNKNOWN: "));
     let unreachable =
         tenure("check demo --timeout 300ms").url("tenure://127.0.0.1:1").run().expect(3);
-    assert!(unreachable.out.starts_with("UNKNOWN: demo: no node"), "{unreachable:?}");
+    assert!(unreachable.out.starts_with("UNKNOWN: demo: cannot connect"), "{unreachable:?}");
 
     let frame = cluster.tenure("top --once").ok().out;
-    for part in ["3 of 3 voters heard", DEMO, &leader.id, "quorum led by", "q quit"] {
+    for part in ["3 of 3 voters reachable", DEMO, &leader.id, "quorum leader", "q quit"] {
         assert!(frame.contains(part), "{part} is not in {frame}");
     }
     assert!(tenure("explain 122").ok().out.contains("alarm"));
@@ -144,7 +144,7 @@ fn check_top_and_doctor_report_cluster_health() {
     // Regression: responsive nodes without a quorum were reported as healthy.
     cluster.wait_for_view("unknown");
     let doctor = cluster.tenure_at(&leader.id, "doctor").run().expect(3);
-    doctor.assert_error(&["who leads is not known", "no quorum"]);
+    doctor.assert_error(&["the leader is unknown", "no quorum"]);
     // A candidate that starts now reports what it is waiting for.
     let late_candidate = cluster.candidate("late", std::slice::from_ref(&leader.id), "");
     assert!(late_candidate.wait_for("unanswered").text("reason").contains("quorum"));

@@ -38,12 +38,12 @@ fn setting_supports_watch_conditional_write_edit_and_limits() {
     let revision = &first["revision"];
     config(&cluster, &format!("set plan/a 2 --if-revision {revision}")).ok();
     let stale_write = config(&cluster, &format!("set plan/a 3 --if-revision {revision}")).run();
-    stale_write.expect(4).assert_error(&["nothing was written", "not last written at"]);
+    stale_write.expect(4).assert_error(&["precondition failed", "its revision is not"]);
     config(&cluster, "set plan/b --if-revision 0").arg("two words").ok();
     let second = config(&cluster, "set plan/b x --if-revision 0").run().expect(4);
-    second.assert_error(&["nothing was written", "it exists already"]);
+    second.assert_error(&["precondition failed", "it already exists"]);
     config(&cluster, "rm plan/a").ok();
-    config(&cluster, "rm plan/a").run().expect(6).assert_error(&["there is no setting plan/a"]);
+    config(&cluster, "rm plan/a").run().expect(6).assert_error(&["setting plan/a not found"]);
     assert_eq!([next(), next(), next()], ["plan/a\t2", "plan/b\ttwo words", "plan/a\t(removed)"]);
     watch.kill().unwrap();
     watch.wait().unwrap();
@@ -76,7 +76,7 @@ fn setting_supports_watch_conditional_write_edit_and_limits() {
     let large_file = cluster.path().join("long");
     std::fs::write(&large_file, "x".repeat(70_000)).unwrap();
     let refused = config(&cluster, "set plan/c").input(&large_file).run();
-    refused.expect(5).assert_error(&["70000 bytes", "not a database", "config limit --value"]);
+    refused.expect(5).assert_error(&["70000 bytes", "is too large", "config limit --value"]);
     config(&cluster, "limit --value 100KiB").ok();
     config(&cluster, "set plan/c").input(&large_file).ok();
     config(&cluster, "limit --value 100KiB --together 1TiB")
@@ -88,7 +88,7 @@ fn setting_supports_watch_conditional_write_edit_and_limits() {
         config(&cluster, &format!("limit {flag} 0"))
             .run()
             .expect(2)
-            .assert_error(&["nothing could be written"]);
+            .assert_error(&["the limit must be positive: give"]);
     }
     // Unbounded input is read only up to the limit.
     let endless = config(&cluster, "set plan/c").input("/dev/zero".as_ref()).run();
@@ -103,7 +103,7 @@ fn setting_supports_watch_conditional_write_edit_and_limits() {
 fn name_equals_value_syntax_is_rejected_with_hint() {
     let cluster = ClusterSpec::new(1).without_candidates().start();
     let refused = config(&cluster, "set billing/rate=5").run().expect(2);
-    refused.assert_error(&["no value for billing/rate=5", "tenure config set billing/rate 5"]);
+    refused.assert_error(&["missing value for billing/rate=5", "tenure config set billing/rate 5"]);
     // A name may contain an equals sign.
     let file = cluster.path().join("value");
     std::fs::write(&file, "8").unwrap();
@@ -127,7 +127,7 @@ fn missing_value_does_not_clear_setting() {
     let cluster = ClusterSpec::new(1).without_candidates().start();
     config(&cluster, "set rate 5").ok();
     let refused = config(&cluster, "set rate").run().expect(2);
-    refused.assert_error(&["no value for rate", "is empty", "tenure config set rate ''"]);
+    refused.assert_error(&["missing value for rate", "is empty", "tenure config set rate ''"]);
     config(&cluster, "set").arg("").arg("5").run().expect(2).assert_error(&["not set"]);
     assert_eq!(config(&cluster, "get rate").ok().out, "5\n");
     config(&cluster, "set rate").arg("").ok();
@@ -162,7 +162,7 @@ fn watch_warns_when_cluster_is_unreachable() {
     assert_eq!(lines.next().unwrap().unwrap(), "plan\t1");
     cluster.kill("n1");
     let mut printed = BufReader::new(watch.stderr.take().unwrap()).lines();
-    assert!(printed.any(|line| line.unwrap().contains("sees no changes")));
+    assert!(printed.any(|line| line.unwrap().contains("store is unavailable")));
     watch.kill().unwrap();
     watch.wait().unwrap();
 }

@@ -82,11 +82,15 @@ fn permission_error_is_not_reported_as_another_leader() {
             .run_as(SECOND_UID, &format!("{args} job {FAST_TIMINGS} -- echo ran"))
             .run()
             .expect(125);
-        result.assert_error(&["cannot contend", "job.lock", "user 3001", "chmod a+rw"]);
+        result.assert_error(&["cannot campaign", "job.lock", "user 3001", "chmod a+rw"]);
         assert_eq!(result.out, "");
         // Reported once while waiting, and again on exit.
         let expected_warnings = usize::from(args.contains("--wait"));
-        assert_eq!(result.err.matches("refused for now").count(), expected_warnings, "{result:?}");
+        assert_eq!(
+            result.err.matches("cannot campaign yet").count(),
+            expected_warnings,
+            "{result:?}"
+        );
     }
     let doctor = shared.run_as(SECOND_UID, "doctor").run().expect(1);
     assert!(doctor.out.contains("chmod a+rw"), "{doctor:?}");
@@ -196,7 +200,7 @@ fn node_warns_about_world_accessible_secrets() {
     let stderr = warnings();
     for (name, _) in loose_modes {
         assert_eq!(
-            stderr.iter().filter(|line| line.ends_with(name)).count(),
+            stderr.iter().filter(|line| line.contains(&format!("{name})"))).count(),
             1,
             "{name}: {stderr:#?}"
         );

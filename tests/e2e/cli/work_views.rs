@@ -209,7 +209,7 @@ fn three_problems_come_first_among_twenty_healthy_elections() {
     });
 
     browser.eval("location.hash = '#/jobs'");
-    browser.wait_for_text("Runs, and how long they took");
+    browser.wait_for_text("Recent runs");
     browser.wait_until(&format!("{HIGHLIGHTED_ROWS_JS} === '0 invoices, 1 reports'"));
     let cells = "[...document.querySelectorAll('tbody tr:first-child :is(i, rect)')]
         .map((cell) => cell.getAttribute('class')).join(' ')";
@@ -262,7 +262,7 @@ fn dashboard_marks_outages_groups_partitions_and_shows_the_longest_gap() {
     let _orders = Wrapper::spawn(cluster.path(), &cluster.journal, "w", "orders", &args, SLEEPER);
 
     let mut browser = Browser::open(&web.url("/"));
-    browser.wait_for_text("3 of 3 partitions led");
+    browser.wait_for_text("3 of 3 partitions have a leader");
     browser.wait_until("document.querySelectorAll('#main tbody tr').length === 2");
     browser.wait_until("document.querySelector('#main rect.unknown')");
     browser.click("a[title='Show each partition']");

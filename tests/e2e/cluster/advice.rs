@@ -105,7 +105,7 @@ fn unusable_directory() {
             fs::File::options().write(true).open(log).unwrap().write_all_at(b"damage", 30).unwrap();
         }),
         ("is gone", |log| fs::remove_file(log.with_file_name("identity.json")).unwrap()),
-        ("cannot be understood", |log| {
+        ("cannot be parsed", |log| {
             fs::write(log.with_file_name("identity.json"), "{}").unwrap();
         }),
     ];
@@ -275,7 +275,11 @@ fn stale_survivor() {
     recover(&cluster, "n1").expect(0);
     cluster.start_node("n1");
     assert_start_fails(&cluster, "n2", 7, &["now runs as cluster", "aside", "--join"]);
-    recover(&cluster, "n2").expect(4).assert_error(&["recovered already", "aside", "--join"]);
+    recover(&cluster, "n2").expect(4).assert_error(&[
+        "the cluster was already recovered",
+        "aside",
+        "--join",
+    ]);
     cluster.move_aside("n2");
     join(&mut cluster, "n2");
     acknowledged.assert_kept(&cluster);
@@ -293,7 +297,7 @@ fn frozen_leader() {
     let transfer = cluster.tenure(&format!("transfer {DEMO} --to c2 --timeout 1s")).run();
     transfer.assert_error(&["tenure evict"]);
     let evict = cluster.tenure(&format!("evict {DEMO} --yes --timeout 1s")).run();
-    evict.assert_error(&["the eviction stays in force"]);
+    evict.assert_error(&["the eviction remains in effect"]);
     leader.process.signal(Signal::CONT);
     assert_safe!(standby.wait_for("elected").number("token") > token);
     acknowledged.assert_kept(&cluster);

@@ -132,11 +132,7 @@ fn member_that_reaches_no_peer_logs_its_contacts() {
     let contact = unresponsive_peer.local_addr().unwrap().to_string();
     for (name, voters, expected) in [
         ("n4", None, format!("waiting for one of {contact} to report the addresses")),
-        (
-            "n5",
-            Some([contact.clone()]),
-            format!("no voter is responding; still retrying ({contact}"),
-        ),
+        ("n5", Some([contact.clone()]), format!("no voter is responding, retrying: {contact}")),
     ] {
         let directory = root.path().join(name);
         let identity = Identity {
@@ -261,7 +257,7 @@ fn missing_identity_file_does_not_reinitialize_the_node() {
     let saved = fs::read(&identity).unwrap();
     for (content, expected) in [
         (None, ["identity.json", "gone"]),
-        (Some(&b"{}"[..]), ["identity.json", "cannot be understood"]),
+        (Some(&b"{}"[..]), ["identity.json", "cannot be parsed"]),
     ] {
         match content {
             None => fs::remove_file(&identity).unwrap(),

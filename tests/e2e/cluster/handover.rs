@@ -165,7 +165,7 @@ fn paused_election_keeps_leader_and_elects_no_successor() {
     let early_election = lines[journal_pos..].iter().find(|line| line.is("elected", DEMO));
     assert!(early_election.is_none(), "{early_election:?}");
     let resume = || cluster.tenure(&format!("resume {DEMO}")).ok().err;
-    assert!(resume().contains("is resumed"));
+    assert!(resume().contains("resumed"));
     let after = cluster.leader_after(before.token);
     cluster.assert_all_report(&after);
     assert!(resume().contains("was not paused: nothing to do"));
@@ -200,14 +200,14 @@ fn unused_elections_are_listed_separately_and_can_be_forgotten() {
     }
     let list = cluster.tenure("ls").ok();
     assert!(list.out.contains(DEMO) && !list.out.contains("jobs"), "{list:?}");
-    assert!(list.err.contains("no candidate contends for jobs/2, jobs/1, old"), "{list:?}");
+    assert!(list.err.contains("no candidates: jobs/2, jobs/1, old"), "{list:?}");
     assert!(cluster.tenure("ls --all").ok().out.contains("jobs/1"));
     let refused = cluster.tenure(&format!("forget {DEMO}")).run().expect(4);
     refused.assert_error(&["is in use", "tenure status"]);
     // Regression: `tenure forget` said that nothing was changed.
     let partial = cluster.tenure("forget old none other").run().expect(6);
-    assert!(partial.err.starts_with("old is forgotten\n"), "{partial:?}");
-    partial.assert_error(&["there is no election none"]);
+    assert!(partial.err.starts_with("forgot old\n"), "{partial:?}");
+    partial.assert_error(&["election none not found"]);
     cluster.tenure("forget old").run().expect(6);
     cluster.tenure("forget --prefix jobs/").run().expect(2).assert_error(&["--yes"]);
     let response = cluster.tenure("forget --yes --json --prefix").arg("").ok().json();
@@ -245,7 +245,7 @@ fn unknown_election_or_node_is_reported_as_not_found() {
         ["status x", "history x", "resign x", "transfer x --to y", "evict x --yes", "evict x"]
     {
         let missing = cluster.tenure(args).run().expect(6);
-        missing.assert_error(&["there is no election x", "tenure ls"]);
+        missing.assert_error(&["election x not found", "tenure ls"]);
     }
     cluster.tenure("leader x").run().expect(1);
     cluster.tenure("cluster remove n7 --yes").run().expect(6).assert_error(&["n7"]);

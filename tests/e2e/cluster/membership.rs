@@ -293,7 +293,7 @@ fn cluster_status_wait_requires_all_voters() {
     let mut cluster = ClusterSpec::new(3).without_candidates().start();
     cluster.kill("n3");
     let missing = cluster.tenure("cluster status --wait 300ms").run().expect(3);
-    missing.assert_error(&["not all voters are heard", "n3"]);
+    missing.assert_error(&["not all voters are reachable", "n3"]);
     // `cluster add` prints the command that restarts the node after a disk loss.
     let address = cluster.address("n3").to_owned();
     let line = cluster.tenure(&format!("cluster add n3={address}")).ok().out;

@@ -31,7 +31,7 @@ fn realtime_allowed() -> bool {
     if output.code == Some(0) {
         return true;
     }
-    output.expect(125).assert_error(&["--realtime", "LimitRTPRIO", "leave --realtime out"]);
+    output.expect(125).assert_error(&["--realtime", "LimitRTPRIO", "omit --realtime"]);
     crate::support::skip_test("this user may not use real-time scheduling");
     false
 }

@@ -39,7 +39,7 @@ fn recovery_from_one_node_locks_out_old_majority() {
     let with_timeout =
         format!("cluster recover {own_dir_flag} --longest-lease 1s --timeout 2s --yes");
     let refused = tenure(&with_timeout).run().expect(4);
-    refused.assert_error(&["a quorum still exists", "3 of 3 voters live", "n1, n2"]);
+    refused.assert_error(&["a quorum still exists", "3 of 3 voters are running", "n1, n2"]);
     let before = cluster.leader_after(if first.id == "n3" { first.token } else { 0 });
     cluster.kill_all(&[String::from("n1"), String::from("n2")]);
 
@@ -72,7 +72,10 @@ fn recovery_from_one_node_locks_out_old_majority() {
             "{printed}"
         );
         let second_recover = tenure(&recover.replace("/n3", &format!("/{old}"))).run().expect(4);
-        assert!(second_recover.err.contains("recovered already"), "{second_recover:?}");
+        assert!(
+            second_recover.err.contains("the cluster was already recovered"),
+            "{second_recover:?}"
+        );
     }
     assert_eq!(cluster.leader(), after);
     fs::remove_dir_all(cluster.data_dir("n1")).unwrap();
@@ -219,7 +222,7 @@ fn cluster_with_hostnames_is_recovered_only_once() {
     let journal_pos = journal.position();
     let _new = start("c");
     journal.wait(journal_pos, "the new cluster", |line| line.event == "quorum_leader");
-    recover("a").run().expect(4).assert_error(&["recovered already", "c continues"]);
+    recover("a").run().expect(4).assert_error(&["the cluster was already recovered", "c now runs"]);
 }
 
 #[test]
@@ -340,7 +343,7 @@ fn recover_moved_updates_addresses_of_all_nodes() {
         let dir = cluster.data_dir(name);
         let args = format!("cluster recover --data-dir {} --moved ", dir.display());
         tenure(&format!("{args}{}", moved.join(","))).ok();
-        tenure(&format!("{args}n8=127.0.0.1:1")).run().expect(6).assert_error(&["no node n8"]);
+        tenure(&format!("{args}n8=127.0.0.1:1")).run().expect(6).assert_error(&["n8 not found"]);
     }
     for name in &all[..2] {
         cluster.start_node(name);

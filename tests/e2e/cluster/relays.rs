@@ -83,7 +83,7 @@ fn relay_without_quorum_reports_leader_as_unknown() {
     // Regression: the relay's upstream voter was counted as unreachable, so the quorum seemed
     // nearly lost.
     let checked = cluster.tenure_at("n4", "check").ok();
-    assert!(checked.out.contains("3 of 3 voters are heard"), "{checked:?}");
+    assert!(checked.out.contains("3 of 3 voters are reachable"), "{checked:?}");
     let voters: Vec<_> = ["n1", "n2", "n3"].map(String::from).to_vec();
     let journal_pos = cluster.journal.position();
     let killed_at = cluster.kill_all(&voters);
@@ -120,7 +120,7 @@ fn recover_on_replaced_voter_detects_quorum_of_its_successors() {
     let dir = cluster.data_dir(&stale_voter);
     let recover =
         format!("cluster recover --data-dir {} --longest-lease 10ms --yes", dir.display());
-    let expected = ["a quorum still exists", "2 of 3 voters live: n4, n5", "as usual"];
+    let expected = ["a quorum still exists", "2 of 3 voters are running: n4, n5", "as usual"];
     tenure(&recover).run().expect(4).assert_error(&expected);
 }
 

@@ -82,7 +82,7 @@ fn assert_token_is_kept(spec: ClusterSpec, delay: &str) {
     let status = cluster.tenure_at("n2", "cluster status --json").ok().json();
     assert_ne!(status["quorum_leader"], "n1");
     drop(disk);
-    wait_for_log(&mut cluster, "n1", "is fast again");
+    wait_for_log(&mut cluster, "n1", "back to normal");
     // The candidate now renews at its own node again.
     sleep(TTL);
     assert_eq!(cluster.leader(), leader);
@@ -157,7 +157,7 @@ fn broken_link_is_named_and_a_lost_quorum_is_logged() {
     wait_for_check(|| cluster.tenure_at("n3", "check"), 1, "the link between n1 and n2 is broken");
     wait_for_check(|| cluster.tenure_at("n1", "check"), 1, "one failure from losing the quorum");
     cluster.kill("n3");
-    wait_for_log(&mut cluster, "n1", "has lost the quorum");
+    wait_for_log(&mut cluster, "n1", "quorum lost");
     cluster.links.as_ref().unwrap().heal();
-    wait_for_log(&mut cluster, "n1", "has regained the quorum");
+    wait_for_log(&mut cluster, "n1", "quorum restored");
 }

@@ -28,7 +28,10 @@ fn url_spanning_two_clusters_is_rejected() {
         let url = format!("tenure://{}", url.map(|cluster| cluster.address("n1")).join(","));
         for args in [run.as_str(), "doctor", "leader demo"] {
             let result = tenure(args).url(&url).run();
-            assert!(result.code != Some(0) && !result.out.contains("leads"), "{result:?}");
+            assert!(
+                result.code != Some(0) && !result.out.contains("acquired leadership"),
+                "{result:?}"
+            );
             result.assert_error(&[&first, &second, "?cluster="]);
         }
         // The URL works once it names one of the clusters.

@@ -110,7 +110,7 @@ fn votes_move_to_zones_that_join_later() {
     // Regression: a learner only has contact with the quorum leader, which was reported as a lost
     // quorum.
     let checked = cluster.tenure_at(&learner, "check").ok();
-    assert!(checked.out.contains("3 of 3 voters are heard"), "{checked:?}");
+    assert!(checked.out.contains("3 of 3 voters are reachable"), "{checked:?}");
     // The new voters count towards the quorum.
     let original_voter = voters(&status(&cluster))["z1"][0].clone();
     let next = cluster.leader();
@@ -160,7 +160,7 @@ fn operator_can_promote_and_swap_voters() {
 fn existing_voter_cannot_replace_another_and_quorum_leader_transfers_by_name() {
     let cluster = ClusterSpec::new(3).without_candidates().start();
     let refused = cluster.tenure("cluster promote n3 --instead-of n1").run().expect(4);
-    refused.assert_error(&["n1 keeps its vote", "n3 is already a voter", "cluster remove n1"]);
+    refused.assert_error(&["cannot demote n1", "n3 is already a voter", "cluster remove n1"]);
     assert_eq!(voters_per_zone(&status(&cluster)), [3]);
     let next = cluster.other_live_node(&[&cluster.raft_leader()]);
     cluster.tenure(&format!("cluster transfer {next}")).ok();

@@ -200,6 +200,7 @@ fn five_nodes_upgrade_and_roll_back_under_load() {
     wait_for_version(&cluster, &[String::from("n1")], || version_at(&cluster, "n5"));
     restart_with_binary(&mut cluster, &first_four, &old);
     instances.hand_over(&old, false);
+    let old_version = version_at(&cluster, "n5");
     restart_with_binary(&mut cluster, &["n5", "n4", "n3", "n2", "n1"], current);
     instances.hand_over(current, false);
     wait_for_version(&cluster, &cluster.names(), || Some(Versions::SUPPORTED.most.into()));
@@ -215,7 +216,12 @@ fn five_nodes_upgrade_and_roll_back_under_load() {
     instances.finish();
     drop((leader, standbys));
 
-    // Rollback is no longer possible: the old binary exits with an error and damages nothing.
+    if old_version == Some(Versions::SUPPORTED.most.into()) {
+        restart_with_binary(&mut cluster, &["n1", "n2", "n3", "n4", "n5"], &old);
+        cluster.raft_leader();
+        return;
+    }
+    // With a new cluster version, rollback is no longer possible: the old binary exits with an error and damages nothing.
     cluster.terminate("n1", Signal::TERM);
     cluster.spec.program = Some(old);
     cluster.spawn("n1");

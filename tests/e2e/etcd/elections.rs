@@ -75,7 +75,7 @@ fn etcd_client_and_native_candidate_exclude_each_other() {
         .tenure_at(&other_nodes[0], &set(token))
         .run()
         .expect(4)
-        .assert_error(&["does not lead"]);
+        .assert_error(&["is not the current token of"]);
     let history =
         cluster.tenure_at(&other_nodes[0], &format!("history {DEMO} --json")).ok().json_lines();
     assert_eq!(history.last().unwrap()["id"], "51abcdef");

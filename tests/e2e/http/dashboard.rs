@@ -42,7 +42,7 @@ fn dashboard_shows_failover_and_works_by_keyboard() {
         line.event == "elected" && line.node == next.id && line.mono_ns > killed_at
     });
     assert_safe!(elected.number("token") > leader.token);
-    browser.wait_for_text("One more failure, and no quorum is left");
+    browser.wait_for_text("One more failure will lose the quorum");
 
     // Navigate by keyboard to the election, then to its first button after the navigation bar.
     browser.press("/");
@@ -62,8 +62,8 @@ fn dashboard_shows_failover_and_works_by_keyboard() {
     };
     tab_to(&mut browser, DEMO);
     browser.press("Enter");
-    browser.wait_for_text("Who led in the last");
-    browser.wait_for_text("Where the time of the latest failovers went");
+    browser.wait_for_text("Leaders in the last");
+    browser.wait_for_text("Timing of recent failovers");
     tab_to(&mut browser, "Pause");
     browser.press("Enter");
     browser.wait_until("document.getElementById('ask').open");
@@ -74,11 +74,11 @@ fn dashboard_shows_failover_and_works_by_keyboard() {
     browser.wait_until(&format!("document.title.endsWith('Tenure {}')", &id[..8]));
     tab_to(&mut browser, "Pause");
     browser.press("Enter");
-    browser.wait_for_text("elects no new leader");
+    browser.wait_for_text("no new leader will be elected");
     assert_eq!(web.get("/v1/elections/demo").ok()["paused"], true);
 
     for (page, text) in
-        [("#/operators", "paused"), ("#/nodes", "Who hears whom"), ("#/", "❚❚ paused")]
+        [("#/operators", "paused"), ("#/nodes", "Peer connectivity"), ("#/", "❚❚ paused")]
     {
         browser.eval(&format!("location.hash = {}", json!(page)));
         browser.wait_for_text(text);
@@ -92,9 +92,9 @@ fn dashboard_shows_failover_and_works_by_keyboard() {
     browser.wait_until("getComputedStyle(document.body).backgroundColor === 'rgb(20, 23, 26)'");
     for (page, text) in [
         ("#/", "❚❚ paused"),
-        ("#/election/demo", "Former leaders"),
-        ("#/nodes", "Who hears whom"),
-        ("#/operators", "What operators did"),
+        ("#/election/demo", "Previous leaders"),
+        ("#/nodes", "Peer connectivity"),
+        ("#/operators", "Operator actions"),
     ] {
         browser.eval(&format!("location.hash = {}", json!(page)));
         browser.wait_for_text(text);
@@ -131,7 +131,7 @@ fn only_problems_are_highlighted() {
     assert_eq!(browser.eval("document.querySelector('tr.quiet').lastChild.innerText"), "–");
 
     cluster.kill(&leader.id);
-    browser.wait_for_text(&format!("{node} does not hear {}. One more failure", leader.id));
+    browser.wait_for_text(&format!("{node} cannot reach {}. One more failure", leader.id));
     browser.wait_for_text(&format!("{} died, and the failover took", leader.id));
     let metrics = web.get("/metrics").text;
     for series in [r#"{reason="died"} 1"#, r#"{reason="resigned"} 0"#] {
@@ -143,11 +143,11 @@ fn only_problems_are_highlighted() {
     let mut dead_nodes = [leader.id.as_str(), third.as_str()];
     dead_nodes.sort_unstable();
     browser
-        .wait_for_text(&format!("No quorum: node {node} does not hear {}.", dead_nodes.join(", ")));
+        .wait_for_text(&format!("No quorum: node {node} cannot reach {}.", dead_nodes.join(", ")));
     browser.wait_for_text("tenure cluster recover --help");
 
     cluster.kill(&node);
-    browser.wait_for_text("The server does not answer.");
+    browser.wait_for_text("The server is not responding.");
     browser.wait_until("document.getElementById('main').className === 'old'");
 }
 
@@ -178,7 +178,7 @@ fn open_page_follows_replacement_cluster() {
     drop(old_cluster);
     browser.wait_for_text("not connected");
     browser.eval("location.hash = '#/election/other'");
-    browser.wait_for_text("Asking");
+    browser.wait_for_text("Loading");
     let requests = browser.eval(COUNT_REQUESTS).as_u64().unwrap();
     assert!(requests < 10, "{requests} requests in one second while the server is down");
     browser.eval("location.hash = '#/election/demo'");

@@ -79,8 +79,7 @@ fn grafana_queries_return_data_and_haproxy_routes_to_leader() {
     assert!(count > 15, "{count}");
     // The dead node is counted although it exports nothing.
     let mut panels = dashboard["panels"].as_array().unwrap().iter();
-    let unreachable_panel =
-        panels.find(|panel| panel["title"] == "Nodes that do not answer").unwrap();
+    let unreachable_panel = panels.find(|panel| panel["title"] == "Nodes down").unwrap();
     let expression =
         unreachable_panel["targets"][0]["expr"].as_str().unwrap().replace("$job", ".*");
     assert_eq!(prometheus.query(&expression)[0]["value"][1], "1", "{expression}");

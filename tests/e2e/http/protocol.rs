@@ -582,10 +582,9 @@ fn agent_retries_unreachable_store_and_exits_on_unsupported_url() {
     let address = free_address();
     let (mut process, web) = agent(&format!("redis://{address}"), dir.path());
     poll_until("the reason", || web.get("/readyz").text.contains(&address).then_some(()));
-    poll_until("a warning", || process.stderr().contains("keeps trying").then_some(()));
+    poll_until("a warning", || process.stderr().contains("store is unavailable").then_some(()));
     assert!(process.is_running());
-    for (url, expected) in [("file:///tmp", "tenure node"), ("mysql://db", "does not name a store")]
-    {
+    for (url, expected) in [("file:///tmp", "tenure node"), ("mysql://db", "invalid store URL")] {
         let mut agent = program();
         let ended = agent.args(["agent", "--http=127.0.0.1:0", "--url", url]).output().unwrap();
         let stderr = String::from_utf8_lossy(&ended.stderr);

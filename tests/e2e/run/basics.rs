@@ -223,7 +223,7 @@ fn command_does_not_start_with_invalid_configuration() {
         (format!("{FAST_TIMINGS} --no-wait --listen {used_address} {touch}"), 125, "--listen"),
         (format!("{FAST_TIMINGS} --id same {touch}"), 125, "another process"),
         (format!("{FAST_TIMINGS} --events-file /no/dir/file {touch}"), 125, "/no/dir/file"),
-        (FAST_TIMINGS.to_owned(), 125, "no command"),
+        (FAST_TIMINGS.to_owned(), 125, "missing command"),
     ] {
         let result = cluster.tenure(&format!("run {DEMO} {args}")).run().expect(code);
         result.assert_error(&[fragment]);

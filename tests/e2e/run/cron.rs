@@ -65,7 +65,7 @@ impl Site {
         command.args(["cron", "crontab", "--url", &self.url]).current_dir(self.dir.path());
         command.args(flags.split_whitespace());
         let replica = Process::start(name, command, &self.dir.path().join(name), &Arc::default());
-        wait_for_log(&replica, "schedules");
+        wait_for_log(&replica, "loaded");
         replica
     }
 
@@ -142,7 +142,7 @@ fn running_job_gets_no_signal_until_a_second_stop_or_its_drain_timeout() {
         site.wait_for_lines("ticks", 1);
         replica.signal(Signal::HUP);
         replica.signal(Signal::TERM);
-        wait_for_log(&replica, "stops once");
+        wait_for_log(&replica, "shutting down");
         sleep(Duration::from_secs(2));
         match action {
             "finish" => site.write("gate", ""),
@@ -171,7 +171,7 @@ fn sighup_reads_a_valid_file_and_keeps_the_jobs_otherwise() {
     let replica = site.start("a");
     site.write("crontab", "@daily true");
     replica.signal(Signal::HUP);
-    wait_for_log(&replica, "previous jobs stay");
+    wait_for_log(&replica, "previous jobs");
     site.wait_for_next_tick();
     site.write("crontab", "WORD='a b'\n# tenure: other\n@every 2s echo $WORD >>other");
     replica.signal(Signal::HUP);
@@ -196,7 +196,7 @@ fn process_1_reaps_orphans_reloads_and_drains() {
     // Regression: with the host's /proc it started, and then every tick failed.
     let mut without_proc = start(&container[..2], "without-proc");
     wait_for_log(&without_proc, "--mount-proc");
-    assert!(without_proc.exit_code() != 0 && !without_proc.stderr().contains("schedules"));
+    assert!(without_proc.exit_code() != 0 && !without_proc.stderr().contains("loaded"));
 
     let mut replica = start(&container, "a");
     site.wait_for_next_tick();
@@ -219,7 +219,7 @@ fn process_1_reaps_orphans_reloads_and_drains() {
     init.signal(Signal::HUP);
     site.wait_for_lines("other", 1);
     init.signal(Signal::TERM);
-    wait_for_log(&replica, "stops once");
+    wait_for_log(&replica, "shutting down");
     site.write("gate", "");
     assert_eq!((replica.exit_code(), site.lines("done").len()), (0, 1));
 }
@@ -240,13 +240,13 @@ fn next_attempt_runs_the_edited_command() {
 fn wrong_url_fails_at_startup_and_later_errors_name_their_job() {
     let site = Site::new(Some("tenure://127.0.0.1:1".into()), "--wait 1s", "@every 3s true");
     assert!(site.tenure("cron crontab --url bogus://x").run().expect(2).err.contains("bogus"));
-    wait_for_log(&site.start("a"), "Z: skipped on this replica: the store did not respond");
+    wait_for_log(&site.start("a"), "Z reason=\"the store is unavailable");
 }
 
 #[test]
 fn new_job_says_that_it_skips_the_past_tick() {
     let site = Site::new(None, "--wait 366d", &format!("@yearly {LOG_TICK}"));
-    wait_for_log(&site.start("a"), "the schedule is new");
+    wait_for_log(&site.start("a"), "before the schedule was added");
     assert!(site.lines("ticks").is_empty());
 }
 
@@ -255,7 +255,7 @@ fn advised_rerun_repeats_the_failed_tick() {
     let site = Site::new(None, "", &format!("0 3 * * * {LOG_TICK}; test -e gate"));
     let failed = site.tenure("cron crontab -q --rerun job 2024-12-24").run().expect(1);
     site.write("gate", "");
-    let advice = failed.err.trim().rsplit_once(" add ").unwrap().1;
+    let advice = failed.err.trim().rsplit_once(" add ").unwrap().1.trim_end_matches('"');
     let _ = site.tenure(&format!("cron crontab {advice}")).ok();
     assert_eq!(site.lines("ticks"), ["2024-12-24T03:00:00.000Z"; 2]);
     site.tenure("cron crontab --rerun job").run().expect(125).assert_error(&["no failed slot"]);

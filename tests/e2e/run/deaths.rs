@@ -87,7 +87,7 @@ fn killed_wrapper_can_restart_while_old_supervisor_exits() {
     first.wait_for_output("runs");
     first.process.send_kill();
     let mut second = start();
-    while !second.process.stderr().contains("is in use, perhaps by a process that is exiting") {
+    while !second.process.stderr().contains("is in use, waiting") {
         assert!(second.process.is_running(), "{}", second.process.stderr());
         std::thread::sleep(std::time::Duration::from_millis(1));
     }
@@ -159,7 +159,11 @@ fn command_is_killed_before_lease_expiry_when_supervisor_is_stopped() {
     // had passed.
     supervisor.wait_for_exit();
     assert_eq!(first.process.exit_code(), 121);
-    assert!(first.process.stderr().contains("did not act in time"), "{}", first.process.stderr());
+    assert!(
+        first.process.stderr().contains("supervisor is unresponsive"),
+        "{}",
+        first.process.stderr()
+    );
     second.process.request_stop(Signal::TERM);
 }
 
@@ -225,10 +229,7 @@ fn wrapper_resumed_after_lease_expiry_reports_surviving_process() {
     first.process.signal(Signal::CONT);
     assert_eq!(first.process.exit_code(), 122);
     let stderr = first.process.stderr();
-    crate::support::command::assert_error(
-        &stderr,
-        &["still alive when the lease expired", "fence"],
-    );
+    crate::support::command::assert_error(&stderr, &["outlived the lease", "fence"]);
     second.process.request_stop(Signal::TERM);
 }
 

@@ -26,15 +26,13 @@ fn run(dir: &Path, args: &str, script: &str) -> CliCommand {
 fn reports_orphans_and_restarts() {
     let dir = tempfile::tempdir().unwrap();
     let result = run(dir.path(), "", "setsid sleep 1000 & sleep 0.3").ok();
-    assert!(result.err.contains("left behind sleep ("), "{result:?}");
-    assert!(!run(dir.path(), "", "sleep 0.1 & wait").ok().err.contains("left behind"));
+    assert!(result.err.contains("processes=\"sleep ("), "{result:?}");
+    assert!(!run(dir.path(), "", "sleep 0.1 & wait").ok().err.contains("leftover"));
     let args = "--on-exit restart --backoff 1ms..1ms --max-restarts 5";
     let result = run(dir.path(), args, "exit 3").run().expect(3);
     let reported: Vec<_> = [1, 2, 3, 4, 5]
         .into_iter()
-        .filter(|number| {
-            result.err.contains(&format!("code 3: starts it again in 1.0 ms (restart {number})"))
-        })
+        .filter(|number| result.err.contains(&format!("code=3 delay=1ms restarts={number}\n")))
         .collect();
     assert_eq!(reported, [1, 2, 4], "restart messages are rate-limited: {result:?}");
 }
@@ -105,7 +103,7 @@ fn no_wait_exits_when_leader_has_same_id() {
         let args = format!("lock {election} -n --ttl 20s -- true");
         let duplicate = tenure(&args).url(&url).env("POD_NAME", "web-0");
         let duplicate = duplicate.run().expect(124);
-        assert!(duplicate.err.contains("another process called web-0 leads"), "{duplicate:?}");
+        assert!(duplicate.err.contains("another process with id web-0"), "{duplicate:?}");
         first.process.request_stop(Signal::TERM);
     }
     // A nested command does not use the id that it inherits from the outer wrapper.
@@ -271,9 +269,10 @@ fn wrapper_waits_for_store_that_starts_later() {
     assert_eq!(code, 0, "{stderr}");
     // Neither message mentions another leader, and both say how long the wait may take.
     for printed in [stderr, campaign_message] {
-        let phrases = ["waits until it may lead", "longest="];
+        let phrases = ["waiting for leadership", "longest="];
         assert!(
-            phrases.iter().all(|phrase| printed.contains(phrase)) && !printed.contains("else"),
+            phrases.iter().all(|phrase| printed.contains(phrase))
+                && !printed.contains("observed leader"),
             "{printed}"
         );
     }

@@ -73,11 +73,11 @@ fn stale_standby_is_passed_over(dir: &Path, url_flag: &str) {
     let unaware = replicas.start_in_sync("b", "--check-interval 1h --on-promote false", "standby");
     let aware = replicas.start_in_sync("c", "--check-interval 500ms", "standby");
     ["a", "b", "c"].into_iter().for_each(|id| replicas.set_in_sync(id, false));
-    assert!(aware.wait_for("refused").text("reason").contains("does not contend"));
+    assert!(aware.wait_for("refused").text("reason").contains("--eligible-check failed"));
     assert_eq!(count(&leader, "demoting"), 0, "the check never stops a leader");
     leader.process.request_stop(Signal::TERM);
     leader.process.wait();
-    assert!(unaware.wait_for("refused").text("reason").contains("passes the election on"));
+    assert!(unaware.wait_for("refused").text("reason").contains("releasing leadership"));
     replicas.set_in_sync("c", true);
     aware.wait_for("child_started");
     for event in ["elected", "hook_ended", "stepping_aside"] {
@@ -107,7 +107,7 @@ fn check_that_hangs_after_the_grant_takes_no_slot() {
     let replicas = Replicas::new(dir.path(), "--once-per v1 --check-interval 1s");
     replicas.write_script("check", "test $TENURE_ID = b || mkdir asked || exec sleep 600");
     let mut hung = replicas.start("a", "", SLEEPER);
-    assert!(hung.wait_for("refused").text("reason").contains("passes the election on"));
+    assert!(hung.wait_for("refused").text("reason").contains("releasing leadership"));
     let mut healthy = replicas.start("b", "", "echo attempt $TENURE_ATTEMPT");
     healthy.wait_for_output("attempt 1");
     assert_eq!(healthy.process.exit_code(), 0);
@@ -151,7 +151,7 @@ fn command_is_restarted_only_while_eligible() {
     let standby = replicas.start_in_sync("b", "", "standby");
     fs::write(dir.path().join("go"), "").unwrap();
     standby.wait_for("child_started");
-    assert!(leader.wait_for("refused").text("reason").contains("passes the election on"));
+    assert!(leader.wait_for("refused").text("reason").contains("releasing leadership"));
     assert_eq!(leader.wait_for("hook_ended").text("hook"), "demote");
     assert_eq!(count(&leader, "child_started"), 2);
     [leader, standby].iter().for_each(|it| _ = it.process.request_stop(Signal::TERM));

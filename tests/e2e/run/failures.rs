@@ -172,7 +172,10 @@ fn three_instances_hang_in_turn_and_then_one_works_and_two_wait() {
         status["work"]["state"] == "running" && status["waiting"][1].is_object()
     });
     let check = cluster.tenure(&format!("check {DEMO}")).run().expect(1);
-    assert!(check.out.contains("repeated failures, health check failed on w3"), "{check:?}");
+    assert!(
+        check.out.contains("repeated failures, last failure: health check failed on w3"),
+        "{check:?}"
+    );
     detector.assert_no_overlap();
 }
 
@@ -191,7 +194,7 @@ fn broken_instance_returns_without_its_priority_and_stays_visible() {
         standby["id"] == "broken" && standby["priority"] == 0
     });
     let check = cluster.tenure(&format!("check {DEMO}")).run().expect(1);
-    assert!(check.out.contains("failed with code 3 on broken"), "{check:?}");
+    assert!(check.out.contains("exited with code 3 on broken"), "{check:?}");
     for port in [healthy_port, broken_port].map(HttpClient) {
         let series = format!("tenure_service_failing{{election=\"{DEMO}\"}} 1");
         eventually("the metric is set", || port.get("/metrics").text.contains(&series));
@@ -212,7 +215,7 @@ fn first_restart_is_immediate_unless_backoff_is_given() {
 #[test]
 fn lease_that_ends_just_before_exec_counts_as_lost() {
     // The deadline is one nanosecond after boot.
-    let launch = format!("__launch -1 {} 1 - - 0 /bin/true true", std::process::id());
+    let launch = format!("__launch -1 {} 1 - - 0 - /bin/true true", std::process::id());
     tenure(&launch).run().expect(120).assert_error(&["too late"]);
 }
 

@@ -57,7 +57,7 @@ fn advised_rerun_repeats_the_failed_slot_and_nothing_else() {
     let cluster = ClusterSpec::new(1).without_candidates().start();
     for url in [cluster.url(), file_url(cluster.path())] {
         let failed = job(&url, "--once-per v2 --expect-every 1h -q", "exit 3").expect(3);
-        let advice = failed.err.trim().rsplit_once(" add ").unwrap().1;
+        let advice = failed.err.trim().rsplit_once(" add ").unwrap().1.trim_end_matches('"');
         let next =
             |flags: &str| job(&url, &format!("--once-per v3 --attempts 2 {flags}"), PRINT_SLOT);
         assert_eq!(next("--rerun v1").expect(0).out, "v1\n");

@@ -37,7 +37,7 @@ fn later_versions_run_and_earlier_versions_report_being_skipped() {
     assert!(skipped.err.contains("v1.11.0") && skipped.err.contains("--rerun"), "{skipped:?}");
     // Regression: the message said that the later slot runs again.
     let again = slot("v1.9.5 --again").expect(0);
-    assert!(again.out == "v1.9.5\n" && again.err.contains("runs slot v1.9.5"), "{again:?}");
+    assert!(again.out == "v1.9.5\n" && again.err.contains("slot=v1.9.5"), "{again:?}");
     // The slot file format of the previous version.
     std::fs::write(dir.path().join("elections/job.slot"), "7 2026-12-17\n").unwrap();
     assert_safe!(slot("2026-12-17").expect(0).out.is_empty(), "the slot ran twice");
@@ -84,7 +84,7 @@ fn command_that_never_started_does_not_consume_slot() {
     make_executable(&hook);
     let args = format!("--once-per 2026-12-17 --on-promote {}", hook.display());
     let failed = run(dir.path(), &args).arg("--").arg(&script).run().expect(127);
-    assert!(failed.err.contains("2026-12-17 is free again"), "{failed:?}");
+    assert!(failed.err.contains("released slot"), "{failed:?}");
     // A failing hook has the same effect.
     std::fs::write(&script, "#!/bin/sh\necho ran\n").unwrap();
     make_executable(&script);
@@ -107,7 +107,10 @@ fn slot_is_not_reported_done_if_tenure_was_lost_before_start() {
     assert_eq!(first.process.exit_code(), 120);
     assert!(first.events().iter().all(|line| line.event != "child_started"));
     let stderr = first.process.stderr();
-    assert!(stderr.contains("by this same instance") && stderr.contains("--rerun"), "{stderr}");
+    assert!(
+        stderr.contains("this instance lost leadership") && stderr.contains("--rerun"),
+        "{stderr}"
+    );
 }
 
 /// Regression: the wrapper said that leadership was lost before the command had ended, and that

@@ -210,10 +210,10 @@ fn watchdog_is_pinged_as_leader_and_as_standby() {
     let log = cluster.path().join("w2.log");
     let mut standby = Process::start("w2", command, &log, &cluster.journal);
     let expect_two_pings = || (0..2).for_each(|_| while manager.recv() != "WATCHDOG=1" {});
-    while !manager.recv().contains("waits to lead") {}
+    while !manager.recv().contains("waiting for leadership") {}
     expect_two_pings();
     leader.process.request_stop(Signal::TERM);
-    while !manager.recv().contains("STATUS=leads") {}
+    while !manager.recv().contains("STATUS=leader") {}
     expect_two_pings();
     standby.request_stop(Signal::TERM);
     assert_eq!(standby.exit_code(), 143);
@@ -300,7 +300,7 @@ fn preempt_does_not_undo_an_operators_action() {
     for (count, action) in actions.into_iter().enumerate() {
         run(action);
         crate::stores::kubernetes::poll_condition("the notice", || {
-            best.process.stderr().matches("--preempt leaves it there").count() > count
+            best.process.stderr().matches("not preempting").count() > count
         });
         assert_eq!(run("leader NAME -q").out.trim(), "spare", "{action}");
         let from = cluster.journal.position();
@@ -433,13 +433,13 @@ fn unresponsive_store_is_not_reported_as_another_leader() {
         cluster.tenure(&args).run()
     };
     let result = lock(&cluster, "-n").expect(0);
-    assert!(result.err.contains("w1 leads") && result.out.is_empty(), "{result:?}");
+    assert!(result.err.contains("the leader is w1") && result.out.is_empty(), "{result:?}");
     cluster.kill("n1");
     cluster.kill("n2");
     for args in ["-n", "--wait 2s"] {
         let result = lock(&cluster, args).expect(123);
         assert_eq!(result.out, "");
-        result.assert_error(&["not known", "majority"]);
+        result.assert_error(&["is unknown", "majority"]);
     }
     assert_eq!(leader.process.exit_code(), 120);
 }

@@ -250,7 +250,7 @@ fn new_count_waits_for_the_commands_of_a_killed_instance() {
     wait_for_starts(&cluster.journal, &old, 3);
     let status = cluster.tenure(&format!("status {DEMO}")).ok().out;
     assert!(
-        status.contains("3 of 3 partitions led") && status.contains("/2   led by old"),
+        status.contains("3 of 3 partitions have a leader") && status.contains("/2   led by old"),
         "{status}"
     );
     let slow = cluster

@@ -169,7 +169,7 @@ fn constant_slot_name_warns_even_when_quiet() {
     for (name, is_reported) in [("init", true), ("v1", false)] {
         let start = || job(&url, &format!("-q --once-per {name}"), "true").expect(0).err;
         assert_eq!(start(), "");
-        assert_eq!(start().contains("will not run again"), is_reported, "{name}");
+        assert_eq!(start().contains("never changes"), is_reported, "{name}");
     }
 }
 

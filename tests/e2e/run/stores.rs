@@ -57,18 +57,18 @@ fn without_url_messages_state_scope_of_election() {
     let first = Wrapper::spawn(dir.path(), &journal, "w1", DEMO, FAST_TIMINGS, SLEEPER);
     first.wait_for_output("runs");
     let scope_note = "(among this user's processes on this machine)";
-    assert!(first.process.stderr().contains(scope_note), "{}", first.process.stderr());
+    assert!(first.process.stderr().contains("scope=\"this user's"), "{}", first.process.stderr());
     let second = local_tenure(&format!("lock {DEMO} -n {FAST_TIMINGS} -- true")).run().expect(124);
     // The message appears once and names the leader.
-    let expected = format!("tenure: {DEMO}: not elected, nothing ran: w1 leads {scope_note}\n");
-    assert_eq!(second.err, expected, "{second:?}");
+    let expected = format!("the leader is w1 {scope_note} election={DEMO}\n");
+    assert!(second.err.lines().count() == 1 && second.err.ends_with(&expected), "{second:?}");
     let leader = local_tenure(&format!("leader {DEMO}")).ok();
     assert!(leader.out.starts_with("w1 ") && leader.err.contains("on this machine"), "{leader:?}");
     let all = local_tenure("ls").ok();
     assert!(all.out.contains("w1") && all.err.contains("state/tenure/elections"), "{all:?}");
     local_tenure("resign demo").run().expect(3).assert_error(&[
-        "demo is led in files",
-        "by w1",
+        "demo uses local files",
+        "leader is w1",
         "SIGTERM",
     ]);
     local_tenure("resign other")
@@ -152,7 +152,7 @@ fn embedded_node_that_fails_to_start_does_not_warn_of_lost_vote() {
     let args = format!("run {DEMO} --peers {peers} --node-id a --data-dir {}", data.display());
     let refused = tenure(&format!("{args} -- true")).run().expect(125);
     refused.assert_error(&["cannot start", "belongs to cluster"]);
-    assert!(!refused.err.contains("had one of"), "{refused:?}");
+    assert!(!refused.err.contains("stopping one of"), "{refused:?}");
 }
 
 /// Regression: two routine handovers made two of three voters exit, which took down the third.
@@ -261,7 +261,7 @@ fn wrapper_notifies_service_manager() {
         received.push('\n');
     }
     assert!(received.starts_with("READY=1\n"), "{received}");
-    assert!(received.contains(&format!("STATUS=leads {DEMO}")), "{received}");
+    assert!(received.contains(&format!("STATUS=leader of {DEMO}")), "{received}");
 }
 
 /// Regression: `systemctl start` succeeded, and the service then failed again and again.

@@ -78,7 +78,10 @@ fn ctrl_c_stops_a_service_instead_of_restarting_it() {
     };
     for (trap, expected) in [("", 130), (r#"trap "exit 0" INT;"#, 0)] {
         let (code, transcript) = run_on_terminal(&service(trap), &[("up", "\u{3}")]);
-        assert!(code == Some(expected) && transcript.contains("resigns"), "{code:?} {transcript}");
+        assert!(
+            code == Some(expected) && transcript.contains("releasing leadership"),
+            "{code:?} {transcript}"
+        );
     }
     // A second Ctrl-C ends a drain.
     let draining = service(&format!(r#"trap "sleep 1; {wait_for_watcher}; echo draining" INT;"#));
@@ -102,7 +105,7 @@ fn ctrl_c_stops_the_calling_script_unless_the_command_handles_it() {
     for shell in ["sh", "bash"] {
         for (line, prompt, goes_on) in [
             (format!("{lock} sh -c '{up}; {forever}'"), Some("up"), false),
-            (behind_holder.clone(), Some("waits"), false),
+            (behind_holder.clone(), Some("waiting for leadership"), false),
             (format!("{lock} sh -c 'trap \"exit 0\" INT; {up}; {forever}'"), Some("up"), true),
             (format!("{lock} sh -c 'kill -INT $$'"), None, true),
         ] {

@@ -83,7 +83,7 @@ pub(super) fn assert_verdicts(url: &str, dir: &Path) {
     lost.process.signal(Signal::STOP);
     supervisor.signal(Signal::KILL);
     lost.process.kill();
-    wait_for_verdict(url, "web", "CRITICAL", "nobody leads web");
+    wait_for_verdict(url, "web", "CRITICAL", "web has no leader");
     assert_eq!(work("web")["state"], "stopped");
 
     // The latest use of a name counts.
@@ -97,7 +97,7 @@ pub(super) fn assert_verdicts(url: &str, dir: &Path) {
     wait_for_verdict(url, "orders", "CRITICAL: 1 of 2 partitions", "last exit with code 3");
     wait_for_verdict(url, "orders/0", "OK", "restarts");
     stop(partitioned);
-    wait_for_verdict(url, "orders", "CRITICAL", "nobody leads orders");
+    wait_for_verdict(url, "orders", "CRITICAL", "orders has no leader");
     assert!(tenure("ls orders/0").url(url).ok().out.contains("stopped"));
 }
 

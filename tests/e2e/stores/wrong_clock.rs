@@ -30,7 +30,7 @@ fn assert_advice_unblocks_cron(url: &str) {
     cron.args(["cron", "crontab", "--url", url]).current_dir(dir.path());
     let cron = Process::start("cron", cron, &dir.path().join("log"), &Arc::default());
     let advice = poll_until("the advice", || {
-        Some(cron.stderr().split_once("on the same store: ")?.1.split_once('\n')?.0.to_owned())
+        Some(cron.stderr().split_once("on the same store: ")?.1.split_once('"')?.0.to_owned())
     });
     let explanation = Vec::from_iter(tenure("explain slot").ok().out.split_whitespace()).join(" ");
     assert!(explanation.contains(&advice.replace("poll", "JOB")), "{explanation}");

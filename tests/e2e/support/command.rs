@@ -190,6 +190,15 @@ impl CliOutput {
 /// lines may precede it.
 #[track_caller]
 pub(crate) fn assert_error(text: &str, fragments: &[&str]) {
+    // A command that has begun its work logs the three parts on one line.
+    let unfold = |line: &str| match line.split_once("Z ERROR ").filter(|_| line.contains(" (why: "))
+    {
+        Some((_, error)) => format!("error: {error}\n")
+            .replace(" (why: ", "\n  why: ")
+            .replace("; next: ", "\n  next: "),
+        None => format!("{line}\n"),
+    };
+    let text: &str = &text.lines().map(unfold).collect::<String>();
     let parts = ["error: ", "  why: ", "  next: "];
     for part in parts {
         let count = text.lines().filter(|line| line.starts_with(part)).count();

@@ -500,9 +500,9 @@ fn invalid_address_config_is_rejected_before_campaigning() {
         process.stderr()
     };
     let missing = stderr_of("10.77.0.9/24@eth9");
-    assert!(missing.contains("no network device eth9"), "{missing}");
+    assert!(missing.contains("device eth9 not found"), "{missing}");
     // The host's own permanent address stands in for one left by keepalived or static
     // configuration.
     let already_assigned = stderr_of("10.77.0.11/24@eth0");
-    assert!(already_assigned.contains("has 10.77.0.11 already"), "{already_assigned}");
+    assert!(already_assigned.contains("already has 10.77.0.11"), "{already_assigned}");
 }

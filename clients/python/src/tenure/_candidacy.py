@@ -148,7 +148,7 @@ class Candidacy:
             query["port"] = self._port_id
         verb = "record the result and release" if "result" in query else "release"
         action = f"{verb} {self._config.election}"
-        log.warning("could not %s: %s. Retrying until its lease is over", action, failure)
+        log.warning("could not %s: %s. Retrying until its lease expires", action, failure)
         path = self._path + query_string(query)
         retries = submit(deliver(self._selector.from_next(), "DELETE", path, self.ttl, action))
         await asyncio.wait([asyncio.wrap_future(retries)], timeout=MAX_RETRY_WAIT)

@@ -267,7 +267,7 @@ class Connection:
         except ConnectionRefusedError:
             raise Unavailable(f"{self._port} refused the connection") from None
         except OSError as error:
-            raise Unavailable(f"{self._port}: {str(error) or 'the connection broke'}") from None
+            raise Unavailable(f"{self._port}: {str(error) or 'connection lost'}") from None
         except EOFError:
             raise Unavailable(f"{self._port} closed the connection") from None
         except (ValueError, asyncio.LimitOverrunError):
@@ -325,5 +325,5 @@ def _tls_error(port: HttpPort, error: ssl.SSLError) -> Error:
             "TENURE_HTTP_CERT and TENURE_HTTP_KEY"
         )
     if reason == "WRONG_VERSION_NUMBER":
-        return TlsError(f"{port} does not speak TLS; use http://, or start it with --http-certs")
+        return TlsError(f"{port} does not use TLS; use http://, or start it with --http-certs")
     return Unavailable(f"{port}: {error}")

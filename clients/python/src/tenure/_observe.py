@@ -75,7 +75,7 @@ async def _leader(election: str, ports: Ports) -> Leader | None:
             ):
                 raise
             failures.append(str(error))
-    raise Unavailable(f"it is not known who leads {election}: {'; '.join(failures)}")
+    raise Unavailable(f"the leader of {election} is unknown: {'; '.join(failures)}")
 
 
 async def _get_leader(port: Port, election: str) -> Leader | None:

@@ -105,7 +105,7 @@ class Runner:
         if self.has_ended() or offer is None or offer._lease.taken:
             return None
         offer._lease.taken = True
-        log.info("leading %s with token %d", self.config.election, offer.token)
+        log.info("acquired leadership of %s with token %d", self.config.election, offer.token)
         if self.stopped or not offer.check():
             self.give_back(offer)
             return None
@@ -170,7 +170,7 @@ class Runner:
             raise failure
         if clock() >= self._give_up and self._selector.tried_enough:
             raise Unavailable(
-                f"cannot tell whose turn it is in {config.election}: {failure}; "
+                f"cannot determine the leader of {config.election}: {failure}; "
                 "check that a port is running and can reach its store"
             )
         if candidacy.put_sent and code not in REJECTED and not is_access_error(failure):

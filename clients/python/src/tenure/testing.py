@@ -136,7 +136,7 @@ class _Election:
 
     async def enter(self, stream: _Stream) -> None:
         if self.candidate(stream.id):
-            what = f"{stream.id} contends for {self.name} already; give each campaign its own id"
+            what = f"{stream.id} is already a candidate of {self.name}; use a unique id"
             raise Refused(what, "duplicate")
         slot = stream.query.get("slot")
         give_up = clock() + int(stream.query.get("wait_ms", 0)) / 1000

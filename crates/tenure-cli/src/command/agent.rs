@@ -72,7 +72,7 @@ pub(crate) async fn run(mut args: AgentArgs, global: &GlobalArgs, output: Output
     args.web.http.get_or_insert_with(|| String::from(DEFAULT_HTTP_ADDR));
     let server = args.web.bind()?;
     let url = server.url().unwrap_or_default();
-    let shutdown = server.shutdown_handle();
+    let (shutdown, outages) = (server.shutdown_handle(), server.log_outages());
     let store_access = web::store_access(target.clone());
     let held_tenures = Leads::default();
     web::serve(
@@ -87,7 +87,7 @@ pub(crate) async fn run(mut args: AgentArgs, global: &GlobalArgs, output: Output
     if output.json {
         output.data(&json!({ "event": "agent_started", "http": url }).to_string())?;
     } else {
-        output.info(&format!("the agent listens on {url}"));
+        tracing::info!(http = url, "listening");
     }
     if let Target::Store(url) = &target {
         StoreProfile::of(url).grace_period_note.inspect(|notice| output.info(notice));
@@ -97,16 +97,16 @@ pub(crate) async fn run(mut args: AgentArgs, global: &GlobalArgs, output: Output
         // An unavailable store may come back, but a refusal needs an operator.
         match target.connect(store::elector_builder(global).only_looks(true)).await {
             Ok(elector) => elector.close(),
-            Err(failure) if failure.exit == Exit::Unavailable => {
-                tracing::warn!("{}: {}; the agent keeps trying", failure.message, failure.reason);
-            }
+            Err(failure) if failure.exit == Exit::Unavailable => {}
             Err(failure) => return Err(failure),
         }
         std::future::pending().await
     };
     tokio::select! {
         outcome = serve => outcome,
-        _ = signals.recv() => {
+        never = outages => match never {},
+        reason = signals.recv() => {
+            tracing::info!(reason, "shutting down");
             let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, shutdown.withdraw_waiting()).await;
             Ok(Exit::Success)
         }

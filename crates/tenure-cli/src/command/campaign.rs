@@ -8,13 +8,15 @@ use std::{
 };
 
 use clap::{Args, ValueEnum};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::Serialize;
 use tenure::{Campaign, Elector, Error, EventKind, Leadership};
 use tenure_command::{
     args,
-    error::{CliResult, Exit},
+    error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     help::{client_exits, epilogue},
+    log::{self, EVENTS_TARGET as TARGET},
     name::random_id,
     output::{Output, json, queue, time},
     realtime,
@@ -29,11 +31,9 @@ use tenure_core::{
     ledger::Refusal,
     timing::{Drift, adaptive::TtlRange},
 };
-use tenure_quorum::{
-    clock,
-    wire::{ClientRequest, Reply},
-};
+use tenure_quorum::wire::{ClientRequest, Reply};
 use tenure_serve::http::{Leads, StoreAccess};
+use tracing::{info, warn};
 
 use self::health::HealthArgs;
 use super::StopSignals;
@@ -68,7 +68,7 @@ const CONNECT_RETRY_DELAY: Duration = Duration::from_secs(1);
         (Exit::Negative, "it lost leadership, with --on-lost exit"),
         (Exit::Conflict, "another live process contends under that id"),
         (Exit::Denied, "banned by an operator, with --on-lost exit"),
-        (Exit::Interrupted, "stopped by ctrl-C, after resigning"),
+        (Exit::Interrupted, "stopped by Ctrl-C, after resigning"),
     ]),
 ))]
 pub(crate) struct CampaignArgs {
@@ -170,6 +170,7 @@ pub(crate) async fn run(mut args: CampaignArgs, global: &GlobalArgs, output: Out
         Some(id) => id,
         None => random_id(std::process::id())?,
     };
+    log::set_context(&[("election", args.election.as_str()), ("id", id.as_str())]);
     let mut elector =
         store::candidate_builder().drift(args.drift).timeout(global.request_timeout());
     if let Some(lease) = args.ttl {
@@ -201,7 +202,7 @@ pub(crate) async fn run(mut args: CampaignArgs, global: &GlobalArgs, output: Out
                 // A sidecar that exits is restarted with a backoff of up to five minutes.
                 Err(failure) if is_sidecar && failure.exit == Exit::Unavailable => {
                     if !std::mem::replace(&mut is_reported, true) {
-                        output.info(&format!("waiting for the API server: {}", failure.reason));
+                        warn!(reason = failure.reason, "waiting for the API server");
                     }
                     tokio::time::sleep(CONNECT_RETRY_DELAY).await;
                 }
@@ -273,53 +274,49 @@ impl CampaignRunner {
             }
             _ => {}
         }
-        let line = if self.output.json {
-            let common = CommonFields {
-                when: time::LineTimestamp::now(),
-                election: &self.args.election,
-                id: &self.id,
-            };
-            json::line(event, &common)
-        } else {
-            self.format_event(event)
-        };
-        self.has_handed_over.set(matches!(event, Event::Handover { .. }));
-        self.output.data(&line)
+        if self.output.json {
+            let when = time::LineTimestamp::now();
+            let common = CommonFields { when, election: &self.args.election, id: &self.id };
+            return self.output.data(&json::line(event, &common));
+        }
+        self.log(event);
+        // The log ignores a closed pipe, but `tenure campaign | head` must end.
+        let stdout = std::io::stdout();
+        let errors = poll(&mut [PollFd::new(&stdout, PollFlags::ERR)], Some(&Timespec::default()));
+        if errors == Ok(1) { Err(Failure::broken_pipe()) } else { Ok(()) }
     }
 
-    fn format_event(&self, event: &Event) -> String {
-        let timestamp = time::rfc3339(clock::wall_time());
-        let clock = time::time_of_day(&timestamp);
-        let styler = self.output.styler();
-        let message = match event {
-            Event::Campaigning => {
-                format!("{} contends for {}", self.id, styler.strong(&self.args.election))
-            }
+    fn log(&self, event: &Event) {
+        let has_handed_over = self.has_handed_over.replace(matches!(event, Event::Handover { .. }));
+        match event {
+            Event::Campaigning => info!(target: TARGET, "joining election"),
             Event::Unanswered { reason } => {
-                styler.warning(format!("waits for a response from the store: {reason}"))
+                warn!(target: TARGET, reason, "store is unavailable, retrying");
             }
-            Event::Waiting { position, .. } if self.has_queue => {
-                format!("waits, number {position} in the queue")
+            Event::Waiting { position, rival } => {
+                let position = self.has_queue.then_some(position);
+                let note = has_handed_over.then_some(store::HANDOVER_NOTE).or(self.blackout_reason);
+                let note = note.filter(|_| !self.has_queue && !rival);
+                info!(target: TARGET, position, note, "waiting for leadership");
             }
-            Event::Waiting { rival: true, .. } => String::from("waits, somebody else leads"),
-            Event::Waiting { .. } if self.has_handed_over.get() => {
-                store::waiting_message(Some(store::HANDOVER_NOTE))
+            Event::Elected { token } => {
+                info!(target: TARGET, token = token.get(), "acquired leadership");
             }
-            Event::Waiting { .. } => store::waiting_message(self.blackout_reason),
-            Event::Elected { token } => styler.good(format!("leads with token {token}")),
-            Event::Retimed { ttl_ms, .. } => {
-                let ttl = Duration::from_millis(*ttl_ms);
-                styler.dim(format!("the lease is {} now", time::span(ttl)))
+            Event::Retimed { ttl_ms, .. } => info!(target: TARGET, ttl_ms, "lease TTL changed"),
+            Event::Handover { token } => {
+                info!(target: TARGET, token = token.get(), "handed over leadership");
             }
-            Event::Handover { token } => format!("handed over (token {token}), waits again"),
-            Event::Lost { token, reason } => styler.bad(format!("lost token {token} ({reason})")),
-            Event::Resigned { token } => format!("resigned (token {token})"),
-            Event::Refused { reason } => styler.warning(format!("refused for now: {reason}")),
+            Event::Lost { token, reason } => {
+                warn!(target: TARGET, token = token.get(), reason, "lost leadership");
+            }
+            Event::Resigned { token } => {
+                info!(target: TARGET, token = token.get(), "released leadership");
+            }
+            Event::Refused { reason } => warn!(target: TARGET, reason, "cannot campaign yet"),
             Event::CheckFailed { reason, .. } => {
-                styler.warning(format!("does not contend until the health check passes: {reason}"))
+                warn!(target: TARGET, reason, "health check failed, leaving the election");
             }
-        };
-        format!("{}  {message}", styler.dim(clock))
+        }
     }
 
     async fn contend(&self, elector: &Elector, signals: &mut StopSignals) -> CliResult {
@@ -446,6 +443,9 @@ impl CampaignRunner {
     /// responds again.
     async fn report_outages(&self, elector: &Elector, position: u32) -> CliResult<()> {
         if elector.client().is_some() {
+            if !self.output.json {
+                store::log_outages(elector.clone(), self.args.election.to_string()).await;
+            }
             return Ok(());
         }
         let mut events = elector.events();
@@ -453,6 +453,7 @@ impl CampaignRunner {
             match event.kind {
                 EventKind::Unanswered { why } => self.emit(&Event::Unanswered { reason: why })?,
                 EventKind::Answered => {
+                    info!("store is available again");
                     let has_other_leader =
                         !self.has_queue && has_leader(elector, &self.args.election).await;
                     self.emit(&Event::Waiting { position, rival: has_other_leader })?;

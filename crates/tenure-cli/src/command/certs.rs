@@ -47,7 +47,7 @@ const DEFAULT_DIR: &str = "certs";
     &[
         (Exit::Success, "done"),
         (Exit::Usage, "invalid command line"),
-        (Exit::Conflict, "certificates exist already: --renew replaces them"),
+        (Exit::Conflict, "certificates already exist: --renew replaces them"),
         (Exit::Denied, "no permission for the directory"),
     ],
 ))]
@@ -67,7 +67,7 @@ enum CertsCommand {
             ("tenure certs init", "ca.crt and ca.key in ./certs"),
             ("tenure certs init --renew", "another CA, beside the old one"),
         ],
-        &[(Exit::Success, "made"), (Exit::Conflict, "a CA exists already: --renew adds another")],
+        &[(Exit::Success, "made"), (Exit::Conflict, "a CA already exists: --renew adds another")],
     ))]
     Init {
         /// Directory for the CA
@@ -89,7 +89,7 @@ enum CertsCommand {
         ],
         &[
             (Exit::Success, "issued"),
-            (Exit::Conflict, "a certificate exists already: --renew replaces it"),
+            (Exit::Conflict, "a certificate already exists: --renew replaces it"),
             (Exit::NotFound, "there is no CA in that directory"),
         ],
     ))]
@@ -164,7 +164,7 @@ fn init(dir: &Path, now: WallTime, validity: Duration, renew: bool, output: Outp
     if !renew && (certificate.exists() || key.exists()) {
         return Err(Failure::new(
             Exit::Conflict,
-            format!("there is a CA in {} already", dir.display()),
+            format!("a CA already exists in {}", dir.display()),
             "replacing it would invalidate its certificates",
             "tenure certs issue NAME issues from it; --renew puts another one beside it",
         ));
@@ -242,7 +242,7 @@ fn issue(
         if !renew && dir.join("tls.crt").exists() {
             return Err(Failure::new(
                 Exit::Conflict,
-                format!("there is a certificate in {} already", dir.display()),
+                format!("a certificate already exists in {}", dir.display()),
                 "it may be in use",
                 "--renew replaces it and its key",
             ));
@@ -282,7 +282,7 @@ fn cert_dir(dir: &Path, bearer: &CertIdentity) -> CliResult<PathBuf> {
         return Err(Failure::usage(
             format!("{name} cannot be the name of a directory here"),
             "it would be hidden, or collide with the CA's files",
-            "give another name",
+            "use another name",
         ));
     }
     Ok(dir.join(name.replace('/', "_")))
@@ -291,7 +291,7 @@ fn cert_dir(dir: &Path, bearer: &CertIdentity) -> CliResult<PathBuf> {
 fn generation_failure(error: &dyn std::fmt::Display) -> Failure {
     Failure::new(
         Exit::Internal,
-        "cannot make the certificate",
+        "cannot create the certificate",
         error,
         "check that ca.key belongs to this CA",
     )
@@ -300,7 +300,7 @@ fn generation_failure(error: &dyn std::fmt::Display) -> Failure {
 fn invalid_ca(error: &dyn std::fmt::Display) -> Failure {
     Failure::new(
         Exit::Internal,
-        "this CA cannot be used",
+        "cannot use this CA",
         error,
         "if another tool made the CA, issue with that tool: Tenure needs only the alternative \
          name URI:tenure:node:NAME or URI:tenure:client:NAME",

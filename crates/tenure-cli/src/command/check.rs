@@ -50,7 +50,7 @@ const EXITS: [(&str, &str); 4] = [
         ("tenure check billing", "OK: billing is led by b, token 42, for 3m 12s"),
         ("tenure check billing mailer --standbys 1", "warn if there is no standby"),
         ("tenure check billing --changes 3 --within 15m", "warn when leaders change too often"),
-        ("tenure check", "OK: 5 of 5 voters are heard, 2 more may fail"),
+        ("tenure check", "OK: 5 of 5 voters are reachable, 2 more may fail"),
     ],
     &EXITS,
 ))]
@@ -321,17 +321,17 @@ fn evaluate_leadership(info: &ElectionInfo<'_>, args: &CheckArgs, now: WallTime)
         && !info.work.is_some_and(WorkView::is_intermittent);
     let (state, text) = match &sighting.view {
         View::Unknown => {
-            let reason = sighting.reason.as_deref().unwrap_or("no quorum answers");
-            (CheckState::Unknown, format!("who leads {election} is not known: {reason}"))
+            let reason = sighting.reason.as_deref().unwrap_or("no response from a quorum");
+            (CheckState::Unknown, format!("leader of {election} is unknown: {reason}"))
         }
         View::Vacant if paused && is_awaited => {
-            let advice = format!("its candidates wait for tenure resume {election}");
+            let advice = format!("run tenure resume {election}");
             (CheckState::Warning, format!("{election} is paused and has lost its leader: {advice}"))
         }
         View::Vacant if paused => {
-            (CheckState::Ok, format!("nobody leads {election}, and it is paused"))
+            (CheckState::Ok, format!("{election} has no leader, and is paused"))
         }
-        View::Vacant => (CheckState::Critical, format!("nobody leads {election}")),
+        View::Vacant => (CheckState::Critical, format!("{election} has no leader")),
         View::Led(leader) => {
             let mut text = format!(
                 "{election} is led by {}, token {}, for {}",
@@ -344,12 +344,12 @@ fn evaluate_leadership(info: &ElectionInfo<'_>, args: &CheckArgs, now: WallTime)
             let mut warnings = Vec::new();
             warnings.extend(paused.then(|| String::from("it is paused")));
             warnings.extend(args.standbys.and_then(too_few).map(|waiting| match waiting {
-                0 => String::from("no successor waits"),
-                _ => format!("only {waiting} wait to succeed"),
+                0 => String::from("no standby"),
+                _ => format!("too few standbys: {waiting}"),
             }));
             warnings.extend(
                 args.changes.and_then(too_many).map(|ended| {
-                    format!("{ended} tenures ended within {}", time::span(args.within))
+                    format!("{ended} leader changes within {}", time::span(args.within))
                 }),
             );
             for warning in &warnings {
@@ -420,9 +420,9 @@ fn evaluate_quorum(view: &ClusterView) -> CheckResult {
     let mut perf_data = vec![(String::from("voters"), voters as u64)];
     perf_data.push((String::from("heard"), reachable as u64));
     perf_data.push((String::from("may fail"), spare_voters));
-    let mut voter_counts = format!("{reachable} of {voters} voters are heard");
+    let mut voter_counts = format!("{reachable} of {voters} voters are reachable");
     if !health.unreachable.is_empty() {
-        voter_counts += &format!(" (not {})", health.unreachable.join(", "));
+        voter_counts += &format!(" (unreachable: {})", health.unreachable.join(", "));
     }
     for fault in health.faults() {
         voter_counts += &format!(", {fault}");
@@ -434,11 +434,14 @@ fn evaluate_quorum(view: &ClusterView) -> CheckResult {
     } else if spare_voters == 0 && voters > 1 {
         (CheckState::Warning, format!("one failure from losing the quorum: {voter_counts}"))
     } else if view.certificate.is_some_and(|certificate| certificate.ends_soon) {
-        (CheckState::Warning, format!("the certificate of {} ends soon; {voter_counts}", view.node))
+        (
+            CheckState::Warning,
+            format!("the certificate of {} expires soon; {voter_counts}", view.node),
+        )
     } else if let Some((client, _)) = view.ending_clients.first() {
         (
             CheckState::Warning,
-            format!("the certificate of client {client} ends soon; {voter_counts}"),
+            format!("the certificate of client {client} expires soon; {voter_counts}"),
         )
     } else {
         (CheckState::Ok, format!("{voter_counts}, {spare_voters} more may fail"))
@@ -493,7 +496,7 @@ mod tests {
         let vacant = evaluate_view(View::Vacant, None, None);
         assert_eq!(
             format_line(CheckState::Critical, &[good, vacant]),
-            "CRITICAL: nobody leads billing; billing is led by b, token 42, for 3m 12s | 'billing \
+            "CRITICAL: billing has no leader; billing is led by b, token 42, for 3m 12s | 'billing \
              leaders'=1 'billing token'=42 'billing leaders'=0"
         );
         assert_eq!(evaluate_view(View::Unknown, None, None).state, CheckState::Unknown);

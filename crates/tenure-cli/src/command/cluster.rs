@@ -44,7 +44,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
     &[
         ("tenure cluster status", "the nodes, as one node sees them"),
         ("tenure cluster add n4=10.0.0.4:7400", "how to start another node"),
-        ("tenure cluster remove n2", "for good"),
+        ("tenure cluster remove n2", "permanently"),
         ("tenure cluster promote n7 --instead-of n2", "choose a voter yourself"),
         ("tenure cluster transfer n3", "make n3 the quorum leader"),
     ],
@@ -227,7 +227,7 @@ fn print_status(view: &ClusterView, output: Output) -> CliResult {
     };
     let node = &view.node;
     output.info(&format!(
-        "{node} knows no quorum leader: the cluster accepts no change until {condition}"
+        "{node} has no quorum leader: the cluster rejects writes until {condition}"
     ));
     Ok(Exit::Unavailable)
 }
@@ -244,9 +244,9 @@ fn voters_unhealthy(view: &ClusterView, timeout: Duration) -> Failure {
     }
     Failure::new(
         Exit::Unavailable,
-        format!("not all voters are heard after {}", time::span(timeout)),
+        format!("not all voters are reachable after {}", time::span(timeout)),
         format!("no response from {}", health.unreachable.join(" and ")),
-        "check that the node runs, and read its log",
+        "check that the node is running, and read its log",
     )
 }
 
@@ -290,11 +290,11 @@ fn to_text(view: &ClusterView, styler: Styler) -> String {
             // A node receives a snapshot before it can follow the log.
             let progress = peer.and_then(|peer| peer.snapshot).map(|transfer| {
                 let percent = transfer.received.saturating_mul(100) / transfer.total.max(1);
-                format!(", has {percent} % of the state")
+                format!(", snapshot {percent} % received")
             });
             let role = match member.role {
-                Role::Voter if member.retiring => String::from("voter, gives its vote up"),
-                Role::Voter if is_leader => String::from("voter, leads the quorum"),
+                Role::Voter if member.retiring => String::from("voter, being demoted"),
+                Role::Voter if is_leader => String::from("voter, quorum leader"),
                 Role::Voter => String::from("voter"),
                 Role::Learner => String::from("learner"),
                 Role::Relay => String::from("member"),
@@ -313,12 +313,12 @@ fn to_text(view: &ClusterView, styler: Styler) -> String {
         })
         .collect();
     let last_contact = match view.status.contact_age {
-        Some(age) => format!("quorum heard {} ago", time::span(age)),
-        None => String::from("no quorum heard since its start (--wait 1m waits for one)"),
+        Some(age) => format!("last quorum contact {} ago", time::span(age)),
+        None => String::from("no quorum contact since startup (try --wait 1m)"),
     };
     let founding = view.founding.map(|id| format!("   founding {id}")).unwrap_or_default();
     let head = format!(
-        "cluster {}{founding}   as {} knows it ({}, term {}, revision {})   {last_contact}",
+        "cluster {}{founding}   reported by {} ({}, term {}, revision {})   {last_contact}",
         view.cluster,
         view.node,
         role_name(view.status.role),
@@ -380,9 +380,9 @@ fn nodes_blocking_upgrade(view: &ClusterView) -> Vec<&str> {
 fn upgrade_note(version: u16, blockers: &[&str]) -> String {
     match blockers {
         [] => String::new(),
-        [name] => format!(" ({version} once {name} speaks it)"),
+        [name] => format!(" ({version} once {name} supports it)"),
         [rest @ .., last] => {
-            format!(" ({version} once {} and {last} speak it)", rest.join(", "))
+            format!(" ({version} once {} and {last} support it)", rest.join(", "))
         }
     }
 }
@@ -418,7 +418,7 @@ fn zone_warning(view: &ClusterView) -> Option<String> {
         zones.iter().map(|zone| (zone, votes(zone))).max_by_key(|(_, count)| *count)?;
     let voter_count = voters().count();
     (zones.len() > 1 && count * 2 > voter_count).then(|| {
-        format!("zone {zone} has {count} of {voter_count} votes: when it fails, there is no quorum")
+        format!("zone {zone} has {count} of {voter_count} votes: its failure would lose the quorum")
     })
 }
 
@@ -432,7 +432,7 @@ fn add(view: &ClusterView, (name, address): &(NodeName, String), output: Output)
             return conflict(format!("a node named {name} is a member already"));
         }
         if member.name != *name && member.address == *address {
-            return conflict(format!("{} is at {address} already", member.name));
+            return conflict(format!("{} already uses {address}", member.name));
         }
     }
     let other_members = view.members.iter().filter(|member| member.name != *name);
@@ -486,8 +486,8 @@ async fn remove(
         output.data(&json::text(&json!({ "removed": node })))?;
     } else {
         output.info(&format!(
-            "{node} is not a member any more, and exits by itself; remove its container, or run \
-             there: systemctl disable --now tenure-node"
+            "removed {node}, which will exit; remove its container, or run there: systemctl disable --now \
+             tenure-node"
         ));
     }
     Ok(Exit::Success)
@@ -497,7 +497,7 @@ fn find_member<'a>(view: &'a ClusterView, node: &NodeName) -> CliResult<&'a Memb
     view.members.iter().find(|member| member.name == *node).ok_or_else(|| {
         Failure::new(
             Exit::NotFound,
-            format!("there is no node {node}"),
+            format!("node {node} not found"),
             "the cluster never had that node, or has removed it",
             "tenure cluster status shows the nodes",
         )
@@ -547,7 +547,7 @@ fn print_quorum_leader(view: &ClusterView, output: Output) -> CliResult {
         let line = json!({ "quorum_leader": name, "term": view.status.term });
         output.data(&json::text(&line))?;
     } else if let Some(name) = name {
-        output.info(&format!("{name} leads the quorum in term {}", view.status.term));
+        output.info(&format!("{name} is the quorum leader in term {}", view.status.term));
     }
     Ok(Exit::Success)
 }
@@ -559,8 +559,8 @@ mod tests {
     #[test]
     fn upgrade_note_lists_one_or_several_nodes() {
         assert_eq!(upgrade_note(2, &[]), "");
-        assert_eq!(upgrade_note(2, &["a"]), " (2 once a speaks it)");
-        assert_eq!(upgrade_note(2, &["a", "b"]), " (2 once a and b speak it)");
-        assert_eq!(upgrade_note(2, &["a", "b", "c"]), " (2 once a, b and c speak it)");
+        assert_eq!(upgrade_note(2, &["a"]), " (2 once a supports it)");
+        assert_eq!(upgrade_note(2, &["a", "b"]), " (2 once a and b support it)");
+        assert_eq!(upgrade_note(2, &["a", "b", "c"]), " (2 once a, b and c support it)");
     }
 }

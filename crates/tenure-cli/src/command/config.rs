@@ -122,11 +122,7 @@ impl Conditions {
             let token = self.token.or_else(|| env::var("TENURE_TOKEN").ok()?.trim().parse().ok());
             let token = token.ok_or_else(|| {
                 let advice = "--token N: tenure campaign and tenure run say which";
-                Failure::usage(
-                    "there is no token",
-                    "--election compares the leader's token",
-                    advice,
-                )
+                Failure::usage("missing token", "--election compares the leader's token", advice)
             })?;
             Ok::<_, Failure>((election, Token::new(token)))
         });
@@ -285,7 +281,7 @@ async fn fetch_all(
 async fn get(client: &ClusterClient, args: GetArgs, output: Output) -> CliResult {
     if args.raw && output.json {
         let reason = "JSON cannot hold every sequence of bytes";
-        return Err(Failure::usage("--raw cannot go with --json", reason, "leave one of them out"));
+        return Err(Failure::usage("--raw cannot be used with --json", reason, "omit one of them"));
     }
     let keys = key_range(args.name.as_deref(), args.prefix.as_deref());
     let (entries, _) = fetch_all(client, keys, !args.local).await?;
@@ -311,7 +307,7 @@ async fn set(client: &ClusterClient, args: SetArgs, output: Output) -> CliResult
     };
     let revision =
         put(client, args.name.as_bytes(), value, &args.conditions.to_precondition()?).await?;
-    report_write(output, revision, &format!("{} is written at revision {revision}", args.name))
+    report_write(output, revision, &format!("wrote {} at revision {revision}", args.name))
 }
 
 async fn rm(client: &ClusterClient, args: RmArgs, output: Output) -> CliResult {
@@ -357,17 +353,16 @@ async fn watch(client: &ClusterClient, args: WatchArgs, output: Output) -> CliRe
             Err(failure) if failure.exit == Exit::Unavailable => {
                 // If a node is connected, the long poll merely timed out.
                 if client.node().is_none() && !std::mem::replace(&mut has_warned, true) {
-                    tracing::warn!(
-                        "no node responds, so this watch sees no changes: {}",
-                        failure.reason
-                    );
+                    tracing::warn!(reason = failure.reason, "store is unavailable, retrying");
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             }
             Err(failure) => return Err(failure),
         };
-        has_warned = false;
+        if std::mem::take(&mut has_warned) {
+            tracing::warn!("store is available again");
+        }
         match reply.answer {
             RecordsResult::Changed(changed) => {
                 cursor = ChangeCursor::Number(changed.next);
@@ -379,7 +374,7 @@ async fn watch(client: &ClusterClient, args: WatchArgs, output: Output) -> CliRe
                 return Err(Failure::new(
                     Exit::NotFound,
                     "some of the changes are no longer available",
-                    format!("the cluster has the changes from revision {} on", forgotten.first),
+                    format!("the oldest available revision is {}", forgotten.first),
                     "read the current settings, then watch without --after",
                 ));
             }
@@ -466,9 +461,9 @@ async fn read_stdin_value(name: &str) -> CliResult<Vec<u8>> {
         let max_kib = Limits::MAX.value >> 10;
         return Err(Failure::new(
             Exit::Denied,
-            "nothing was written",
+            "the value is too large",
             format!(
-                "the value has more than {max_kib} KiB; the limit is {default_kib} KiB, and can be raised to {max_kib}"
+                "it exceeds {max_kib} KiB; the limit is {default_kib} KiB, and can be raised to {max_kib}"
             ),
             "store large data elsewhere, and its address here",
         ));
@@ -477,23 +472,23 @@ async fn read_stdin_value(name: &str) -> CliResult<Vec<u8>> {
         && let Some((key, rest)) = name.split_once('=')
     {
         return Err(Failure::usage(
-            format!("there is no value for {name}"),
+            format!("missing value for {name}"),
             "the whole argument was read as the name, and standard input is empty",
             format!("did you mean: tenure config set {key} {rest}"),
         ));
     }
     if is_terminal {
         return Err(Failure::usage(
-            "there is no value",
-            "you gave no value, and standard input is a terminal",
+            "missing value",
+            "no value was given, and standard input is a terminal",
             "tenure config set NAME VALUE; or: tenure config set NAME < FILE",
         ));
     }
     // Probably an unset shell variable, or a failed command earlier in the pipeline.
     if value.is_empty() {
         return Err(Failure::usage(
-            format!("there is no value for {name}"),
-            "you gave no value, and standard input is empty",
+            format!("missing value for {name}"),
+            "no value was given, and standard input is empty",
             format!("tenure config set {name} '' writes an empty one"),
         ));
     }
@@ -503,7 +498,7 @@ async fn read_stdin_value(name: &str) -> CliResult<Vec<u8>> {
 fn not_found(name: &str) -> Failure {
     Failure::new(
         Exit::NotFound,
-        format!("there is no setting {name}"),
+        format!("setting {name} not found"),
         "the setting never existed, or was removed",
         "tenure config get --prefix '' lists all",
     )

@@ -9,7 +9,6 @@ use tenure_command::{
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     help::{client_exits, epilogue},
-    log,
     output::{
         Output,
         human::{self, Styler},
@@ -152,6 +151,15 @@ fn example(command: &str, rest: &str) -> String {
     )
 }
 
+impl DevArgs {
+    /// Whether the live view takes the terminal.
+    pub(crate) fn has_screen(&self, global: &GlobalArgs) -> bool {
+        self.command.is_none()
+            && std::io::IsTerminal::is_terminal(&std::io::stdout())
+            && !global.json
+    }
+}
+
 /// Runs the command.
 pub(crate) fn run(args: DevArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let dir = dev_dir(global);
@@ -185,12 +193,12 @@ pub(crate) fn run(args: DevArgs, global: &GlobalArgs, output: Output) -> CliResu
     ];
     if let Some((flag, _)) = startup_flags.into_iter().find(|(_, is_given)| *is_given) {
         return Err(with_dir_hint(Failure::usage(
-            format!("{flag} is for starting a cluster"),
+            format!("{flag} applies only when starting a cluster"),
             "this command talks to a running cluster",
-            "leave it out; or tenure dev down, then tenure dev with it",
+            "omit it; or tenure dev down, then tenure dev with it",
         )));
     }
-    log::init(global, "warn");
+
     let request = to_request(command)?;
     let timeout = global.timeout.unwrap_or(CONTROL_TIMEOUT);
     let response = block_on(control::call(&dir, &request, timeout)).map_err(with_dir_hint)?;
@@ -237,7 +245,7 @@ fn show(request: &ControlRequest, response: Value, output: Output) -> CliResult<
             let status: DevStatus = serde_json::from_value(response).map_err(invalid_response)?;
             output.data(&status_text(&status, output.styler()))?;
         }
-        ControlRequest::Down => output.info("the cluster is stopped; its data stays"),
+        ControlRequest::Down => output.info("cluster stopped; its data is kept"),
         _ => {
             let report: ActionReport =
                 serde_json::from_value(response).map_err(invalid_response)?;
@@ -259,20 +267,20 @@ fn report_text(report: &ActionReport) -> String {
     };
     lines.push(action);
     if let Some(leader) = &report.leader {
-        let verb = if report.took_ms.is_some() { "leads now" } else { "leads" };
+        let verb = if report.took_ms.is_some() { "is now the leader" } else { "is the leader" };
         let mut line = format!("{} {verb} with token {}", leader.id, leader.token);
         if let Some(elapsed) = report.took_ms {
             line.push_str(&format!(", after {}", time::span_of_millis(elapsed)));
         }
         if let Some(all_seen_after) = report.all_ms {
             let all_seen_after = time::span_of_millis(all_seen_after);
-            line.push_str(&format!(" (every live node shows it after {all_seen_after})"));
+            line.push_str(&format!(" (all live nodes agreed after {all_seen_after})"));
         }
         lines.push(line);
     }
     if let (Some(leader), Some(elapsed)) = (&report.quorum_leader, report.quorum_ms) {
         let elapsed = time::span_of_millis(elapsed);
-        lines.push(format!("{leader} leads the quorum now, after {elapsed}"));
+        lines.push(format!("{leader} became the quorum leader after {elapsed}"));
     }
     lines.extend(report.note.clone());
     lines.join("\n")
@@ -282,7 +290,7 @@ fn status_text(status: &DevStatus, styler: Styler) -> String {
     let dash = || String::from("-");
     let leader = match &status.leader {
         Some(leader) => format!("led by {}   token {}", styler.strong(&leader.id), leader.token),
-        None => styler.warning("no node shows a leader"),
+        None => styler.warning("no node reports a leader"),
     };
     let head = format!(
         "{}   {leader}   ttl {}   {}",
@@ -354,7 +362,7 @@ mod tests {
         };
         insta::assert_snapshot!(report_text(&report), @r"
         killed n1 (pid 4711)
-        n2 leads now with token 9, after 4.2 ms (every live node shows it after 6.0 ms)
+        n2 is now the leader with token 9, after 4.2 ms (all live nodes agreed after 6.0 ms)
         ");
     }
 
@@ -379,7 +387,7 @@ mod tests {
             handovers: vec![handover],
         };
         insta::assert_snapshot!(status_text(&status, Styler::default()), @r"
-        demo   no node shows a leader   ttl 1 s   /run/tenure/dev
+        demo   no node reports a leader   ttl 1 s   /run/tenure/dev
         node  pid  process  quorum  sees  address
         paused        n1 -> n2   token 9   after 4.2 s
         ");

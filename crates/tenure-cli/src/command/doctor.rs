@@ -84,10 +84,17 @@ impl Diagnostic {
 
     fn to_text(&self, styler: Styler) -> String {
         let label = match self.advice {
-            None => styler.good("ok  "),
-            Some(_) => styler.warning("look"),
+            None => styler.good("OK  "),
+            Some(_) => styler.warning("WARN"),
         };
-        let mut text = format!("  {label}  {:<16}  {}", self.name, self.finding);
+        // The names in JSON are released.
+        let name = match self.name {
+            "proof of death" => "exit detection",
+            "answers" => "latency",
+            "sleep" => "suspend",
+            name => name,
+        };
+        let mut text = format!("  {label}  {name:<16}  {}", self.finding);
         if let Some(advice) = &self.advice {
             text.push_str(&format!("\n        {}", styler.dim(advice)));
         }
@@ -109,7 +116,7 @@ pub(crate) async fn run(args: &DoctorArgs, global: &GlobalArgs, output: Output) 
     let on_kubernetes = global.url.as_ref().is_some_and(tenure_command::store::is_kubernetes);
     let ttl = args.ttl.unwrap_or(if on_kubernetes { Ttl::ON_KUBERNETES } else { Ttl::USUAL });
     if !output.json {
-        output.info("checking this machine for a second ...");
+        output.info("checking this machine ...");
     }
     let data_dir = args.data_dir.clone();
     let run_checks = move || host::checks(ttl, data_dir.as_deref());
@@ -186,7 +193,7 @@ fn check_certificate(files: &Files) -> Diagnostic {
             match certs::key_or_ca_problem(files) {
                 Some(problem) => Diagnostic::warn_if(true, name, problem, advice),
                 None => {
-                    let finding = format!("{subject}, for {remaining} more");
+                    let finding = format!("{subject}, expires in {remaining}");
                     Diagnostic::warn_if(certificate.expires_soon(now), name, finding, advice)
                 }
             }
@@ -212,9 +219,9 @@ mod tests {
         insta::assert_snapshot!(
             [bad.to_text(Styler::default()), ok.to_text(Styler::default())].join("\n"),
             @r"
-          look  disk              a write takes 80 ms
+          WARN  disk              a write takes 80 ms
                 use another
-          ok    disk              a write takes 80 µs
+          OK    disk              a write takes 80 µs
         "
         );
         assert_eq!(bad.to_json()["good"], false);

@@ -57,8 +57,8 @@ async fn query_one<T, F: Future<Output = CliResult<T>>>(
     let Some(responder) = client.node().filter(|responder| responder != node) else {
         return Ok(response);
     };
-    let reason = format!("{responder} answers in its place");
-    Err(Failure::new(Exit::Unavailable, "another node answers", reason, "try again"))
+    let reason = format!("{responder} responded at its address");
+    Err(Failure::new(Exit::Unavailable, "unexpected node", reason, "try again"))
 }
 
 /// Lists the nodes known to the `tenure dev` directory or to any responding node, each with a

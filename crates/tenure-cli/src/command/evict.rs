@@ -84,7 +84,7 @@ pub(crate) async fn unban(args: UnbanArgs, global: &GlobalArgs, output: Output) 
             json!({ "election": election, "candidate": candidate, "was_banned": was_banned });
         output.data(&json::text(&line))?;
     } else if was_banned {
-        output.info(&format!("{candidate} may contend for {election} again"));
+        output.info(&format!("unbanned {candidate} from {election}"));
     } else {
         output.info(&format!("{candidate} was not banned from {election}"));
     }
@@ -104,7 +104,7 @@ pub(crate) async fn run(args: &EvictArgs, global: &GlobalArgs, output: Output) -
             return Err(refusal_failure(&Refusal::Vacant { election }));
         };
         let name = human::leader_name(leader);
-        if !prompt_confirm(&format!("Evict {name}, which leads {election}?"), output).await? {
+        if !prompt_confirm(&format!("Evict {name}, the leader of {election}?"), output).await? {
             return Ok(Exit::Negative);
         }
         // The user confirmed evicting this tenure, not the next one.
@@ -120,12 +120,13 @@ pub(crate) async fn run(args: &EvictArgs, global: &GlobalArgs, output: Output) -
 pub(super) async fn prompt_confirm(prompt: &str, output: Output) -> CliResult<bool> {
     if output.json || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Err(Failure::usage(
-            "this needs a confirmation",
-            "there is no terminal to ask on",
+            "confirmation required",
+            "no terminal is available",
             "add --yes if you are sure",
         ));
     }
-    let io_failure = |error| Failure::io("cannot ask", &error, "add --yes if you are sure");
+    let io_failure =
+        |error| Failure::io("cannot read the confirmation", &error, "add --yes if you are sure");
     let mut stderr = io::stderr();
     write!(stderr, "{prompt} [y/N] ").and_then(|()| stderr.flush()).map_err(io_failure)?;
     // Reading stdin blocks, so use a thread. The thread ends with the process.

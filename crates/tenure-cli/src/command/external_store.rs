@@ -74,8 +74,8 @@ pub(super) async fn no_history(
         Err(_) => String::new(),
     };
     Failure::usage(
-        "this store keeps no past tenures",
-        format!("it reports only who leads{current}"),
+        "this store keeps no history",
+        format!("it reports only the current leader{current}"),
         format!(
             "tenure watch {election} --json prints each change from now on; a quorum of Tenure nodes \
              remembers the last 32"

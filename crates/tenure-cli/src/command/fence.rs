@@ -128,7 +128,7 @@ fn print(text: &str, output: Output) -> CliResult {
 fn verify(args: &VerifyArgs, output: Output) -> CliResult {
     let io_failure = |error: std::io::Error| {
         let advice = "name a file on a local file system that this user may write to";
-        Failure::new(Exit::Internal, "the token cannot be checked", error, advice)
+        Failure::new(Exit::Internal, "cannot check the token", error, advice)
     };
     let gate = FileGate::open(&args.file).map_err(io_failure)?.patience(args.wait);
     if gate.newest().is_ok_and(|newest| newest == Token::default()) {
@@ -144,7 +144,7 @@ fn verify(args: &VerifyArgs, output: Output) -> CliResult {
         }
         NotAdmitted::Mark(error) if error.kind() == std::io::ErrorKind::TimedOut => {
             let advice = "try again; if its process is paused, resume or kill it";
-            Failure::new(Exit::Unavailable, "not admitted yet", error, advice)
+            Failure::new(Exit::Unavailable, "token not admitted yet", error, advice)
         }
         NotAdmitted::Mark(error) => io_failure(error),
     })?;
@@ -152,13 +152,13 @@ fn verify(args: &VerifyArgs, output: Output) -> CliResult {
         if output.json {
             output.data(&json::text(&json!({ "admitted": true, "token": args.token })))?;
         } else {
-            output.info(&format!("token {} is admitted", args.token));
+            output.info(&format!("token {} accepted", args.token));
         }
         return Ok(Exit::Success);
     };
     permit.bequeath().map_err(io_failure)?;
     let error = Command::new(program).args(arguments).exec();
-    let message = format!("{} cannot be run", program.display());
+    let message = format!("cannot run {}", program.display());
     Err(Failure::new(
         Exit::Internal,
         message,

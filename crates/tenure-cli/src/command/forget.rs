@@ -119,7 +119,9 @@ impl Connection {
                 &error.to_string(),
                 "check that this user may write to the store",
             ),
-            Err(error) => fail(Exit::Unavailable, &error.to_string(), "check that the store runs"),
+            Err(error) => {
+                fail(Exit::Unavailable, &error.to_string(), "check that the store is running")
+            }
         }
     }
 }
@@ -146,7 +148,8 @@ pub(crate) async fn run(args: ForgetArgs, global: &GlobalArgs, output: Output) -
     if needs_confirmation && !elections.is_empty() && !args.yes {
         let warning = rerun_warning(jobs.iter()).map(|warning| format!("{warning}. "));
         let elections = count(elections.len(), "election");
-        let prompt = format!("{}Forget {elections}, history and all?", warning.unwrap_or_default());
+        let prompt =
+            format!("{}Forget {elections}, including the history?", warning.unwrap_or_default());
         if !prompt_confirm(&prompt, output).await? {
             return Ok(Exit::Negative);
         }
@@ -173,7 +176,7 @@ pub(crate) async fn run(args: ForgetArgs, global: &GlobalArgs, output: Output) -
     if output.json {
         output.data(&json::text(&json!({ "forgotten": forgotten, "will_run_again": jobs })))?;
     } else if let [election] = forgotten.as_slice() {
-        output.info(&format!("{election} is forgotten"));
+        output.info(&format!("forgot {election}"));
     } else {
         output.info(&format!("{} forgotten", count(forgotten.len(), "election")));
     }

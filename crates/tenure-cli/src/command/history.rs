@@ -84,7 +84,7 @@ pub(crate) async fn run(args: &HistoryArgs, global: &GlobalArgs, output: Output)
             output.data(&json::text(&past))?;
         }
     } else if detail.history.is_empty() {
-        output.info(&format!("{} has no past tenures yet", args.election));
+        output.info(&format!("{} has no history yet", args.election));
     } else {
         output.data(&table(&detail, clock::wall_time(), output.styler()))?;
     }

@@ -158,7 +158,7 @@ async fn show_one(name: &ElectionName, global: &GlobalArgs, output: Output) -> C
     let record = record.ok_or_else(|| {
         let reason =
             "no run was recorded under this name; hosts and nodes before 0.1.3 record none";
-        Failure::new(Exit::NotFound, format!("there is no job {name}"), reason, "tenure jobs")
+        Failure::new(Exit::NotFound, format!("job {name} not found"), reason, "tenure jobs")
     })?;
     let now = clock::wall_time();
     if output.json {

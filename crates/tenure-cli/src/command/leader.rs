@@ -59,7 +59,7 @@ pub(crate) struct LeaderArgs {
 pub(crate) async fn run(args: &LeaderArgs, global: &GlobalArgs, output: Output) -> CliResult {
     if (args.all || args.local) && targets::store_url(global).is_some() {
         return Err(Failure::usage(
-            "this store has no nodes to ask one by one",
+            "this store cannot be queried per node",
             "--all and --local are for a quorum of Tenure nodes",
             "tenure leader ELECTION --url URL",
         ));
@@ -141,7 +141,7 @@ async fn wait_for_leader(
         (Some(_), Some(_)) => read_current(election, global).await,
         (Some(observed), None) => Ok(observed),
         (None, Some(failure)) => Err(failure),
-        (None, None) => Err(cluster_client::no_quorum_failure("nobody was asked")),
+        (None, None) => Err(cluster_client::no_quorum_failure("no request was sent")),
     }
 }
 
@@ -170,7 +170,7 @@ async fn watch_until_elected(
             last_seen => {
                 let reason = last_seen.and_then(|sighting| sighting.reason);
                 Err(cluster_client::no_quorum_failure(
-                    reason.as_deref().unwrap_or("no answer in time"),
+                    reason.as_deref().unwrap_or("the request timed out"),
                 ))
             }
         },
@@ -206,12 +206,12 @@ fn show(
             Ok(Exit::Success)
         }
         View::Vacant => {
-            output.info(&format!("{election} is vacant: nobody leads"));
+            output.info(&format!("{election} is vacant: it has no leader"));
             Ok(Exit::Negative)
         }
         View::Unknown => {
-            let reason = sighting.reason.as_deref().unwrap_or("the node knows of no quorum");
-            output.info(&format!("who leads {election} is not known: {reason}"));
+            let reason = sighting.reason.as_deref().unwrap_or("the node has no quorum");
+            output.info(&format!("leader of {election} is unknown: {reason}"));
             Ok(Exit::Unavailable)
         }
     }
@@ -264,13 +264,13 @@ fn print_all(
     let head = ["node", "view", "leader", "token", "revision", "age", "reason"];
     output.data(&human::table(&head, &rows, output.styler()))?;
     for (node, failure) in failed_nodes {
-        output.info(&format!("{node} does not answer: {}", failure.reason));
+        output.info(&format!("{node} is not responding: {}", failure.reason));
     }
     match agreement_exit(views) {
         Exit::Success => {}
-        Exit::Negative => output.info(&format!("{election} is vacant: nobody leads")),
+        Exit::Negative => output.info(&format!("{election} is vacant: it has no leader")),
         _ => {
-            let message = "the nodes do not agree on who leads";
+            let message = "the nodes disagree on the leader of";
             output.info(&format!("{message} {election}, or do not know"));
         }
     }

@@ -35,7 +35,7 @@ pub(crate) fn run(args: &ManArgs, mut tree: Command, output: Output) -> CliResul
     if let Some(dir) = &args.dir {
         let page_count = write_all(&tree, dir).map_err(|error| {
             let message = format!("cannot write manual pages to {}", dir.display());
-            Failure::io(message, &error, "give another directory with --dir")
+            Failure::io(message, &error, "use another directory with --dir")
         })?;
         output.info(&format!("wrote {page_count} pages to {}", dir.display()));
         return Ok(Exit::Success);
@@ -43,12 +43,16 @@ pub(crate) fn run(args: &ManArgs, mut tree: Command, output: Output) -> CliResul
     let mut command = &tree;
     for word in &args.command {
         command = command.find_subcommand(word).ok_or_else(|| {
-            let message = format!("there is no command {}", args.command.join(" "));
-            Failure::usage(message, format!("{word:?} is not one"), "tenure --help lists them")
+            let message = format!("unknown command {}", args.command.join(" "));
+            Failure::usage(
+                message,
+                format!("{word:?} is not a subcommand"),
+                "tenure --help lists them",
+            )
         })?;
     }
     let text = page(command)
-        .map_err(|error| Failure::io("cannot make the page", &error, "report this as a bug"))?;
+        .map_err(|error| Failure::io("cannot render the page", &error, "report this as a bug"))?;
     output.data(String::from_utf8_lossy(&text).trim_end())?;
     Ok(Exit::Success)
 }

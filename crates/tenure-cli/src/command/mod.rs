@@ -36,6 +36,7 @@ use std::future::Future;
 
 use clap::Subcommand;
 use tenure_command::{
+    cluster_client,
     error::{CliResult, Exit},
     global::GlobalArgs,
     log,
@@ -83,14 +84,24 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// The default log filter, or `None` if the command sets up logging itself.
-    fn default_log_filter(&self) -> Option<&'static str> {
-        match self {
-            Self::Job(_) | Self::Cron(_) | Self::Node(_) | Self::Dev(_) => None,
+    /// Sets up the log. Commands that keep running log what they do, and the others only problems.
+    pub(crate) fn init_log(&self, global: &GlobalArgs) {
+        let roles = if global.json { "warn" } else { "info" };
+        let service = &*format!("warn,tenure=info,tenure_quorum::roles={roles}");
+        let (filter, duplicates) = match self {
+            Self::Job(_) => return tenure_run::init_log(global, false),
+            Self::Cron(_) => return tenure_run::init_log(global, true),
+            Self::Node(_) => (service, log::NODE_FILTER),
+            Self::Agent(_) => (service, ""),
+            Self::Dev(args) if args.has_screen(global) => ("off", ""),
+            Self::Dev(_) | Self::Campaign(_) | Self::Fence(_) if !global.json => {
+                (service, log::WITHOUT_ELECTIONS)
+            }
             // These commands report a store's refusal as their result.
-            Self::Check(_) | Self::Leader(_) => Some(log::WITHOUT_REFUSALS),
-            _ => Some("warn"),
-        }
+            Self::Check(_) | Self::Leader(_) => ("warn,tenure::notice=info", log::WITHOUT_REFUSALS),
+            _ => ("warn,tenure::notice=info", log::WITHOUT_ELECTIONS),
+        };
+        log::init(global, filter, duplicates, false);
     }
 }
 
@@ -100,8 +111,7 @@ pub(crate) fn run(
     global: &GlobalArgs,
     tree: fn() -> clap::Command,
 ) -> CliResult<u8> {
-    if let Some(filter) = command.default_log_filter() {
-        log::init(global, filter);
+    if !matches!(command, Command::Job(_) | Command::Cron(_) | Command::Node(_) | Command::Dev(_)) {
         global.warn_if_dir_ignored();
     }
     let output = global.output();
@@ -121,23 +131,35 @@ pub(crate) fn run(
         Command::Status(args) => run_client_command(status::run(&args, global, output)),
         Command::History(args) => run_client_command(history::run(&args, global, output)),
         Command::Jobs(args) => run_client_command(jobs::run(&args, global, output)),
-        Command::Resign(args) => {
-            run_operator_command(&args.election, global, resign::run(&args, global, output))
-        }
-        Command::Transfer(args) => {
-            run_operator_command(&args.election, global, transfer::run(&args, global, output))
-        }
+        Command::Resign(args) => run_operator_command(
+            "resign",
+            &args.election,
+            global,
+            resign::run(&args, global, output),
+        ),
+        Command::Transfer(args) => run_operator_command(
+            "transfer",
+            &args.election,
+            global,
+            transfer::run(&args, global, output),
+        ),
         Command::Evict(args) => {
-            run_operator_command(&args.election, global, evict::run(&args, global, output))
+            run_operator_command("evict", &args.election, global, evict::run(&args, global, output))
         }
         Command::Unban(args) => run_client_command(evict::unban(args, global, output)),
         Command::Forget(args) => run_client_command(forget::run(args, global, output)),
-        Command::Pause(args) => {
-            run_operator_command(&args.election, global, pause::pause(&args, global, output))
-        }
-        Command::Resume(args) => {
-            run_operator_command(&args.election, global, pause::resume(&args, global, output))
-        }
+        Command::Pause(args) => run_operator_command(
+            "pause",
+            &args.election,
+            global,
+            pause::pause(&args, global, output),
+        ),
+        Command::Resume(args) => run_operator_command(
+            "resume",
+            &args.election,
+            global,
+            pause::resume(&args, global, output),
+        ),
         Command::Config(args) => config::run(args, global, output),
         Command::Cluster(args) => run_client_command(cluster::run(args, global, output)),
         Command::Certs(args) => certs::run(args, output),
@@ -156,13 +178,19 @@ pub(crate) fn run(
 /// Runs an operator command on an election. On failure, checks whether the election is in local
 /// files instead.
 fn run_operator_command(
+    name: &str,
     election: &ElectionName,
     global: &GlobalArgs,
     command: impl Future<Output = CliResult>,
 ) -> CliResult {
     run_client_command(async {
         match command.await {
-            Err(failure) => Err(targets::explain_if_in_files(failure, election, global).await),
+            Err(mut failure) => {
+                if failure.message == cluster_client::REFUSED {
+                    failure.message = format!("{name} failed");
+                }
+                Err(targets::explain_if_in_files(failure, election, global).await)
+            }
             outcome => outcome,
         }
     })

@@ -195,7 +195,7 @@ impl NodeArgs {
         match founding_flag {
             Some(flag) if is_explicit("join") => {
                 let text = format!(
-                    "--join cannot go with --{flag}\n--join joins an existing cluster, --{flag} \
+                    "--join cannot be used with --{flag}\n--join joins an existing cluster, --{flag} \
                      founds a new one"
                 );
                 return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text));
@@ -213,7 +213,7 @@ pub(crate) fn run(args: NodeArgs, global: &GlobalArgs, output: Output) -> CliRes
         exit_with_parent(parent)?;
     }
     limits::raise_open_files();
-    log::init(global, log::NODE_FILTER);
+
     let config = build_config(args, global.certificates())?;
     tenure_command::runtime::block_on(serve::run(config, output))
 }
@@ -223,11 +223,11 @@ fn exit_with_parent(parent: u32) -> CliResult<()> {
     process::die_with_parent(parent, Signal::KILL).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => Failure::new(
             Exit::Conflict,
-            "the parent process is gone",
+            "the parent process has exited",
             format!("--die-with-parent names process {parent}, which is not the parent"),
             advice,
         ),
-        _ => Failure::io("--die-with-parent does not work here", &error, advice),
+        _ => Failure::io("--die-with-parent is not supported here", &error, advice),
     })
 }
 
@@ -276,6 +276,7 @@ fn build_config(mut args: NodeArgs, certificates: Option<Files>) -> CliResult<Se
         None => default_name(args.data_dir.as_deref(), &args.peers)?,
     };
     let data_dir = args.data_dir.unwrap_or_else(|| default_data_dir(&id));
+    log::set_context(&[("node", id.as_str())]);
     let web = args.web.bind()?;
     let realtime = realtime::hook_if_enabled(args.realtime)?;
     let ttl = args.ttl.map(TtlRange::shortest);
@@ -357,10 +358,9 @@ fn refuse_accidental_bootstrap(address: &str, name: &NodeName) -> CliResult<()> 
     }
     Err(Failure::new(
         Exit::NoCluster,
-        format!("{name} is in no cluster, and the command line names none"),
-        "its data directory is empty. If it had data that is lost, its cluster keeps running \
-         without it, and a second one at the same address would elect leaders beside those of the \
-         first",
+        format!("{name} is in no cluster, and has neither --peers nor --join"),
+        "its data directory is empty. If its data was lost, a new cluster at the same address would elect \
+         duplicate leaders",
         format!(
             "to join a cluster, again or for the first time: tenure node --id {name} --listen {address} --join \
              HOST:PORT of one of its nodes\n\

@@ -42,7 +42,7 @@ pub(crate) async fn pause(args: &PauseArgs, global: &GlobalArgs, output: Output)
     let election = &args.election;
     let command = Command::Pause { election: election.clone() };
     let was_paused = execute(election, command, global).await?;
-    let state_text = if was_paused { "was paused already" } else { "is paused" };
+    let state_text = if was_paused { "was already paused" } else { "is paused" };
     let text = format!("{election} {state_text}: no new leader until tenure resume {election}");
     print_result(election, true, was_paused, &text, output)
 }
@@ -53,7 +53,7 @@ pub(crate) async fn resume(args: &ResumeArgs, global: &GlobalArgs, output: Outpu
     let command = Command::Resume { election: election.clone() };
     let was_paused = execute(election, command, global).await?;
     let text = if was_paused {
-        format!("{election} is resumed: it elects new leaders again")
+        format!("resumed {election}")
     } else {
         format!("{election} was not paused: nothing to do (tenure leader {election})")
     };

@@ -47,7 +47,7 @@ pub(crate) async fn run(args: &ResignArgs, global: &GlobalArgs, output: Output) 
         if !store::is_kubernetes(url) {
             return Err(Failure::usage(
                 "tenure resign needs a quorum of Tenure nodes, or Kubernetes",
-                "this store cannot pass a request on to the leader",
+                "this store cannot forward requests to the leader",
                 format!(
                     "send SIGTERM to the leader's process, or restart its service: it hands over \
                      at once. `tenure leader {}` names it",

@@ -134,14 +134,14 @@ pub(crate) fn to_text(detail: &ElectionDetail, now: WallTime, styler: Styler) ->
     let mut lines = vec![headline];
     lines.extend(status_lines(WorkView::of(election, now), now, styler));
     if election.paused {
-        lines.push(format!("  {}", styler.warning("paused: elects no new leader")));
+        lines.push(format!("  {}", styler.warning("paused: no new leader will be elected")));
     }
     if let Some(to) = &detail.handover {
         let to = to.as_ref().map(|to| format!(" to {to}")).unwrap_or_default();
-        lines.push(format!("  {}", styler.warning(format!("asked to hand over{to}"))));
+        lines.push(format!("  {}", styler.warning(format!("handover requested{to}"))));
     }
     if detail.revoked {
-        lines.push(format!("  {}", styler.bad("evicted; waiting until it has stopped")));
+        lines.push(format!("  {}", styler.bad("evicted; waiting for it to stop")));
     }
     for (index, candidate) in detail.waiting.iter().enumerate() {
         let head = if index == 0 { "waiting" } else { "" };
@@ -166,8 +166,8 @@ pub(crate) fn to_text(detail: &ElectionDetail, now: WallTime, styler: Styler) ->
         .collect();
     if !recent_tenures.is_empty() {
         lines.push(format!(
-            "  {}    {}",
-            styler.dim("before"),
+            "  {}  {}",
+            styler.dim("previous"),
             recent_tenures.join(&styler.dim("  |  "))
         ));
     }
@@ -183,7 +183,7 @@ fn format_ban(id: &CandidateId, ban: Option<&Ban>, now: WallTime) -> String {
 
 fn format_past_tenure(ending: &Ending<'_>, now: WallTime) -> String {
     format!(
-        "{} {} until {} {}",
+        "token {} ({}) until {}, {}",
         ending.tenure.token,
         ending.tenure.candidate,
         time::format_utc(ending.led_until, now),
@@ -267,7 +267,7 @@ mod tests {
         billing   led by b (10.0.0.2:8080)   token 42   for 3 s   lease 5 s
           waiting   c   priority 0   rank 0
           banned    d for 1h 0m since 06:03:05Z
-          before    41 a until 06:03:06Z expired
+          previous  token 41 (a) until 06:03:06Z, expired
         ");
     }
 

@@ -68,7 +68,7 @@ impl SuccessionRequest {
                 Exit::Conflict,
                 format!("{} is paused", self.election),
                 "its leader would stop without a successor",
-                format!("tenure resume {}; then ask again", self.election),
+                format!("tenure resume {}; then retry", self.election),
             ));
         }
         let mut watch = client.watch(vec![self.election.clone()], None).await?;
@@ -150,12 +150,12 @@ impl SuccessionRequest {
         let (reason, advice) = if !self.is_eviction {
             client.command(Command::CancelReserve { election }).await?;
             (
-                "tenure withdrew the request; the leader stays",
+                "the request was cancelled; the leader is unchanged",
                 "wait longer with --timeout, or revoke its tenure: tenure evict",
             )
         } else {
             (
-                "the eviction stays in force: the tenure ends when its lease runs out",
+                "the eviction remains in effect: the tenure ends when its lease expires",
                 "watch it end: tenure watch",
             )
         };
@@ -165,7 +165,7 @@ impl SuccessionRequest {
             if view == View::Vacant {
                 return Failure::new(
                     Exit::Unavailable,
-                    format!("the leader stopped, and no successor followed within {waited}"),
+                    format!("the leader stopped, but no successor was elected within {waited}"),
                     "its successor died, or the election was paused meanwhile",
                     format!("tenure status {}", self.election),
                 );
@@ -188,13 +188,13 @@ impl Drop for InterruptNotice<'_> {
         let election = &self.request.election;
         self.output.info(&if !self.request.is_eviction {
             format!(
-                "interrupted, and the request stays in force: the leader of {election} may still \
-                 hand over (tenure status {election})"
+                "interrupted, and the request remains in effect: the leader of {election} may still hand \
+                 over (tenure status {election})"
             )
         } else {
             format!(
-                "interrupted, and the eviction stays in force: the leader of {election} may still \
-                 have to stop (tenure status {election})"
+                "interrupted, and the eviction remains in effect: the leader of {election} may still have \
+                 to stop (tenure status {election})"
             )
         });
     }

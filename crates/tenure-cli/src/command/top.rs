@@ -37,7 +37,7 @@ pub(crate) struct TopArgs {
 pub(crate) async fn run(args: TopArgs, global: &GlobalArgs, output: Output) -> CliResult {
     if output.json {
         return Err(Failure::usage(
-            "--json cannot go with this command",
+            "--json cannot be used with this command",
             "tenure top is an interactive display",
             "tenure ls --json, tenure cluster status --json, tenure watch --json",
         ));

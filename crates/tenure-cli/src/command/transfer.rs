@@ -60,7 +60,7 @@ pub(crate) async fn run(args: &TransferArgs, global: &GlobalArgs, output: Output
         && leader.id == *to
         && if_token.is_none_or(|token| token == leader.token)
     {
-        output.info(&format!("{to} leads {election} already"));
+        output.info(&format!("{to} is already the leader of {election}"));
         if output.json {
             Succession::unchanged(election.clone(), leader.clone()).show(output)?;
         }
@@ -104,7 +104,7 @@ pub(crate) async fn run(args: &TransferArgs, global: &GlobalArgs, output: Output
         _ => Err(Failure::new(
             Exit::Conflict,
             format!("a candidate other than {to} was elected"),
-            format!("{to} stopped contending, or died, while the leader handed over"),
+            format!("{to} left the election or died during the handover"),
             format!("tenure status {}", args.election),
         )),
     }
@@ -147,6 +147,6 @@ async fn with_suggestion(failure: Failure, client: &ClusterClient, args: &Transf
     if similar_ids.is_empty() || similar_ids.contains(&to) {
         return failure;
     }
-    let reason = format!("no candidate is called {to}; did you mean {}?", similar_ids.join(" or "));
+    let reason = format!("no candidate is named {to}; did you mean {}?", similar_ids.join(" or "));
     Failure::new(failure.exit, failure.message, reason, failure.advice)
 }

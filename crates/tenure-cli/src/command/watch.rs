@@ -53,7 +53,7 @@ pub(crate) async fn run(args: WatchArgs, global: &GlobalArgs, output: Output) ->
     if args.elections.is_empty() || args.prefix.is_some() {
         if targets::store_url(global).is_some() {
             return Err(Failure::usage(
-                "this store cannot be followed as a whole",
+                "cannot watch all elections on this store",
                 "only a quorum of Tenure nodes reports changes of all elections, or of those with \
                  a prefix",
                 "name the elections: tenure watch ELECTION... --url URL",
@@ -195,7 +195,8 @@ fn from_sighting(
         View::Vacant if was_known => "ended",
         _ => return state_event(&push, previous),
     };
-    let text = human::sighting(sighting, clock::wall_time(), Styler::default());
+    // On etcd, `since` is when the leader joined the queue, so the line has no age.
+    let text = sighting.view.leader().map_or("no leader".into(), describe_grant);
     WatchEvent { text, ..base_event(&push, event) }
 }
 
@@ -293,13 +294,16 @@ fn from_ledger_event(push: &Push, event: &Event, state_after: &Sighting) -> Watc
     }
 }
 
+fn describe_grant(leader: &tenure_core::Leader) -> String {
+    format!("{} acquired leadership with token {}", human::leader_name(leader), leader.token)
+}
+
 fn describe(kind: &EventKind) -> String {
     match kind {
         EventKind::Elected { leader, reason, gap, .. } => {
-            let mut text =
-                format!("{} leads with token {}", human::leader_name(leader), leader.token);
+            let mut text = describe_grant(leader);
             if let Some(reason) = reason {
-                text.push_str(&format!(", {} before", reason.as_str()));
+                text.push_str(&format!(", previous leader {}", reason.as_str()));
             }
             if let Some(gap) = gap {
                 text.push_str(&format!(", gap {}", time::span(*gap)));
@@ -307,24 +311,24 @@ fn describe(kind: &EventKind) -> String {
             text
         }
         EventKind::Ended { candidate, token, reason, .. } => {
-            format!("{candidate} does not lead any more (token {token}, {})", reason.as_str())
+            format!("{candidate} is no longer the leader (token {token}, {})", reason.as_str())
         }
-        EventKind::CandidateJoined { candidate, .. } => format!("{candidate} contends"),
-        EventKind::CandidateLeft { candidate, .. } => format!("{candidate} left"),
-        EventKind::Stood { candidate, .. } => format!("{candidate} changed its place in the queue"),
+        EventKind::CandidateJoined { candidate, .. } => format!("{candidate} joined the election"),
+        EventKind::CandidateLeft { candidate, .. } => format!("{candidate} left the election"),
+        EventKind::Stood { candidate, .. } => format!("{candidate} changed its queue position"),
         EventKind::HandoverAsked { token, to, .. } => match to {
-            Some(to) => format!("the leader (token {token}) is asked to hand over to {to}"),
-            None => format!("the leader (token {token}) is asked to hand over"),
+            Some(to) => format!("handover to {to} requested (token {token})"),
+            None => format!("handover requested (token {token})"),
         },
         EventKind::HandoverCancelled { token, .. } => {
-            format!("the leader (token {token}) may stay")
+            format!("handover cancelled (token {token})")
         }
         EventKind::Revoked { candidate, token, .. } => {
-            format!("{candidate} is evicted (token {token})")
+            format!("{candidate} was evicted (token {token})")
         }
-        EventKind::BanLifted { candidate, .. } => format!("{candidate} may contend again"),
+        EventKind::BanLifted { candidate, .. } => format!("{candidate} was unbanned"),
         EventKind::Proclaimed { value, .. } => format!("the leader set its value to {value}"),
-        EventKind::Paused { .. } => String::from("paused: elects no new leader"),
+        EventKind::Paused { .. } => String::from("paused: no new leader will be elected"),
         EventKind::Resumed { .. } => String::from("resumed"),
         other => format!("{other:?}"),
     }
@@ -399,7 +403,7 @@ mod tests {
     fn elected_event_has_all_fields() {
         let line = changes(&elected(), None).pop().unwrap();
         insta::assert_snapshot!(line.to_json(), @r#"{"v":1,"event":"elected","at":"2026-11-21T06:03:10.214Z","election":"billing","revision":918,"view":"led","leader":{"id":"b","since":"2026-11-21T06:03:10.214Z","token":42,"ttl_ms":5000,"value":"10.0.0.2:8080"},"previous":{"id":"a"},"reason":"expired","gap_ms":5218,"candidates":3}"#);
-        insta::assert_snapshot!(line.to_text(Styler::default()), @"06:03:10.214  billing  b (10.0.0.2:8080) leads with token 42, expired before, gap 5.2 s");
+        insta::assert_snapshot!(line.to_text(Styler::default()), @"06:03:10.214  billing  b (10.0.0.2:8080) acquired leadership with token 42, previous leader expired, gap 5.2 s");
     }
 
     #[test]

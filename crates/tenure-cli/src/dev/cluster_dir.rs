@@ -48,7 +48,7 @@ impl ClusterDir {
         let dir = &config.dir;
         let dir_error = |error: &io::Error| {
             let summary = format!("cannot use the directory {}", dir.display());
-            let failure = Failure::io(summary, error, "give another one: tenure dev --dir DIR");
+            let failure = Failure::io(summary, error, "use another one: tenure dev --dir DIR");
             match error.kind() {
                 io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => Failure {
                     exit: Exit::Usage,
@@ -89,7 +89,7 @@ impl ClusterDir {
     pub(super) fn save(&self) -> CliResult<()> {
         self.file.write(&self.dir).map_err(|error| {
             let summary = format!("cannot write to {}", self.dir.display());
-            Failure::io(summary, &error, "free space, or give another directory with --dir")
+            Failure::io(summary, &error, "free space, or use another directory with --dir")
         })
     }
 
@@ -145,7 +145,7 @@ fn lock_dir(dir: &Path) -> CliResult<File> {
     let path = dir.join(LOCK_FILE);
     let lock_error = |error: &io::Error| {
         let summary = format!("cannot lock {}", path.display());
-        Failure::io(summary, error, "give another directory: tenure dev --dir DIR")
+        Failure::io(summary, error, "use another directory: tenure dev --dir DIR")
     };
     let mut lock = File::options()
         .read(true)
@@ -188,8 +188,8 @@ fn update_cluster(mut file: ClusterFile, config: &DevConfig) -> CliResult<Cluste
     if node_count < file.nodes.len() {
         return Err(Failure::usage(
             format!("{} holds a cluster of {} nodes", config.dir.display(), file.nodes.len()),
-            format!("--nodes {node_count} would leave some of them out without asking the others"),
-            "start it without --nodes and use tenure dev remove, or give another --dir",
+            format!("--nodes {node_count} would drop members of that cluster"),
+            "start it without --nodes and use tenure dev remove, or use another --dir",
         ));
     }
     while file.nodes.len() < node_count {

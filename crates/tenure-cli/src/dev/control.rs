@@ -55,7 +55,9 @@ async fn handle_connection(mut stream: UnixStream, inputs: UnboundedSender<Input
             let _ = inputs.send(Input::Request { request, reply });
             reply_rx.await.unwrap_or_else(|_| Err(shutting_down()))
         }
-        Err(error) => Err(Failure::usage("not a request", error, "use the same version of tenure")),
+        Err(error) => {
+            Err(Failure::usage("invalid request", error, "use the same version of tenure"))
+        }
     };
     let line = match response {
         Ok(value) => serde_json::json!({ "ok": value }).to_string(),
@@ -66,7 +68,12 @@ async fn handle_connection(mut stream: UnixStream, inputs: UnboundedSender<Input
 }
 
 fn shutting_down() -> Failure {
-    Failure::new(Exit::Unavailable, "no answer", "the local cluster is shutting down", "tenure dev")
+    Failure::new(
+        Exit::Unavailable,
+        "no response",
+        "the local cluster is shutting down",
+        "tenure dev",
+    )
 }
 
 /// Opens a pidfd for the peer process, which is safe from pid reuse. Returns `None` on failure:
@@ -87,7 +94,7 @@ pub(crate) async fn call(
         Failure::new(
             Exit::NotFound,
             "no local cluster is running",
-            format!("no tenure dev runs in {}", dir.display()),
+            format!("tenure dev is not running in {}", dir.display()),
             "start one: tenure dev (or name its directory with --dir)",
         )
     };

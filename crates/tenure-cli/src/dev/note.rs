@@ -36,7 +36,7 @@ mod tests {
     #[test]
     fn outage_note_is_stale_after_recovery() {
         let mut model = three_nodes();
-        let refusal = Note::new(String::from("n1 leads already"), &model);
+        let refusal = Note::new(String::from("n1 is already the leader"), &model);
         let unknown = r#""event":"view","election":"demo","view":"unknown","leader":null,"revision":5,"reason":"no quorum""#;
         for node in ["n1", "n2", "n3"] {
             emit(&mut model, node, 1_000_000_000, unknown);

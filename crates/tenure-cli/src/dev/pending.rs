@@ -129,11 +129,11 @@ fn describe_progress(model: &ClusterModel) -> String {
     match (model.unknown_leader_reason(), model.agreed_leader()) {
         (Some(reason), _) => format!("no new leader: {reason}"),
         (None, None) if model.live_nodes().next().is_none() => {
-            String::from("no new leader: no node runs")
+            String::from("no new leader: no node is running")
         }
-        (None, None) => String::from("the live nodes do not show the same leader yet"),
+        (None, None) => String::from("the live nodes do not agree on the leader yet"),
         (None, Some(leader)) => {
-            format!("{} leads with token {}", leader.id, leader.token)
+            format!("{} is the leader with token {}", leader.id, leader.token)
         }
     }
 }

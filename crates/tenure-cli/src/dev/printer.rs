@@ -38,22 +38,17 @@ pub(super) struct EventPrinter {
 }
 
 impl EventPrinter {
-    /// Prints an event as JSON or as text.
-    pub(super) fn emit(self, event: &DevEvent<'_>, describe: impl FnOnce() -> String) {
-        if self.is_interactive {
-            return;
+    /// Prints an event as JSON, or logs it.
+    pub(super) fn emit(self, event: &DevEvent<'_>, log: impl FnOnce()) {
+        if self.output.json {
+            self.print(&json::line(event, &time::LineTimestamp::now()));
+        } else if !self.is_interactive {
+            log();
         }
-        let stamp = time::LineTimestamp::now();
-        let text = if self.output.json {
-            json::line(event, &stamp)
-        } else {
-            format!("{}  dev  {}", time::time_of_day(&stamp.at), describe())
-        };
-        self.print(Some(text));
     }
 
-    pub(super) fn print(self, text: Option<String>) {
+    pub(super) fn print(self, line: &str) {
         // Keep running if stdout is closed.
-        let _ = text.map(|text| self.output.data(&text));
+        let _ = self.output.data(line);
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rustix::process::Signal;
+use tenure_command::log::EVENTS_TARGET;
 use tenure_command::{
     cluster::Cluster,
     cluster_client::{ClusterClient, MemberRequest, WriteRequest},
@@ -13,6 +14,7 @@ use tenure_command::{
 use tenure_core::{CandidateId, ElectionName, NodeName, Token, ledger::Command};
 use tenure_quorum::{client::Endpoint, clock};
 use tokio::{sync::oneshot, time::Instant};
+use tracing::info;
 
 use super::{
     input::{FollowUp, Input},
@@ -61,7 +63,7 @@ impl Supervisor {
                 let to = to.or_else(|| next_in_line(&self.model));
                 match to {
                     Some(to) => self.hand_over(Some(to), "transferred", &mut reply),
-                    None => Err(no_target_error("no other node runs")),
+                    None => Err(no_target_error("no other node is running")),
                 }
             }
         };
@@ -125,16 +127,16 @@ impl Supervisor {
             Target::Leader => self
                 .model
                 .leader_node()
-                .ok_or_else(|| no_target_error("no node leads the election")),
+                .ok_or_else(|| no_target_error("the election has no leader")),
             Target::QuorumLeader => {
                 let leader = self.model.quorum_leader().map(|(node, _)| node);
-                leader.ok_or_else(|| no_target_error("no node leads the quorum"))
+                leader.ok_or_else(|| no_target_error("the quorum has no leader"))
             }
             Target::Node(name) => self.model.node(name).ok_or_else(|| {
                 let names: Vec<_> = self.model.nodes.iter().map(|n| n.name.to_string()).collect();
                 Failure::new(
                     Exit::NotFound,
-                    format!("there is no node {name}"),
+                    format!("node {name} not found"),
                     format!("the nodes are {}", names.join(", ")),
                     "tenure dev status",
                 )
@@ -149,8 +151,8 @@ impl Supervisor {
         }
         Err(Failure::new(
             Exit::Conflict,
-            format!("{} does not run", node.name),
-            "it is down already",
+            format!("{} is not running", node.name),
+            "it is already down",
             format!("tenure dev restart {}", node.name),
         ))
     }
@@ -194,8 +196,10 @@ impl Supervisor {
         };
         self.model.on_paused(&name, pending.started_at);
         self.signal(&name, Signal::STOP);
-        self.printer
-            .emit(&DevEvent::NodePaused { node: &name, pid }, || format!("{name} is paused"));
+        self.printer.emit(
+            &DevEvent::NodePaused { node: &name, pid },
+            || info!(target: EVENTS_TARGET, node = %name, "node paused"),
+        );
         Ok(Some(pending))
     }
 
@@ -206,7 +210,10 @@ impl Supervisor {
             self.new_pending("resumed", Some(node), vec![Condition::CaughtUp(name.clone())]);
         self.signal(name, Signal::CONT);
         self.model.on_resumed(name);
-        self.printer.emit(&DevEvent::NodeResumed { node: name, pid }, || format!("{name} goes on"));
+        self.printer.emit(
+            &DevEvent::NodeResumed { node: name, pid },
+            || info!(target: EVENTS_TARGET, node = %name, "node resumed"),
+        );
         Ok(Some(pending))
     }
 
@@ -251,7 +258,7 @@ impl Supervisor {
         let mut pending =
             self.new_pending("restarted", None, down_nodes.iter().flat_map(conditions).collect());
         let names: Vec<_> = down_nodes.iter().map(ToString::to_string).collect();
-        let verb = if names.len() == 1 { "runs" } else { "run" };
+        let verb = if names.len() == 1 { "is running" } else { "are running" };
         pending.report.note = Some(format!("{} {verb} again", names.join(", ")));
         for name in &down_nodes {
             self.start(name)?;
@@ -294,11 +301,11 @@ impl Supervisor {
         reply: &mut ReplySender,
     ) -> CliResult<Option<PendingAction>> {
         let Some(leader) = self.model.leader() else {
-            return Err(no_target_error("no node leads the election"));
+            return Err(no_target_error("the election has no leader"));
         };
         if to.as_ref() == Some(&leader.id) {
             let report = self.new_pending(action, None, Vec::new()).report;
-            let note = Some(format!("{} leads already", leader.id));
+            let note = Some(format!("{} is already the leader", leader.id));
             let report = ActionReport { leader: Some(leader.clone()), note, ..report };
             respond(reply, Ok(serde_json::to_value(report).unwrap_or_default()));
             return Ok(None);

@@ -57,7 +57,7 @@ impl Supervisor {
         self.cluster_dir.file.pid = None;
         self.save();
         let dir = self.cluster_dir.dir.display();
-        self.printer.output.info(&format!("the cluster is stopped; its data stays in {dir}"));
+        self.printer.output.info(&format!("cluster stopped; its data is kept in {dir}"));
         let _ = std::fs::remove_file(self.cluster_dir.control_socket());
         for waiter in self.shutdown_waiters {
             let _ = waiter.send(Ok(serde_json::json!({ "did": "stopped" })));

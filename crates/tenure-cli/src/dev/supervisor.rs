@@ -90,24 +90,23 @@ pub(super) struct Supervisor {
 pub(super) async fn run(config: DevConfig, global: &GlobalArgs, output: Output) -> CliResult {
     let mut signals = StopSignals::listen()?;
     let is_interactive = io::stdout().is_terminal() && !output.json;
-    log::init(global, if is_interactive { "off" } else { "warn" });
+
     let cluster_dir = ClusterDir::open(&config)?;
     let (inputs, mut inputs_rx) = mpsc::unbounded_channel();
     let mut supervisor = Supervisor::new(&config, cluster_dir, inputs, output, is_interactive)?;
     supervisor.dir_flag = dir_hint(global);
+    log::set_context(&[]);
     supervisor.listen()?;
     supervisor.start_all()?;
     if is_interactive {
         supervisor.screen = Some(Screen::open(&supervisor.inputs, global.color)?);
     } else {
         let dir = supervisor.cluster_dir.dir.display();
-        output.info(&format!("a cluster of {} starts in {dir}", supervisor.model.nodes.len()));
-        let election = &supervisor.model.election;
-        let dir_flag = &supervisor.dir_flag;
-        output.info(&format!(
-            "try from another terminal: tenure leader {election} --all{dir_flag}, tenure dev{dir_flag} kill \
-             leader"
-        ));
+        tracing::info!(nodes = supervisor.model.nodes.len(), %dir, "starting cluster");
+        let (election, dir_flag) = (&supervisor.model.election, &supervisor.dir_flag);
+        tracing::info!(
+            "try from another terminal: tenure leader {election} --all{dir_flag}, tenure dev{dir_flag} kill leader"
+        );
     }
     let mut tick = interval(TICK_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -150,7 +149,7 @@ impl Supervisor {
         let invalid_file = |reason: String| {
             Failure::new(
                 Exit::Internal,
-                format!("{} cannot be used", cluster_dir.dir.join("cluster.json").display()),
+                format!("cannot use {}", cluster_dir.dir.join("cluster.json").display()),
                 reason,
                 "start over in another directory: tenure dev --dir DIR",
             )
@@ -198,8 +197,8 @@ impl Supervisor {
     fn listen(&self) -> CliResult<()> {
         let path = self.cluster_dir.control_socket();
         control::serve(&path, self.inputs.clone()).map_err(|error| {
-            let summary = format!("cannot take requests at {}", path.display());
-            Failure::io(summary, &error, "give another directory: tenure dev --dir DIR")
+            let summary = format!("cannot listen on {}", path.display());
+            Failure::io(summary, &error, "use another directory: tenure dev --dir DIR")
         })
     }
 
@@ -270,12 +269,11 @@ impl Supervisor {
         if is_lease_event || self.printer.is_interactive {
             return;
         }
-        let text = if self.printer.output.json {
-            Some(line.to_owned())
+        if self.printer.output.json {
+            self.printer.print(line);
         } else {
-            NodeRecord::to_text(&parsed.stamp, &parsed.event)
-        };
-        self.printer.print(text);
+            parsed.event.log(&parsed.stamp.node);
+        }
     }
 
     pub(super) fn on_exit(&mut self, name: &NodeName, pid: u32, status: &str) {
@@ -287,7 +285,7 @@ impl Supervisor {
         // Save later: the survivors need the disk to elect the next leader.
         self.is_dirty = true;
         self.printer.emit(&DevEvent::NodeExited { node: name, pid, status }, || {
-            format!("{name} ended ({status})")
+            tracing::warn!(target: log::EVENTS_TARGET, node = %name, status, "node exited");
         });
         if let Some(index) = self.restart_queue.iter().position(|queued| queued == name) {
             self.restart_queue.remove(index);
@@ -297,6 +295,7 @@ impl Supervisor {
         } else if !self.is_ready && self.exit_result.is_none() {
             let failure = self.startup_failure(name, status);
             if failure.exit == Exit::Unavailable && self.joins.on_timeout(name) {
+                tracing::info!(node = %name, "join timed out, retrying");
                 self.retry_join(name.clone());
             } else {
                 self.exit_result = Some(Err(failure));
@@ -327,7 +326,7 @@ impl Supervisor {
                     // The node's advice to pick another port does not apply, because its peers know
                     // its current port. The etcd port, however, can be changed.
                     Exit::Conflict if self.settings.etcd.is_some() => format!(
-                        "{CONFLICT_ADVICE}; if it is an etcd port, give another one with --etcd"
+                        "{CONFLICT_ADVICE}; if it is an etcd port, use another one with --etcd"
                     ),
                     Exit::Conflict => CONFLICT_ADVICE.into(),
                     _ => failure.advice,
@@ -336,7 +335,7 @@ impl Supervisor {
             }
             None => Failure::new(
                 Exit::Internal,
-                format!("{name} ended before the cluster was ready"),
+                format!("{name} exited before the cluster was ready"),
                 status,
                 format!("see {}", log.display()),
             ),
@@ -433,8 +432,8 @@ impl Supervisor {
         });
         let http = self.page_url.as_deref();
         self.printer.emit(&DevEvent::Ready { nodes: nodes.collect(), http }, || {
-            let page_url = http.map(|page_url| format!("; see {page_url}")).unwrap_or_default();
-            format!("ready: {} leads with token {}{page_url}", leader.id, leader.token)
+            let (token, leader) = (leader.token.get(), &leader.id);
+            tracing::info!(target: log::EVENTS_TARGET, %leader, token, http, "cluster is ready");
         });
     }
 
@@ -464,7 +463,7 @@ impl Supervisor {
         if let Some((event, advice)) = self.overload.check(&self.model, timer_lag) {
             let text = insert_dir_hint(&advice, &self.dir_flag);
             self.note = Some(Note::advice(text.clone()));
-            self.printer.emit(&event, || text);
+            self.printer.emit(&event, || tracing::warn!(target: log::EVENTS_TARGET, "{text}"));
         }
     }
 

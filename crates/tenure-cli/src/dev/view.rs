@@ -28,7 +28,7 @@ const KEYS: [(&str, &str); 7] = [
     ("k", "kill leader"),
     ("K", "kill quorum leader"),
     ("p", "pause leader"),
-    ("r", "restart dead, wake paused"),
+    ("r", "restart or resume nodes"),
     ("t", "transfer"),
     ("a", "add a node"),
     ("q", "quit"),
@@ -104,7 +104,7 @@ fn headline_line(model: &ClusterModel, theme: Theme) -> Line<'static> {
             Span::styled(leader.token.to_string(), Theme::strong()),
         ];
         if !is_agreed {
-            line.push(Span::styled("   some nodes do not see that yet", theme.warning()));
+            line.push(Span::styled("   not yet seen by all nodes", theme.warning()));
         }
         return Line::from(line);
     }
@@ -115,7 +115,7 @@ fn headline_line(model: &ClusterModel, theme: Theme) -> Line<'static> {
             Span::styled(format!("leader unknown, {reason}"), theme.bad()),
         ]),
         None if model.live_nodes().next().is_none() => {
-            Line::from(vec![election, Span::styled(": no node runs", theme.bad())])
+            Line::from(vec![election, Span::styled(": no node is running", theme.bad())])
         }
         None => Line::from(vec![election, Span::styled(": no leader", theme.warning())]),
     }
@@ -125,7 +125,7 @@ fn headline_line(model: &ClusterModel, theme: Theme) -> Line<'static> {
 /// shows the next step instead.
 fn lease_line(model: &ClusterModel, now: u64, width: u16, theme: Theme) -> Line<'static> {
     if model.leader().is_none() && model.missing_for_quorum().is_some() {
-        return Line::styled("press r to bring the nodes back", Theme::strong());
+        return Line::styled("press r to restart the nodes", Theme::strong());
     }
     let deadline = model.leader_node().and_then(|node| node.lease_deadline);
     let Some(deadline) = deadline else { return Line::from("") };
@@ -185,7 +185,7 @@ fn process_cell(node: &NodeState, theme: Theme) -> Cell<'static> {
 /// Avoids the word "leader", which is reserved for the leader of the election.
 fn quorum_cell(node: &NodeState, is_leader: bool) -> Cell<'static> {
     let label = match node.role {
-        _ if is_leader => "leads Raft",
+        _ if is_leader => "Raft leader",
         Some(role @ (RaftRole::Learner | RaftRole::Relay)) if node.is_live() => role_name(role),
         Some(_) if node.is_live() => "voter",
         _ => "",
@@ -216,7 +216,7 @@ fn draw_history(frame: &mut Frame<'_>, model: &ClusterModel, area: Rect) {
         (*used <= area.width + 2).then_some(Constraint::Length(width))
     };
     let widths = [15, 14, 10, 12, 12].into_iter().scan(0, fits);
-    let header = ["last hand-overs", "", "token", "first view", "last view"];
+    let header = ["recent handovers", "", "token", "first view", "last view"];
     let table = Table::new(rows, widths).header(Row::new(header).style(Theme::dim()));
     frame.render_widget(table.column_spacing(2), area);
 }
@@ -290,7 +290,7 @@ mod tests {
     fn render_sized(model: &ClusterModel, now: u64, width: u16, height: u16) -> String {
         let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
         let theme = Theme { colour: true };
-        let note = Some("nobody can be killed: no node leads the election");
+        let note = Some("nobody can be killed: the election has no leader");
         let dir = Path::new("/run/tenure/dev");
         let context = RenderContext { dir, dir_flag: "", now, note, http: None };
         terminal.draw(|frame| draw(frame, model, context, theme)).unwrap();

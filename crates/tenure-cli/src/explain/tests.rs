@@ -190,7 +190,7 @@ fn every_metric_is_explained() {
 fn alerts_have_a_meaning_and_a_next_step() {
     assert_eq!(alert_entries().count(), metrics::ALERTS.matches("- alert:").count());
     let alert = &find("ElectionLeaderless")[0];
-    assert_eq!((alert.kind, alert.means.as_str()), ("alert", "Nobody leads ELECTION."));
+    assert_eq!((alert.kind, alert.means.as_str()), ("alert", "No leader for ELECTION."));
     assert!(alert.next.as_ref().unwrap().contains("tenure status ELECTION"), "{alert:?}");
     for part in ["tenure_failover_seconds_bucket", "etcd_disk_wal_fsync_duration_seconds_sum"] {
         assert_eq!(find(part)[0].kind, "metric", "{part}");

@@ -92,8 +92,7 @@ pub(crate) fn run(args: &CompareArgs, output: Output) -> CliResult {
         let skipped = skipped.collect::<Vec<_>>().join(", ");
         if !skipped.is_empty() {
             output.info(&format!(
-                "not run with {nodes} nodes, where all voters would speak with each other: {skipped}. \
-                 Few vote, and the others hold leases, as in the rows of the lease",
+                "skipped with {nodes} nodes, because every node would be a voter: {skipped}",
             ));
         }
     }

@@ -11,7 +11,7 @@ use tenure_command::error::{CliResult, Failure};
 /// Writes an SVG file.
 fn write_svg(path: &Path, svg: &str) -> CliResult<()> {
     std::fs::write(path, svg).map_err(|error| {
-        let summary = format!("the picture cannot be written to {}", path.display());
-        Failure::io(summary, &error, "give another file with --svg")
+        let summary = format!("cannot write the picture to {}", path.display());
+        Failure::io(summary, &error, "use another file with --svg")
     })
 }

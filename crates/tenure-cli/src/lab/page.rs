@@ -37,13 +37,13 @@ const MAX_RUN_MS: u64 = 600_000;
 pub(crate) fn open(port: u16, should_open_browser: bool, output: Output) -> CliResult {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(|error| {
         let exit = Exit::from_bind_error(&error);
-        let advice = "leave --port out, and a free one is taken";
-        Failure::new(exit, format!("port {port} cannot be used"), error, advice)
+        let advice = "omit --port to use a free one";
+        Failure::new(exit, format!("cannot use port {port}"), error, advice)
     })?;
-    let serve_error = |error| Failure::io("the page cannot be served", &error, "try again");
+    let serve_error = |error| Failure::io("cannot serve the page", &error, "try again");
     let url = format!("http://{}/", listener.local_addr().map_err(serve_error)?);
     output.data(&url)?;
-    output.info("open it in a browser; ctrl-C ends it");
+    output.info("open it in a browser; press Ctrl-C to stop");
     if should_open_browser {
         open_browser(&url);
     }

@@ -57,8 +57,8 @@ pub(crate) fn run(args: PlayArgs, output: Output) -> CliResult {
     if nodes > args.way.max_nodes() {
         let max_nodes = args.way.max_nodes();
         return Err(Failure::usage(
-            format!("{} is not run with {nodes} nodes", args.way.title()),
-            "its voters all speak with each other",
+            format!("{} does not support {nodes} nodes", args.way.title()),
+            "its voters form a full mesh",
             format!("--nodes {max_nodes}, or --way lease"),
         ));
     }
@@ -98,9 +98,9 @@ fn format_trace(trace: &Trace) -> Vec<String> {
             let node = change.node + 1;
             let token = change.token.map(|token| format!(", token {token}")).unwrap_or_default();
             let text = if is_leader {
-                format!("node {node} leads{token}")
+                format!("node {node} became the leader{token}")
             } else {
-                format!("node {node} does not lead any more")
+                format!("node {node} is no longer the leader")
             };
             events.push((change.at, text));
         }
@@ -115,9 +115,9 @@ fn format_trace(trace: &Trace) -> Vec<String> {
         let text = match write.verdict {
             WriteOutcome::Kept => continue,
             WriteOutcome::Overwrote => {
-                format!("node {node} writes over the work of a later leader")
+                format!("node {node} overwrote a later leader's work")
             }
-            WriteOutcome::Refused => format!("the fence refuses a write of node {node}"),
+            WriteOutcome::Refused => format!("the fence rejected a write of node {node}"),
         };
         events.push((write.arrived, text));
     }
@@ -127,7 +127,7 @@ fn format_trace(trace: &Trace) -> Vec<String> {
         events.into_iter().map(|(at, text)| format!("{}  {text}", time(at))).collect();
     let stats = &trace.tally;
     lines.push(format!(
-        "{} messages; nobody led for {}, two for {}; {} writes went over later work, {} were refused",
+        "{} messages; no leader for {}, two leaders for {}; {} stale writes accepted, {} rejected",
         stats.messages,
         span(Duration::from_micros(stats.leaderless)),
         span(Duration::from_micros(stats.doubled)),

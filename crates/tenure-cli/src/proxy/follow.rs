@@ -7,7 +7,6 @@ use tenure::{Elector, Observer, Sighting};
 use tenure_command::{
     error::{CliResult, Failure},
     global::GlobalArgs,
-    output::Output,
     store,
     targets::{self, Target},
 };
@@ -15,11 +14,7 @@ use tenure_command::{
 use super::gate::Gate;
 
 /// Starts observing the gates' elections. The caller must keep the returned elector alive.
-pub(crate) async fn start(
-    gates: &[Arc<Gate>],
-    global: &GlobalArgs,
-    output: Output,
-) -> CliResult<Elector> {
+pub(crate) async fn start(gates: &[Arc<Gate>], global: &GlobalArgs) -> CliResult<Elector> {
     let timeout = global.request_timeout();
     let builder = store::elector_builder(global).only_looks(true);
     let elector = find_target(gates, global).await?.connect(builder).await?;
@@ -30,14 +25,14 @@ pub(crate) async fn start(
         let initial_view =
             tokio::time::timeout(timeout, wait_until_known(&mut observer, gate)).await;
         if initial_view.is_err() {
-            output.info(&format!(
-                "who leads {} is not known yet; until then, the proxy relies on the tokens in \
-                 requests",
-                gate.election()
-            ));
+            let election = gate.election();
+            tracing::warn!(%election, "leader is unknown, relying on the tokens in requests");
         }
         let gate = Arc::clone(gate);
         tokio::spawn(async move { while next_update(&mut observer, &gate).await.is_some() {} });
+    }
+    if let Some(gate) = gates.first() {
+        tokio::spawn(store::log_outages(elector.clone(), gate.election().to_string()));
     }
     Ok(elector)
 }
@@ -55,9 +50,9 @@ async fn find_target(gates: &[Arc<Gate>], global: &GlobalArgs) -> CliResult<Targ
                 });
                 if let Some((election, _)) = conflict {
                     return Err(Failure::usage(
-                        format!("{election} and {} are not in one place", gate.election()),
-                        "one proxy follows the elections of one place",
-                        "say which with --url or --dir, or start a proxy for each",
+                        format!("{election} and {} are in different stores", gate.election()),
+                        "a proxy follows one store",
+                        "select it with --url or --dir, or start a proxy for each",
                     ));
                 }
             }

@@ -115,14 +115,13 @@ pub(crate) async fn run(config: ProxyConfig, global: &GlobalArgs, output: Output
         status::start(server::bind(address, "--status").await?, Arc::clone(&proxy));
     }
     let _elector =
-        if config.follow { Some(follow::start(&proxy.gates, global, output).await?) } else { None };
+        if config.follow { Some(follow::start(&proxy.gates, global).await?) } else { None };
     print_ready(&proxy, local_addr, &dir, output)?;
     let signal = tokio::select! {
         name = signals.recv() => name,
         never = server::serve(listener, &proxy) => match never {},
     };
-    output
-        .info(&format!("{signal}: the proxy takes no more requests, and lets running ones finish"));
+    tracing::info!(reason = signal, "shutting down, draining requests");
     tokio::select! {
         () = server::wait_until_drained(&proxy) => {}
         _ = signals.recv() => {}
@@ -148,16 +147,14 @@ fn print_ready(
         });
         return output.data(&json::text(&line));
     }
-    output.info(&format!("guarding {} at http://{local_addr}", proxy.upstream));
-    for (name, token) in newest_tokens {
-        output.info(&match token {
-            0 => format!(
-                "warning: {name} has no token in {} yet, so the proxy admits any. If it had one, \
-                 give its directory with --state",
-                dir.display()
-            ),
-            token => format!("  {name}: newest token {token}"),
-        });
+    tracing::info!(http = %format!("http://{local_addr}"), upstream = %proxy.upstream, "listening");
+    for (election, token) in newest_tokens {
+        match token {
+            0 => {
+                tracing::warn!(election, state = %dir.display(), "no stored token, accepting any; if one was stored, check --state")
+            }
+            _ => tracing::info!(election, token, "loaded the highest token"),
+        }
     }
     Ok(())
 }
@@ -166,8 +163,8 @@ fn print_ready(
 /// other rejects.
 fn lock_dir(dir: &Path) -> CliResult<File> {
     let dir_error = |error: &io::Error| {
-        let summary = format!("the marks in {} cannot be used", dir.display());
-        Failure::io(summary, error, "give another directory with --state, on a local file system")
+        let summary = format!("cannot use the state directory {}", dir.display());
+        Failure::io(summary, error, "use another directory with --state, on a local file system")
     };
     fs::create_dir_all(dir).map_err(|error| dir_error(&error))?;
     let mut options = File::options();
@@ -177,8 +174,8 @@ fn lock_dir(dir: &Path) -> CliResult<File> {
         Ok(()) => Ok(lock),
         Err(rustix::io::Errno::WOULDBLOCK) => Err(Failure::new(
             Exit::Conflict,
-            format!("the marks in {} are in use", dir.display()),
-            "another proxy uses them, and neither could block a request that the other admits",
+            format!("the state directory {} is in use", dir.display()),
+            "another proxy uses it, and two proxies cannot fence each other's requests",
             "send all requests through that one, or guard another resource with another --state",
         )),
         Err(error) => Err(dir_error(&error.into())),
@@ -189,12 +186,12 @@ fn open_gate(dir: &Path, election: &ElectionName, drain_timeout: Duration) -> Cl
     let path = dir.join(file_name(election));
     let gate = Gate::open(path, election.clone(), drain_timeout);
     gate.map(Arc::new).map_err(|error| {
-        let summary = format!("the mark of {election} cannot be used");
+        let summary = format!("cannot read the stored token of {election}");
         Failure::new(
             Exit::Internal,
             summary,
             error,
-            "fix that, or give another directory with --state",
+            "fix that, or use another directory with --state",
         )
     })
 }
@@ -231,9 +228,9 @@ fn dir_named_after(upstream: &Upstream) -> PathBuf {
 fn listen_error(address: &str, error: &io::Error) -> Failure {
     let exit = Exit::from_bind_error(error);
     let advice = if address.contains(":7480 ") {
-        "the web page of tenure dev or of a node may be there: give another port, like --listen 127.0.0.1:7481"
+        "the web page of tenure dev or of a node may be there: use another port, like --listen 127.0.0.1:7481"
     } else {
-        "stop the process that uses the port, or give another address"
+        "stop the process that uses the port, or use another address"
     };
     Failure::new(exit, format!("cannot listen on {address}"), error, advice)
 }

@@ -128,8 +128,7 @@ impl Rejection {
     fn detail(&self) -> String {
         match self {
             Self::Stale { presented_token, newest_token } => format!(
-                "token {presented_token} is stale: {newest_token} was presented since, so there is a newer \
-                 leader"
+                "token {presented_token} is stale: a newer leader has presented {newest_token}"
             ),
             Self::Superseded { presented_token, newest_token } => format!(
                 "token {newest_token} was presented before this request under token {presented_token} had \
@@ -164,7 +163,7 @@ impl Rejection {
                  upstream; the proxy admits no further ones, so try again"
             ),
             Self::BodyTooLarge { limit } => format!("the body is longer than {limit} bytes"),
-            Self::Incomplete { reason } => format!("the request did not arrive in full: {reason}"),
+            Self::Incomplete { reason } => format!("incomplete request: {reason}"),
             Self::MarkStorage { reason } => {
                 format!("the fence cannot tell whether the token is the newest: {reason}")
             }
@@ -172,12 +171,11 @@ impl Rejection {
                 format!("{upstream} cannot be reached: {reason}")
             }
             Self::BadUpstream { upstream, reason } => format!(
-                "{upstream} disconnected before responding: {reason}. The proxy cannot tell \
-                 whether it carried the request out"
+                "{upstream} disconnected before responding: {reason}. The outcome is unknown"
             ),
             Self::UpstreamTimeout { upstream, timeout } => format!(
-                "{upstream} did not respond within {}. The proxy cannot tell whether it has carried \
-                 the request out, or still will",
+                "{upstream} did not respond within {}. The outcome is unknown, and the request may still \
+                 be running",
                 span(*timeout)
             ),
         }
@@ -293,7 +291,11 @@ mod tests {
         let response = rejection.to_response(Some(&ElectionName::new("billing").unwrap()));
         assert_eq!(response.status(), 412);
         assert_eq!(response.headers()[FENCE_HEADER], "stale");
-        assert!(rejection.detail().contains("41 is stale: 42"), "{}", rejection.detail());
+        assert!(
+            rejection.detail().contains("41 is stale: a newer leader has presented 42"),
+            "{}",
+            rejection.detail()
+        );
         assert!(!response.headers().contains_key(RETRY_AFTER));
         // Reads also need a token, unless `--open` exempts them.
         let missing = Rejection::MissingToken { header: FENCE_HEADER };

@@ -124,7 +124,7 @@ pub(crate) async fn run(serve_config: ServeConfig, output: Output) -> CliResult 
         let elector = elector.on_node(&node).await.map_err(|error| {
             Failure::new(
                 Exit::Internal,
-                "cannot contend",
+                "cannot campaign",
                 error,
                 "check the user's resource limits",
             )
@@ -185,7 +185,6 @@ pub(crate) async fn run(serve_config: ServeConfig, output: Output) -> CliResult 
 
 /// Starts the node, and says why if that takes long. `None` after a stop signal.
 async fn start_node(config: NodeConfig, signals: &mut StopSignals) -> CliResult<Option<Node>> {
-    let name = config.name.clone();
     let delay_reason = slow_start_reason(&config);
     let start_future = Node::start(config);
     tokio::pin!(start_future);
@@ -196,7 +195,7 @@ async fn start_node(config: NodeConfig, signals: &mut StopSignals) -> CliResult<
             _ = signals.recv() => return Ok(None),
             () = tokio::time::sleep(warning_delay) => {
                 warning_delay *= 4;
-                tracing::warn!("{name} is not ready yet: {delay_reason}");
+                tracing::warn!(reason = delay_reason, "node is not ready yet");
             }
         }
     }
@@ -229,7 +228,7 @@ fn slow_start_reason(config: &NodeConfig) -> String {
         Start::Found { peers, .. }
             if peers.len() > 1 && Addresses::load(&config.data_dir).is_none() =>
         {
-            String::from("it has no data, and waits for a response from its peers")
+            String::from("it has no data, and is waiting for its peers")
         }
         _ => String::from("opening its data directory or address is slow"),
     }
@@ -348,15 +347,11 @@ struct Printer {
 
 impl Printer {
     fn print(&self, mono_ns: u64, event: &NodeEvent) {
-        let header = EventHeader::at(&self.name, mono_ns);
-        let line = if self.output.json {
-            Some(NodeRecord::format_json(&header, event))
-        } else {
-            NodeRecord::to_text(&header, event)
-        };
-        if let Some(line) = line {
-            STDOUT.print((line + "\n").as_bytes(), Priority::Normal);
+        if !self.output.json {
+            return event.log(&self.name);
         }
+        let line = NodeRecord::format_json(&EventHeader::at(&self.name, mono_ns), event) + "\n";
+        STDOUT.print(line.as_bytes(), Priority::Normal);
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) async fn notify_when_ready(client: Client) {
         }
     };
     if timeout(QUORUM_TIMEOUT, has_leader).await.is_ok() {
-        return manager.notify("READY=1\nSTATUS=follows a quorum");
+        return manager.notify("READY=1\nSTATUS=connected to a quorum");
     }
-    manager.notify("READY=1\nSTATUS=waits for a quorum");
+    manager.notify("READY=1\nSTATUS=waiting for a quorum");
 }

@@ -16,8 +16,8 @@ impl Action {
     pub(super) fn prompt(&self) -> String {
         match self {
             Self::HandOver(election, _) => format!("Ask the leader of {election} to hand over?"),
-            Self::Pause(election) => format!("Stop electing new leaders of {election}?"),
-            Self::Resume(election) => format!("Elect new leaders of {election} again?"),
+            Self::Pause(election) => format!("Pause {election}?"),
+            Self::Resume(election) => format!("Resume {election}?"),
         }
     }
 

@@ -148,7 +148,7 @@ impl UiState {
             self.note =
                 self.pending_action.is_none().then(|| format!("{election} has no known leader"));
         } else {
-            self.note = Some(format!("the store of {election} cannot do that"));
+            self.note = Some(format!("the store of {election} does not support that"));
         }
     }
 }

@@ -98,32 +98,32 @@ fn title_line(snapshot: &Snapshot) -> Line<'static> {
 /// The quorum's health. If it is degraded, also the missing nodes and the next step.
 fn quorum_lines(snapshot: &Snapshot, theme: Theme) -> Vec<Line<'static>> {
     if let Some(error) = &snapshot.error {
-        return vec![Line::styled(format!("old: {}", error.replace('\n', "; ")), theme.bad())];
+        return vec![Line::styled(format!("stale: {}", error.replace('\n', "; ")), theme.bad())];
     }
     let Some(cluster) = &snapshot.cluster else { return Vec::new() };
     let health = cluster.health();
     let leader = cluster.members.iter().find(|member| Some(member.id) == cluster.status.leader);
     let (voters, reachable) = (health.voters.len(), health.heard());
     let missing = health.unreachable.join(", ");
-    let voter_counts = format!("{reachable} of {voters} voters heard");
+    let voter_counts = format!("{reachable} of {voters} voters reachable");
     let advice = format!("start {missing}, or check the network");
     let (text, style, next_step) = match leader {
         // A learner is in contact with the quorum leader only.
         Some(leader) if cluster.status.role == RaftRole::Learner => {
-            (format!("quorum led by {}", leader.name), Theme::dim(), String::new())
+            (format!("quorum leader {}", leader.name), Theme::dim(), String::new())
         }
         _ if reachable <= voters / 2 => (
-            format!("no quorum: {voter_counts} (not {missing})"),
+            format!("no quorum: {voter_counts} ({missing} down)"),
             theme.bad(),
             format!("{advice}; if they are permanently gone: tenure cluster recover --help"),
         ),
         None => (format!("no quorum leader yet: {voter_counts}"), theme.bad(), String::new()),
         Some(leader) => {
-            let leader_text = format!("quorum led by {}, {voter_counts}", leader.name);
+            let leader_text = format!("quorum leader {}, {voter_counts}", leader.name);
             let spare_text = match health.failure_tolerance() {
                 ..0 => String::from("cannot commit in time"),
                 0 => String::from("one failure from losing the quorum"),
-                spare_voters => format!("can still lose {spare_voters}"),
+                spare_voters => format!("failure tolerance {spare_voters}"),
             };
             let faults = health.faults();
             if !faults.is_empty() {
@@ -131,7 +131,7 @@ fn quorum_lines(snapshot: &Snapshot, theme: Theme) -> Vec<Line<'static>> {
             } else if missing.is_empty() {
                 (format!("{leader_text}, {spare_text}"), Theme::dim(), String::new())
             } else {
-                (format!("{leader_text} (not {missing}), {spare_text}"), theme.warning(), advice)
+                (format!("{leader_text} ({missing} down), {spare_text}"), theme.warning(), advice)
             }
         }
     };
@@ -285,16 +285,16 @@ fn nodes_table(cluster: &ClusterView, theme: Theme) -> Table<'static> {
         let peer = cluster.status.peers.iter().find(|peer| peer.id == member.id);
         let reachability = match peer {
             _ if is_queried_node => Cell::from("this node").style(Theme::dim()),
-            Some(peer) if peer.reachable => Cell::from("heard").style(Theme::dim()),
+            Some(peer) if peer.reachable => Cell::from("reachable").style(Theme::dim()),
             _ if member.role != Role::Voter || cluster.status.role == RaftRole::Learner => {
                 Cell::from("-")
             }
             // A relay shows the data that it gets from this voter.
-            None => Cell::from("heard").style(Theme::dim()),
-            Some(_) => Cell::from("not heard").style(theme.bad()),
+            None => Cell::from("reachable").style(Theme::dim()),
+            Some(_) => Cell::from("unreachable").style(theme.bad()),
         };
         let role = match member.role {
-            Role::Voter if Some(member.id) == cluster.status.leader => "voter, leads the quorum",
+            Role::Voter if Some(member.id) == cluster.status.leader => "voter, quorum leader",
             Role::Voter => "voter",
             Role::Learner => "learner",
             Role::Relay => "member",
@@ -307,7 +307,7 @@ fn nodes_table(cluster: &ClusterView, theme: Theme) -> Table<'static> {
         ])
     });
     let widths =
-        [Constraint::Max(16), Constraint::Length(23), Constraint::Length(9), Constraint::Fill(1)];
+        [Constraint::Max(16), Constraint::Length(23), Constraint::Length(11), Constraint::Fill(1)];
     let header = TableRow::new(["node", "role", "", "address"]).style(Theme::dim());
     Table::new(rows, widths).header(header.top_margin(1)).column_spacing(2)
 }
@@ -473,8 +473,8 @@ pub(super) mod tests {
             text.map(|line| line.split_whitespace().next().unwrap().to_owned()).collect::<Vec<_>>()
         };
         assert_eq!(coloured(&snapshot), ["mailer", "slow"]);
-        snapshot.error = Some(String::from("no answer"));
-        assert_eq!(coloured(&snapshot), ["old:"]);
+        snapshot.error = Some(String::from("the request timed out"));
+        assert_eq!(coloured(&snapshot), ["stale:"]);
     }
 
     #[test]

@@ -122,6 +122,6 @@ pub(crate) async fn connect(url: &StoreUrl, global: &GlobalArgs) -> CliResult<El
 
 fn unavailable(error: &Error) -> Failure {
     let advice =
-        "check that the store runs; if it cannot list its jobs, name one: tenure jobs NAME";
+        "check that the store is running; if it cannot list its jobs, name one: tenure jobs NAME";
     Failure::new(Exit::Unavailable, "cannot read the run records", error, advice)
 }

@@ -74,7 +74,7 @@ impl EtcdArgs {
             .is_some_and(|certs| has_passwords || certs.requires_client_cert());
         if !self.open_to_all && !is_secured && !is_loopback(&address) {
             return Err(Failure::usage(
-                format!("{address} can be reached from other machines"),
+                format!("{address} is reachable from other machines"),
                 if has_passwords {
                     "without --etcd-certs, the passwords of --etcd-users are sent in plain text"
                 } else {
@@ -103,7 +103,7 @@ impl EtcdArgs {
         let url = open(settings, node, name);
         url.map(Some).map_err(|error| {
             let exit = Exit::from_bind_error(&error);
-            let advice = "stop the process that uses that port, or give another one with --etcd";
+            let advice = "stop the process that uses that port, or use another one with --etcd";
             Failure::new(exit, format!("cannot listen on {address}"), error, advice)
         })
     }

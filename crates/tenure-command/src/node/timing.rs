@@ -63,8 +63,7 @@ impl RaftTiming {
         if min < timeout && min < Self::MIN_ELECTION_TIMEOUT {
             return Err(Failure::usage(
                 format!("an election timeout down to {min:?} is too short"),
-                "scheduling is not that precise: a thread that wakes a little late would start \
-                 an election",
+                "scheduling jitter would trigger elections",
                 format!(
                     "--election-timeout {:?}..{timeout:?}",
                     Self::MIN_ELECTION_TIMEOUT.min(timeout)
@@ -75,8 +74,8 @@ impl RaftTiming {
             return Err(Failure::usage(
                 format!("a ttl of {lease:?} is too short"),
                 format!(
-                    "with an election timeout of {timeout:?}, the quorum may need {:?} to replace a \
-                     leader that went silent; leases would end meanwhile",
+                    "with an election timeout of {timeout:?}, a Raft failover can take {:?}, and leases \
+                     would expire meanwhile",
                     timeout * 2
                 ),
                 match election_timeout {
@@ -125,7 +124,7 @@ mod tests {
         assert!(choose(1000, 50, 400).is_err());
         insta::assert_snapshot!(choose(5000, 5, 400).unwrap_err().to_text(false), @r"
         error: an election timeout down to 5ms is too short
-          why: scheduling is not that precise: a thread that wakes a little late would start an election
+          why: scheduling jitter would trigger elections
           next: --election-timeout 20ms..400ms
         ");
     }
@@ -150,7 +149,7 @@ mod tests {
     fn invalid_timings_suggest_valid_values() {
         insta::assert_snapshot!(choose(1000, Some(500), None).unwrap_err().to_text(false), @r"
         error: a ttl of 1s is too short
-          why: with an election timeout of 500ms, the quorum may need 1s to replace a leader that went silent; leases would end meanwhile
+          why: with an election timeout of 500ms, a Raft failover can take 1s, and leases would expire meanwhile
           next: --ttl 1.5s, or --election-timeout 333ms
         ");
         assert!(choose(1500, Some(500), None).is_ok());

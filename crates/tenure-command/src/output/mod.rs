@@ -14,13 +14,16 @@ use std::{
 use clap::ValueEnum;
 
 use self::queue::{Priority, STDERR};
-use crate::error::{CliResult, Failure};
+use crate::{
+    error::{CliResult, Failure},
+    log,
+};
 
 /// What this process's failures are about, if it shares its log with others.
 pub static SUBJECT: OnceLock<String> = OnceLock::new();
 
 /// When to colour.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, serde::Serialize, serde::Deserialize)]
 pub enum Color {
     /// On a terminal, unless NO_COLOR is set.
     Auto,
@@ -73,7 +76,9 @@ impl Output {
 
     /// Prints an informational line to stderr, except in quiet or JSON mode.
     pub fn info(self, line: &str) {
-        if !self.quiet && !self.json {
+        if !self.json && log::takes_all_output() {
+            tracing::info!(target: log::NOTICE_TARGET, "{line}");
+        } else if !self.quiet && !self.json {
             let line = format!("{}\n", plain::escape_invisible(line));
             STDERR.print(line.as_bytes(), Priority::Normal);
         }
@@ -81,15 +86,15 @@ impl Output {
 
     /// Prints a failure to stderr.
     pub fn failure(self, failure: &Failure) {
-        let mut failure = failure.clone();
-        if let Some(subject) = SUBJECT.get().filter(|_| !failure.message.is_empty()) {
-            failure.message = format!("{subject}: {}", failure.message);
+        if failure.message.is_empty() {
+            return;
+        } else if !self.json && log::takes_all_output() {
+            return log::failure(failure);
         }
-        let text = if self.json && !failure.message.is_empty() {
-            failure.to_json() + "\n"
-        } else {
-            failure.to_text(self.color.is_enabled_for(&io::stderr()))
-        };
+        let mut failure = failure.clone();
+        SUBJECT.get().inspect(|subject| failure.message.insert_str(0, &format!("{subject}: ")));
+        let use_color = self.color.is_enabled_for(&io::stderr());
+        let text = if self.json { failure.to_json() + "\n" } else { failure.to_text(use_color) };
         STDERR.print(text.as_bytes(), Priority::Essential);
     }
 

@@ -20,7 +20,7 @@ use parking_lot::{Condvar, Mutex};
 pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often dropped lines are reported to a reader that never catches up.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// The log target of those reports.
+/// The target of lines about the log itself, which no filter hides.
 pub(crate) const DROPS_TARGET: &str = "tenure::log";
 
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
@@ -34,12 +34,19 @@ pub fn enable() {
     IS_ENABLED.store(true, Relaxed);
 }
 
-/// Waits up to [`FLUSH_TIMEOUT`] for the queued lines. Call it before an exit or exec.
-pub fn flush() {
-    let deadline = Instant::now() + FLUSH_TIMEOUT;
-    for queue in [&STDOUT, &STDERR].into_iter().filter_map(|stream| stream.queue.get()?.as_ref()) {
-        queue.flush(deadline);
-    }
+pub(crate) fn is_enabled() -> bool {
+    IS_ENABLED.load(Relaxed)
+}
+
+/// Waits up to [`FLUSH_TIMEOUT`] for the queued lines. Call it before an exit or exec. Returns the
+/// number of lines that the exit loses without a report.
+pub fn flush() -> u64 {
+    static DEADLINE: OnceLock<Instant> = OnceLock::new();
+    let deadline = *DEADLINE.get_or_init(|| Instant::now() + FLUSH_TIMEOUT);
+    let lost = |stream: &Stream| {
+        Some(stream.queue.get()?.as_ref()?.flush(deadline) as u64 + stream.dropped.load(Relaxed))
+    };
+    [&STDOUT, &STDERR].into_iter().filter_map(lost).sum()
 }
 
 /// The priority of a line. Its value is the backlog at which the line is dropped.
@@ -69,16 +76,22 @@ impl Stream {
     }
 
     /// Writes, queues or drops a line, which includes its newline. Ignores a closed stream.
-    pub fn print(&'static self, line: &[u8], priority: Priority) {
-        if !IS_ENABLED.load(Relaxed) {
+    /// Returns false if the line was dropped.
+    pub fn print(&'static self, line: &[u8], priority: Priority) -> bool {
+        let queue = is_enabled().then(|| self.queue.get_or_init(|| self.start().ok()));
+        let Some(Some(queue)) = queue else {
             let _ = (self.write)(line);
-            return;
-        }
-        match self.queue.get_or_init(|| self.start().ok()) {
-            Some(queue) if queue.push(line.to_vec(), priority as usize) => {}
-            Some(_) => _ = self.dropped.fetch_add(1, Relaxed),
-            None => _ = (self.write)(line),
-        }
+            return true;
+        };
+        let is_queued = queue.push(line.to_vec(), priority as usize);
+        self.dropped.fetch_add(u64::from(!is_queued), Relaxed);
+        is_queued
+    }
+
+    /// Reports the lines that a child process has lost, once the stream is read again.
+    pub fn add_dropped(&'static self, count: u64) {
+        self.dropped.fetch_add(count, Relaxed);
+        self.print(b"", Priority::Essential);
     }
 
     fn start(&'static self) -> io::Result<Queue<Vec<u8>>> {
@@ -130,9 +143,10 @@ impl<T: Send + 'static> Queue<T> {
         is_queued
     }
 
-    /// Waits until all lines are written, or until the deadline.
-    pub fn flush(&self, deadline: Instant) {
+    /// Waits until all lines are written, or until the deadline. Returns how many are left.
+    pub fn flush(&self, deadline: Instant) -> usize {
         let (count, written) = &*self.backlog;
         written.wait_while_until(&mut count.lock(), |count| *count > 0, deadline);
+        *count.lock()
     }
 }

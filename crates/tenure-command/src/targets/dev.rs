@@ -60,13 +60,13 @@ impl ClusterFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => {
                 let message = format!("cannot read {}", path.display());
-                return Err(Failure::io(message, &error, "give another directory with --dir"));
+                return Err(Failure::io(message, &error, "use another directory with --dir"));
             }
         };
         serde_json::from_str(&text).map(Some).map_err(|error| {
             Failure::new(
                 Exit::Internal,
-                format!("{} cannot be understood", path.display()),
+                format!("cannot parse {}", path.display()),
                 error,
                 "restore the file, or start afresh in another directory: tenure dev --dir DIR",
             )

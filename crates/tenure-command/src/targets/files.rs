@@ -71,7 +71,7 @@ pub(super) fn prepare_dirs() -> CliResult<ElectionDirs> {
 pub fn create() -> CliResult<StoreUrl> {
     let resolved = prepare_dirs()?;
     fs::create_dir_all(&resolved.dir).map_err(|error| {
-        let message = format!("no election can be seen in {}", resolved.dir.display());
+        let message = format!("cannot read the elections in {}", resolved.dir.display());
         Failure::io(message, &error, "specify the store: --url URL")
     })?;
     Ok(resolved.url())
@@ -233,8 +233,8 @@ pub(super) fn refuse_remote(url: &str) -> CliResult<()> {
         Some(dir) => Err(Failure::usage(
             format!("{} is on a network file system", dir.display()),
             "a network outage can drop its locks, and two candidates would lead",
-            "name a directory on a disk of this machine, or another store; leave --url out to elect among \
-             the processes of this user on this machine",
+            "name a directory on a disk of this machine, or another store; omit --url to elect among the \
+             processes of this user on this machine",
         )),
     }
 }

@@ -381,7 +381,7 @@ pub enum StoreError {
         why: String,
     },
     /// The store rejected the request. Nothing was changed.
-    #[error("the store refuses: {why}")]
+    #[error("the store refused the request: {why}")]
     Refused {
         /// The store's error, its cause and how to fix it.
         why: String,

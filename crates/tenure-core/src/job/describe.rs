@@ -34,20 +34,20 @@ impl SlotRequest {
                 };
                 // A run record, or an older version, gives only the start of the period.
                 if ran_at == *period_start {
-                    return format!("ran for {slot} ({owner})");
+                    return format!("already ran for {slot} ({owner})");
                 }
-                format!("ran at {} for {slot} ({owner})", zone.format(ran_at, time_format))
+                format!("already ran at {} for {slot} ({owner})", zone.format(ran_at, time_format))
             }
             (Cadence::MinInterval(length), Some(_)) => {
                 format!(
-                    "ran at {slot}, and not again within {} ({owner})",
+                    "already ran at {slot}, less than {} ago ({owner})",
                     format_duration(*length)
                 )
             }
             (Cadence::Tick(_), Some(_)) => {
-                format!("ran for the tick of {} ({owner})", self.short_name(slot))
+                format!("already ran for the tick of {} ({owner})", self.short_name(slot))
             }
-            _ => format!("slot {slot} was taken before ({owner})"),
+            _ => format!("slot {slot} was already claimed ({owner})"),
         }
     }
 

@@ -71,7 +71,7 @@ pub enum Refusal {
         session: SessionId,
     },
     /// The election does not exist.
-    #[error("there is no election {election}")]
+    #[error("election {election} not found")]
     NoElection {
         /// The election.
         election: ElectionName,
@@ -83,7 +83,7 @@ pub enum Refusal {
         election: ElectionName,
     },
     /// The session does not hold this tenure. The lease is lost.
-    #[error("token {given} does not lead {election}{}", current_token(.current))]
+    #[error("token {given} is not the current token of {election}{}", current_token(.current))]
     NotLeader {
         /// The election.
         election: ElectionName,
@@ -115,7 +115,7 @@ pub enum Refusal {
         election: ElectionName,
     },
     /// Another live process contends under the same id.
-    #[error("candidate {candidate} contends already, from another process (session {holder})")]
+    #[error("candidate id {candidate} is already in use by another process (session {holder})")]
     DuplicateCandidate {
         /// The candidate id that both processes use.
         candidate: CandidateId,
@@ -137,13 +137,13 @@ pub enum Refusal {
         election: ElectionName,
     },
     /// No handover or eviction is pending.
-    #[error("nobody asked the leader of {election} to hand over")]
+    #[error("no handover of {election} was requested")]
     NothingReserved {
         /// The election.
         election: ElectionName,
     },
     /// An operator has temporarily banned this candidate.
-    #[error("candidate {candidate} is banned from {election} by an operator for now")]
+    #[error("candidate {candidate} is temporarily banned from {election}")]
     Banned {
         /// The election.
         election: ElectionName,
@@ -151,7 +151,7 @@ pub enum Refusal {
         candidate: CandidateId,
     },
     /// The election cannot be deleted.
-    #[error("{election} is in use: somebody contends for it, is banned from it, or it is paused")]
+    #[error("{election} is in use: it has candidates or bans, or is paused")]
     InUse {
         /// The election.
         election: ElectionName,
@@ -187,8 +187,8 @@ pub enum Refusal {
 /// The end of the [`Refusal::NotLeader`] message.
 fn current_token(current: &Option<Token>) -> String {
     match current {
-        Some(token) => alloc::format!(": token {token} does"),
-        None => String::from(": nobody does"),
+        Some(token) => alloc::format!(", which is {token}"),
+        None => String::from(", which has no leader"),
     }
 }
 

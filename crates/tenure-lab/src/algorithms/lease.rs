@@ -342,7 +342,7 @@ impl Machine for LeaseNode {
             Message::Frames { frames, .. } => match frames.last() {
                 Some(NodeFrame::Answer { reply: Reply::Renewed, .. }) => "renewed",
                 Some(NodeFrame::Answer { reply: Reply::Outcome(_) | Reply::Gone, .. }) => "answer",
-                _ => "who leads",
+                _ => "show the leader",
             },
             Message::Closed(_) => "not connected",
         }

@@ -65,12 +65,13 @@ impl StoreState {
     }
 
     pub(crate) async fn warn_of_connection_usage(&self) {
+        static HAS_WARNED: std::sync::OnceLock<()> = std::sync::OnceLock::new();
         // An administrator may have revoked access to the statistics.
         let rows = self.client.query(include_str!("../../sql/connections.sql"), &[]).await;
         let Some(row) = rows.unwrap_or_default().pop() else { return };
         let connections: i64 = row.get("connections");
         let max_connections: i64 = row.get("max_connections");
-        if connections * 2 > max_connections {
+        if connections * 2 > max_connections && HAS_WARNED.set(()).is_ok() {
             tracing::warn!(
                 connections,
                 max_connections,

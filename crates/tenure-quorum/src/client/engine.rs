@@ -265,7 +265,7 @@ impl Engine {
             }
             FindResult::TwoClusters => {
                 let reason = finder.failure_reason();
-                tracing::error!("this client no longer contends through these addresses: {reason}");
+                tracing::error!("stopped campaigning through these addresses: {reason}");
                 self.on_connection_lost(&reason);
             }
             _ if self.connection.is_some() => finder.advance(),
@@ -456,7 +456,7 @@ impl Engine {
             self.is_outage_reported = true;
             let timeout = self.idle_tracker.base_timeout;
             let reason = self.shared.last_error();
-            self.watches.report_outage(&format!("no node has responded for {timeout:?}: {reason}"));
+            self.watches.report_outage(&format!("no response for {timeout:?}: {reason}"));
         }
     }
 
@@ -480,7 +480,7 @@ impl Engine {
                 }
             }
             Some(IdleAction::Disconnect(idle_time)) => {
-                self.on_connection_lost(&format!("the node did not respond for {idle_time:?}"));
+                self.on_connection_lost(&format!("the connection timed out after {idle_time:.1?}"));
             }
             None => {}
         }

@@ -41,7 +41,7 @@ pub enum ClientError {
         why: String,
     },
     /// The node at this endpoint rejected the handshake. Nothing was sent.
-    #[error("{endpoint} refuses this client: {why}")]
+    #[error("{endpoint} rejected this client: {why}")]
     Rejected {
         /// The endpoint.
         endpoint: String,
@@ -52,7 +52,7 @@ pub enum ClientError {
     #[error("the certificates cannot be used: {0}")]
     Certificates(#[from] TlsError),
     /// The node at this endpoint and this client do not trust each other. Nothing was sent.
-    #[error("{endpoint} and this client do not trust each other: {why}")]
+    #[error("TLS verification with {endpoint} failed: {why}")]
     Untrusted {
         /// The endpoint.
         endpoint: String,

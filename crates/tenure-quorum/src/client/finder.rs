@@ -238,7 +238,7 @@ impl Finder {
                 let previous = self.failures.add(endpoint, DialError::Rejected(reason));
                 if !matches!(previous, Some(DialError::Rejected(Rejected::Cluster { .. }))) {
                     tracing::warn!(
-                        "{address} belongs to cluster {ours} and not to {theirs}: it is not used"
+                        "ignoring {address}: it belongs to cluster {ours}, not {theirs}"
                     );
                 }
             }

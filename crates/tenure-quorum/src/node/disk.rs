@@ -134,7 +134,7 @@ impl Drop for DiskThreads {
         self.writes = None;
         if self.writer_exit.recv_timeout(STOP_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
             tracing::warn!(
-                "stops although its disk hangs; the data directory stays locked until the write ends"
+                "stopping with a hung disk; the data directory stays locked until the write completes"
             );
         }
     }

@@ -89,13 +89,13 @@ pub enum NodeError {
     #[error(transparent)]
     Bind(#[from] BindError),
     /// No thread could be started.
-    #[error("no thread could be started: {source}")]
+    #[error("cannot start a thread: {source}")]
     Thread {
         /// The cause.
         source: io::Error,
     },
     /// The node's thread ended before it was ready.
-    #[error("the node ended before it was ready; its log lines say why")]
+    #[error("the node exited before it was ready; see its log")]
     Died,
 }
 

@@ -1,8 +1,8 @@
 //! Logs when a node's faults begin and end.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use tenure_core::Moment;
+use tenure_core::{Incarnation, Moment, NodeId};
 
 /// A shorter time without a quorum is an ordinary election.
 const MIN_OUTAGE: Duration = Duration::from_secs(2);
@@ -17,9 +17,45 @@ pub(super) struct HealthLog {
     is_disk_slow: bool,
     far_since: Option<Moment>,
     has_logged_distance: bool,
+    down_peers: BTreeSet<NodeId>,
+    /// Set while this node has other voters, whose heartbeats wake it.
+    checked_at: Option<Moment>,
+    resumed_at: Moment,
 }
 
 impl HealthLog {
+    pub(super) fn on_peer_exit(&mut self, id: NodeId, peer: &str, process: Incarnation) {
+        self.down_peers.insert(id);
+        tracing::warn!(peer, %process, "peer is down: its process exited");
+    }
+
+    /// `voters` has the time of each peer's last frame. A node that was stalled itself blames no peer.
+    pub(super) fn on_voters(
+        &mut self,
+        voters: impl Iterator<Item = (NodeId, Moment)>,
+        max_silence: Duration,
+        now: Moment,
+        name: impl Fn(NodeId) -> String,
+    ) {
+        let timeout = max_silence.max(MIN_OUTAGE);
+        if let Some(gap) =
+            self.checked_at.take().map(|at| now.since(at)).filter(|gap| *gap >= timeout / 2)
+        {
+            self.resumed_at = now;
+            tracing::warn!(duration = %format!("{gap:.1?}"), "this process was paused or starved of CPU");
+        }
+        for (id, heard_at) in voters {
+            self.checked_at = Some(now);
+            if now.since(heard_at) < timeout && self.down_peers.remove(&id) {
+                tracing::info!(peer = name(id), "peer is reachable again");
+            } else if now.since(heard_at.max(self.resumed_at)) >= timeout
+                && self.down_peers.insert(id)
+            {
+                tracing::warn!(peer = name(id), ?timeout, "peer is unreachable: no heartbeat");
+            }
+        }
+    }
+
     /// `reason` says why there is no quorum.
     pub(super) fn on_quorum(
         &mut self,
@@ -31,10 +67,10 @@ impl HealthLog {
         if has_quorum {
             self.last_contact_at = Some(now);
             if std::mem::take(&mut self.is_quorum_lost) {
-                tracing::warn!("this node has regained the quorum after {outage:.1?}");
+                tracing::warn!(outage = %format!("{outage:.1?}"), "quorum restored");
             }
         } else if outage >= MIN_OUTAGE && !std::mem::replace(&mut self.is_quorum_lost, true) {
-            tracing::warn!("this node has lost the quorum: {}", reason());
+            tracing::warn!(reason = reason(), "quorum lost");
         }
     }
 
@@ -55,8 +91,8 @@ impl HealthLog {
 
     pub(super) fn on_disk(&mut self, is_slow: bool) {
         match (std::mem::replace(&mut self.is_disk_slow, is_slow), is_slow) {
-            (false, true) => tracing::warn!("the disk of this node is slow or hung"),
-            (true, false) => tracing::warn!("the disk of this node is fast again"),
+            (false, true) => tracing::warn!("disk is slow or hung"),
+            (true, false) => tracing::warn!("disk latency is back to normal"),
             _ => {}
         }
     }

@@ -107,7 +107,7 @@ pub(super) async fn prepare(mut config: NodeConfig) -> Result<StartupState, Node
                 .await?;
             // Only now is the directory known to be unused and writable.
             if let Some((founding_id, contacts)) = existing_cluster {
-                tracing::info!("{} has no data, and joins its cluster again", config.name);
+                tracing::info!("{} has no data, rejoining its cluster", config.name);
                 let target = (&contacts[..], Some(founding_id));
                 joined = Some(
                     join(&config, target, &address, &mut directory, credentials.as_ref()).await?,
@@ -222,7 +222,7 @@ async fn rejoin_address(
     if bound_address.ip().is_unspecified() {
         return Err(NodeError::Moved { name: config.name.clone(), known, address });
     }
-    tracing::info!(%known, %address, "this node has moved; notifying the other nodes");
+    tracing::info!(%known, %address, "node address changed, notifying peers");
     Ok(address)
 }
 

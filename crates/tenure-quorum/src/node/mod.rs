@@ -365,7 +365,7 @@ async fn start_node(config: NodeConfig, notifier: &Notifier) -> Result<NodeMode,
 }
 
 fn become_replica(handoff: RelayHandoff, notifier: &Notifier) -> Result<Box<Driver>, NodeError> {
-    tracing::info!("this node keeps the log from now on");
+    tracing::info!("promoted from relay, replicating the log");
     let RelayHandoff { context, connections, clients, pending } = handoff;
     let state = identity::promote(&context)?;
     let mut driver = Driver::start(context, state, connections, clients, notifier.clone())?;

@@ -219,7 +219,7 @@ impl RelayDriver {
                 }
             }
             ClientEvent::Refused { why: reason, outside } => {
-                tracing::error!(target: "tenure_quorum::stops", %reason, "all voters reject this node");
+                tracing::error!(target: "tenure_quorum::stops", %reason, "rejected by all voters");
                 self.notifier.set_excluded(outside);
                 self.exit = Some(ExitReason::Stopped(Some(reason)));
             }
@@ -234,7 +234,7 @@ impl RelayDriver {
     fn warn_if_no_voter(&mut self, now: Moment) {
         if self.warn_at.take_if(|deadline| *deadline <= now).is_some() {
             let reason = self.upstream.why_lost();
-            tracing::warn!("no voter is responding; still retrying ({reason})");
+            tracing::warn!("no voter is responding, retrying: {reason}");
         }
     }
 

@@ -71,6 +71,6 @@ impl Survey {
             ),
             WaitReason::StillRunning => format!("another {name} is still running there"),
         };
-        format!("{name} has no data, and waits to join the existing cluster: {detail}")
+        format!("{name} has no data, and is waiting to join the existing cluster: {detail}")
     }
 }

@@ -93,8 +93,7 @@ pub enum StorageError {
     /// `identity.json` is corrupt or was edited. The log may be intact, but its owner is unknown.
     /// Nothing was modified.
     #[error(
-        "{} cannot be understood: {reason}. Restore that file if you have a copy of it. \
-         {REJOIN_ADVICE}",
+        "{} cannot be parsed: {reason}. Restore that file if you have a copy of it. {REJOIN_ADVICE}",
         path.display()
     )]
     IdentityUnreadable {

@@ -254,8 +254,7 @@ impl Replay {
             file = %node_dir.path.join(&name).display(),
             offset = torn_tail.offset,
             reason = torn_tail.reason,
-            "truncated the log: its last batch was being written when the node went down, and \
-             was never acknowledged"
+            "truncated an incomplete, unacknowledged batch at the end of the log"
         );
         let zeros =
             vec![0; torn_tail.length.next_multiple_of(frame::SECTOR_SIZE) - torn_tail.offset];

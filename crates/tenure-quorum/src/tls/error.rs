@@ -57,7 +57,7 @@ pub enum TlsError {
     )]
     Plain,
     /// Any other TLS failure.
-    #[error("the encryption failed: {0}")]
+    #[error("TLS error: {0}")]
     Broken(String),
 }
 

@@ -225,7 +225,7 @@ fn requires_operator(request: &ClientRequest) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct MemberTable {
     /// Each member's name and recorded data directory id.
-    members: BTreeMap<NodeId, (NodeName, Option<u64>)>,
+    pub(super) members: BTreeMap<NodeId, (NodeName, Option<u64>)>,
     /// The members that have no vote.
     non_voters: BTreeSet<NodeId>,
     /// The lowest id that has never been used, as far as this node knows.

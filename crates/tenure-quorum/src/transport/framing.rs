@@ -29,7 +29,7 @@ const MAX_READ_SIZE: usize = 64 << 10;
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// The connection broke.
-    #[error("the connection broke: {0}")]
+    #[error("connection error: {0}")]
     Io(#[from] io::Error),
     /// The connection ended in the middle of a message.
     #[error("the connection ended in the middle of a message")]
@@ -49,7 +49,7 @@ pub enum FrameError {
     #[error(transparent)]
     Undecodable(#[from] DecodeError),
     /// The read timed out.
-    #[error("the expected data did not arrive within {0:?}")]
+    #[error("read timed out after {0:?}")]
     Slow(Duration),
 }
 

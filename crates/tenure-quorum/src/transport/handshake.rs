@@ -60,9 +60,9 @@ impl DialOptions {
 /// Why dialling failed. No request was sent and nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DialError {
-    #[error("no connection within {0:?}")]
+    #[error("connection timed out after {0:?}")]
     TimedOut(Duration),
-    #[error("connected, but it did not respond within {0:?}")]
+    #[error("handshake timed out after {0:?}")]
     NoResponse(Duration),
     #[error("cannot connect: {0}")]
     Io(#[from] io::Error),

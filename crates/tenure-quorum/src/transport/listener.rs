@@ -302,7 +302,7 @@ impl AcceptState {
         }
         if self.last_logged_at.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
             self.last_logged_at = Some(Instant::now());
-            tracing::error!(listener = self.listener, "cannot accept connections now: {error}");
+            tracing::error!(listener = self.listener, "cannot accept connections: {error}");
         }
         sleep(jittered(self.backoff.next_delay())).await;
     }

@@ -114,7 +114,8 @@ fn record_refusal(
     reason: Reason,
     detail: &dyn std::fmt::Display,
 ) {
-    shared.refusals.record(reason, &format!("node {}", guard.id), detail);
+    let name = shared.registry().members.members.get(&guard.id).map(|node| node.0.to_string());
+    shared.refusals.record(reason, &name.unwrap_or_else(|| format!("node {}", guard.id)), detail);
 }
 
 /// Waits for the process to die and returns the time. Never returns without a pidfd. Cancel safe.

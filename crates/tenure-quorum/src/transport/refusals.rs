@@ -183,12 +183,8 @@ impl RefusalCounters {
         let last = &mut last_logged[reason as usize];
         if last.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
             *last = Some(Instant::now());
-            tracing::warn!(
-                reason = reason.name(),
-                total,
-                from = peer,
-                "connection refused: {detail}"
-            );
+            let reason = reason.name();
+            tracing::warn!(reason, total, from = peer, "closed a connection: {detail}");
         }
     }
 }

@@ -59,7 +59,7 @@ impl PeerLink {
                     tracing::debug!(peer = %self.id, dropped, "the link is full: frames dropped");
                 }
             }
-            Err(error) => tracing::error!(peer = %self.id, "a frame cannot be sent: {error}"),
+            Err(error) => tracing::error!(peer = %self.id, "cannot send a frame: {error}"),
         }
     }
 
@@ -104,7 +104,7 @@ fn encode_frame(frame: &NodeFrame) -> Option<Packet> {
     };
     let packet = fallback.and_then(|frame| Packet::new(&frame, MAX_CLIENT_FRAME).ok());
     if packet.is_none() {
-        tracing::error!("a frame to a client cannot be sent");
+        tracing::error!("cannot send a frame to a client");
     }
     packet
 }

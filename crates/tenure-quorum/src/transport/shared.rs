@@ -230,13 +230,13 @@ impl TransportShared {
         {
             let peer_addr = oldest.peer_description();
             oldest.close();
-            self.refusals.record(Reason::Crowded, &peer_addr, &"too many silent connections");
+            self.refusals.record(Reason::Crowded, &peer_addr, &"too many pending handshakes");
         }
         drop(pending);
         PendingGuard { shared: self.clone(), key }
     }
 
-    fn registry(&self) -> MutexGuard<'_, Registry> {
+    pub(super) fn registry(&self) -> MutexGuard<'_, Registry> {
         self.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

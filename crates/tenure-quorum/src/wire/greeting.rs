@@ -159,7 +159,7 @@ pub enum Rejected {
         id: NodeId,
     },
     /// Another process with the same node id is connected.
-    #[error("node {id} is connected already from another process: two nodes share one id")]
+    #[error("node {id} is already connected from another process: two nodes share one id")]
     Duplicate {
         /// The node that dialled.
         id: NodeId,

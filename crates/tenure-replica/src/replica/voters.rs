@@ -227,7 +227,7 @@ impl Replica {
         let instead_of = instead_of.map(find).transpose()?;
         if let Some((other, voter)) = instead_of {
             if voter.role != Role::Voter {
-                return refuse(format!("{} does not vote: it cannot be replaced", voter.name));
+                return refuse(format!("{} is not a voter, so it cannot be replaced", voter.name));
             }
             self.check_spread(id, other)?;
         }

@@ -193,6 +193,6 @@ fn cpu_quota_widens_the_default_margin_as_far_as_the_lease_allows() {
             expected,
             "{flags}"
         );
-        assert_eq!(budget.quota_notice(CpuQuota(millis)).contains("warning"), warns, "{flags}");
+        assert_eq!(budget.quota_notice(CpuQuota(millis)).is_err(), warns, "{flags}");
     }
 }

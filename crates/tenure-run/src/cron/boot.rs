@@ -87,11 +87,8 @@ impl BootProcesses {
 
     pub(super) fn on_exit(&self, pid: u32, end: End, output: Output) {
         if let Some(line) = self.0.get(&pid) {
-            let quiet = output.quiet && end == End::Code(0);
-            notice(
-                Output { quiet, ..output },
-                format!("the @reboot command of line {line} exited with {end}"),
-            );
+            let text = format!("the @reboot command of line {line} exited with {end}");
+            notice(output, if end == End::Code(0) { Ok(text) } else { Err(text) });
         }
     }
 

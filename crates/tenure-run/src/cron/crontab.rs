@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use tenure_command::{
     error::{CliResult, Failure},
     global::GlobalArgs,
-    output::Output,
     targets,
 };
 use tenure_core::job::scheduler::CronJob;
@@ -25,7 +24,7 @@ pub(super) struct Crontab {
     pub(super) has_derived_names: bool,
     pub(super) warnings: Vec<String>,
     /// The times that its jobs use under a CPU quota.
-    pub(super) quota_notices: std::collections::BTreeSet<String>,
+    pub(super) quota_notices: std::collections::BTreeSet<Result<String, String>>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -118,7 +117,7 @@ impl<'a> Source<'a> {
             ));
         }
         for warning in &crontab.warnings {
-            notice(Output { quiet: false, ..self.global.output() }, format!("{name}: {warning}"));
+            notice(self.global.output(), Err(format!("{name}: {warning}")));
         }
         Ok(crontab)
     }

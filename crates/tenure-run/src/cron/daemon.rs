@@ -13,7 +13,6 @@ use std::{
 use rustix::process::{Signal, kill_process};
 use tenure_command::{
     error::{CliResult, Exit, Failure},
-    log,
     output::{Output, human, queue},
     process::to_pid,
     runtime,
@@ -90,7 +89,7 @@ pub(super) fn run(args: &CronArgs, source: &Source<'_>, store: &StoreTarget) -> 
     let failure = |error| Failure::out_of_resources("cannot start the scheduler", error);
     let signals = SignalReader::install().and_then(SignalReader::with_sighup).map_err(failure)?;
     queue::enable();
-    log::init(global, log::WITHOUT_REFUSALS);
+
     let content = source.read();
     let crontab = source.load(&content)?;
     let server = args.web.bind()?;
@@ -163,6 +162,9 @@ impl Daemon<'_> {
                 () = self.progress.wait() => {}
                 Some(read) = self.reads.join_next() => {
                     let (id, view) = read?;
+                    if view.is_ok() {
+                        self.log.events.end_outage();
+                    }
                     self.scheduler.on_read(id, view, clock::moment(), clock::wall_time());
                 }
                 Some(watch) = self.watches.join_next() => {
@@ -194,7 +196,7 @@ impl Daemon<'_> {
                 self.install(crontab, clock::wall_time());
             }
             Err(failure) => {
-                let message = format!("{}, so the previous jobs stay", failure.message);
+                let message = format!("{}, keeping the previous jobs", failure.message);
                 self.output.failure(&Failure { message, ..failure });
             }
         }
@@ -221,7 +223,7 @@ impl Daemon<'_> {
         let names: Vec<_> =
             self.crontab.entries.iter().map(|entry| entry.job.name.clone()).collect();
         let jobs = human::count(names.len(), "job");
-        notice(self.output, format!("{}: schedules {jobs}", self.source.path.display()));
+        notice(self.output, Ok(format!("loaded {jobs} from {}", self.source.path.display())));
         self.leads.set_jobs(names.clone());
         let task = |app| {
             AbortOnDrop(tokio::spawn(report_orphans(
@@ -317,7 +319,7 @@ impl Daemon<'_> {
 
     /// Lets each running job finish until its drain timeout, or until another signal.
     async fn drain(&mut self) {
-        notice(self.output, "stops once the running jobs have ended".into());
+        notice(self.output, Ok("shutting down, waiting for running jobs".into()));
         let started_at = clock::moment();
         self.reap();
         self.scheduler.stop();
@@ -340,17 +342,16 @@ impl Daemon<'_> {
                 }
             }
         }
-        self.log.finish();
     }
 }
 
 fn report_store(store: &StoreTarget, output: Output) {
-    let text = format!("using {}", store.describe());
+    let text = format!("using store {}", store.describe());
     if matches!(store, StoreTarget::Url(..)) {
-        return notice(output, text);
+        return notice(output, Ok(text));
     }
     let warning = format!("{text}: without --url or TENURE_URL, each machine runs every tick");
-    notice(Output { quiet: false, ..output }, warning);
+    notice(output, Err(warning));
 }
 
 /// An edited entry is a new job, and the old one would become overdue.
@@ -367,7 +368,7 @@ async fn report_orphans(
             let advice = format!(
                 "{name} is no longer in the file; once no replica runs it, retire it with: tenure forget {name}"
             );
-            notice(Output { quiet: false, ..output }, advice);
+            notice(output, Err(advice));
         }
     }
 }

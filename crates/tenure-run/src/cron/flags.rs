@@ -60,7 +60,7 @@ impl FlagParser {
         let is_given = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
         for arg in self.0.get_arguments().filter(|arg| is_given(arg.get_id().as_str())) {
             if !JOB_FLAGS.split(' ').any(|flag| Some(flag) == arg.get_long()) {
-                return Err(format!("{arg} does not suit a job in a crontab: remove it"));
+                return Err(format!("{arg} is not supported in a crontab: remove it"));
             }
         }
         let mut options = Options::from_arg_matches(&matches).map_err(describe)?;

@@ -150,7 +150,7 @@ impl<'a> Parser<'a> {
                 self.warn("TZ is only for the commands; CRON_TZ sets the zone of the schedules");
             }
             "MAILTO" if !value.is_empty() => {
-                self.warn("no mail is sent: the jobs write to the output of tenure cron");
+                self.warn("MAILTO is ignored: no mail is sent, and jobs write to the output of tenure cron");
             }
             "PATH" if value.contains('$') => {
                 self.warn("a crontab does not expand $ in a variable's value");

@@ -4,11 +4,14 @@
 use std::{io, os::fd::AsFd, process::Stdio};
 
 use rustix::fs::{OFlags, fcntl_setfl};
+use tenure_command::output::queue::{self, STDERR};
 use tenure_core::job::{SlotRequest, scheduler::Progress};
 use tokio::net::unix::pipe::Receiver;
 
 /// A report is one number: the start's id, followed by one byte that is an index into this list.
 const REPORTS: [Progress; 3] = [Progress::Waiting, Progress::Running, Progress::Settled];
+/// In place of that index: the number counts lost log lines.
+const LOST_LINES: u8 = u8::MAX;
 
 /// What `tenure cron` has started this process for.
 #[derive(Debug, Clone)]
@@ -24,6 +27,13 @@ impl ScheduledTick {
     pub(crate) fn report(&self, pipe: impl AsFd, progress: Progress) {
         let index = REPORTS.iter().position(|report| *report == progress).unwrap_or_default();
         let _ = rustix::io::write(pipe, &(self.id << 8 | index as u64).to_le_bytes());
+    }
+
+    /// Waits for the log. This process cannot outlast a stalled reader, so the scheduler reports the loss.
+    pub(crate) fn flush_log(pipe: impl AsFd) {
+        if let lost @ 1.. = queue::flush() {
+            let _ = rustix::io::write(pipe, &(lost << 8 | u64::from(LOST_LINES)).to_le_bytes());
+        }
     }
 }
 
@@ -52,7 +62,9 @@ impl ProgressPipe {
     /// Asks the kernel, so that it returns every report of a process that has exited.
     pub(super) fn next(&self) -> Option<(u64, Progress)> {
         let mut bytes = [0; 8];
-        rustix::io::read(&self.reader, &mut bytes).ok()?;
+        while rustix::io::read(&self.reader, &mut bytes).ok()? > 0 && bytes[0] == LOST_LINES {
+            STDERR.add_dropped(u64::from_le_bytes(bytes) >> 8);
+        }
         Some((u64::from_le_bytes(bytes) >> 8, *REPORTS.get(usize::from(bytes[0]))?))
     }
 }

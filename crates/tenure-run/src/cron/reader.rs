@@ -51,7 +51,8 @@ impl Reader {
             if failure.exit != Exit::Unavailable {
                 return Err(Failure { exit: Exit::Usage, ..failure.clone() });
             }
-            notice(global.output(), format!("no response yet from {}", store.describe()));
+            let (store, reason) = (store.describe(), &failure.reason);
+            notice(global.output(), Err(format!("cannot connect to {store}, retrying: {reason}")));
         }
         // A read is up to three requests.
         Ok(Self { elector, timeout: global.request_timeout().saturating_mul(3) })

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tenure_command::{
     client_env,
     error::{CliResult, Failure},
+    log,
     output::SUBJECT,
     process::die_with_parent,
 };
@@ -24,7 +25,7 @@ use super::{
 };
 use crate::{ipc::SUPERVISOR_VAR, notify::NOTIFY_VARS, options::Options, signals};
 
-const START_VAR: &str = "TENURE_CRON_START";
+pub(crate) const START_VAR: &str = "TENURE_CRON_START";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Start {
@@ -94,7 +95,9 @@ impl Start {
                     die_with_parent(tick.scheduler_pid, Signal::KILL).map_err(failure)?;
                     signals::restore_mask(tick.signal_mask).map_err(failure)?;
                 }
-                SUBJECT.get_or_init(|| format!("{name}: {}", schedule.format(tick.at)));
+                let time = schedule.format(tick.at);
+                SUBJECT.get_or_init(|| format!("{name}: {time}"));
+                log::set_context(&[("election", name.as_str()), ("tick", &time)]);
                 let max_delay = flags::max_delay(&options);
                 let request = SlotRequest::tick(schedule, tick.at)
                     .with_max_delay(max_delay, tick.is_catch_up);

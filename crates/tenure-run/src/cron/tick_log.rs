@@ -4,6 +4,7 @@ use std::io;
 
 use tenure_command::{
     error::{CliResult, Failure},
+    log::NOTICE_TARGET,
     name::random_id,
     output::{
         Output, json,
@@ -22,17 +23,20 @@ use crate::{
     store::StoreTarget,
 };
 
-/// Logs a line that concerns no single tick.
-pub(super) fn notice(output: Output, message: String) {
-    output.info(&format!("tenure: {message}"));
-    if output.json {
-        let line = json::line(&Event::Notice { message }, &LineTimestamp::now()) + "\n";
-        STDERR.print(line.as_bytes(), Priority::Normal);
+/// Logs a line that concerns no single tick. `Err` is a warning.
+pub(super) fn notice(output: Output, message: Result<String, String>) {
+    match message {
+        Ok(message) | Err(message) if output.json => {
+            let line = json::line(&Event::Notice { message }, &LineTimestamp::now()) + "\n";
+            STDERR.print(line.as_bytes(), Priority::Normal);
+        }
+        Ok(message) => tracing::info!("{message}"),
+        Err(warning) => tracing::warn!(target: NOTICE_TARGET, "{warning}"),
     }
 }
 
 pub(super) struct TickLog {
-    events: EventLog,
+    pub(super) events: EventLog,
     store: String,
 }
 
@@ -57,11 +61,8 @@ impl TickLog {
     }
 
     pub(super) fn spawn_failed(&mut self, job: &CronJob, tick: WallTime, error: &io::Error) {
-        self.emit(
-            job,
-            tick,
-            &Event::Refused { reason: format!("cannot start a process: {error}") },
-        );
+        let reason = format!("cannot start a process: {error}");
+        self.emit(job, tick, &Event::Refused { reason });
     }
 
     pub(super) fn given_up(&mut self, job: &CronJob, tick: WallTime, cause: &Cause) {
@@ -81,10 +82,6 @@ impl TickLog {
         self.emit(job, tick, &event);
     }
 
-    pub(super) fn finish(&mut self) {
-        self.events.finish();
-    }
-
     fn emit(&mut self, job: &CronJob, tick: WallTime, event: &Event) {
         self.events.election = job.name.clone();
         self.events.tick = Some(job.schedule.format(tick));
@@ -101,10 +98,12 @@ fn describe(name: &ElectionName, cause: &Cause) -> (&'static str, String) {
         ),
         Cause::Held => ("held", "an earlier run or another process held the lease".into()),
         Cause::Paused => ("paused", format!("the election is paused; run tenure resume {name}")),
-        Cause::Unavailable(why) => ("unavailable", format!("the store did not respond: {why}")),
+        Cause::Unavailable(why) => ("unavailable", format!("the store is unavailable: {why}")),
         Cause::StartFailed => ("start_failed", "the command could not be started".into()),
         Cause::NotElected => ("not_elected", "it was not elected in time".into()),
         Cause::NewSchedule => ("new_schedule", "the schedule is new".into()),
-        Cause::Stopped => ("stopped", "shutting down; another replica may run it".into()),
+        Cause::Stopped => {
+            ("stopped", "shutting down; a pending start or another replica may still run it".into())
+        }
     }
 }

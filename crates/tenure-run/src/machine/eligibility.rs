@@ -39,10 +39,14 @@ impl StateMachine {
         self.emit(Effect::Recheck);
     }
 
+    pub(crate) fn checks_before_restart(&self) -> bool {
+        self.config.has_eligible_check && !self.is_job
+    }
+
     /// The backoff is over. The crash may have cost the service its data, and a primary that comes
     /// back empty empties its replicas.
     pub(super) fn restart_if_eligible(&mut self, now: Moment) {
-        if !self.config.has_eligible_check || self.is_job {
+        if !self.checks_before_restart() {
             self.start(now);
         } else if !self.awaits_check {
             self.request_check();
@@ -64,6 +68,7 @@ impl StateMachine {
             // If the lease is at risk, `advance` stops everything.
             (Phase::RestartPending { .. }, true) if self.awaits_check && !self.is_at_risk(now) => {
                 self.awaits_check = false;
+                self.failures.restarts = self.failures.restarts.saturating_add(1);
                 self.start(now);
             }
             (Phase::RestartPending { .. }, false) if self.awaits_check => {

@@ -110,8 +110,11 @@ impl StateMachine {
             return None;
         }
         self.count_failure();
-        self.failures.restarts = self.failures.restarts.saturating_add(1);
-        if max_restarts.is_none() && self.failures.recent >= CRASH_LOOP_THRESHOLD {
+        let is_crash_loop = max_restarts.is_none() && self.failures.recent >= CRASH_LOOP_THRESHOLD;
+        // A restart that the check may refuse counts only once it has passed.
+        let counts = is_crash_loop || !self.checks_before_restart();
+        self.failures.restarts = self.failures.restarts.saturating_add(counts.into());
+        if is_crash_loop {
             self.cause = Some(StopCause::CrashLoop);
             return None;
         }

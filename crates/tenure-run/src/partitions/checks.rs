@@ -6,6 +6,7 @@ use std::{
     os::{
         linux::net::SocketAddrExt,
         unix::net::{SocketAddr, UnixDatagram},
+        unix::process::ExitStatusExt,
     },
     sync::Arc,
 };
@@ -23,8 +24,9 @@ use tokio::{
 use crate::{
     children,
     environment::HookContext,
-    health::NOT_READY,
+    health::check_error,
     hooks::Hook,
+    machine::End,
     report::{Event, EventLog},
     settings::Settings,
     signals,
@@ -74,11 +76,12 @@ pub(super) async fn wait_until_ready(
     loop {
         let next_check_at = Instant::now() + settings.options.health.check_interval;
         let check = run_check(&settings, id, check, event_log.prints_text && !reported);
-        if timeout_at(next_check_at, check).await == Ok(true) {
+        let result = timeout_at(next_check_at, check).await.unwrap_or(Ok(End::Signal(9)));
+        let Some(error) = check_error(result, Instant::now() >= next_check_at) else {
             return Ok(());
-        }
+        };
         if !std::mem::replace(&mut reported, true) {
-            event_log.emit(&Event::Refused { reason: String::from(NOT_READY) });
+            event_log.emit(&Event::Refused { reason: format!("--ready-check {error}") });
         }
         sleep_until(next_check_at).await;
     }
@@ -99,7 +102,7 @@ pub(super) fn add_eligible_check(
         async move {
             let (settings, id, check) = &*shared;
             let Ok(settings) = settings.clone().for_partition(partition) else { return false };
-            result.set(run_check(&settings, id, check, false).await)
+            result.set(matches!(run_check(&settings, id, check, false).await, Ok(End::Code(0))))
         }
     })
 }
@@ -159,7 +162,7 @@ async fn run_check(
     id: &CandidateId,
     check: &Hook,
     explains_failure: bool,
-) -> bool {
+) -> io::Result<End> {
     let context = HookContext {
         event: "check",
         is_leader: false,
@@ -174,8 +177,7 @@ async fn run_check(
     };
     let setup = (None, signals::current_mask());
     let command = children::hook_command(settings, id, check, &context, setup);
-    let child = command.and_then(|command| Command::from(command).spawn());
-    // A check that cannot start has failed.
-    let Ok(mut check) = child.map(RunningCheck) else { return false };
-    check.0.wait().await.is_ok_and(|status| status.success())
+    let status = RunningCheck(Command::from(command?).spawn()?).0.wait().await?;
+    let byte = |number: Option<i32>| u8::try_from(number?).ok();
+    Ok(byte(status.code()).map_or(End::Signal(byte(status.signal()).unwrap_or(0)), End::Code))
 }

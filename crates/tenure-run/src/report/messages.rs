@@ -1,268 +1,241 @@
-//! The human-readable message of each event.
+//! The log line of each event.
 
 use std::time::Duration;
 
-use tenure_command::{output::time, store};
-use tenure_core::job::SkipReason;
+use tenure_command::log::NOTICE_TARGET as NOTICE;
+use tenure_core::{Token, job::SkipReason};
+use tracing::{debug, error, info, warn};
 
-use super::Event;
+use super::{Event, EventLog};
+use crate::machine::{End, StopCause};
 
 impl Event {
-    /// Whether the message is printed even with `--quiet`.
-    pub(super) fn is_error(&self) -> bool {
-        matches!(self, Self::Refused { .. } | Self::SafetyAlarm { .. } | Self::SlotPassed { .. })
-            || matches!(self, Self::Lost { .. } | Self::AtRisk { .. } | Self::Exiting { .. })
-            || matches!(self, Self::KillRefused { .. } | Self::SteppingAside { .. })
-            || matches!(self, Self::SlotTaken { is_constant: true, .. })
-            || matches!(self, Self::SlotGivenBack { reason: Some(_), .. })
-            || matches!(self, Self::SlotTaken { taken_by_self: true, .. } | Self::SlotUndone { .. })
-            || matches!(self, Self::SlotAdvanced { .. } | Self::SlotMismatch { .. })
-            || matches!(self, Self::RunNotRecorded { .. } | Self::LeftBehind { is_job: true, .. })
-            || matches!(self, Self::Rerun { warning: Some(_), .. } | Self::TickSkipped { .. })
-            || matches!(self, Self::AttemptDelayed { will_wait: false, .. })
+    pub(super) fn log(&self, log: &EventLog) {
+        let _span =
+            tracing::error_span!("event", election = %log.election, tick = log.tick).entered();
+        if log.tick.is_some() { self.log_tick() } else { self.log_election(log) }
     }
 
-    /// The message under `tenure cron`, where most starts find that another replica runs the tick.
-    pub(super) fn cron_message(&self) -> Option<String> {
+    /// Under `tenure cron`, most starts only find that another replica runs the tick.
+    fn log_tick(&self) {
         match self {
-            Self::ChildStarted { token, .. } => Some(format!("starts with token {token}")),
-            Self::ChildExited { code: Some(0), .. } => {
-                Some(String::from("the command exited with 0"))
+            Self::ChildStarted { token, .. } => info!(token = token.get(), "job started"),
+            Self::ChildExited { code: Some(0), .. } => info!(code = 0, "job exited"),
+            Self::SlotMismatch { previous, .. } => {
+                warn!(target: NOTICE, previous, "schedule differs from the previous run; unless you edited it, give all replicas the same file and CRON_TZ")
             }
-            Self::SlotMismatch { previous, .. } => Some(format!(
-                "the previous run, for {previous}, had another schedule. Unless you have just edited it, \
-                 give all replicas the same file and CRON_TZ"
-            )),
-            Self::SlotTaken { slot, rerun, .. } if slot.is_empty() => Some(format!(
-                "skipped, because the schedule is new; if it was due and has not run, add {rerun}"
-            )),
-            Self::SlotUndone { slot_token, rerun, .. } => Some(format!(
-                "the run with token {slot_token} did not succeed; to repeat it, add {rerun}"
-            )),
+            Self::SlotTaken { slot, rerun, .. } if slot.is_empty() => {
+                info!(rerun, "skipping a tick from before the schedule was added");
+            }
             Self::TickSkipped { description, .. } => {
-                Some(format!("skipped on this replica: {description}"))
+                warn!(target: NOTICE, reason = description, "skipping tick on this replica");
             }
-            Self::Unanswered { .. } => self.message(),
-            _ => self.message().filter(|_| self.is_error()),
+            _ => self.log_problem(),
         }
     }
 
-    pub(super) fn message(&self) -> Option<String> {
-        Some(match self {
-            Self::Unanswered { store, reason: None } => {
-                format!("waits for a response from {store}")
+    fn log_election(&self, EventLog { id, scope, .. }: &EventLog) {
+        match self {
+            Self::Standby {
+                will_wait: true,
+                position,
+                has_queue,
+                saw_other_leader,
+                idle_reason,
+            } => {
+                let note = idle_reason.filter(|_| !has_queue && !saw_other_leader);
+                let position = has_queue.then_some(position);
+                info!(%id, position, scope, note, "waiting for leadership");
             }
-            Self::Unanswered { store, reason: Some(reason) } => {
-                format!("waits for a response from {store}: {reason}")
-            }
-            Self::Standby { will_wait: false, .. } => return None,
-            Self::Standby { has_queue: false, saw_other_leader: true, .. } => {
-                String::from("waits, somebody else leads")
-            }
-            Self::Standby { has_queue: false, idle_reason, .. } => {
-                store::waiting_message(*idle_reason)
-            }
-            Self::Standby { position, .. } => format!("waits, number {position} in the queue"),
             // Name the leader: two teams may have chosen the same election name.
-            Self::Changed { leader: Some(leader), is_awaited: true, .. } => {
-                format!("the leader is {leader}")
+            Self::Changed { leader: Some(leader), leader_token, is_awaited: true } => {
+                info!(%leader, token = leader_token.map(Token::get), "observed leader");
             }
-            Self::Refused { reason } => format!("refused for now: {reason}"),
             Self::Ineligible { partitions } if partitions.is_empty() => {
-                String::from("--eligible-check passes for every partition")
+                info!("--eligible-check passed for all partitions");
             }
             Self::Ineligible { partitions } => {
-                format!("--eligible-check fails for partitions {}", format_ranges(partitions))
+                warn!(partitions = format_ranges(partitions), "--eligible-check failed");
             }
-            Self::VoteMissing { reason } => {
-                format!("lost its vote, and is retrying: {reason}")
+            Self::VoteMissing { reason } => warn!(reason, "embedded node stopped voting, retrying"),
+            Self::VoteBack => info!("embedded node is voting again"),
+            Self::Elected { token } => {
+                info!(%id, token = token.get(), scope, "acquired leadership");
             }
-            Self::VoteBack => String::from("has its vote again"),
-            Self::Elected { token } => format!("leads with token {token}"),
             Self::AddressTaken { addresses, .. } => {
-                format!("this host has {} now", addresses.join(", "))
+                info!(addresses = addresses.join(","), "added addresses to this host");
             }
             Self::RenewFailed { remaining_ms, .. } => {
-                format!("a renewal is overdue, the lease expires in {}", format_ms(*remaining_ms))
+                warn!(expires_in = ?Duration::from_millis(*remaining_ms), "lease renewal is overdue");
             }
-            Self::ClockJump { suspended_ms, wall_ms } => format!(
-                "the machine was suspended for {}, and the wall clock changed by {}{}",
-                format_ms(*suspended_ms),
-                if *wall_ms < 0 { "-" } else { "" },
-                format_ms(wall_ms.unsigned_abs())
-            ),
-            Self::AtRisk { remaining_ms, .. } => format!(
-                "no renewal was acknowledged, the lease expires in {}: stops the command",
-                format_ms(*remaining_ms)
-            ),
+            Self::ClockJump { suspended_ms, wall_ms } => {
+                warn!(suspended_ms, wall_ms, "host was suspended, or its clock was stepped");
+            }
+            Self::HandoverAsked { .. } => info!("handover requested, stopping command"),
+            Self::Handover { token } => info!(token = token.get(), "handing over leadership"),
+            Self::Resigned { token, cause, exit } => {
+                let (reason, exit_code) = (cause.map(StopCause::as_str), exit.map(End::code));
+                info!(token = token.get(), reason, exit_code, "releasing leadership");
+            }
+            _ => self.log_work(),
+        }
+    }
+
+    /// The events of a job's slot, the command, the hooks and the checks.
+    fn log_work(&self) {
+        match self {
+            Self::ChildStarted { child, .. } => debug!(pid = child, "command started"),
+            Self::Demoting { reason, .. } => debug!(reason, "stopping command"),
             Self::Retrying { attempt, max_attempts } => {
-                format!("the last run did not succeed: starts attempt {attempt} of {max_attempts}")
+                info!(attempt, max_attempts, "retrying failed run");
             }
-            Self::RunNotRecorded { reason } => format!("could not record this run: {reason}"),
-            Self::SafetyAlarm { .. } => String::from(
-                "SAFETY ALARM: the lease is over, and something that was started may still run",
-            ),
-            Self::HandoverAsked { .. } => String::from("is asked to hand over: stops the command"),
-            Self::Handover { token } => format!("hands over (token {token})"),
-            Self::Resigned { token } => format!("resigns (token {token})"),
-            Self::Lost { token, reason } => format!("lost leadership (token {token}, {reason})"),
-            Self::Exiting { code, exit_message: Some(explanation), .. } => {
-                format!("ends with code {code}: {explanation}")
+            Self::SlotTaken { description, taken_by_self: false, is_constant: false, .. } => {
+                info!("skipping run: {description}");
             }
-            _ => return self.slot_message().or_else(|| self.process_message()),
-        })
-    }
-
-    /// The message for an event of a job's slot.
-    fn slot_message(&self) -> Option<String> {
-        Some(match self {
-            Self::SlotTaken { slot, slot_token, rerun, taken_by_self: true, .. } => format!(
-                "slot {slot} was taken by this same instance (token {slot_token}), which lost \
-                 leadership before its command had ended: nothing runs, here or elsewhere; \
-                 {rerun} runs it"
-            ),
-            Self::SlotTaken { description, is_constant: true, .. } => format!(
-                "{description}: nothing to do. This name never changes, so the job will not run again; \
-                 to repeat it, give --once-per a duration such as 1d, or a name that increases"
-            ),
-            Self::SlotTaken { description, .. } => {
-                format!("{description}: nothing to do")
+            Self::SlotAgain { slot, requested_slot, .. } => {
+                info!(slot = requested_slot, latest = slot, "running slot again (--again)");
             }
-            Self::SlotUndone { description, rerun, .. } => {
-                format!(
-                    "{description}, and did not succeed: nothing runs now; `tenure jobs` has the result, and {rerun} repeats it"
-                )
+            Self::Rerun { slot, backfill, warning: None } => {
+                info!(slot, backfill, "rerunning slot");
             }
-            Self::SlotAgain { slot, slot_token, requested_slot } => format!(
-                "runs slot {requested_slot} anyway (--again): {slot} was taken before (token {slot_token})"
-            ),
-            Self::SlotAdvanced { slot, failed, rerun } => format!(
-                "--again takes the new slot {slot}, so its scheduled run will not run. Slot {failed} \
-                 stays failed; {rerun} repeats that"
-            ),
-            Self::SlotMismatch { slot, previous } => format!(
-                "runs slot {slot}, but the previous run was for {previous}, in another period or time \
-                 zone. If the hosts differ, the job can run twice: give all of them one zone, as in 1d@UTC"
-            ),
-            Self::Rerun { slot, warning: Some(warning), .. } => {
-                format!("runs slot {slot}, although {warning}")
+            Self::AttemptDelayed { pause_ms, will_wait: true } => {
+                info!(delay = ?Duration::from_millis(*pause_ms), "last attempt failed, waiting to retry");
             }
-            Self::Rerun { slot, backfill: false, .. } => format!("reruns slot {slot}"),
-            Self::Rerun { slot, .. } => {
-                format!("runs the past slot {slot}; the newest slot stays as it is")
-            }
-            Self::AttemptDelayed { pause_ms, will_wait } => format!(
-                "the last attempt failed, and the next is due in {}{}",
-                format_ms(*pause_ms),
-                if *will_wait { "" } else { ": does not wait that long" }
-            ),
-            Self::SlotPassed { later, rerun, .. } if later.is_empty() => {
-                format!("it is too late to start this tick; {rerun} runs it")
-            }
-            Self::SlotPassed {
-                slot, later, rerun, unblock, reason: SkipReason::OtherKind, ..
-            } => format!(
-                "slot {slot} is blocked: {later} is another kind of slot, and has succeeded. Nothing ran. \
-                 To make up for a past slot, add {rerun} to the job's own line. To change the kind for \
-                 good, run tenure forget, and then {unblock}"
-            ),
-            Self::SlotPassed {
-                slot,
-                later: later_slot,
-                slot_token,
-                unblock,
-                reason: SkipReason::Blocked,
-                ..
-            } => format!(
-                "slot {slot} is blocked: {later_slot} was taken last (token {slot_token}), by a clock \
-                 that was wrong, or for another kind of slot. Nothing ran. When all clocks are right, \
-                 {unblock}"
-            ),
-            Self::SlotPassed { slot, later: later_slot, slot_token, rerun, .. } => format!(
-                "slot {slot} comes before {later_slot}, which was taken before (token {slot_token}): \
-                 nothing ran, and perhaps no host ever ran it. If `tenure jobs` shows no success, {rerun} runs it"
-            ),
             Self::SlotGivenBack { slot, reason: None, .. } => {
-                format!("slot {slot} is free again: its command was not started")
+                info!(slot, "released slot: the command was not started");
             }
-            Self::SlotGivenBack { slot, reason: Some(reason), rerun } => format!(
-                "slot {slot} stays taken although its command was not started ({reason}); {} runs it",
-                rerun.as_deref().unwrap_or("the next attempt")
-            ),
-            _ => return None,
-        })
+            Self::LeftBehind { processes, is_job: false, .. } => {
+                warn!(
+                    processes = processes.join(", "),
+                    "command exited, stopping its leftover processes"
+                );
+            }
+            // Report quick restarts at exponentially growing intervals.
+            Self::Restarts { restarts, pause_ms, code, needs_check, .. }
+                if restarts.is_power_of_two() || !(1..10_000).contains(pause_ms) =>
+            {
+                let delay = Duration::from_millis(*pause_ms);
+                let condition = if *needs_check { " if --eligible-check passes" } else { "" };
+                warn!(code, ?delay, restarts, "command exited, restarting{condition}");
+            }
+            Self::ChildKilled { cause, .. } => {
+                let reason = match cause {
+                    Some(StopCause::FrontGone) => "the main tenure process died",
+                    Some(StopCause::Lost) => "exiting: leadership was lost",
+                    Some(cause) if cause.is_orderly() => {
+                        "it did not stop in time; see --drain-timeout"
+                    }
+                    _ => "it did not stop in time",
+                };
+                warn!("killed the command: {reason}");
+            }
+            Self::HookSkipped { hook, reason } => warn!(hook, reason, "skipped hook"),
+            Self::HookEnded { hook, code, signal } if *code != Some(0) => {
+                warn!(hook, code, signal, "hook failed");
+            }
+            Self::CheckFailed { failures, error } => warn!(failures, "health check {error}"),
+            _ => self.log_problem(),
+        }
     }
 
-    /// The message for an event of the command, a hook or a check.
-    fn process_message(&self) -> Option<String> {
-        Some(match self {
-            Self::LeftBehind { processes, is_job, .. } => format!(
-                "the command has ended and left behind {}: stopping them before releasing leadership{}",
-                processes.join(", "),
-                if *is_job { ". To let them finish, add --wait-children" } else { "" }
-            ),
-            // Report restarts at exponentially growing intervals.
-            Self::Restarts { restarts, pause_ms: 0, code, .. } => format!(
-                "the command ended with code {code}: starts it again (restart {restarts}), and goes on leading"
-            ),
-            Self::Restarts { restarts, pause_ms, code, .. }
-                if restarts.is_power_of_two() || *pause_ms >= 10_000 =>
-            {
-                format!(
-                    "the command ended with code {code}: starts it again in {} (restart {restarts}), and \
-                     goes on leading",
-                    format_ms(*pause_ms)
-                )
+    /// The events that `tenure cron` logs too.
+    fn log_problem(&self) {
+        match self {
+            Self::Unanswered { store, reason } => {
+                let reason =
+                    reason.as_ref().map(|text| text.replace("the store is unavailable: ", ""));
+                warn!(store, reason, "store is unavailable, retrying");
             }
-            Self::ChildKilled { is_drain: false, .. } => {
-                String::from("killed the processes that did not stop in time")
+            Self::Refused { reason } => warn!(target: NOTICE, reason, "cannot campaign yet"),
+            Self::AtRisk { remaining_ms, .. } => {
+                error!(expires_in = ?Duration::from_millis(*remaining_ms), "failed to renew the lease, stopping command");
             }
-            Self::ChildKilled { is_drain: true, .. } => String::from(
-                "killed the processes that did not stop in time; raise --drain-timeout to \
-                     allow more time",
-            ),
-            Self::KillRefused { processes, .. } => format!(
-                "not permitted to signal {}, which runs as another user; keeps the lease until \
-                 it exits. Put sudo before tenure run, not after it",
-                processes.join(", ")
+            Self::Lost { token, reason } => error!(token = token.get(), reason, "lost leadership"),
+            Self::SafetyAlarm { .. } => {
+                error!("SAFETY ALARM: the lease expired, and the command may still be running");
+            }
+            Self::Exiting { code, exit_message: Some(message), .. } => {
+                let (summary, next) = message.split_once("; ").unzip();
+                error!(code, next, "{}", summary.unwrap_or(message));
+            }
+            Self::RunNotRecorded { reason } => error!(reason, "could not record this run"),
+            Self::LeftBehind { processes, is_job: true, .. } => {
+                warn!(target: NOTICE, processes = processes.join(", "), "command exited, stopping its leftover processes; --wait-children lets them finish")
+            }
+            Self::KillRefused { processes, .. } => error!(
+                processes = processes.join(", "),
+                "not permitted to signal another user's process, keeping the lease until it exits; put sudo before tenure run"
             ),
             Self::SteppingAside { reason, code, pause_ms, .. } => {
-                let cause = match (*reason, code) {
-                    ("crash_loop", Some(code)) => {
-                        format!("the command keeps exiting (code {code})")
-                    }
-                    ("exited", Some(code)) => format!("the run failed with code {code}"),
-                    ("check_failed", _) => String::from("--check failed"),
-                    ("promote_failed", _) => String::from("--on-promote failed"),
-                    ("time_limit", _) => String::from("the run exceeded --time-limit"),
-                    _ => String::from("the run was lost"),
+                let cause = match *reason {
+                    "crash_loop" => "command is in a crash loop",
+                    "exited" => "run failed",
+                    "check_failed" => "--check failed",
+                    "promote_failed" => "--on-promote failed",
+                    "time_limit" => "run exceeded --time-limit",
+                    _ => "run lost its lease",
                 };
-                let pause = format_ms(*pause_ms);
-                format!("{cause}: lets another instance try, and contends again in {pause}")
+                error!(code, backoff = ?Duration::from_millis(*pause_ms), "{cause}, stepping down");
             }
-            Self::HookSkipped { hook, reason } => format!("did not run hook {hook}: {reason}"),
-            Self::HookEnded { hook, code, signal } if *code != Some(0) => match (code, signal) {
-                (Some(code), _) => format!("hook {hook} ended with code {code}"),
-                (None, signal) => {
-                    format!("hook {hook} was killed by signal {}", signal.unwrap_or(0))
-                }
-            },
-            Self::CheckFailed { failures: 1 } => String::from("the health check failed once"),
-            Self::CheckFailed { failures } => format!("the health check failed {failures} times"),
-            _ => return None,
-        })
+            _ => self.log_slot_problem(),
+        }
+    }
+
+    fn log_slot_problem(&self) {
+        match self {
+            Self::SlotTaken { slot, rerun, taken_by_self: true, .. } => {
+                error!(slot, rerun, "run is incomplete: this instance lost leadership during it");
+            }
+            Self::SlotTaken { description, is_constant: true, .. } => {
+                warn!(target: NOTICE, "skipping run: {description}; this name never changes, so give --once-per a duration such as 1d, or a name that increases")
+            }
+            Self::SlotUndone { description, rerun, .. } => {
+                warn!(target: NOTICE, rerun, "skipping run: {description}, and did not succeed");
+            }
+            Self::SlotAdvanced { slot, failed, rerun } => {
+                warn!(target: NOTICE, slot, failed, rerun, "--again claimed a new slot in place of its scheduled run; the failed slot stays failed")
+            }
+            Self::SlotMismatch { slot, previous } => {
+                warn!(target: NOTICE, slot, previous, "previous run had another period or time zone, so the job can run twice; give all hosts one zone, as in 1d@UTC")
+            }
+            Self::Rerun { slot, warning: Some(warning), .. } => {
+                warn!(target: NOTICE, slot, "running slot although {warning}");
+            }
+            Self::AttemptDelayed { pause_ms, will_wait: false } => {
+                warn!(target: NOTICE, due_in = ?Duration::from_millis(*pause_ms), "skipping run: the next attempt is not due yet")
+            }
+            Self::SlotPassed { slot, later, rerun, unblock, reason, .. } => {
+                let (reason, next) = match reason {
+                    _ if later.is_empty() => ("it is too late to start this tick", None),
+                    SkipReason::OtherKind => (
+                        "blocked by another kind of slot",
+                        Some(format!("to change the kind, run tenure forget, and then {unblock}")),
+                    ),
+                    SkipReason::Blocked => (
+                        "blocked by a slot in the future, or of another kind",
+                        Some(format!("when all clocks are right, {unblock}")),
+                    ),
+                    _ => ("a later slot was already claimed", None),
+                };
+                let latest = Some(later).filter(|slot| !slot.is_empty());
+                error!(slot, latest, rerun, next, "skipping run: {reason}");
+            }
+            Self::SlotGivenBack { slot, reason: Some(reason), rerun } => {
+                error!(
+                    slot,
+                    reason, rerun, "could not release a slot whose command was not started"
+                );
+            }
+            _ => {}
+        }
     }
 }
 
-fn format_ms(millis: u64) -> String {
-    time::span(Duration::from_millis(millis))
-}
-
-/// Formats ascending numbers as `0-3, 7`.
+/// Formats ascending numbers as `0-3,7`.
 fn format_ranges(numbers: &[u32]) -> String {
     let ranges = numbers.chunk_by(|number, next| number + 1 == *next).map(|range| match range {
         [first, .., last] => format!("{first}-{last}"),
         _ => range[0].to_string(),
     });
-    Vec::from_iter(ranges).join(", ")
+    Vec::from_iter(ranges).join(",")
 }

@@ -10,7 +10,7 @@ use tenure_command::{
     store::HANDOVER_NOTE,
 };
 use tenure_core::{
-    CandidateId, Sighting, View,
+    CandidateId, Sighting, Token, View,
     work::{FailureHistory, ServiceFailure, ServiceStatus},
 };
 use tenure_serve::http::Leads;
@@ -41,6 +41,8 @@ pub(super) struct Candidacy {
     pub(super) has_tried_store: bool,
     /// False while the store cannot say who leads.
     pub(super) knows_leader: bool,
+    /// The last tenure that was observed. An outage does not clear it.
+    pub(super) last_leader: Option<Token>,
     leadership_registry: Leads,
     service: watch::Sender<Option<ServiceStatus>>,
     failures: watch::Sender<FailureHistory>,
@@ -121,6 +123,7 @@ impl Candidacy {
             is_connected: false,
             has_tried_store: false,
             knows_leader: true,
+            last_leader: None,
             leadership_registry,
             service,
             failures,
@@ -261,10 +264,10 @@ impl Candidacy {
         let scope =
             self.store.local_scope().map(|scope| format!(" (among {scope})")).unwrap_or_default();
         if self.leader_tracker.has_slots {
-            return format!("not elected, nothing ran: all slots are in use{scope}");
+            return format!("not elected, skipping the command: all slots are in use{scope}");
         }
         format!(
-            "not elected, nothing ran: {} leads{scope}",
+            "not elected, skipping the command: the leader is {}{scope}",
             self.leader_tracker.describe_other_leader()
         )
     }
@@ -275,11 +278,9 @@ impl Candidacy {
         let voters = self.store.voter_count().filter(|voters| self.is_connected && *voters > 1)?;
         let majority = voters / 2 + 1;
         Some(match &self.not_voting_reason {
-            Some(reason) => format!("this process had no vote any more ({reason})"),
+            Some(reason) => format!("the embedded node had stopped voting ({reason})"),
             None => format!(
-                "this process had one of {voters} votes, and the others need {majority} to elect a \
-                 leader: \
-                 start it again soon"
+                "stopping one of {voters} voters; the quorum needs {majority}, so restart it soon"
             ),
         })
     }

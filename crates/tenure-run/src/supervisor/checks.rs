@@ -1,5 +1,7 @@
 //! Runs the health and ready checks, and waits for the link of an address.
 
+use std::io;
+
 use tenure_core::Moment;
 use tenure_quorum::clock;
 
@@ -7,8 +9,8 @@ use super::Supervisor;
 use crate::{
     address::no_link_message,
     children::ChildKind,
-    health::{CheckOutcome, NOT_READY},
-    machine::{Input, Phase},
+    health::{CheckOutcome, check_error},
+    machine::{End, Input, Phase},
     report::Event,
 };
 
@@ -48,20 +50,23 @@ impl Supervisor {
         context.explains_failure |= self.event_log.prints_text && self.health.would_report(kind);
         match self.workload.children.start_hook(kind, &context, Some(deadline)) {
             Some(Ok(_)) => self.handle(Input::HookStarted),
-            // A check that cannot start has failed.
-            _ => self.on_check_result(kind, false),
+            Some(Err(error)) => self.on_check_result(kind, Err(error)),
+            None => self.on_check_result(kind, Err(io::ErrorKind::NotFound.into())),
         }
     }
 
-    pub(super) fn on_check_result(&mut self, kind: ChildKind, succeeded: bool) {
+    pub(super) fn on_check_result(&mut self, kind: ChildKind, result: io::Result<End>) {
+        let error = check_error(result, clock::moment() >= self.health.next_check_at);
+        let (succeeded, error) = (error.is_none(), error.unwrap_or_default());
         match self.health.on_result(kind, self.machine.phase(), succeeded, clock::moment()) {
             None => {}
             Some(CheckOutcome::Ready) => self.campaign_if_link_up(),
             Some(CheckOutcome::NotReady) => {
-                self.event_log.emit(&self.candidacy.on_refused(NOT_READY.into(), false));
+                self.event_log
+                    .emit(&self.candidacy.on_refused(format!("--ready-check {error}"), false));
             }
             Some(CheckOutcome::Failures(failures)) => {
-                self.event_log.emit(&Event::CheckFailed { failures });
+                self.event_log.emit(&Event::CheckFailed { failures, error });
                 if self.health.has_failed() {
                     self.handle(Input::CheckFailed);
                 }

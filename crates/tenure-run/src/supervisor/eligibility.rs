@@ -1,6 +1,6 @@
 //! Runs `--eligible-check` while the state machine needs its result.
 
-use std::time::Duration;
+use std::{io, time::Duration};
 
 use tenure_core::Moment;
 use tenure_quorum::clock;
@@ -9,8 +9,9 @@ use tokio::sync::oneshot;
 use super::Supervisor;
 use crate::{
     children::ChildKind,
+    health::check_error,
     ipc::Message,
-    machine::{Input, Phase},
+    machine::{End, Input, Phase},
     partitions::CheckPermit,
     store_thread::StoreCommand,
 };
@@ -58,26 +59,27 @@ impl Supervisor {
         context.explains_failure = self.event_log.prints_text && !self.eligibility.is_failing;
         match self.workload.children.start_hook(kind, &context, Some(deadline)) {
             Some(Ok(_)) => self.handle(Input::HookStarted),
-            // A check that cannot start has failed.
-            _ => self.on_eligible_check_result(false),
+            Some(Err(error)) => self.on_eligible_check_result(Err(error)),
+            None => self.on_eligible_check_result(Err(io::ErrorKind::NotFound.into())),
         }
     }
 
-    pub(super) fn on_eligible_check_result(&mut self, passed: bool) {
+    pub(super) fn on_eligible_check_result(&mut self, result: io::Result<End>) {
         self.eligibility.permit = None;
         if !self.machine.needs_eligibility() {
             return;
         }
-        if !std::mem::replace(&mut self.eligibility.is_failing, !passed) && !passed {
-            let is_overdue = clock::moment() >= self.eligibility.next_check_at;
-            let fault = if is_overdue { "takes longer than --check-interval" } else { "fails" };
-            let has_election = self.machine.awaits_check();
-            let result = if has_election { "passes the election on" } else { "does not contend" };
-            let reason = format!("--eligible-check {fault}, so this instance {result}");
+        let error = check_error(result, clock::moment() >= self.eligibility.next_check_at);
+        let passed = error.is_none();
+        if let (false, Some(error)) =
+            (std::mem::replace(&mut self.eligibility.is_failing, !passed), error)
+        {
+            let action = if self.machine.awaits_check() { ", releasing leadership" } else { "" };
+            let reason = format!("--eligible-check {error}{action}");
             self.event_log.emit(&self.candidacy.on_refused(reason, false));
             // A replica that is catching up has started.
             self.workload.front.send(&Message::Standby);
-            self.workload.front.notify("READY=1\nSTATUS=is not eligible to lead");
+            self.workload.front.notify("READY=1\nSTATUS=not eligible to lead");
         }
         self.handle(Input::Eligible(passed));
         if self.machine.phase() == Phase::Ineligible && self.candidacy.is_connected {

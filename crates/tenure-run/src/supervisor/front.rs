@@ -34,7 +34,7 @@ impl FrontHandle {
     /// the backstop's pipe.
     pub(super) fn handshake() -> CliResult<(Self, InheritedState, SharedDeadline, BackstopPipe)> {
         let ipc = IpcSocket::from_stdin()
-            .map_err(|error| Failure::out_of_resources("cannot reach the front", error))?;
+            .map_err(|error| Failure::out_of_resources("cannot reach the main process", error))?;
         let parent = front::parent();
         // Some container engines forbid pidfds. Then only the socket's EOF signals the exit.
         let pidfd = parent.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
@@ -46,8 +46,8 @@ impl FrontHandle {
         else {
             return Err(Failure::new(
                 Exit::Internal,
-                "the process that was started is gone",
-                "this helper process found that its parent has exited",
+                "the parent process has exited",
+                "a supervisor cannot run without it",
                 "start it again",
             ));
         };

@@ -4,10 +4,7 @@ use tenure_command::{
     error::{Exit, Failure},
     output::Output,
 };
-use tenure_core::{
-    ElectionName,
-    job::{Mode, Skip, SkipReason, Start, StartError, Warning},
-};
+use tenure_core::job::{Mode, Skip, SkipReason, Start, StartError, Warning};
 
 use super::{candidacy::Candidacy, tenure::TenureState};
 use crate::{
@@ -24,10 +21,9 @@ pub(super) fn print_exit_messages(
     cause: Option<StopCause>,
     failure: Option<&Failure>,
     candidacy: &Candidacy,
-    election: &ElectionName,
+
     output: Output,
 ) {
-    let print = |text: &str| output.info(&format!("tenure: {election}: {text}"));
     match (code, cause, candidacy.failure.as_ref().or(failure)) {
         (FAILED, _, Some(failure))
         | (LEADER_UNKNOWN, Some(StopCause::LeaderUnknown), Some(failure)) => {
@@ -37,11 +33,11 @@ pub(super) fn print_exit_messages(
             output.failure(&candidacy.not_elected_failure());
         }
         // Not an error: another instance is doing the work.
-        (_, Some(StopCause::TimedOut), _) => print(&candidacy.other_leader_message()),
+        (_, Some(StopCause::TimedOut), _) => tracing::info!("{}", candidacy.other_leader_message()),
         _ => {}
     }
-    if let Some(text) = candidacy.vote_loss_message() {
-        print(&text);
+    if let Some(text) = candidacy.vote_loss_message().filter(|_| !output.json) {
+        tracing::warn!("{text}");
     }
 }
 
@@ -55,11 +51,11 @@ pub(super) fn early_exit_message(
     let run = tenure.run.as_ref().filter(|run| !run.slot.is_empty());
     let has_failed = run.is_some() && tenure.has_started && code != 0;
     let summary = match cause {
-        StopCause::Exited if has_failed => "the run failed",
+        StopCause::Exited if has_failed => "run failed",
         StopCause::Signal(_) if has_failed && tenure.is_finished => {
-            "stopped after the run had ended"
+            "stopped by a signal after the run had completed"
         }
-        StopCause::Signal(_) if has_failed => "the run was interrupted",
+        StopCause::Signal(_) if has_failed => "run was interrupted",
         _ => cause.early_exit_message()?,
     };
     let RestartArgs { on_lost, lost_code, .. } = settings.options.restart;
@@ -70,13 +66,13 @@ pub(super) fn early_exit_message(
         Some(_) if tenure.is_finished && cause != StopCause::Exited => "",
         // The rollback of the slot has its own message.
         Some(_) if !tenure.has_started => "; start it again",
-        Some(run) if run.has_attempts_left => "; the next instance makes another attempt",
+        Some(run) if run.has_attempts_left => "; the next instance will retry it",
         Some(run) => &format!("; to repeat it, add {}", rerun_flag(settings, &run.slot)),
         // The user configured this behaviour.
         None if tenure.run.is_some() || on_lost.is_some() || lost_code.is_some() => "",
         // The parent process starts another holder.
         None if settings.partition.is_some() => "",
-        None => "; with --forever it contends again",
+        None => "; use --forever to rejoin the election",
     };
     Some(format!("{summary}{advice}"))
 }
@@ -140,7 +136,7 @@ pub(super) fn start_event(settings: &Settings, run: &Start) -> Option<Event> {
 
 /// The error for a run that must not start.
 pub(super) fn start_failure(error: StartError) -> Failure {
-    const NOT_TAKEN: &str = "the slot of --once-per could not be taken, and nothing was started";
+    const NOT_TAKEN: &str = "cannot claim the slot of --once-per";
     let unavailable = |summary: &str, error, advice: &str| {
         Failure::new(Exit::Unavailable, summary, error, advice)
     };
@@ -159,13 +155,13 @@ pub(super) fn start_failure(error: StartError) -> Failure {
             "the slot may have been recorded anyway: once that is fixed, start it again to find out",
         ),
         StartError::Attempt(attempt, error) => unavailable(
-            &format!("attempt {attempt} could not be recorded, and was not started"),
+            &format!("cannot record attempt {attempt}, so it was not started"),
             error,
             "start it again when that is fixed",
         ),
         StartError::NothingFailed(Some(slot)) => nothing_to_rerun(
             &format!("the newest slot, {slot}, is done"),
-            "to make up for one that was missed, give --rerun its name, date or time",
+            "to backfill a missed slot, give --rerun its name, date or time",
         ),
         StartError::ForeignSlot(slot) => Failure::new(
             Exit::Internal,
@@ -183,14 +179,11 @@ pub(super) fn start_failure(error: StartError) -> Failure {
 /// The error for a failed promote hook.
 pub(super) fn hook_failed(settings: &Settings, status: End) -> Failure {
     let hook = settings.hooks.promote.as_ref().map(|hook| hook.file.display().to_string());
-    let outcome = match status {
-        End::Code(code) => format!("it ended with code {code}"),
-        End::Signal(signal) => format!("it was killed by signal {signal}"),
-    };
+
     Failure::new(
         Exit::Internal,
-        format!("the hook {} did not succeed", hook.unwrap_or_default()),
-        format!("{outcome}; the command was not started"),
-        "fix the hook, or leave --on-promote out",
+        format!("the hook {} failed", hook.unwrap_or_default()),
+        format!("it exited with {status}; the command was not started"),
+        "fix the hook, or omit --on-promote",
     )
 }

@@ -193,6 +193,9 @@ impl Supervisor {
 
     fn on_observation(&mut self, observation: &Sighting) {
         self.event_log.emit_all(self.candidacy.on_observation(observation));
+        if self.candidacy.knows_leader {
+            self.event_log.end_outage();
+        }
         self.update_other_leader();
         let observed_leader =
             observation.view.leader().map(|leader| (leader.id.clone(), leader.token));
@@ -201,7 +204,9 @@ impl Supervisor {
         let ((leader, leader_token), (_, previous_token)) =
             (observed_leader.unzip(), previous_leader.unzip());
         if observation.view != View::Unknown && previous_token != leader_token {
-            let is_awaited = previous_token.is_none()
+            // After an outage, the old leader is no news.
+            let is_awaited = std::mem::replace(&mut self.candidacy.last_leader, leader_token)
+                != leader_token
                 && self.candidacy.is_waiting_for_other_leader(&self.settings);
             self.event_log.emit(&Event::Changed {
                 leader: leader.clone(),

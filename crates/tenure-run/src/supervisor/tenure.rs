@@ -102,7 +102,14 @@ impl TenureState {
             std::mem::replace(&mut self.reported_restarts, restarts) != restarts && restarts > 0;
         let pause_ms = time::millis(delay);
         let code = machine.exit_status().map_or(0, End::code);
-        is_new.then_some(Event::Restarts { token: self.token, restarts, pause_ms, code })
+        let needs_check = machine.checks_before_restart();
+        is_new.then_some(Event::Restarts {
+            token: self.token,
+            restarts,
+            pause_ms,
+            code,
+            needs_check,
+        })
     }
 
     /// The failure that was not reported yet.

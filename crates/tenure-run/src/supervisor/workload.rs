@@ -63,7 +63,7 @@ impl Workload {
         }
         event_log.emit_all(token.map(|token| Event::ChildStarted { token, child: command_pid }));
         self.front.send(&Message::Running(true));
-        self.front.notify(&format!("STATUS=leads {}", context.election));
+        self.front.notify(&format!("STATUS=leader of {}", context.election));
         Ok(())
     }
 
@@ -125,7 +125,7 @@ impl Workload {
             Err(error) if is_device_unavailable(&error) => Err(self.lose_addresses(&error)),
             Err(error) => {
                 let advice = "check the device (ip address), then start it again";
-                let summary = "this host cannot have the address of the leader";
+                let summary = "cannot assign the leader's address";
                 self.failure = Some(Failure::io(summary, &error, advice));
                 Err(Input::StartFailed(FAILED))
             }
@@ -144,7 +144,7 @@ impl Workload {
     }
 
     fn lose_addresses(&mut self, error: &io::Error) -> Input {
-        tracing::error!(%error, "this host cannot keep the address of the leader");
+        tracing::error!(%error, "cannot keep the leader's address");
         self.addresses.release();
         Input::AddressLost
     }

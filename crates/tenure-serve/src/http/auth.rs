@@ -98,7 +98,7 @@ pub(super) fn check(
         (Some(token), Some(authorization)) if token.accepts(authorization.as_bytes()) => {
             return Ok(());
         }
-        (Some(_), Some(_)) => return Err(unauthorized("the token is wrong")),
+        (Some(_), Some(_)) => return Err(unauthorized("invalid token")),
         _ => {}
     }
     if !caller.is_local() {
@@ -111,7 +111,7 @@ pub(super) fn check(
         return Err(Problem::new(
             StatusCode::FORBIDDEN,
             "other_user",
-            "nothing was changed",
+            "request refused",
             "only root and the user of this process may contend or operate here",
             "send the request as that user, or with a certificate; or start the server with \
              --http-token-file, and give the client package a copy of that file in \
@@ -164,7 +164,7 @@ fn check_origin(request: &Parts) -> Result<(), Problem> {
         return Err(Problem::new(
             StatusCode::FORBIDDEN,
             "other_origin",
-            "nothing was changed",
+            "request refused",
             "the request comes from a page of another site",
             "use the dashboard of this port, or a program",
         ));
@@ -182,7 +182,7 @@ fn check_origin(request: &Parts) -> Result<(), Problem> {
         return Err(Problem::new(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             "not_json",
-            "nothing was changed",
+            "request refused",
             "the request's content type is not JSON",
             "add the header Content-Type: application/json (curl --json '{}')",
         ));

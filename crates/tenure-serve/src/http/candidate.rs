@@ -295,7 +295,7 @@ impl CandidateTask {
         let mut status = self.registration.lock();
         if has_ticket && !has_stopped && !status.has_stopped {
             let CandidateRequest { election, id, .. } = &self.request;
-            tracing::info!(%election, %id, "leader left this port: it will resume on another one, or its lease will expire");
+            tracing::info!(%election, %id, "leader disconnected; its lease expires unless it resumes on another port");
             return NextStep::Abandon;
         }
         status.lead = None;

@@ -201,9 +201,8 @@ fn parse_duration(target: &RequestTarget, name: &str) -> Result<Option<Duration>
 }
 
 fn parse_slot(target: &RequestTarget, name: &str) -> Result<Option<Value>, Problem> {
-    let invalid = |reason: String| {
-        Problem::bad_request("the slot is not valid", reason, "slot=2026-11-21T05:00")
-    };
+    let invalid =
+        |reason: String| Problem::bad_request("invalid slot", reason, "slot=2026-11-21T05:00");
     match target.text(name) {
         Some("") => Err(invalid(String::from("it is empty"))),
         text => text.map(Value::new).transpose().map_err(|error| invalid(error.to_string())),
@@ -214,9 +213,9 @@ pub(super) async fn resolve_ttl(
     state: &ServerState,
     target: &RequestTarget,
 ) -> Result<Ttl, Problem> {
-    let hint = "leave ttl_ms out to get the default lease";
+    let hint = "omit ttl_ms to get the default lease";
     let ttl = target.value("ttl_ms")?.map(|ms| Ttl::new(Duration::from_millis(ms))).transpose();
-    let ttl = ttl.map_err(|error| Problem::bad_request("the lease is not valid", error, hint))?;
+    let ttl = ttl.map_err(|error| Problem::bad_request("invalid lease", error, hint))?;
     let min_ttl = match state.source.source()? {
         ElectionSource::Quorum(client) => {
             let status = client.cluster().await?.status;
@@ -256,10 +255,10 @@ async fn find_client_process(
         None | Some("lease") => Ok(None),
         Some("process") => find().await.map(Some).map_err(|reason| {
             let title = "this server cannot watch your process";
-            Problem::bad_request(title, reason, "leave ends out: then the lease runs out")
+            Problem::bad_request(title, reason, "omit ends: then the lease expires")
         }),
         Some(other) => {
-            let title = format!("ends cannot be {other:?}");
+            let title = format!("invalid value {other:?} for ends");
             let hint = "ends=process or ends=lease";
             Err(Problem::bad_request(title, "work ends with your process, or with the lease", hint))
         }

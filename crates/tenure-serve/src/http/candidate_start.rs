@@ -160,7 +160,7 @@ fn slot_taken(slot: &Value, taken: &Slot) -> Problem {
     let problem = Problem::new(
         StatusCode::CONFLICT,
         "slot_taken",
-        format!("slot {slot} of {} is not this candidate's", taken.election),
+        format!("slot {slot} of {} is already claimed", taken.election),
         format!("token {} has taken {}, which is the same or later", taken.token, taken.name),
         "skip this work; slots are compared byte by byte",
     );
@@ -186,7 +186,7 @@ pub(super) fn not_elected(request: &CandidateRequest) -> Problem {
     Problem::new(
         StatusCode::CONFLICT,
         "not_elected",
-        format!("{} does not lead {}", request.id, request.election),
+        format!("{} is not the leader of {}", request.id, request.election),
         "another candidate leads, or no candidate may lead at the moment",
         "skip the work, or try again later",
     )
@@ -205,9 +205,9 @@ pub(super) fn to_problem(error: &Error) -> Problem {
         }
         Error::Lost(lost) => {
             let hint = "stop its work, then contend without resume";
-            Problem::new(StatusCode::CONFLICT, "tenure_over", "that tenure is over", lost, hint)
+            Problem::new(StatusCode::CONFLICT, "tenure_over", "the tenure has ended", lost, hint)
         }
         _ if error.is_retryable() => Problem::no_quorum(error),
-        _ => Problem::bad_request("it cannot contend", error, "check the request parameters"),
+        _ => Problem::bad_request("cannot campaign", error, "check the request parameters"),
     }
 }

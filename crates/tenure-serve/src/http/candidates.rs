@@ -191,7 +191,7 @@ impl Candidates {
             Problem::new(
                 StatusCode::NOT_FOUND,
                 "no_candidate",
-                format!("{id} does not contend for {election} through this port"),
+                format!("{id} is not a candidate of {election} on this port"),
                 "its connection is gone, or a load balancer sent this request to another port",
                 "contend: PUT this path, and keep the connection open",
             )
@@ -223,7 +223,7 @@ impl Candidates {
         Err(Problem::new(
             StatusCode::CONFLICT,
             "duplicate",
-            format!("{} contends for {} already", key.1, key.0),
+            format!("{} is already a candidate of {}", key.1, key.0),
             "another connection to this port has that id, or had it and its lease has not \
              expired",
             DUPLICATE_ADVICE,
@@ -337,7 +337,7 @@ impl Candidates {
             return Err(Problem::new(
                 StatusCode::CONFLICT,
                 "token_changed",
-                "nothing was changed",
+                "request refused",
                 format!("the tenure of {id} has another token: {held_token}"),
                 "stop the work of that tenure, then confirm with its token: ?token=N",
             ));

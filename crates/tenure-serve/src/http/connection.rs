@@ -134,7 +134,7 @@ pub(super) async fn reject_overloaded(stream: TcpStream) {
     let problem = Problem::new(
         StatusCode::SERVICE_UNAVAILABLE,
         "full",
-        "too many connections are open here",
+        "too many open connections",
         "each uses memory and a file descriptor of this process",
         "try again in a moment, or try another node",
     );

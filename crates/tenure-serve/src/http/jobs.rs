@@ -106,7 +106,7 @@ pub(super) async fn get(source: &ElectionSource, name: &ElectionName) -> Result<
         Problem::new(
             StatusCode::NOT_FOUND,
             "no_job",
-            format!("there is no job {name}"),
+            format!("job {name} not found"),
             "no run was recorded under this name",
             "GET /v1/jobs lists the jobs",
         )

@@ -36,7 +36,7 @@ impl LeaderReader {
     /// A client of the quorum leader, which is discovered through `local_client`.
     pub(super) async fn connect(&self, local_client: &Client) -> Result<Client, Problem> {
         let leader = self.connector.leader_client(local_client).await;
-        leader.ok_or_else(|| Problem::no_quorum("the quorum leader does not respond"))
+        leader.ok_or_else(|| Problem::no_quorum("the quorum leader is not responding"))
     }
 
     /// Elections with this prefix, starting after `after`.

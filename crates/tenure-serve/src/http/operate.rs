@@ -64,10 +64,8 @@ const BODY_HINT: &str = "send one JSON object, even if it is only {}";
 pub(super) async fn body(body: Incoming) -> Result<Bytes, Problem> {
     match tokio::time::timeout(READ_TIMEOUT, Limited::new(body, MAX_BODY_SIZE).collect()).await {
         Ok(Ok(collected)) => Ok(collected.to_bytes()),
-        Ok(Err(error)) => Err(Problem::bad_request("the request cannot be read", error, BODY_HINT)),
-        Err(_) => {
-            Err(Problem::bad_request("the request is not complete", "it took too long", BODY_HINT))
-        }
+        Ok(Err(error)) => Err(Problem::bad_request("cannot read the request", error, BODY_HINT)),
+        Err(_) => Err(Problem::bad_request("incomplete request", "it took too long", BODY_HINT)),
     }
 }
 
@@ -80,13 +78,13 @@ pub(super) fn parse_body<T: Default + for<'a> Deserialize<'a>>(bytes: &[u8]) -> 
     // serde would also accept an array with the fields in order.
     if !bytes.trim_ascii().starts_with(b"{") {
         return Err(Problem::bad_request(
-            "the request cannot be understood",
+            "cannot parse the request",
             "it is not a JSON object",
             hint,
         ));
     }
     let parsed = serde_json::from_slice(bytes);
-    parsed.map_err(|error| Problem::bad_request("the request cannot be understood", error, hint))
+    parsed.map_err(|error| Problem::bad_request("cannot parse the request", error, hint))
 }
 
 /// The ledger command for an action.
@@ -147,7 +145,7 @@ pub(super) async fn apply_action(
         return Err(Problem::new(
             hyper::StatusCode::CONFLICT,
             "paused",
-            "nothing was changed",
+            "transfer failed",
             format!("{election} is paused: its leader would stop without a successor"),
             "resume it first",
         ));

@@ -57,7 +57,7 @@ impl Problem {
         Self::new(
             StatusCode::NOT_FOUND,
             "no_page",
-            "there is no such page",
+            "page not found",
             "this port has no such path, or not for that method",
             "GET /openapi.json lists all; a name with a slash is written with %2F",
         )
@@ -68,7 +68,7 @@ impl Problem {
         Self::new(
             StatusCode::NOT_FOUND,
             "no_election",
-            format!("there is no election {election}"),
+            format!("election {election} not found"),
             "it never had a candidate, or the cluster has forgotten it",
             "GET /v1/elections lists all elections",
         )
@@ -151,7 +151,7 @@ impl Problem {
             }
             _ => (StatusCode::CONFLICT, "refused", "check the election before you retry"),
         };
-        Self::new(status, code, "nothing was changed", refusal, hint)
+        Self::new(status, code, "request refused", refusal, hint)
     }
 
     pub(super) fn response(&self) -> Response<Body> {
@@ -197,7 +197,7 @@ impl From<ClientError> for Problem {
             _ => Self::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "unreachable",
-                "no node of the cluster responds",
+                "cannot connect to the cluster",
                 error,
                 "check that its nodes are running",
             ),

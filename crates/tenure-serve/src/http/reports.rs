@@ -54,7 +54,7 @@ pub(super) async fn release(
     };
     if token != Some(ticket.token) {
         let hint = "send the token and the key of one check";
-        return Err(Problem::bad_request("nothing was changed", "the key has another token", hint));
+        return Err(Problem::bad_request("request refused", "the key has another token", hint));
     }
     let client = state.source.quorum()?;
     let ended_at = clock::wall_time();
@@ -87,7 +87,7 @@ pub(super) async fn release(
             match client.report(election.clone(), token, report).await {
                 // A record that the store refuses must not keep the election held.
                 Ok(Outcome::Refused(_)) | Err(ClientError::Refused { .. }) => {
-                    tracing::warn!(%election, "the store refuses the result of a run");
+                    tracing::warn!(%election, "the store rejected the result of a run");
                 }
                 other => drop(other?),
             }

@@ -135,18 +135,22 @@ async fn handle_liveness(state: &ServerState) -> Response<Body> {
 
 /// Readiness: whether this process has a current view from its quorum or store.
 async fn handle_readiness(state: &ServerState) -> Response<Body> {
+    let (ready, reason) = readiness(state).await;
+    probe_response(ready, &json!({ "ready": ready, "reason": reason }))
+}
+
+pub(super) async fn readiness(state: &ServerState) -> (bool, Option<String>) {
     // The view of any election shows whether the node has a quorum.
     let first_election = state.own_candidates.first().map(|(election, _)| election.clone());
     let view = async {
         let election = first_election.map_or_else(|| parse("election", "any"), Ok)?;
         state.source.view(&election).await
     };
-    let (ready, reason) = match timeout(PROBE_TIMEOUT, view).await {
+    match timeout(PROBE_TIMEOUT, view).await {
         Ok(Ok(sighting)) => (sighting.view != View::Unknown, sighting.reason),
         Ok(Err(problem)) => (false, Some(problem.detail)),
         Err(_) => (false, Some(String::from("the request timed out"))),
-    };
-    probe_response(ready, &json!({ "ready": ready, "reason": reason }))
+    }
 }
 
 /// Responds with 200 if a candidate of this process, or the candidate named in the query, leads,
@@ -390,7 +394,7 @@ fn acquire_permit(
         Problem::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "full",
-            format!("too many {kind} are connected here"),
+            format!("too many {kind} are connected"),
             "each of them keeps a connection open, and the server reserves some for other requests",
             "try another node",
         )
@@ -454,10 +458,10 @@ fn reads_from_leader(target: &RequestTarget) -> Result<bool, Problem> {
         None => Ok(false),
         Some("leader") => Ok(true),
         Some(other) => {
-            let title = format!("from cannot be {other:?}");
+            let title = format!("invalid value {other:?} for from");
             let reason = "a node responds from its own state, or forwards the request to the quorum \
                  leader";
-            Err(Problem::bad_request(title, reason, "from=leader, or leave it out"))
+            Err(Problem::bad_request(title, reason, "from=leader, or omit it"))
         }
     }
 }

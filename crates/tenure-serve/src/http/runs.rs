@@ -30,11 +30,11 @@ pub(super) fn read_result(
         (Some("unknown"), None) => Ok(Some(ReportedResult::Unknown)),
         (Some("failed"), error) => {
             let error: String = error.unwrap_or_default().chars().take(200).collect();
-            tracing::info!(%election, ?error, "a client reports a failed run");
+            tracing::info!(%election, ?error, "client reported a failed run");
             Ok(Some(ReportedResult::Failed))
         }
         _ => Err(Problem::bad_request(
-            "the result is not valid",
+            "invalid result",
             "a result is ok, failed or unknown, and only a failed run has an error",
             "send result=ok, or result=failed&error=TEXT",
         )),

@@ -2,10 +2,12 @@
 //! command.
 
 use std::{
+    convert::Infallible,
     io,
     net::{SocketAddr, TcpListener as Listener, ToSocketAddrs},
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 use tenure_quorum::client::is_loopback;
@@ -46,8 +48,8 @@ pub struct ListenConfig {
 pub enum BindError {
     /// The port would be reachable from other hosts without authentication.
     #[error(
-        "{address} can be reached from other machines, and the port requires neither a token nor \
-         a certificate"
+        "{address} is reachable from other machines, and the port requires neither a token nor a \
+         certificate"
     )]
     Open {
         /// The listen address.
@@ -141,6 +143,26 @@ impl BoundServer {
     #[must_use]
     pub fn shutdown_handle(&self) -> ShutdownHandle {
         self.shutdown.clone()
+    }
+
+    /// Logs the start and the end of each outage of the store, as `/readyz` sees it. Never completes.
+    pub fn log_outages(&self) -> impl Future<Output = Infallible> + use<> {
+        let state = Arc::clone(&self.shutdown.0);
+        async move {
+            let mut failures = 0_u64;
+            loop {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                let Some(state) = state.get() else { continue };
+                let (is_ready, reason) = super::routes::readiness(state).await;
+                // A single failure may be an election of the quorum.
+                match (is_ready, failures) {
+                    (false, 1) => tracing::warn!(reason, "store is unavailable, retrying"),
+                    (true, 2..) => tracing::info!("store is available again"),
+                    _ => {}
+                }
+                failures = if is_ready { 0 } else { failures + 1 };
+            }
+        }
     }
 
     /// The URL of the main port, with the port number that was actually bound. `None` if there is

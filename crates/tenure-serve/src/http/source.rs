@@ -63,7 +63,7 @@ impl SharedSource {
         match self.source()? {
             ElectionSource::Quorum(client) => Ok(client),
             ElectionSource::External(..) => {
-                Err(Problem::unsupported_by_store("it reports only who leads"))
+                Err(Problem::unsupported_by_store("it reports only the current leader"))
             }
         }
     }

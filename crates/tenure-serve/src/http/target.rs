@@ -19,11 +19,7 @@ impl RequestTarget {
         let decode = |text: &str| {
             let text = percent_decode_str(text).decode_utf8();
             text.map(String::from).map_err(|error| {
-                Problem::bad_request(
-                    "the address cannot be understood",
-                    error,
-                    "write names in UTF-8",
-                )
+                Problem::bad_request("cannot parse the URL", error, "write names in UTF-8")
             })
         };
         let segments = uri.path().split('/').filter(|segment| !segment.is_empty());
@@ -41,7 +37,7 @@ impl RequestTarget {
         match self.params.iter().find(|(name, _)| !allowed.contains(&name.as_str())) {
             None => Ok(()),
             Some((name, _)) => Err(Problem::bad_request(
-                format!("there is no parameter {name:?} here"),
+                format!("unknown parameter {name:?}"),
                 match allowed {
                     [] => String::from("this path takes none"),
                     allowed => format!("this path takes {}", allowed.join(", ")),
@@ -80,7 +76,11 @@ impl RequestTarget {
 /// Parses a name or a number.
 pub(super) fn parse<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<T, Problem> {
     text.parse().map_err(|error| {
-        Problem::bad_request(format!("{name} cannot be {text:?}"), error, "see GET /openapi.json")
+        Problem::bad_request(
+            format!("invalid value {text:?} for {name}"),
+            error,
+            "see GET /openapi.json",
+        )
     })
 }
 

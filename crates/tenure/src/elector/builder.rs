@@ -240,7 +240,7 @@ impl ElectorBuilder {
         loop {
             match self.clone().connect_once(url).await {
                 Err(error) if self.wait_for_store && error.kind() == ErrorKind::Unavailable => {
-                    tracing::warn!(%error, "the store is unavailable; retrying");
+                    tracing::warn!(%error, "store is unavailable, retrying");
                     testing::real(system::Timers::default().sleep(CONNECT_RETRY_DELAY)).await;
                 }
                 result => return result,

@@ -201,27 +201,27 @@ fn write_event(Event { kind, election, candidate, token }: &Event) {
 
 fn message(kind: &EventKind) -> String {
     match kind {
-        EventKind::Waiting => "waits for its turn".into(),
-        EventKind::Elected => "leads".into(),
-        EventKind::HandoverAsked => "is asked to hand over".into(),
-        EventKind::HandedOver { to: None } => "hands over".into(),
-        EventKind::HandedOver { to: Some(to) } => format!("hands over to {to}"),
-        EventKind::Resigned => "resigns".into(),
-        EventKind::Lost(loss) => format!("leadership is lost: {}", describe_loss(*loss)),
+        EventKind::Waiting => "waiting for leadership".into(),
+        EventKind::Elected => "acquired leadership".into(),
+        EventKind::HandoverAsked => "handover requested".into(),
+        EventKind::HandedOver { to: None } => "handing over leadership".into(),
+        EventKind::HandedOver { to: Some(to) } => format!("handing over leadership to {to}"),
+        EventKind::Resigned => "released leadership".into(),
+        EventKind::Lost(loss) => format!("lost leadership: {}", describe_loss(*loss)),
         EventKind::Stalled => {
-            "leadership is lost: the work did not call Lead::check within its stall_after".into()
+            "lost leadership: the work did not call Lead::check within its stall_after".into()
         }
         EventKind::ErrorDropped { of_type } => format!(
             "the work ended with an error ({of_type}) after its leadership had ended; the error is \
              dropped, unless Candidate::on_lost takes it"
         ),
         EventKind::Replaced { by } => format!(
-            "is replaced by {by}: an elector runs one campaign per election, so each candidate \
-             needs its own elector"
+            "replaced by {by}: an elector runs one campaign per election, so each candidate needs its own \
+             elector"
         ),
-        EventKind::Refused(refusal) => format!("is refused: {refusal}"),
-        EventKind::Unanswered { why: reason } => reason.clone(),
-        EventKind::Answered => "the store is responding again".into(),
+        EventKind::Refused(refusal) => format!("campaign refused: {refusal}"),
+        EventKind::Unanswered { why } => format!("store is unavailable, retrying: {why}"),
+        EventKind::Answered => "store is available again".into(),
         EventKind::Left => "left the election".into(),
     }
 }

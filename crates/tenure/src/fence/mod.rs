@@ -42,7 +42,7 @@ pub const REDIS: &str = include_str!("redis.lua");
 
 /// The token is stale: its tenure has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("token {presented} is stale: {newest} was presented since, so another one leads")]
+#[error("token {presented} is stale: a newer leader has presented {newest}")]
 pub struct Fenced {
     /// The rejected token.
     pub presented: Token,
@@ -242,10 +242,10 @@ mod tests {
         impl Mark for Broken {
             type Error = &'static str;
             fn raise(&self, _token: Token) -> Result<Token, Self::Error> {
-                Err("no answer")
+                Err("the request timed out")
             }
         }
         let error = DurableGate::new(Broken).admit(Token::new(9)).unwrap_err();
-        assert!(error.to_string().contains("no answer"), "{error}");
+        assert!(error.to_string().contains("the request timed out"), "{error}");
     }
 }

@@ -79,7 +79,7 @@ impl QuorumConnection {
             ClientEvent::Refused { why, .. } => {
                 tracing::warn!(
                     %why,
-                    "every node rejects this process; it stays bound to its cluster until it is restarted"
+                    "rejected by all nodes; restart this process to use another cluster"
                 );
                 self.last_refusal = why;
             }
@@ -172,7 +172,9 @@ impl QuorumConnection {
                 Ok(Outcome::Transacted(result))
                     if result.done.as_ref().is_some_and(|done| !done.held) =>
                 {
-                    refused_error(format!("token {token} does not lead {election} any more"))
+                    refused_error(format!(
+                        "token {token} is no longer the current token of {election}"
+                    ))
                 }
                 Ok(Outcome::Transacted(result)) => Ok(result.revision),
                 Ok(Outcome::NotTransacted(refusal)) => refused_error(refusal.to_string()),

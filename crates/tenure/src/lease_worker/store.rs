@@ -270,7 +270,7 @@ impl StoreConnection {
         }
         let backend = Arc::clone(&self.backend);
         let timeout = self.timeout;
-        tracing::info!(election = %hold.election, token = %hold.token, "the holder has died");
+        tracing::info!(election = %hold.election, token = %hold.token, "lease holder's process exited");
         self.dead_holder_releases.spawn(async move {
             // If this times out, the lease still expires normally.
             let release = tokio::time::timeout(timeout, async {

@@ -166,8 +166,8 @@ where
                 let family = &self.shares.participant.family;
                 tracing::warn!(
                     family = family.name,
-                    "{other} divides it into {count} partitions, but this participant into {}: \
-                     waiting until all the others have left",
+                    "partition count mismatch: {other} has {count}, and this participant {}; waiting \
+                     until the others have left",
                     family.count
                 );
             }

@@ -273,8 +273,8 @@ impl Shares {
         {
             tracing::warn!(
                 family = self.participant.family.name,
-                "all partitions fail here while most run elsewhere: other participants take over for \
-                 ten minutes or more"
+                "all partitions are failing on this instance, leaving them to others for at least ten \
+                 minutes"
             );
             self.seat_claim = ElectionClaim::None;
             self.sharing.set_seated(false);

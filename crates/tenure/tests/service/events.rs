@@ -113,8 +113,11 @@ async fn blocked_log_does_not_delay_renewals() {
     let fields = format!("election=logged candidate=one token={}", leadership.token());
     let leads = lines.recv().unwrap();
     let lost = lines.recv().unwrap();
-    assert!(leads.contains("INFO tenure::elections: leads") && leads.contains(&fields), "{leads}");
-    assert!(lost.contains("WARN tenure::elections: leadership is lost: the store"), "{lost}");
+    assert!(
+        leads.contains("INFO tenure::elections: acquired leadership") && leads.contains(&fields),
+        "{leads}"
+    );
+    assert!(lost.contains("WARN tenure::elections: lost leadership: the store"), "{lost}");
     assert!(lost.contains(&format!(r#"{fields} loss="session_gone""#)), "{lost}");
 
     // Regression: only campaign events went through the log thread, so this warning blocked.

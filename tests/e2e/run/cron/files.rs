@@ -47,7 +47,7 @@ fn reboot_entry_runs_once_on_each_replica_and_is_stopped_with_it() {
         replica.signal(Signal::HUP);
         replica.signal(Signal::TERM);
         assert_eq!(replica.exit_code(), 0);
-        for text in ["every replica", "using file://", "signal 15"] {
+        for text in ["every replica", "using store file://", "signal 15"] {
             wait_for_log(&replica, text);
         }
     }
@@ -115,12 +115,12 @@ fn swapped_file_is_reloaded_and_the_metrics_follow_it() {
     client.wait_for_status("/readyz", 200);
     poll_until("the job's metrics", || exports("job").then_some(()));
     site.write("crontab", "61 * * * * true");
-    wait_for_log(&replica, "previous jobs stay");
+    wait_for_log(&replica, "previous jobs");
     site.wait_for_next_tick();
     site.write("next", "# tenure: other\n@every 2s true");
     symlink("next", site.dir.path().join("link")).unwrap();
     fs::rename(site.dir.path().join("link"), site.dir.path().join("crontab")).unwrap();
     poll_until("the new job's metrics", || exports("other").then_some(()));
     assert!(!exports("job"));
-    assert_eq!(replica.stderr().matches("previous jobs stay").count(), 1);
+    assert_eq!(replica.stderr().matches("previous jobs").count(), 1);
 }

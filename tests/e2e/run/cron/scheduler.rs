@@ -14,7 +14,7 @@ fn replicas_keep_processes_only_for_the_jobs_that_they_run() {
     site.write("crontab", &(0..JOBS).map(entry).collect::<String>());
     let replicas = ["a", "b", "c"].map(|name| site.start(name));
     site.wait_for_lines("ran", JOBS);
-    wait_for_log(&replicas[0], "skipped on this replica: an earlier run");
+    wait_for_log(&replicas[0], "reason=\"an earlier run");
     let starts = || replicas.iter().map(|replica| children(replica.pid()).len()).sum::<usize>();
     poll_until("the losers exit", || (starts() == JOBS).then_some(()));
     assert_safe!(site.lines("ran").len() == JOBS, "runs overlap");
@@ -75,7 +75,7 @@ fn paused_job_has_no_process_until_it_is_resumed() {
     let replica = site.start("a");
     site.wait_for_next_tick();
     let _ = site.tenure("pause job").ok();
-    wait_for_log(&replica, "skipped on this replica: the election is paused");
+    wait_for_log(&replica, "reason=\"the election is paused");
     poll_until("no process", || children(replica.pid()).is_empty().then_some(()));
     let _ = site.tenure("resume job").ok();
     site.wait_for_next_tick();

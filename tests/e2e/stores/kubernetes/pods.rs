@@ -58,7 +58,7 @@ fn resign_stops_the_work_and_hands_over(server: &Kubernetes) {
     let ignored = resign("--timeout 1s");
     let holder = server.get(&format!("{LEASES}/api")).unwrap()["spec"]["holderIdentity"].take();
     rustix::process::kill_process(supervisor, Signal::CONT).unwrap();
-    ignored.expect(3).assert_error(&["did not stop", "stays in force"]);
+    ignored.expect(3).assert_error(&["did not stop", "remains in effect"]);
     assert_eq!(holder, lease["spec"]["holderIdentity"]);
     assert_safe!(second.wait_for("elected").number("token") > token);
 

@@ -51,7 +51,7 @@ impl WrapperCluster {
     fn wait_for_voters(&self, via: usize) {
         self.hosts.wait_until("quorum of three", || {
             let output = self.hosts.try_tenure(via, &self.with_url(via, "check"));
-            output.contains("3 of 3 voters are heard").then_some(())
+            output.contains("3 of 3 voters are reachable").then_some(())
         });
     }
 

@@ -73,7 +73,7 @@ impl NodeCluster {
     pub(super) fn wait_for_voters(&self, via: usize) {
         self.hosts.wait_until("quorum of three", || {
             let output = self.hosts.try_tenure(via, &format!("check --url {}", self.url));
-            output.contains("3 of 3 voters are heard").then_some(())
+            output.contains("3 of 3 voters are reachable").then_some(())
         });
     }
 
@@ -168,7 +168,7 @@ fn node_recovers_from_full_disk_data_loss_and_new_address() {
     cluster.hosts.kill(host, &name, "KILL");
     cluster.hosts.sh(host, &format!("rm -r {disk}/data"));
     cluster.start_node(host);
-    cluster.hosts.wait_for_log(&name, "joins its cluster again");
+    cluster.hosts.wait_for_log(&name, "rejoining its cluster");
     cluster.wait_for_voters(other);
 
     // The node moves, and only it is given the new address.

@@ -298,5 +298,5 @@ fn redis_has_the_documented_keys() {
     assert!((1..=5000).contains(&remaining_ms.parse::<u32>().unwrap()), "{output}");
     sandbox.signal("redis", "KILL");
     sandbox
-        .wait_until("end of its work", |sandbox| sandbox.log(leader).contains("stops the command"));
+        .wait_until("end of its work", |sandbox| sandbox.log(leader).contains("stopping command"));
 }

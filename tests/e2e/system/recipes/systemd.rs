@@ -46,7 +46,7 @@ fn stop_is_not_a_failure(machines: &Machines) {
     }
     machines.run_lines(HOST, "systemctl start leader");
     machines.wait_until("a leader", || {
-        show(machines, "StatusText", "leader").contains("leads").then_some(())
+        show(machines, "StatusText", "leader").contains("leader of").then_some(())
     });
     machines.run_lines(HOST, "systemctl start standby");
     for name in ["standby", "leader"] {

@@ -243,14 +243,14 @@ fn units_survive_rename_broken_binary_and_removal(machines: &Machines) {
     let status_command = |wait| format!("tenure cluster status --wait {wait}");
     machines.run_lines("host2", &format!("hostname web-2\n{restart}\n{}", status_command("1m")));
     let status = machines.run_lines("host2", "systemctl show -P StatusText tenure-node");
-    assert_eq!(status, "follows a quorum\n");
+    assert_eq!(status, "connected to a quorum\n");
 
     // Both commands fail, so a rolling script stops at the first node. Restoring the binary brings
     // that node back.
     machines.run_lines("host1", "ln -sf /bin/false /usr/bin/tenure");
     assert!(machines.sh("host1", restart).is_err());
     let output = machines.sh("host2", &status_command("300ms")).unwrap_err();
-    assert!(output.contains("not all voters are heard"), "{output}");
+    assert!(output.contains("not all voters are reachable"), "{output}");
     machines.run_lines("host1", "ln -sf /usr/lib/tenure-under-test /usr/bin/tenure");
     machines.run_lines("host2", &status_command("1m"));
 

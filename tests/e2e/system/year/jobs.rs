@@ -64,7 +64,7 @@ fn nightly_job_on_five_hosts_is_silent_and_a_name_clash_is_reported() {
     let _other_team = fleet.service("mailer", "");
     let ours = fleet.wrapper("mailer", "ours", "", SLEEPER);
     poll_until("name of the leader", || {
-        ours.process.stderr().contains("the leader is mailer").then_some(())
+        ours.process.stderr().contains("leader=mailer").then_some(())
     });
 }
 

@@ -109,5 +109,5 @@ fn all_machines_are_replaced_within_a_minute() {
         backup.arg("--data-dir").arg(fleet.path().join(name)).ok().err
     };
     assert_eq!(backup_stderr("n6"), "");
-    assert!(backup_stderr("n1").contains("n1 does not run"), "{}", backup_stderr("n1"));
+    assert!(backup_stderr("n1").contains("n1 is not running"), "{}", backup_stderr("n1"));
 }

@@ -326,6 +326,7 @@ def service(scene: Recorder, version: Version) -> None:
     process, events = scene.start("service", arguments, "sleep", "600")
     events.expect("child_started")
     scene.wait_for_body("{api}/v1/self", r'"leader":\s*\{')
+    scene.wait_for_body("{api}/v1/self", r'"child":\s*\d')
     for path in ("", "leader", "standby", "livez", "readyz", "v1/self", "missing"):
         scene.request(f"GET {{api}}/{path}")
     if version >= V0_1_1:

@@ -187,7 +187,7 @@ async fn documented_python_guard_interoperates_with_library() {
     assert!(run(1, "b'late'").contains("Fenced: token 1 is stale"), "{}", run(1, "b'late'"));
     assert_eq!(run(3, "content + b' two'"), "b'one two'\n");
     let error = gate.put("owner", Token::new(2), b"late").await.expect_err("a stale write");
-    assert!(error.to_string().contains("3 was presented since"), "{error}");
+    assert!(error.to_string().contains("has presented 3"), "{error}");
     // The first write succeeds, a rival appends, and the write is retried.
     let lose_response = "put = s3.put_object\n\
         def retried(**request): s3.put_object = put; put(**request); \

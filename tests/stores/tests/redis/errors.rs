@@ -88,7 +88,7 @@ async fn non_redis_endpoint_is_diagnosed() {
         "Check host and port",
     );
     let port = listener(None);
-    assert_unavailable(&connect_error(&format!("redis://127.0.0.1:{port}")).await, "in time");
+    assert_unavailable(&connect_error(&format!("redis://127.0.0.1:{port}")).await, "timed out");
 }
 
 #[tokio::test]
@@ -125,7 +125,7 @@ async fn recommended_acl_is_sufficient() {
     assert!(elector.capabilities().pushed.is_certain());
     let mut campaign = elector.campaign("e", "c").start().expect("a campaign");
     let leadership = tokio::time::timeout(TTL * 10, campaign.elected()).await;
-    assert!(leadership.expect("in time").is_ok());
+    assert!(leadership.expect("timed out").is_ok());
     create_user(&redis, "none", "");
     let url = format!("redis://none:pw@127.0.0.1:{}", redis.port());
     assert_unusable(&connect_error(&url).await, "ACL SETUSER");
@@ -394,7 +394,7 @@ async fn tls_connections_work_and_failures_are_diagnosed() {
     let elector = Elector::builder().ttl(TTL).connect(&url).await.expect("Redis");
     let mut campaign = elector.campaign("e", "c").start().expect("a campaign");
     let leadership = tokio::time::timeout(TTL * 10, campaign.elected()).await;
-    assert!(leadership.expect("in time").is_ok());
+    assert!(leadership.expect("timed out").is_ok());
     // The certificate is not signed by any CA that the host trusts.
     let untrusted = connect_error(&format!("rediss://127.0.0.1:{port}?{own}")).await;
     assert!(untrusted.to_string().contains("ertificate"), "{untrusted}");

@@ -47,5 +47,5 @@ pub(super) fn read(path: &Path, kind: PemKind) -> CliResult<String> {
 }
 
 fn io_failure(action: &str, path: &Path, error: &io::Error) -> Failure {
-    Failure::io(format!("cannot {action} {}", path.display()), error, "give another directory")
+    Failure::io(format!("cannot {action} {}", path.display()), error, "use another directory")
 }

@@ -27,7 +27,12 @@ pub(super) fn run(paths: &[PathBuf], now: WallTime, output: Output) -> CliResult
     let mut reports = Vec::new();
     for path in files {
         let certificates = tls::read(&path).map_err(|error| {
-            Failure::new(Exit::Negative, "a file cannot be used", error, "reissue its certificate")
+            Failure::new(
+                Exit::Negative,
+                "cannot use a certificate file",
+                error,
+                "reissue its certificate",
+            )
         })?;
         reports.extend(certificates.into_iter().map(|certificate| {
             let problem = find_problem(&path, &certificate, now);
@@ -100,7 +105,7 @@ pub(in crate::command) fn key_or_ca_problem(files: &Files) -> Option<String> {
         return Some(error.to_string());
     }
     let mode = fs::metadata(&files.key).map_or(0, |file| file.permissions().mode());
-    (mode & 0o007 != 0).then(|| format!("everybody may read {}", files.key.display()))
+    (mode & 0o007 != 0).then(|| format!("{} is world-readable", files.key.display()))
 }
 
 fn to_json(reports: &[CertReport]) -> String {

@@ -79,7 +79,7 @@ fn partitions(name: &ElectionName, count: &Sighting) -> Vec<ElectionName> {
 }
 
 fn vacant(election: &ElectionName) -> CheckResult {
-    let text = format!("nobody leads {election}");
+    let text = format!("{election} has no leader");
     CheckResult { state: CheckState::Critical, text, perf_data: Vec::new() }
 }
 

@@ -70,7 +70,7 @@ pub(super) fn back_up(file: &Path, selector: NodeSelector, output: Output) -> Cl
         // Warn even with --quiet, as under cron: otherwise the operator would not notice that the
         // backup never changes.
         Output { quiet: false, ..output }.info(&format!(
-            "{} does not run: this is what it knew {} ago. If it was removed, back up another node",
+            "{} is not running: its data is from {} ago. If it was removed, back up another node",
             backup.node,
             time::span(clock::wall_time().since(ledger.last_change())),
         ));
@@ -110,7 +110,7 @@ pub(super) async fn restore(args: RestoreArgs, global: &GlobalArgs, output: Outp
             Exit::Conflict,
             format!("{} is in use", path.display()),
             format!("the directory already holds the data of node {}", identity.name),
-            "give another one with --data-dir DIR, or move this one aside",
+            "use another one with --data-dir DIR, or move this one aside",
         ));
     }
     let now = clock::wall_time();
@@ -202,8 +202,8 @@ fn restored_message(
         format!("\n{RESTART_CLIENTS_NOTICE}")
     };
     format!(
-        "{name} is cluster {cluster} now, in {}: start it with tenure node --id {name}{data_dir_flag}, and \
-             with --listen and --certs where it had them{client_notice}",
+        "restored {name} as cluster {cluster} in {}: start it with tenure node --id \
+         {name}{data_dir_flag}, and its previous --listen and --certs{client_notice}",
         path.display(),
     )
 }

@@ -96,7 +96,7 @@ fn find_only_data_dir() -> CliResult<PathBuf> {
         (last, _) => Err(Failure::usage(
             "tenure cannot tell which node you mean",
             match last {
-                Some(_) => format!("{} holds the data of several", nodes_dir.display()),
+                Some(_) => format!("{} holds the data of several nodes", nodes_dir.display()),
                 None => format!("there is none in {}", nodes_dir.display()),
             },
             "choose one with --data-dir DIR, or with --id NAME",
@@ -136,7 +136,7 @@ impl NodeData {
             Failure::new(
                 Exit::NotFound,
                 format!("{} has no cluster state", self.identity.name),
-                "it keeps no log, or never received one",
+                "it is a relay, or never received the log",
                 "run this on a former voter: tenure cluster inspect shows what each knows",
             )
         })
@@ -150,7 +150,7 @@ pub(super) fn lock(path: &Path) -> CliResult<DataDir> {
 
 #[expect(clippy::needless_pass_by_value, reason = "passed to map_err")]
 pub(super) fn storage_failure(error: StorageError) -> Failure {
-    let message = "the data directory cannot be used";
+    let message = "cannot use the data directory";
     match &error {
         StorageError::Locked { .. } => {
             Failure::new(Exit::Conflict, message, &error, "stop the node, then retry")
@@ -159,7 +159,7 @@ pub(super) fn storage_failure(error: StorageError) -> Failure {
             Exit::Conflict,
             message,
             "the directory already holds a node's data",
-            "give another one with --data-dir DIR, or move this one aside",
+            "use another one with --data-dir DIR, or move this one aside",
         ),
         StorageError::Io { cause, .. } => {
             Failure::io(message, cause, "check its owner and the disk")
@@ -169,7 +169,7 @@ pub(super) fn storage_failure(error: StorageError) -> Failure {
 }
 
 pub(super) fn unreadable(path: &Path, error: &RecoveryError) -> Failure {
-    let message = format!("{} cannot be understood", path.display());
+    let message = format!("cannot parse {}", path.display());
     Failure::new(Exit::Internal, message, error, "use the program that wrote it, or a newer one")
 }
 
@@ -311,7 +311,7 @@ fn to_text(data: &NodeData, styler: Styler) -> String {
             Role::Learner => "learner",
             Role::Relay => "member",
         };
-        let self_marker = if id == data.identity.node { "this one" } else { "" };
+        let self_marker = if id == data.identity.node { "this node" } else { "" };
         vec![member.name.to_string(), member.address.clone(), role.into(), self_marker.into()]
     });
     let members =

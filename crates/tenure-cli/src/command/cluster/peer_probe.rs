@@ -271,8 +271,8 @@ fn check_recovery_is_safe(
             ProbeResult::NoResponse | ProbeResult::Alive(_) | ProbeResult::Refused(_) => {}
             ProbeResult::AlreadyRecovered(cluster) => {
                 return refuse(
-                    "the cluster was recovered already",
-                    format!("{peer_name} continues as cluster {cluster}"),
+                    "the cluster was already recovered",
+                    format!("{peer_name} now runs as cluster {cluster}"),
                     join_advice(address),
                 );
             }
@@ -311,7 +311,7 @@ fn check_recovery_is_safe(
         }
         let names = live_voters
             .iter()
-            .map(|node| if node.id == own_id { "this one" } else { node.name.as_str() });
+            .map(|node| if node.id == own_id { "this node" } else { node.name.as_str() });
         let names = names.collect::<Vec<_>>().join(", ");
         let is_member = nodes.iter().any(|node| node.id == own_id);
         let advice = match live_voters.first().filter(|_| !is_member) {
@@ -321,13 +321,14 @@ fn check_recovery_is_safe(
                  because its log has diverged: stop all other nodes, and run this command again"
             ),
         };
-        let reason = format!("{} of {} voters live: {names}", live_voters.len(), voters.len());
+        let reason =
+            format!("{} of {} voters are running: {names}", live_voters.len(), voters.len());
         return refuse("a quorum still exists", reason, advice);
     }
     if let Some(NodeInfo { name: peer_name, address, .. }) = find_peer_with_quorum(peers) {
         return refuse(
             "a quorum still exists",
-            format!("{peer_name} says so, although most voters cannot be reached from here"),
+            format!("{peer_name} reports one, although most voters are unreachable from here"),
             format!("check that node: tenure cluster status --url tenure://{address}"),
         );
     }
@@ -338,7 +339,7 @@ fn check_recovery_is_safe(
     {
         let peer_name = &peer_name.name;
         return refuse(
-            &format!("{peer_name} still runs and may know more"),
+            &format!("{peer_name} is still running and may have newer data"),
             format!("its log is ahead of {name}'s"),
             format!(
                 "stop {peer_name}, and run this command there; or here, if the data of {peer_name} \
@@ -368,7 +369,7 @@ fn ensure_states_are_known(peers: &[ProbedPeer]) -> CliResult<()> {
 }
 
 fn refuse<T>(problem: &str, reason: String, advice: String) -> CliResult<T> {
-    Err(Failure::new(Exit::Conflict, format!("nothing was changed: {problem}"), reason, advice))
+    Err(Failure::new(Exit::Conflict, format!("recovery refused: {problem}"), reason, advice))
 }
 
 #[cfg(test)]
@@ -424,7 +425,10 @@ mod tests {
             check(|members| vec![unknown, other(members)]).unwrap_err()
         };
         for (message, expected) in [
-            (refusal(|_| ProbeResult::AlreadyRecovered(ClusterId::new(2))), "recovered already"),
+            (
+                refusal(|_| ProbeResult::AlreadyRecovered(ClusterId::new(2))),
+                "the cluster was already recovered",
+            ),
             (refusal(|_| ProbeResult::InFormerCluster(ClusterId::new(2))), "n2 is running in"),
             (refusal(|members| alive(true, members)), "a quorum still exists"),
             (refusal(|members| alive(false, members)), "n1 is running, but did not report"),

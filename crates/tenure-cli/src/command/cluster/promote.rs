@@ -87,8 +87,8 @@ fn print_result(
     if output.json {
         output.data(&json::text(&json!({ "promoted": node, "instead_of": demoted })))?;
     } else {
-        let suffix = demoted.map(|other| format!(", and {other} does not any more"));
-        output.info(&format!("{node} votes{}", suffix.unwrap_or_default()));
+        let suffix = demoted.map(|other| format!(", replacing {other}"));
+        output.info(&format!("{node} is now a voter{}", suffix.unwrap_or_default()));
     }
     Ok(Exit::Success)
 }
@@ -96,8 +96,8 @@ fn print_result(
 fn already_voter(node: &NodeName, other: &NodeName) -> Failure {
     Failure::new(
         Exit::Conflict,
-        format!("{other} keeps its vote"),
-        format!("{node} is already a voter, so it cannot take the place of {other}"),
+        format!("cannot demote {other}"),
+        format!("{node} is already a voter, so it cannot replace {other}"),
         format!(
             "name a node without a vote, or, to remove {other} permanently: tenure cluster remove \
              {other}"
@@ -114,11 +114,11 @@ fn timed_out(
     let retiring = current_view.members.iter().find(|member| member.retiring);
     let (message, reason) = match (is_voter, retiring) {
         (true, Some(other)) => (
-            format!("{node} votes, but {} has not given its vote up", other.name),
+            format!("{node} is a voter, but {} is not demoted yet", other.name),
             String::from("the other live voters would have no quorum without it"),
         ),
         _ => (
-            format!("{node} does not vote yet"),
+            format!("{node} is not a voter yet"),
             format!("it has not caught up with the log within {}", time::span(timeout)),
         ),
     };

@@ -173,9 +173,8 @@ pub(super) async fn run(args: RecoverArgs, global: &GlobalArgs, output: Output) 
     let state = recovered.snapshot();
     let replaces = storage::replaced_clusters(&data.path);
     let backup = Backup { cluster: old_cluster, node: name.clone(), at, state, replaces };
-    let backup_failure = |error| {
-        Failure::io("nothing was changed: no backup can be written", &error, "free disk space")
-    };
+    let backup_failure =
+        |error| Failure::io("cannot write a backup before the recovery", &error, "free disk space");
     backup.write(&backup_path).map_err(backup_failure)?;
     let cluster = new_cluster_id()?;
     let address = member.address.clone();
@@ -208,7 +207,7 @@ pub(super) async fn run(args: RecoverArgs, global: &GlobalArgs, output: Output) 
 pub(super) fn probe_settings(global: &GlobalArgs) -> CliResult<(Option<Credentials>, Duration)> {
     let credentials = global.certificates().map(Credentials::load).transpose();
     let credentials = credentials.map_err(|error| {
-        Failure::usage("the certificates cannot be used", error, "give others with --certs DIR")
+        Failure::usage("cannot use the certificates", error, "use others with --certs DIR")
     })?;
     Ok((credentials, global.timeout.unwrap_or(MIN_PROBE_TIMEOUT).max(MIN_PROBE_TIMEOUT)))
 }
@@ -277,8 +276,12 @@ fn relocate(
                 members.iter().map(|(_, member)| member.name.as_str()).collect();
             return Err(Failure::new(
                 Exit::NotFound,
-                format!("there is no node {name}"),
-                format!("{} knows {}", data.identity.name, known_names.join(", ")),
+                format!("node {name} not found"),
+                format!(
+                    "the members known to {} are {}",
+                    data.identity.name,
+                    known_names.join(", ")
+                ),
                 "use the existing node names",
             ));
         };
@@ -297,7 +300,7 @@ fn relocate(
         output.data(&json::text(&json!({ "node": data.identity.name, "moved": moves })))?;
     } else {
         output.info(&format!(
-            "{} looks for {} there. Repeat this on each node, then start them with the new addresses",
+            "{} now has the new addresses of {}. Repeat this on each node, then restart them",
             data.identity.name,
             human::count(moves.len(), "node"),
         ));

@@ -45,7 +45,7 @@ pub(super) async fn run(client: &ClusterClient, args: &EditArgs, output: Output)
     let old_value = record.map(|record| record.value.to_vec()).unwrap_or_default();
     let revision = record.map_or(Revision::default(), |record| record.changed);
     let io_failure =
-        |error| Failure::io("cannot edit a copy of it", &error, "free space, or set TMPDIR");
+        |error| Failure::io("cannot create a temporary copy", &error, "free space, or set TMPDIR");
     // Catch ctrl-C: it is meant for the editor and must not discard the user's edits.
     let _stop = StopSignals::listen()?;
     // Add a timestamp: an earlier process with the same pid may have left a file behind.
@@ -70,18 +70,18 @@ pub(super) async fn run(client: &ClusterClient, args: &EditArgs, output: Output)
     if !status.is_ok_and(|status| status.success()) {
         let advice = "set VISUAL or EDITOR to a program that works";
         let failure =
-            Failure::new(Exit::Internal, "nothing was written", "the editor failed", advice);
+            Failure::new(Exit::Internal, "the editor failed", "the setting is unchanged", advice);
         return Err(if new_value == old_value { failure } else { with_saved_path(failure) });
     }
     if new_value == old_value {
-        output.info(&format!("{name} stays as it is"));
+        output.info(&format!("{name} is unchanged"));
         return Ok(Exit::Success);
     }
     let precondition = Precondition { revision: Some(revision), required_tenure: None };
     let revision =
         put(client, name.as_bytes(), new_value, &precondition).await.map_err(with_saved_path)?;
     let _ = fs::remove_file(&path);
-    report_write(output, revision, &format!("{name} is written at revision {revision}"))
+    report_write(output, revision, &format!("wrote {name} at revision {revision}"))
 }
 
 /// Removes what the editor added: a final newline, CRLF line endings, a byte-order mark. They are
@@ -109,7 +109,7 @@ fn strip_editor_artifacts(old_value: &[u8], new_value: Vec<u8>) -> Vec<u8> {
 fn find_editor() -> CliResult<String> {
     if !stdin().is_terminal() {
         return Err(Failure::usage(
-            "there is no terminal to edit on",
+            "cannot start an editor",
             "standard input is not a terminal",
             "tenure config set NAME < FILE",
         ));

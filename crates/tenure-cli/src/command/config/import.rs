@@ -110,7 +110,7 @@ pub(super) async fn run(client: &ClusterClient, args: &ImportArgs, output: Outpu
         more => format!(" and {more} more"),
     };
     skipped_keys.truncate(MAX_LISTED_KEYS);
-    output.info(&format!("left as they are here: {}{more}", skipped_keys.join(", ")));
+    output.info(&format!("skipped existing keys: {}{more}", skipped_keys.join(", ")));
     Ok(Exit::Conflict)
 }
 
@@ -177,7 +177,7 @@ fn parse_source(args: &ImportArgs) -> CliResult<EtcdSource> {
     let user = url_login.or(flag_login).map(|(name, secret)| {
         let secret = secret.ok_or_else(|| {
             let advice = "--etcd-user root:PASSWORD, or the same in ETCDCTL_USER";
-            Failure::usage("there is no password", "the user is not NAME:PASSWORD", advice)
+            Failure::usage("missing password", "the user is not NAME:PASSWORD", advice)
         });
         secret.map(|secret| (name, secret))
     });

@@ -41,11 +41,7 @@ pub(super) struct LimitArgs {
 /// Rejects 0: other programs treat it as unlimited, but here it would block all writes.
 fn parse_nonzero_size(text: &str) -> Result<u64, String> {
     let size = Some(args::size(text)?).filter(|size| *size > 0);
-    size.ok_or_else(|| {
-        String::from(
-            "with 0 nothing could be written, and there is always a limit: give a size like 64KiB",
-        )
-    })
+    size.ok_or_else(|| String::from("the limit must be positive: give a size like 64KiB"))
 }
 
 pub(super) async fn run(client: &ClusterClient, args: &LimitArgs, output: Output) -> CliResult {

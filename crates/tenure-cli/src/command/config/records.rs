@@ -102,16 +102,16 @@ async fn transact(
 fn precondition_failed(precondition: &Precondition) -> Failure {
     let reason = match (&precondition.required_tenure, precondition.revision) {
         (Some((election, token)), None) => {
-            format!("token {token} does not lead {election} (any more)")
+            format!("token {token} is not the current token of {election}")
         }
         (None, Some(revision)) if revision == Revision::default() => {
-            String::from("it exists already")
+            String::from("it already exists")
         }
-        (None, Some(revision)) => format!("it was not last written at revision {revision}"),
-        _ => String::from("another candidate leads, or another writer was faster"),
+        (None, Some(revision)) => format!("its revision is not {revision}"),
+        _ => String::from("the leader changed, or there was a concurrent write"),
     };
     let advice = "check the current state: tenure config get NAME --json, tenure leader ELECTION; then retry if needed";
-    Failure::new(Exit::Conflict, "nothing was written", reason, advice)
+    Failure::new(Exit::Conflict, "precondition failed", reason, advice)
 }
 
 pub(super) fn refusal_failure(refusal: &RecordRefusal) -> Failure {
@@ -132,7 +132,7 @@ pub(super) fn refusal_failure(refusal: &RecordRefusal) -> Failure {
         }
         _ => (Exit::Conflict, "check the current state, then retry if needed"),
     };
-    Failure::new(exit, "nothing was written", refusal, advice)
+    Failure::new(exit, "write failed", refusal, advice)
 }
 
 /// The error for a response that a node of this version never sends.

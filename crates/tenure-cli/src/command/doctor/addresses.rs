@@ -38,10 +38,10 @@ pub(super) async fn check(url: &str, global: &GlobalArgs) -> Option<Diagnostic> 
     let name = "addresses";
     let total = endpoints.len();
     if unreachable.is_empty() {
-        return Some(Diagnostic::ok(name, format!("a node answers at each of the {total}")));
+        return Some(Diagnostic::ok(name, format!("all {total} are reachable")));
     }
     let finding =
-        format!("no node answers at {} of {total}: {}", unreachable.len(), unreachable.join(", "));
+        format!("{} of {total} are unreachable: {}", unreachable.len(), unreachable.join(", "));
     let view = responses.iter().find_map(|(view, _)| view.as_ref());
     let members = view.iter().flat_map(|view| &view.members);
     let voters = members.filter(|member| member.role == Role::Voter);

@@ -24,7 +24,7 @@ pub(super) fn check(url: &str) -> Option<Diagnostic> {
     let path = directory_of(url)?;
     let problem = find_problem(&path);
     let finding = match &problem {
-        None => format!("{} is local, and this user may contend there", path.display()),
+        None => format!("{} is local and writable", path.display()),
         Some((finding, _)) => finding.clone(),
     };
     let advice = problem.map(|(_, advice)| advice);

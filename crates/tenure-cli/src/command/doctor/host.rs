@@ -56,7 +56,7 @@ fn check_pidfd() -> Diagnostic {
             name,
             format!("tenure notices a process's death after {}", span(latency)),
         ),
-        Err(error) => Diagnostic::warn_if(true, name, format!("not here: {error}"), advice),
+        Err(error) => Diagnostic::warn_if(true, name, format!("unavailable: {error}"), advice),
     }
 }
 
@@ -94,9 +94,9 @@ fn clock_source(path: &str) -> Option<Diagnostic> {
     let source = fs::read_to_string(path).ok()?;
     let source = source.trim();
     let is_problem = !GOOD_CLOCKS.contains(&source);
-    let advice = "reading this clock is slow, or it is a fallback because another was found wrong; \
-                  leases tolerate 1 % of drift, see --drift";
-    Some(Diagnostic::warn_if(is_problem, "clock", format!("its source is {source}"), advice))
+    let advice =
+        "this clock source is slow or a fallback; leases tolerate 1 % of drift, see --drift";
+    Some(Diagnostic::warn_if(is_problem, "clock", format!("clock source {source}"), advice))
 }
 
 /// Reports the time spent in suspend. Leases use `CLOCK_BOOTTIME`, which includes it.
@@ -108,12 +108,12 @@ fn check_suspend() -> Diagnostic {
     };
     let suspend_time = read_clock(ClockId::Boottime).saturating_sub(read_clock(ClockId::Monotonic));
     if suspend_time < Duration::from_secs(1) {
-        return Diagnostic::ok("sleep", "this machine has not slept since it was started");
+        return Diagnostic::ok("sleep", "not suspended since boot");
     }
     // Not a problem: a suspended holder has lost its lease and finds out before it acts.
     Diagnostic::ok(
         "sleep",
-        format!("it has slept for {}; leases kept running during that time", span(suspend_time)),
+        format!("suspended for {} since boot; leases count that time", span(suspend_time)),
     )
 }
 
@@ -127,10 +127,10 @@ fn check_stalls(ttl: Ttl) -> Diagnostic {
         max_stall = max_stall.max(started_at.elapsed().saturating_sub(step));
     }
     let advice = format!(
-        "the machine is overloaded, or its hypervisor is: a lease of {ttl} may run out between \
-         two renewals; add CPUs, or use a longer --ttl"
+        "the machine is overloaded, or its hypervisor is: a lease of {ttl} may expire between two \
+         renewals; add CPUs, or use a longer --ttl"
     );
-    let finding = format!("the longest in {} ms was {}", STALL_SAMPLES, span(max_stall));
+    let finding = format!("maximum delay in {} ms: {}", STALL_SAMPLES, span(max_stall));
     Diagnostic::warn_if(is_risky(max_stall, ttl), "stalls", finding, advice)
 }
 
@@ -155,7 +155,7 @@ fn check_throttling() -> Option<Diagnostic> {
     let finding = match throttle_count {
         0 => format!("{limit}, never throttled"),
         _ => format!(
-            "{limit}, throttled {throttle_count} times, {} in all",
+            "{limit}, throttled {throttle_count} times, {} in total",
             span(Duration::from_micros(micros))
         ),
     };
@@ -175,9 +175,9 @@ fn check_pressure(resource: &'static str) -> Option<Diagnostic> {
         _ => "memory pressure",
     };
     let advice = match resource {
-        "cpu" => "tasks keep waiting for a processor, which can delay renewals",
+        "cpu" => "CPU contention can delay renewals",
         "io" => "the disk is busy: durable writes take longer, and so do elections",
-        _ => "memory is short: reading a page back from disk can delay a renewal too long",
+        _ => "memory is low: page faults can delay renewals",
     };
     let finding = format!("tasks stalled for {share:.0} % of the last 10 s");
     Some(Diagnostic::warn_if(share > 40.0, name, finding, advice))
@@ -191,18 +191,16 @@ fn parse_some_avg10(text: &str) -> Option<f64> {
 /// Measures the latency of a small write with fsync.
 fn check_disk(dir: &Path, ttl: Ttl) -> Diagnostic {
     let name = "disk";
-    let advice = "every grant waits for such a write at a quorum of nodes: put the data on a local \
-                  disk that nothing else keeps busy";
+    let advice = "every grant waits for an fsync on a quorum of nodes: use a dedicated local disk";
     match measure_fsync(dir) {
         Ok(latencies) => {
             let median = latencies[latencies.len() / 2];
             let worst = latencies[latencies.len() - 1];
-            let finding =
-                format!("a durable write takes {}, at worst {}", span(median), span(worst));
+            let finding = format!("fsync latency {}, max {}", span(median), span(worst));
             Diagnostic::warn_if(is_risky(worst, ttl), name, finding, advice)
         }
         Err(error) => {
-            let finding = format!("{} cannot be written to: {error}", dir.display());
+            let finding = format!("cannot write to {}: {error}", dir.display());
             Diagnostic::warn_if(
                 true,
                 name,

@@ -78,7 +78,7 @@ pub(super) async fn probe(
     let mut report = StoreReport::new(elector.capabilities(), ttl, median, max_latency);
     report.renew_interval = profile.renewal_mode.interval(report.ttl);
     if !missing_permissions.is_empty() {
-        let finding = format!("a candidate would lack {}", missing_permissions.join(", "));
+        let finding = format!("missing permissions: {}", missing_permissions.join(", "));
         report.checks.push(Diagnostic::warn_if(true, "rights", finding, "allow that in the Role"));
     }
     if let Some((named, total)) = missing_servers.filter(|(named, _)| *named < ENOUGH_SERVERS) {
@@ -132,13 +132,16 @@ impl StoreReport {
         let mut line =
             |label: &str, finding: String| lines.push(format!("        {label:<25}  {finding}"));
         line("lease", span(self.ttl.get()));
-        line("renewed every", span(self.renew_interval));
-        line("holder gives up after", format!("{}, without an answer", span(self.holder_timeout)));
-        line("the next one leads within", format!("{} of a lost host", span(self.worst_failover)));
-        line("shortest lease", span(capabilities.shortest_ttl));
-        line("leases end by", capabilities.expired_by.clone());
-        line("order of arrival", yes_no(capabilities.queue));
-        line("hand-over in the library", yes_no(capabilities.transfer));
+        line("renewal interval", span(self.renew_interval));
+        line("leader steps down after", format!("{} without a renewal", span(self.holder_timeout)));
+        line(
+            "maximum failover time",
+            format!("{} after a host failure", span(self.worst_failover)),
+        );
+        line("minimum TTL", span(capabilities.shortest_ttl));
+        line("lease clock", capabilities.expired_by.clone());
+        line("FIFO queue", yes_no(capabilities.queue));
+        line("library handover", yes_no(capabilities.transfer));
         lines.join("\n")
     }
 
@@ -185,19 +188,16 @@ fn checks(
     median_latency: Duration,
     max_latency: Duration,
 ) -> Vec<Diagnostic> {
-    let finding =
-        format!("an answer takes {}, at worst {}", span(median_latency), span(max_latency));
-    let advice = format!(
-        "a renewal may take a twentieth of a lease of {ttl} without putting it at risk: give a \
-         longer --ttl, or a store with lower latency"
-    );
+    let finding = format!("round trip {}, max {}", span(median_latency), span(max_latency));
+    let advice =
+        format!("latency exceeds 5 % of the {ttl} lease: use a longer --ttl, or a faster store");
     let mut checks =
         vec![Diagnostic::warn_if(is_risky(max_latency, ttl), "answers", finding, advice)];
     checks.extend(guarantees(capabilities).map(|(name, guarantee)| {
         let label = match name {
-            "one-holder" => "never two leaders at once",
-            "monotonic-token" => "tokens only go up",
-            _ => "the store reports changes at once",
+            "one-holder" => "at most one leader",
+            "monotonic-token" => "monotonic tokens",
+            _ => "change notifications",
         };
         match guarantee {
             Guarantee::Yes => Diagnostic::ok(name, format!("yes: {label}")),
@@ -237,7 +237,7 @@ mod tests {
         );
         let text = report.to_text(Styler::default());
         let value = report.to_json();
-        assert!(text.contains("leads within") && text.contains("one-holder"), "{text}");
+        assert!(text.contains("failover time") && text.contains("one-holder"), "{text}");
         assert_eq!(value["ttl_ms"], 2000);
         assert_eq!(value["renewed_every_ms"], 500);
         assert!(value["guarantees"]["one-holder"]["holds"].is_string(), "{value}");

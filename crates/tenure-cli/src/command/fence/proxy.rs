@@ -100,7 +100,7 @@ pub(crate) fn run(args: ProxyArgs, global: &GlobalArgs, output: Output) -> CliRe
     for address in [Some(&args.listen), args.status.as_ref()].into_iter().flatten() {
         if !args.insecure_listen && !tenure_quorum::client::is_loopback(address) {
             return Err(Failure::usage(
-                format!("{address} can be reached from other machines"),
+                format!("{address} is reachable from other machines"),
                 "connections are neither encrypted nor authenticated: every machine that reaches \
                  the proxy can send a high token and lock out the leader",
                 "listen on 127.0.0.1, or, on a trusted network, add \

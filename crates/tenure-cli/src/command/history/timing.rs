@@ -67,7 +67,7 @@ pub(super) async fn run(
             output.data(&json::text(&line))?;
         }
     } else if changes.is_empty() {
-        let message = "no running node has seen its leader change";
+        let message = "no running node has seen a leader change";
         output.info(&format!("{election}: {message}"));
     } else {
         let latest = changes.iter().rev().take(MAX_SHOWN_CHANGES);
@@ -155,7 +155,7 @@ fn format_change(change: &LeaderChange<'_>, styler: Styler) -> String {
         gap = format!("at least {gap}");
     }
     let title = format!(
-        "{} follows {previous_leader} ({reason}) with token {token}",
+        "{} replaced {previous_leader} ({reason}) with token {token}",
         styler.strong(leader)
     );
     let mut head = vec!["node"];
@@ -257,7 +257,7 @@ mod tests {
             [node_report("n1", Some(200), Some(5200)), node_report("n2", None, None), new_node];
         let changes = collect_changes(&reports);
         insta::assert_snapshot!(format_change(&changes[0], Styler::default()), @r"
-        b follows a (died) with token 9: 4.0 ms without a leader
+        b replaced a (died) with token 9: 4.0 ms without a leader
         node  saw the death  new quorum leader  granted  told the new leader
         n1    +200 µs        -                  +5.1 ms  +5.2 ms
         n2    -              -                  +5.1 ms  -
@@ -276,7 +276,7 @@ mod tests {
         report.1.traces[0].quorum_led = Some(WallTime::from_micros(1_002_000));
         let reports = [report];
         insta::assert_snapshot!(format_change(&collect_changes(&reports)[0], Styler::default()), @r"
-        b follows a (died) with token 9: no failover, idle for 3.0 ms; times count from when b was ready
+        b replaced a (died) with token 9: no failover, idle for 3.0 ms; times count from when b was ready
         node  saw the death  new quorum leader  granted  told the new leader
         n1    -              -                  +1.1 ms  -
         ");

@@ -58,13 +58,13 @@ pub(super) async fn resign(
         None if !is_vacant => Err(Failure::new(
             Exit::Unavailable,
             format!("the leader did not stop within {}", time::span(time_limit)),
-            "the request stays in force, but earlier releases of Tenure ignore it",
+            "the request remains in effect, but earlier releases of Tenure ignore it",
             format!("tenure watch {election}, or delete the leader's pod"),
         )),
         _ => Err(Failure::new(
             Exit::Negative,
             format!(
-                "the leader stopped, and no successor followed within {}",
+                "the leader stopped, but no successor was elected within {}",
                 time::span(started_at.elapsed())
             ),
             format!("no other candidate took the Lease, so {} may lead again", old_leader.id),

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Tells the user what an external store does not report.
-const LEADER_ONLY_NOTE: &str = "this store reports who leads, not who waits or who led before";
+const LEADER_ONLY_NOTE: &str = "this store reports no standbys or history";
 
 /// One election, as `tenure status` shows it.
 pub(super) async fn status(
@@ -126,7 +126,7 @@ mod tests {
         let led = sighting_of(View::Led(leader));
         insta::assert_snapshot!(to_text(&name, &led, None, now, Styler::default()), @r"
         nightly   led by b   token 7   for 3 s   lease 5 s
-          this store reports who leads, not who waits or who led before
+          this store reports no standbys or history
         ");
         assert_eq!(to_json(&name, &led, None)["candidates"], serde_json::Value::Null);
     }

@@ -94,8 +94,8 @@ impl Holders {
 
     pub(crate) fn to_text(&self, name: &ElectionName, styler: Styler) -> String {
         let summary = match (self.led_count(), self.partitions) {
-            (led, _) if led < self.held.len() => String::from("not all holders are known"),
-            (led, Some(count)) => format!("{led} of {count} partitions led"),
+            (led, _) if led < self.held.len() => String::from("cannot list all holders"),
+            (led, Some(count)) => format!("{led} of {count} partitions have a leader"),
             (0, None) => String::from("no holders"),
             (1, None) => String::from("1 holder"),
             (led, None) => format!("{led} holders"),

@@ -210,8 +210,7 @@ impl ElectionEntry {
         self.min_revision = self.min_revision.max(Revision::new(token.get()));
         self.last_report = None;
         self.reported_unknown = true;
-        let mut update =
-            self.unknown_update(election, "this session does not hold it any more", now);
+        let mut update = self.unknown_update(election, "this session no longer holds it", now);
         let seen = HolderStatus {
             revision: self.min_revision,
             holder: None,

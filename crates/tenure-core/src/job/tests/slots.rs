@@ -245,9 +245,9 @@ fn description_names_owner_time_and_slot() {
         (7 * DAY, "ran at 2026-12-17 09:44 for the 168h from 2026-12-17 00:00"),
     ] {
         let request = period(length, &berlin(), "2026-12-17T08:47:00Z");
-        assert_eq!(describe(&request, ran), format!("{expected} {owner}"));
+        assert_eq!(describe(&request, ran), format!("already {expected} {owner}"));
     }
-    assert_eq!(describe(&named("v1"), "v1"), format!("slot v1 was taken before {owner}"));
+    assert_eq!(describe(&named("v1"), "v1"), format!("slot v1 was already claimed {owner}"));
 }
 
 /// Regression: every later status was lost, so a failed run counted as done.

@@ -294,9 +294,7 @@ impl TransactionResult {
 #[serde(rename_all = "snake_case")]
 pub enum RecordRefusal {
     /// A key or value is too long.
-    #[error(
-        "{what} has {length} bytes, at most {max} are allowed: this is for coordination, not a database"
-    )]
+    #[error("{what} is too large: {length} bytes, at most {max} are allowed")]
     TooLong {
         /// The item that is too long.
         what: alloc::string::String,
@@ -306,9 +304,7 @@ pub enum RecordRefusal {
         max: u64,
     },
     /// The limit on the number or total size of records is reached.
-    #[error(
-        "there is no room for more records ({what}, at most {max}): this is for coordination, not a database; delete what is not needed"
-    )]
+    #[error("the record quota is exceeded ({what}, at most {max}); delete unused records")]
     Full {
         /// The limited resource.
         what: alloc::string::String,

@@ -35,7 +35,7 @@ impl DialFailures {
             DialError::Rejected(Rejected::Cluster { replaced: true, .. })
                 if !is_cluster_explicit && self.errors.len() >= address_count =>
             {
-                let prefix = "this process stays with its cluster until it is started again";
+                let prefix = "restart this process to use another cluster";
                 Some(format!("{prefix}: {endpoint}: {error}"))
             }
             _ => error.is_auth_failure().then(|| format!("no connection: {endpoint}: {error}")),

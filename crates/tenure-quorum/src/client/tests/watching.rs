@@ -188,7 +188,7 @@ async fn watch_reports_outage_and_recovery() {
     for _ in 0..2 {
         let push = next_push(&mut watch).await;
         assert_eq!(push.sighting.view, View::Unknown);
-        assert!(push.sighting.reason.as_ref().unwrap().contains("no node has responded"));
+        assert!(push.sighting.reason.as_ref().unwrap().contains("no response for"));
         assert!(push.mono_ns > stopped_at, "the push must be newer than the node's stop");
         unknown.insert(push.election.to_string(), push.sighting);
     }

@@ -2,7 +2,7 @@
 
 use tenure_core::ledger::Role;
 
-use super::Driver;
+use super::{Driver, log_events::name_of};
 use crate::{
     client::{ClientOptions, Endpoint, embedded::OtherNodes},
     clock,
@@ -13,6 +13,10 @@ impl Driver {
         let now = clock::moment();
         let replica = &self.replica;
         self.disk.set_last_available(replica.last_available(clock::now()));
+        // A frame can arrive after its sender's exit.
+        let voters = replica.last_heard().filter(|(id, _)| self.peers.connected.contains_key(id));
+        let max_silence = self.transport.suspect_after() * 2;
+        self.health_log.on_voters(voters, max_silence, now, |id| name_of(replica, id));
         let is_lagging = replica.is_lagging();
         self.health_log.on_disk(is_lagging || replica.is_disk_slow(self.identity.node, now));
         self.health_log.on_distance(replica.excessive_round_trip(now), now);

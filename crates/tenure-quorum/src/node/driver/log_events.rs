@@ -1,7 +1,7 @@
 //! Deferred logging of peer and role events.
 
 use tenure_core::{Incarnation, NodeId};
-use tenure_replica::RaftRole;
+use tenure_replica::{RaftRole, Replica};
 
 use super::Driver;
 
@@ -22,15 +22,21 @@ pub(super) enum LogEvent {
 
 impl Driver {
     pub(super) fn flush_log_events(&mut self) {
-        for event in self.log_events.drain(..) {
+        for event in std::mem::take(&mut self.log_events) {
             match event {
                 LogEvent::PeerDied { peer, process } => {
-                    tracing::info!(%peer, %process, "the process of a node is dead");
+                    self.health_log.on_peer_exit(peer, &name_of(&self.replica, peer), process);
                 }
-                LogEvent::RoleChanged { role, term, leader } => {
-                    tracing::info!(target: "tenure_quorum::roles", ?role, term, ?leader, "role");
+                LogEvent::RoleChanged { role, term, leader: Some(leader) } => {
+                    let leader = name_of(&self.replica, leader);
+                    tracing::info!(target: "tenure_quorum::roles", leader, term, ?role, "Raft leader elected");
                 }
+                LogEvent::RoleChanged { .. } => {}
             }
         }
     }
+}
+
+pub(super) fn name_of(replica: &Replica, id: NodeId) -> String {
+    replica.ledger().members().get(id).map_or_else(|| id.to_string(), |node| node.name.to_string())
 }

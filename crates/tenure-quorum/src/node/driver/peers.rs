@@ -10,7 +10,7 @@ use tenure_core::{
 use tenure_replica::{Input, REJOIN_ADVICE};
 use tokio::task::JoinSet;
 
-use super::{Driver, cluster_check::PeerReport};
+use super::{Driver, cluster_check::PeerReport, log_events::name_of};
 use crate::{
     clock,
     node::{
@@ -337,7 +337,9 @@ impl Driver {
                 Rejected::Cluster { replaced: false, .. } if self.is_unconfirmed_founder() => {}
                 // Logged when the node stops, or waits to rejoin.
                 _ if fatal_reason.is_some() => {}
-                _ => tracing::warn!(by = %peer, why = %reason, "a peer rejected this node"),
+                _ => {
+                    tracing::warn!(by = name_of(&self.replica, peer), why = %reason, "a peer rejected this node")
+                }
             }
             self.peers.last_rejections.insert(peer, reason.clone());
         }

@@ -70,8 +70,7 @@ impl Driver {
             // The connections and the handle carry the node's id, which joining changes.
             Decision::Join(_) => {
                 self.notifier.set_needs_restart();
-                let reason =
-                    format!("{name} has found its cluster, and joins it at its next start");
+                let reason = format!("{name} found its cluster, and will join it after a restart");
                 return self.stop_with_error(reason, false);
             }
             Decision::Replaced(successor) => {

@@ -29,7 +29,7 @@ const ACTIONS = {
   transfer: { confirmLabel: 'Hand over', prompt: (e) => `Hand ${e} over`, description: 'The leader stops its work first, and leads until it has stopped.', command: (e, to) => `tenure transfer ${e} --to ${to}` },
   pause: { confirmLabel: 'Pause', prompt: (e) => `Pause ${e}`, description: 'The current leader stays. The cluster elects no other until you resume.', command: (e) => `tenure pause ${e}` },
   resume: { confirmLabel: 'Resume', prompt: (e) => `Resume ${e}`, description: 'The cluster elects new leaders again.', command: (e) => `tenure resume ${e}` },
-  evict: { confirmLabel: 'Evict', prompt: (e) => `Evict the leader of ${e}`, description: 'Use this for a leader that does not react. The successor takes over when the leader has stopped, or when its lease runs out.', command: (e, _, token) => `tenure evict ${e} --if-token ${token}` },
+  evict: { confirmLabel: 'Evict', prompt: (e) => `Evict the leader of ${e}`, description: 'Use this for an unresponsive leader. The successor takes over when the leader has stopped, or when its lease expires.', command: (e, _, token) => `tenure evict ${e} --if-token ${token}` },
 };
 
 /** Opens a confirmation dialog that also shows the equivalent command. @param {ActionName} actionName @param {string} name */
@@ -74,7 +74,7 @@ async function post(url, body) {
     const problem = await response.json();
     return `${problem.title}: ${problem.detail}. ${problem.next}`;
   } catch {
-    return 'The server does not answer.';
+    return 'The server is not responding.';
   }
 }
 
@@ -182,7 +182,7 @@ async function loadWork() {
   const before = snapshot();
   model.jobs = new Map(list.map((job) => [job.election, job]));
   model.hasMoreJobs = Boolean(jobs.data.more);
-  model.jobsError = jobs.ok ? null : `The state of the jobs is not known: ${jobs.data.detail}`;
+  model.jobsError = jobs.ok ? null : `The state of the jobs is unknown: ${jobs.data.detail}`;
   model.services = new Map(services?.ok ? services.data.services.map((/** @type {any} */ service) => [service.election, service.work]) : []);
   for (const election of model.runs.keys()) if (!model.jobs.has(election)) model.runs.delete(election);
   if (snapshot() !== before) draw();
@@ -220,7 +220,7 @@ let lastEnd = '';
 
 /** Messages for leader changes. Quorum problems go in the banner. @type {Record<string, (event: Election) => string>} */
 const EVENT_MESSAGES = {
-  elected: (event) => `${event.leader?.id} leads ${event.election}${event.gap_ms != null && lastEnd === `${event.at} ${event.election}` ? `: ${event.previous?.id} ${event.reason}, and the failover took ${event.gap_ms ? formatDuration(event.gap_ms) : '< 1 ms'}` : ''}`,
+  elected: (event) => `${event.leader?.id} became the leader of ${event.election}${event.gap_ms != null && lastEnd === `${event.at} ${event.election}` ? `: ${event.previous?.id} ${event.reason}, and the failover took ${event.gap_ms ? formatDuration(event.gap_ms) : '< 1 ms'}` : ''}`,
   ended: (event) => `${event.previous?.id} no longer leads ${event.election}: ${event.reason}`,
 };
 

@@ -29,9 +29,9 @@ function lastEnd(election) {
 /** @param {Election} election */
 function leaderOf(election) {
   // The banner gives the reason once for all rows.
-  if (election.view === 'unknown') return el('span', { class: 'quiet' }, '? not known');
+  if (election.view === 'unknown') return el('span', { class: 'quiet' }, '? unknown');
   const { leader, candidates } = election;
-  if (!leader && candidates) return el('span', { class: 'bad' }, `✕ no leader, ${candidates} ${candidates === 1 ? 'waits' : 'wait'}`);
+  if (!leader && candidates) return el('span', { class: 'bad' }, `✕ no leader, ${candidates} waiting`);
   const lastRun = model.jobs.get(election.election)?.last_run;
   if (!leader && lastRun && isJob(election.election)) return el('span', { class: 'quiet', title: `ran on ${lastRun.host}` }, '○ ', elapsed(lastRun.started), ` ago on ${lastRun.host}`);
   if (!leader) return el('span', { class: 'quiet' }, model.services.has(election.election) ? '○ no leader' : ['○ idle', lastEnd(election)].flat());
@@ -48,8 +48,8 @@ const clusterValue = (value, isUnhealthy) => el('span', { class: model.isCluster
 function quorumStats(cluster) {
   const spare = cluster.may_fail;
   if (spare == null) return [];
-  return [stat('Voters heard', clusterValue(`${cluster.voters_heard} of ${cluster.voters}`, unreachableVoters(cluster).length > 0)),
-    stat('Can still lose', clusterValue(spare < 0 ? 'no quorum' : `${spare} ${spare === 1 ? 'voter' : 'voters'}`, spare < 1 && cluster.voters > 1))];
+  return [stat('Voters reachable', clusterValue(`${cluster.voters_heard} of ${cluster.voters}`, unreachableVoters(cluster).length > 0)),
+    stat('Failure tolerance', clusterValue(spare < 0 ? 'no quorum' : `${spare} ${spare === 1 ? 'voter' : 'voters'}`, spare < 1 && cluster.voters > 1))];
 }
 
 /**
@@ -58,10 +58,10 @@ function quorumStats(cluster) {
  * @returns {{kind: 'old' | 'alarm' | 'warning', headline: string, next: Child[]} | null}
  */
 export function banner() {
-  if (model.disconnectedAt != null) return { kind: 'old', headline: '○ The server does not answer.', next: [`This page shows the state of ${new Date(model.disconnectedAt).toLocaleTimeString()}, and keeps trying.`] };
+  if (model.disconnectedAt != null) return { kind: 'old', headline: '○ The server is not responding.', next: [`This page shows the state of ${new Date(model.disconnectedAt).toLocaleTimeString()}, and is reconnecting.`] };
   const cluster = model.isClusterStale ? null : model.cluster;
   const unreachable = cluster ? unreachableVoters(cluster) : [];
-  const [problem, addresses] = [`${cluster?.node} does not hear ${unreachable.map((node) => node.node).join(', ')}`, unreachable.map((node) => `${node.node} (${node.addr})`).join(', ')];
+  const [problem, addresses] = [`${cluster?.node} cannot reach ${unreachable.map((node) => node.node).join(', ')}`, unreachable.map((node) => `${node.node} (${node.addr})`).join(', ')];
   const spare = cluster?.may_fail ?? Infinity;
   const advice = `Start ${addresses}, or check the network.`;
   if (cluster?.faults?.length) {
@@ -69,11 +69,11 @@ export function banner() {
     const state = spare < 0 ? '✕ The quorum cannot commit in time' : '▲ The quorum is degraded';
     return { kind: spare < 0 ? 'alarm' : 'warning', headline: `${state}: ${faults}.`, next: ['Repair that before you stop a node.'] };
   }
-  if (spare < 0) return { kind: 'alarm', headline: `✕ No quorum: node ${problem}.`, next: [`${advice} If they are gone for good: `, el('code', {}, 'tenure cluster recover --help')] };
+  if (spare < 0) return { kind: 'alarm', headline: `✕ No quorum: node ${problem}.`, next: [`${advice} If they are permanently lost: `, el('code', {}, 'tenure cluster recover --help')] };
   if ([...model.elections.values()].some((election) => election.view === 'unknown')) {
-    return { kind: 'alarm', headline: `✕ ${model.onlyLeases ? 'The store does not answer' : 'No quorum answers'}, so this page cannot say who leads.`, next: ['To find out why: ', el('code', {}, model.onlyLeases ? 'tenure doctor --url URL' : commandLine('tenure cluster status'))] };
+    return { kind: 'alarm', headline: `✕ ${model.onlyLeases ? 'The store is not responding' : 'No quorum is reachable'}, so the leaders are unknown.`, next: ['To find out why: ', el('code', {}, model.onlyLeases ? 'tenure doctor --url URL' : commandLine('tenure cluster status'))] };
   }
-  const risk = spare === 0 ? 'One more failure, and no quorum is left.' : '';
+  const risk = spare === 0 ? 'One more failure will lose the quorum.' : '';
   if (unreachable.length) return { kind: 'warning', headline: `▲ Node ${problem}. ${risk}`, next: [advice] };
   return risk && cluster?.voters === 2 ? { kind: 'warning', headline: `▲ ${risk}`, next: ['Add a third node: ', el('code', {}, 'tenure cluster add --help')] } : null;
 }
@@ -88,7 +88,7 @@ function summary(all) {
   return el('dl', {},
     failing > 0 && stat('Work failing', el('span', { class: 'bad' }, failing)),
     leaderless > 0 && stat('Waiting for a leader', el('span', { class: 'bad' }, leaderless)),
-    stat('With a leader', isKnown ? count((election) => election.leader) : el('span', { class: 'quiet' }, 'not known')),
+    stat('With a leader', isKnown ? count((election) => election.leader) : el('span', { class: 'quiet' }, 'unknown')),
     idle > 0 && stat('Idle', el('span', { class: 'quiet' }, idle)),
     cluster && quorumStats(cluster),
     cluster && stat('Processes', clusterValue(cluster.sessions, false)));
@@ -146,7 +146,7 @@ function familyRow(family, begin, draw) {
   return { kind: isUnhealthy ? 'ill' : led ? undefined : 'quiet', cells: [
     el('a', { href: '#/', title: 'Show each partition', onclick: expand }, `${family.name}/…`),
     led ? el('span', { title: leaders.join(', ') }, el('span', { class: 'dot' }, '●'), ` ${leaders.join(', ')}`) : el('span', { class: 'quiet' }, '○ idle'),
-    el('span', { class: isUnhealthy ? 'bad' : 'quiet' }, `${led} of ${total} partitions led`),
+    el('span', { class: isUnhealthy ? 'bad' : 'quiet' }, `${led} of ${total} partitions have a leader`),
     '–', '–', '–', '–', null, longestGap(detailsOf(family.partitions), begin),
   ] };
 }
@@ -196,7 +196,7 @@ export function electionsPage({ loadDetail, loadRuns, draw }) {
   const more = found.length > shown.length && el('p', {}, el('button', { onclick: () => { model.rows += 200; draw(); } }, `Show more: ${found.length - shown.length} are left`));
   const emptyMessage = all.length ? 'No election matches.' : !model.isEmpty ? 'Loading …' : ['No elections yet. This starts one: ', el('code', {}, commandLine('tenure campaign NAME'))];
   return [el('h1', {}, 'Elections'), summary(all),
-    el('div', { class: 'tools' }, search, el('label', {}, problemsCheckbox, ' only those in trouble'),
+    el('div', { class: 'tools' }, search, el('label', {}, problemsCheckbox, ' unhealthy only'),
       el('span', { class: 'quiet' }, (model.filter || model.onlyProblems) && `${found.length} of ${all.length}`)),
     rows.length ? table(headers, rows, 'elections') : el('p', { class: 'quiet' }, emptyMessage), more];
 }
@@ -207,7 +207,7 @@ export function electionPage(name, { loadDetail, loadRuns, confirmAction }) {
   loadRuns(name);
   const cached = model.details.get(name);
   const title = el('h1', {}, name);
-  if (!cached?.detail) return [title, el('p', { class: 'quiet' }, cached?.loadError ?? 'Asking …')];
+  if (!cached?.detail) return [title, el('p', { class: 'quiet' }, cached?.loadError ?? 'Loading …')];
   const detail = { ...cached.detail, ...model.elections.get(name), gap_ms: cached.detail.gap_ms, idle_ms: cached.detail.idle_ms };
   const work = detail.view !== 'unknown' && workState(name);
   const job = model.jobs.get(name);
@@ -216,10 +216,10 @@ export function electionPage(name, { loadDetail, loadRuns, confirmAction }) {
     work && stat('Work', work), job?.last_run && jobStats(job),
     !isBetweenRuns && [stat('Leader', leaderOf(detail)), stat('Token', String(detail.leader?.token ?? '–')),
       stat('For', detail.leader ? elapsed(detail.leader.since) : '–'), stat('Lease', leaseStatus(detail))],
-    detail.paused && stat('Paused', el('span', { class: 'bad' }, '❚❚ elects no new leader')),
+    detail.paused && stat('Paused', el('span', { class: 'bad' }, '❚❚ no new leader will be elected')),
     detail.handover && stat('Asked', `to hand over${detail.handover.to ? ` to ${detail.handover.to}` : ''}`),
     detail.revoked && stat('Evicted', 'the successor waits until this leader has stopped'));
-  if (!detail.history) return [title, facts, runsSection(name), !job && el('p', { class: 'quiet' }, 'This store does not report who waits or who led before.')];
+  if (!detail.history) return [title, facts, runsSection(name), !job && el('p', { class: 'quiet' }, 'This store reports no standbys or history.')];
   const waiting = detail.waiting.filter((candidate) => candidate.id !== detail.leader?.id);
   const actionButton = (/** @type {ActionName} */ action, /** @type {string} */ text) => el('button', { onclick: () => confirmAction(action, name) }, text);
   const former = [...detail.history].reverse().map((tenure) => ({ cells: [
@@ -228,32 +228,32 @@ export function electionPage(name, { loadDetail, loadRuns, confirmAction }) {
     ending(tenure), gapBefore(tenure),
   ] }));
   const row = (/** @type {import('./model.js').Candidate} */ candidate) => ({ cells: [
-    candidate.id, candidate.value === candidate.id ? '' : candidate.value, candidate.priority, candidate.rank, candidate.eligible ? 'may lead' : el('span', { class: 'bad' }, 'may not lead now'),
+    candidate.id, candidate.value === candidate.id ? '' : candidate.value, candidate.priority, candidate.rank, candidate.eligible ? 'eligible' : el('span', { class: 'bad' }, 'not eligible'),
   ] });
   const head = [title, facts,
     el('div', { class: 'tools' }, detail.leader && !detail.paused && waiting.length > 0 && actionButton('transfer', 'Hand over …'),
       detail.paused ? actionButton('resume', 'Resume …') : actionButton('pause', 'Pause …'), detail.leader && actionButton('evict', 'Evict the leader …')),
     runsSection(name)];
-  const queue = [el('h2', {}, 'Who waits'),
+  const queue = [el('h2', {}, 'Standbys'),
     waiting.length ? table([['Candidate', 'name'], ['Value', 'name'], ['Priority', 'short'], ['Rank', 'short'], ['', 'short']], waiting.map(row))
-      : el('p', { class: 'quiet' }, detail.leader ? 'No other candidate: if the leader fails, the election stays without one.' : 'No candidate contends.'),
+      : el('p', { class: 'quiet' }, detail.leader ? 'No other candidate: if the leader fails, the election stays without one.' : 'No candidates.'),
     detail.banned.length > 0 && el('p', {}, `Banned: ${detail.banned.join(', ')}`)];
   if (isJob(name)) return [...head, waiting.length + detail.banned.length > 0 && queue];
   return [...head, gantt(detail), failoverSteps(detail), queue,
-    el('h2', {}, 'Former leaders'),
+    el('h2', {}, 'Previous leaders'),
     former.length ? table([['Leader', 'name'], ['Token', 'short'], ['From', 'short'], ['For', 'short'], ['Ended', 'short'], ['Gap before', 'short']], former)
       : el('p', { class: 'quiet' }, detail.leader ? 'This is the first tenure.' : 'No candidate has led yet.')];
 }
 
 export function nodesPage() {
   const cluster = model.cluster;
-  if (!cluster) return [el('h1', {}, 'Nodes'), el('p', { class: 'quiet' }, 'Asking …')];
+  if (!cluster) return [el('h1', {}, 'Nodes'), el('p', { class: 'quiet' }, 'Loading …')];
   const seesVoters = cluster.voters_heard != null;
   const rows = cluster.members.map((node) => {
     // Voters connect to each other. A non-voter connects to one voter, and only that voter sees it.
     const isExpected = seesVoters && (node.role === 'voter' || node.role === 'learner' && cluster.node === cluster.quorum_leader);
-    const reachability = node.reachable ? el('span', { class: 'quiet' }, '● heard') : isExpected ? el('span', { class: 'bad' }, '✕ not heard') : '–';
-    const role = node.node === cluster.quorum_leader ? 'voter, leads the quorum' : node.role;
+    const reachability = node.reachable ? el('span', { class: 'quiet' }, '● reachable') : isExpected ? el('span', { class: 'bad' }, '✕ unreachable') : '–';
+    const role = node.node === cluster.quorum_leader ? 'voter, quorum leader' : node.role;
     return { kind: isExpected && !node.reachable ? 'ill' : undefined, cells: [node.node, role, node.node === cluster.node ? el('span', { class: 'quiet' }, '● this node') : reachability, node.addr, node.zone ?? '–'] };
   });
   return [el('h1', {}, 'Nodes'),
@@ -264,7 +264,7 @@ export function nodesPage() {
 }
 
 /** @type {Record<string, string>} */
-export const OPERATOR_EVENT_LABELS = { paused: 'paused', resumed: 'resumed', revoked: 'evicted the leader', handover_asked: 'asked the leader to hand over', handover_cancelled: 'let the leader stay', ban_lifted: 'a ban ended' };
+export const OPERATOR_EVENT_LABELS = { paused: 'paused', resumed: 'resumed', revoked: 'evicted the leader', handover_asked: 'requested a handover', handover_cancelled: 'cancelled the handover', ban_lifted: 'a ban ended' };
 
 export function operatorsPage() {
   const { since: begin, done } = model.operators;
@@ -272,6 +272,6 @@ export function operatorsPage() {
     timestamp(event.at), el('a', { href: electionUrl(event.election) }, event.election), OPERATOR_EVENT_LABELS[event.event ?? ''], event.to ?? event.candidate ?? '', event.token ?? '',
   ] }));
   const from = begin && el('p', { class: 'quiet' }, 'This list begins at ', timestamp(begin), ', when the server started.');
-  return [el('h1', {}, 'What operators did'),
-    rows.length ? table([['When', 'short'], ['Election', 'name'], ['What', 'short'], ['Whom', 'name'], ['Token', 'short']], rows) : el('p', {}, 'No operator has changed anything.'), from];
+  return [el('h1', {}, 'Operator actions'),
+    rows.length ? table([['When', 'short'], ['Election', 'name'], ['What', 'short'], ['Whom', 'name'], ['Token', 'short']], rows) : el('p', {}, 'No operator actions yet.'), from];
 }

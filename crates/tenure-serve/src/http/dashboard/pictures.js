@@ -68,7 +68,7 @@ export function leaseStatus(election) {
   if (!election.leader) return '–';
   const [reported, ttl] = [leaseOf(election), formatDuration(election.leader.ttl_ms)];
   if (reported?.low) return el('span', { class: 'bad' }, `▲ late: down to ${formatDuration(reported.low.left)} of ${ttl}`);
-  return el('span', { class: 'quiet', title: `The lease lasts ${ttl}` }, reported ? 'renewed in time' : ttl);
+  return el('span', { class: 'quiet', title: `Lease TTL ${ttl}` }, reported ? 'renewed in time' : ttl);
 }
 
 /**
@@ -153,7 +153,7 @@ const gapBars = (tenures) => tenures.filter((tenure) => tenure.failover >= MIN_H
 
 /** Bars for periods that no node observed. @param {Tenure[]} tenures */
 const unknownBars = (tenures) => tenures.filter((tenure) => tenure.unknown_ms)
-  .map((tenure) => ({ kind: 'unknown', from: tenure.to, to: gapStart(tenure), title: `unknown for ${formatDuration(tenure.unknown_ms)}: no node witnessed this time` }));
+  .map((tenure) => ({ kind: 'unknown', from: tenure.to, to: gapStart(tenure), title: `unknown for ${formatDuration(tenure.unknown_ms)}: no node has a record of this time` }));
 
 /** The tenures that, including the following gap, extend past `begin`. @param {Detail} detail @param {number} begin */
 const tenuresSince = (detail, begin) => tenuresOf(detail).filter((tenure) => tenure.to + tenure.gap >= begin);
@@ -202,7 +202,7 @@ export function gantt(detail) {
   const rows = [...new Set(recent.map((tenure) => tenure.id))].sort().map((id) => {
     const own = recent.filter((tenure) => tenure.id === id);
     const led = own.reduce((sum, tenure) => sum + Math.max(0, tenure.to - Math.max(begin, tenure.from)), 0);
-    return { cells: /** @type {Child[]} */ ([id, formatDuration(led), timeline(own.map(ledBar), begin, `${id} led ${own.length} times, ${formatDuration(led)} together`)]) };
+    return { cells: /** @type {Child[]} */ ([id, formatDuration(led), timeline(own.map(ledBar), begin, `${id} led ${own.length} times, ${formatDuration(led)} in total`)]) };
   });
   for (const [name, bars] of Object.entries({ failovers: gapBars(recent), unknown: unknownBars(recent) })) {
     const total = formatDuration(bars.reduce((sum, bar) => sum + bar.to - bar.from, 0));
@@ -211,11 +211,11 @@ export function gantt(detail) {
   const [now, time] = [Date.now(), (/** @type {number} */ at) => new Date(at).toLocaleTimeString([], { hour: '2-digit', minute: '2-digit', second: now - begin < 600_000 ? '2-digit' : undefined })];
   const axis = el('div', { class: 'axis', 'aria-hidden': 'true' }, [0, 1, 2, 3].map((part) => el('span', {}, time(begin + part * (now - begin) / 4))), el('span', {}, 'now'));
   rows.push({ cells: ['', '', axis] });
-  return [el('h2', {}, `Who led in the last ${now - begin < DAY - 1000 ? formatDuration(now - begin) : '24 hours'}`), table([['Candidate', 'name'], ['In total', 'short'], ['', 'wide']], rows, 'gantt')];
+  return [el('h2', {}, `Leaders in the last ${now - begin < DAY - 1000 ? formatDuration(now - begin) : '24 hours'}`), table([['Candidate', 'name'], ['In total', 'short'], ['', 'wide']], rows, 'gantt')];
 }
 
 /** @type {['noticed_ms' | 'quorum_led_ms' | 'granted_ms' | 'told_ms', string][]} */
-const STEPS = [['noticed_ms', 'Saw the death'], ['quorum_led_ms', 'New quorum leader'], ['granted_ms', 'Granted'], ['told_ms', 'Told the new leader']];
+const STEPS = [['noticed_ms', 'Failure detected'], ['quorum_led_ms', 'New quorum leader'], ['granted_ms', 'Granted'], ['told_ms', 'New leader notified']];
 
 /** A breakdown of the latest failovers by step. @param {Detail} detail */
 export function failoverSteps(detail) {
@@ -239,8 +239,8 @@ export function failoverSteps(detail) {
   if (!rows.length) return [];
   /** @type {[string, string][]} */
   const headers = [['Leader', 'name'], ['Token', 'short'], ...STEPS.map(([, label], index) => /** @type {[string, string]} */ ([label, `short key s${index}`])), ['', 'wide']];
-  return [el('h2', {}, 'Where the time of the latest failovers went'), table(headers, rows, 'steps'),
-    el('p', { class: 'quiet' }, 'This node counts from the former leader’s last sign of life.')];
+  return [el('h2', {}, 'Timing of recent failovers'), table(headers, rows, 'steps'),
+    el('p', { class: 'quiet' }, 'Measured from the previous leader’s last heartbeat.')];
 }
 
 const formatPrecise = (/** @type {number | null} */ ms) => (ms == null ? '–' : ms < 10 ? `${ms.toFixed(1)} ms` : formatDuration(ms));
@@ -251,11 +251,11 @@ export function connectivityMatrix(voters) {
   const mark = (/** @type {string} */ symbol, /** @type {string} */ text, /** @type {string} */ kind) => el('span', { class: kind, role: 'img', 'aria-label': text, title: text }, symbol);
   const cell = (/** @type {import('./model.js').Member} */ row, /** @type {import('./model.js').Member} */ column) => {
     if (row === column) return '';
-    if (!row.hears) return mark('?', `${row.node} has not reported lately whether it hears ${column.node}`, 'quiet');
-    return row.hears.includes(column.node) ? mark('●', `${row.node} hears ${column.node}`, 'quiet') : mark('✕', `${row.node} does not hear ${column.node}`, 'bad');
+    if (!row.hears) return mark('?', `${row.node} has no recent report on ${column.node}`, 'quiet');
+    return row.hears.includes(column.node) ? mark('●', `${row.node} can reach ${column.node}`, 'quiet') : mark('✕', `${row.node} cannot reach ${column.node}`, 'bad');
   };
   const rows = voters.map((row) => ({ cells: [row.node, ...voters.map((column) => cell(row, column))] }));
   /** @type {[string, string][]} */
   const headers = [['hears', 'name'], ...voters.map((voter) => /** @type {[string, string]} */ ([voter.node, 'mark']))];
-  return [el('h2', {}, 'Who hears whom'), table(headers, rows, 'matrix'), el('p', { class: 'quiet' }, '● hears   ✕ does not   ? has not reported lately')];
+  return [el('h2', {}, 'Peer connectivity'), table(headers, rows, 'matrix'), el('p', { class: 'quiet' }, '● reachable   ✕ unreachable   ? no recent report')];
 }

@@ -113,7 +113,7 @@ export function jobsPage(loadRuns) {
   return [title,
     el('dl', {}, alertStat('Failed', count('failed')), alertStat('Overdue', count('overdue')), stat('Running', atLeast, count('running')), stat('Succeeded', atLeast, count('succeeded'))),
     model.hasMoreJobs && el('p', { class: 'quiet' }, `Only ${jobs.length} jobs are shown, failed and overdue ones first. To list all: `, el('code', {}, commandLine('tenure jobs'))),
-    table([['Job', 'name'], ['Result', 'short'], ['Runs, and how long they took', 'wide'], ['Host', 'name'], ['Started', 'short'], ['Took', 'short'], ['Last success', 'short']], rows, 'jobs'),
+    table([['Job', 'name'], ['Result', 'short'], ['Recent runs', 'wide'], ['Host', 'name'], ['Started', 'short'], ['Took', 'short'], ['Last success', 'short']], rows, 'jobs'),
     legend()];
 }
 

@@ -325,7 +325,7 @@ final class Candidacy implements Registration.Listener {
         registration = null;
         if (accepted && nextWarning.left() == 0) {
             nextWarning = Deadline.in(spec.ttl());
-            EventLoop.log(Level.WARNING, spec + " leaves its port: " + cause.getMessage(), null);
+            EventLoop.log(Level.WARNING, spec + " is switching ports: " + cause.getMessage(), null);
         }
         if (grant != null && grant.key != null) {
             onResumeFailed(cause);
@@ -343,7 +343,7 @@ final class Candidacy implements Registration.Listener {
             finishWith(Outcome.STOPPED, cause);
         } else if (isIdRejected(cause) && !cause.is(lastLoggedError)) {
             lastLoggedError = cause.code();
-            EventLoop.log(Level.WARNING, spec + " keeps trying: " + cause.getMessage(), null);
+            EventLoop.log(Level.WARNING, spec + " is retrying: " + cause.getMessage(), null);
         }
         picker.failed(cause);
         reconcile();
@@ -356,7 +356,7 @@ final class Candidacy implements Registration.Listener {
         } else if (grant.idleUntil == null) {
             grant.idleUntil = Deadline.in(spec.ttl());
         } else if (grant.idleUntil.left() == 0) {
-            String text = spec + " gives up its leadership, because no check succeeds: " + cause.getMessage();
+            String text = spec + " is releasing leadership after failed lease checks: " + cause.getMessage();
             EventLoop.log(Level.WARNING, text, null);
             holdOff = Deadline.in(spec.ttl());
             lose();

@@ -88,7 +88,7 @@ public final class Client implements AutoCloseable {
                                 picker.responded();
                                 view.complete(parsed);
                             } else {
-                                var cause = TenureException.unreachable(picker.port(), "it does not know who leads");
+                                var cause = TenureException.unreachable(picker.port(), "it does not know the leader");
                                 tryNextPort(request, picker, true, view, cause);
                             }
                         },
@@ -235,7 +235,7 @@ public final class Client implements AutoCloseable {
             String full = url.contains("://") ? url : "http://" + url;
             String scheme = full.substring(0, full.indexOf("://")).toLowerCase(Locale.ROOT);
             if (scheme.startsWith("tenure")) {
-                throw invalid("a tenure:// URL names ports that speak no HTTP."
+                throw invalid("a tenure:// URL names ports that are not HTTP."
                         + " Name the address that a node or tenure agent was given with --http");
             }
             if (!scheme.equals("http") && !scheme.equals("https")) {
@@ -256,7 +256,7 @@ public final class Client implements AutoCloseable {
         }
 
         private static TenureException invalid(String cause) {
-            return TenureException.permanent("settings", "cannot make a client of Tenure: " + cause);
+            return TenureException.permanent("settings", "cannot create a Tenure client: " + cause);
         }
     }
 }

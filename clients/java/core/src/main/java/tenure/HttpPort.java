@@ -112,7 +112,7 @@ final class HttpPort implements Port {
         if (certificateError != null) {
             return certificateError;
         }
-        String reason = "the connection broke";
+        String reason = "the connection was lost";
         for (Throwable cause = error; cause != null; cause = cause.getCause()) {
             if (cause instanceof TenureException known) {
                 return TenureException.transientError(known.code(), known.getMessage()); // A file is being replaced.

@@ -49,7 +49,7 @@ final class MemoryPort implements Port {
     }
 
     private TenureException problem(int status, String code, String detail, String next) {
-        var fields = Map.of("code", code, "title", "nothing was changed", "detail", detail, "next", next);
+        var fields = Map.of("code", code, "title", "request refused", "detail", detail, "next", next);
         return TenureException.fromResponse(this, status, new Json(fields));
     }
 
@@ -64,7 +64,7 @@ final class MemoryPort implements Port {
             } else if (path.size() == 2) {
                 response.accept(Json.parse(election(path.get(1)).view()));
             } else if (connection == null) {
-                failure.accept(problem(404, "no_candidate", "it does not contend", "contend"));
+                failure.accept(problem(404, "no_candidate", "not a candidate", "contend"));
             } else if (request.method().equals("DELETE")) {
                 connection.leave();
                 response.accept(new Json(Map.of()));
@@ -81,13 +81,13 @@ final class MemoryPort implements Port {
         Election election = election(request.path().get(1));
         var connection = new Connection(election, request, line, end);
         if (!request.path().stream().allMatch(NAME.asMatchPredicate())) {
-            connection.end(problem(400, "bad_request", "that is no name", "use letters, digits and . _ : / @ -"));
+            connection.end(problem(400, "bad_request", "invalid name", "use letters, digits and . _ : / @ -"));
         } else if (request.method().equals("GET")) {
             election.observers.add(connection);
             connection.send("data: " + election.view());
         } else if (election.connection(connection.id()) != null) {
             connection.end(
-                    problem(409, "duplicate", connection.id() + " contends already", "give it an id of its own"));
+                    problem(409, "duplicate", connection.id() + " is already in use", "give it an id of its own"));
         } else {
             election.candidates.add(connection);
             connection.sendEvent("contends");

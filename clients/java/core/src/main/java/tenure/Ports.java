@@ -121,7 +121,7 @@ final class Ports {
                 consecutiveErrors = 0;
             } else if (cause.retryable() && ++consecutiveErrors > all.size() && !outageLogged) {
                 outageLogged = true;
-                EventLoop.log(Level.WARNING, allUnreachable(cause).getMessage() + ". This client keeps trying", null);
+                EventLoop.log(Level.WARNING, allUnreachable(cause).getMessage() + ". Retrying", null);
             }
         }
     }

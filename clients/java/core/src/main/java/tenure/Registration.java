@@ -324,7 +324,7 @@ final class Registration {
             close();
             // Without a key, only the port that holds the tenure can release it.
             var request = spec.delete(releaseKey == null ? portId : "", token, reported, releaseKey);
-            String text = describeFailure(request, cause) + ". Retrying until its lease is over";
+            String text = describeFailure(request, cause) + ". Retrying until its lease expires";
             EventLoop.log(Level.WARNING, text, null);
             retryAt.failed(cause);
             var done = new CompletableFuture<Void>();

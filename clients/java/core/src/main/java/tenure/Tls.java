@@ -97,7 +97,7 @@ final class Tls {
             }
             if (cause instanceof SSLException && message.contains("plaintext connection")) {
                 return TenureException.permanent(
-                        "settings", port + " does not speak TLS. Write http://, or give that port --http-certs");
+                        "settings", port + " does not use TLS. Write http://, or give that port --http-certs");
             }
         }
         return null;

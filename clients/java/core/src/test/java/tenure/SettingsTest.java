@@ -32,7 +32,7 @@ class SettingsTest {
 
     @ParameterizedTest
     @CsvSource({
-        "tenure://127.0.0.1:1, speak no HTTP",
+        "tenure://127.0.0.1:1, are not HTTP",
         "redis://127.0.0.1:1?password=hunter2, tenure agent",
         "https://me:hunter2@127.0.0.1:1, password",
         "'http://me:hunter2,x@127.0.0.1:1', password",

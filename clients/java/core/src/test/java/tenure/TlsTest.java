@@ -132,8 +132,8 @@ class TlsTest {
     void tokenFileIsReloaded() throws IOException, InterruptedException {
         Path file = Files.writeString(home.resolve("own-token"), SECRET + "x");
         Client client = trusting().tokenFile(file).build();
-        refused("the token is wrong", () -> leads(client));
-        refused("the token is wrong", () -> client.observe("e").next());
+        refused("invalid token", () -> leads(client));
+        refused("invalid token", () -> client.observe("e").next());
         Files.writeString(file, SECRET);
         leads(client);
     }

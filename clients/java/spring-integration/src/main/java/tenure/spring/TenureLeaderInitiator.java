@@ -252,7 +252,7 @@ public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationE
     private void whileLeading(Leadership granted) throws InterruptedException {
         leadership = granted;
         callbackThread = Thread.currentThread();
-        LOG.log(Level.INFO, "this instance now leads " + candidate.getRole() + " with token " + granted.token());
+        LOG.log(Level.INFO, "acquired leadership of " + candidate.getRole() + " with token " + granted.token());
         revoking = false;
         try {
             candidate.onGranted(context);
@@ -270,7 +270,7 @@ public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationE
 
     private void revoke() {
         revoking = true;
-        LOG.log(Level.INFO, "this instance stops leading " + candidate.getRole());
+        LOG.log(Level.INFO, "releasing leadership of " + candidate.getRole());
         // A body gets one interrupt. Unless onGranted has failed, that is past, and the callbacks wait undisturbed.
         Thread.interrupted();
         try {
