@@ -215,6 +215,7 @@ pub(crate) fn run(args: NodeArgs, global: &GlobalArgs, output: Output) -> CliRes
     limits::raise_open_files();
 
     let config = build_config(args, global.certificates())?;
+    log::set_context(&[("node", config.config.name.as_str())]);
     tenure_command::runtime::block_on(serve::run(config, output))
 }
 
@@ -276,7 +277,6 @@ fn build_config(mut args: NodeArgs, certificates: Option<Files>) -> CliResult<Se
         None => default_name(args.data_dir.as_deref(), &args.peers)?,
     };
     let data_dir = args.data_dir.unwrap_or_else(|| default_data_dir(&id));
-    log::set_context(&[("node", id.as_str())]);
     let web = args.web.bind()?;
     let realtime = realtime::hook_if_enabled(args.realtime)?;
     let ttl = args.ttl.map(TtlRange::shortest);

@@ -185,7 +185,7 @@ fn process_cell(node: &NodeState, theme: Theme) -> Cell<'static> {
 /// Avoids the word "leader", which is reserved for the leader of the election.
 fn quorum_cell(node: &NodeState, is_leader: bool) -> Cell<'static> {
     let label = match node.role {
-        _ if is_leader => "Raft leader",
+        _ if is_leader => "leader",
         Some(role @ (RaftRole::Learner | RaftRole::Relay)) if node.is_live() => role_name(role),
         Some(_) if node.is_live() => "voter",
         _ => "",
@@ -216,7 +216,7 @@ fn draw_history(frame: &mut Frame<'_>, model: &ClusterModel, area: Rect) {
         (*used <= area.width + 2).then_some(Constraint::Length(width))
     };
     let widths = [15, 14, 10, 12, 12].into_iter().scan(0, fits);
-    let header = ["recent handovers", "", "token", "first view", "last view"];
+    let header = ["last handovers", "", "token", "first view", "last view"];
     let table = Table::new(rows, widths).header(Row::new(header).style(Theme::dim()));
     frame.render_widget(table.column_spacing(2), area);
 }
