@@ -16,11 +16,11 @@
 //! In standby mode, a killed supervisor is restarted, for example after its kill timer fired in a
 //! freeze longer than the lease.
 
+mod helpers;
+
 use std::{
     io::{self, IsTerminal},
-    os::fd::{AsFd, OwnedFd},
-    os::unix::net::UnixDatagram,
-    process::{Command, Stdio},
+    os::{fd::OwnedFd, unix::net::UnixDatagram},
     time::Duration,
 };
 
@@ -37,15 +37,15 @@ use tenure_command::{
     error::{CliResult, Exit, Failure},
     output::{Output, queue},
 };
-use tenure_core::{Moment, Token};
 use tenure_quorum::clock;
 
+use self::helpers::{Helpers, KillDeadline};
 use crate::{
     address::{self, Address},
     backstop::Backstop,
     budget::Budget,
     cgroup, claim, deadman,
-    ipc::{IpcSocket, Message, RecvResult, SUPERVISOR_VAR},
+    ipc::{Message, RecvResult, SUPERVISOR_VAR},
     machine::{ALARM, End, FAILED, LOST_KILLED, STOP_SIGNALS},
     notify::ServiceManager,
     predecessor,
@@ -54,43 +54,17 @@ use crate::{
     shared_deadline::SharedDeadline,
     sigint::{CtrlC, SigintWatcher},
     signals::{SIGCHLD, SIGINT, SIGTSTP, SignalReader},
-    supervisor_loss::{LOST_VAR, REASON_KILLED, REASON_STALLED, advice, report_unconfirmed_kill},
+    supervisor_loss::{REASON_KILLED, REASON_STALLED, advice, report_unconfirmed_kill},
 };
 
 /// After the deadline, the kill is repeated with backoff while the supervisor is unresponsive.
 const MIN_KILL_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_KILL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// When the supervisor's descendants must be killed.
-#[derive(Debug)]
-struct KillDeadline {
-    kill_at: Moment,
-    token: Token,
-    cgroup: Option<std::path::PathBuf>,
-    /// The front process had to kill, because the supervisor did not.
-    has_killed: bool,
-    /// A process was still alive when the lease expired.
-    is_late: bool,
-}
-
-/// The supervisor, the other helper processes, and their state.
-struct Helpers {
-    supervisor: u32,
-    started_at: Moment,
-    backstop: Option<Backstop>,
-    /// Detects Ctrl-C while the command's process group has the terminal.
-    sigint: Option<SigintWatcher>,
-    ipc: IpcSocket,
-    armed: Option<KillDeadline>,
-    /// A copy of the file lock that excludes other leaders. It keeps the lock held after the
-    /// supervisor dies, until all descendants are confirmed dead.
-    lock: Option<OwnedFd>,
-}
-
 /// What to do after the supervisor exits.
 enum NextStep {
     Exit(u8),
-    /// Start a new supervisor, with this value for [`LOST_VAR`].
+    /// Start a new supervisor, with this value for [`LOST_VAR`](crate::supervisor_loss::LOST_VAR).
     Restart(String),
 }
 
@@ -172,66 +146,6 @@ pub(crate) fn run(manager: ServiceManager, settings: &Settings, output: Output) 
     let ctrl_c = front.ctrl_c;
     drop(front);
     code.inspect(|code| ctrl_c.pass_to_caller(*code))
-}
-
-impl Helpers {
-    fn start(
-        manager: &ServiceManager,
-        hello: &Message,
-        loss: Option<&str>,
-        shm: &SharedDeadline,
-        shares_group: bool,
-    ) -> CliResult<Self> {
-        let (ipc, peer) = IpcSocket::pair()
-            .map_err(|error| Failure::out_of_resources("cannot create a socket", error))?;
-        let stdin = io::stdin();
-        ipc.send(hello, Some(stdin.as_fd()))
-            .map_err(|error| Failure::out_of_resources("cannot forward standard input", error))?;
-        shm.set_group(None);
-        shm.write(None)
-            .and_then(|()| ipc.send(&Message::SharedMemory, Some(shm.file().as_fd())))
-            .map_err(|error| Failure::out_of_resources("cannot share memory", error))?;
-        let (backstop, pipe) = Backstop::start()
-            .map_err(|error| Failure::out_of_resources("cannot start the backstop", error))?;
-        ipc.send(&Message::Backstop, Some(pipe.as_fd()))
-            .map_err(|error| Failure::out_of_resources("cannot reach the backstop", error))?;
-        // The backstop must see EOF when the supervisor dies, so close this copy.
-        drop(pipe);
-        let supervisor = spawn_supervisor(peer, manager, loss, shares_group)
-            .map_err(|error| Failure::out_of_resources("cannot start the supervisor", error))?;
-        let armed = None;
-        let lock = None;
-        let backstop = Some(backstop);
-        let started_at = clock::moment();
-        Ok(Self { supervisor, started_at, backstop, sigint: None, ipc, armed, lock })
-    }
-}
-
-/// Re-executes this program as the supervisor, with the same arguments.
-fn spawn_supervisor(
-    ipc: OwnedFd,
-    manager: &ServiceManager,
-    loss: Option<&str>,
-    shares_group: bool,
-) -> io::Result<u32> {
-    let mut arguments = std::env::args_os();
-    let name = arguments.next().unwrap_or_else(|| "tenure".into());
-    let mut command = Command::new("/proc/self/exe");
-    std::os::unix::process::CommandExt::arg0(&mut command, name);
-    if !shares_group {
-        // Keep terminal signals and signals to this process group from reaching the supervisor.
-        std::os::unix::process::CommandExt::process_group(&mut command, 0);
-    }
-    command
-        .args(arguments)
-        .stdin(Stdio::from(ipc))
-        .env(SUPERVISOR_VAR, std::process::id().to_string());
-    if let Some(loss) = loss {
-        command.env(LOST_VAR, loss);
-    }
-    tenure_command::client_env::pass_on(&mut command);
-    manager.prepare(&mut command);
-    Ok(command.spawn()?.id())
 }
 
 impl Front {
