@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use tenure_command::{
     cluster_client::RaftRole,
-    log::EVENTS_TARGET as TARGET,
+    log::{EVENTS_TARGET as TARGET, VERSION},
     output::{json, time},
 };
 use tenure_core::{CandidateId, ElectionName, NodeName, Sighting, Token, View};
@@ -116,7 +116,7 @@ impl NodeEvent {
         let _span = tracing::error_span!(target: TARGET, "event", %node).entered();
         match self {
             Self::NodeStarted { addr, cluster, http, alone, .. } => {
-                info!(target: TARGET, address = addr, http, cluster, "listening");
+                info!(target: TARGET, address = addr, http, cluster, version = VERSION, "listening");
                 if *alone {
                     info!(target: TARGET, "started without peers (add nodes with --join {addr})");
                 }
@@ -151,7 +151,7 @@ impl NodeEvent {
                 info!(target: TARGET, %election, token = token.get(), "acquired leadership");
             }
             Self::Lost { election, token, reason } if reason == "resigned" => {
-                info!(target: TARGET, %election, token = token.get(), "released leadership");
+                info!(target: TARGET, %election, token = token.get(), "resigned leadership");
             }
             Self::Lost { election, token, reason } => {
                 warn!(target: TARGET, %election, token = token.get(), reason, "lost leadership");

@@ -130,8 +130,9 @@ fn print_clap_error(error: &clap::Error) -> Exit {
         return usage_exit();
     }
     let own_args: Vec<_> = std::env::args_os().take_while(|arg| arg != "--").collect();
-    if own_args.join("=".as_ref()).to_string_lossy().contains("--log-format=json")
-        || std::env::var("TENURE_LOG_FORMAT").is_ok_and(|format| format == "json")
+    if own_args.join("=".as_ref()).to_string_lossy().to_lowercase().contains("--log-format=json")
+        || std::env::var("TENURE_LOG_FORMAT")
+            .is_ok_and(|format| format.eq_ignore_ascii_case("json"))
     {
         log::init_json();
     }

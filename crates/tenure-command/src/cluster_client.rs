@@ -367,7 +367,7 @@ pub fn client_failure(error: &ClientError) -> Failure {
         ),
         _ => Failure::new(
             Exit::Internal,
-            "tenure does not understand the cluster's response",
+            "invalid response from the cluster",
             error,
             "use the same version of tenure everywhere: tenure version, tenure cluster status",
         ),
@@ -405,19 +405,19 @@ pub fn no_election_failure(election: &ElectionName) -> Failure {
         Exit::NotFound,
         format!("election {election} not found"),
         "it never had a candidate, or the cluster has forgotten it",
-        "tenure ls lists all elections",
+        "list the elections with: tenure ls",
     )
 }
 
 /// Converts a ledger refusal into a failure.
 pub fn refusal_failure(refusal: &Refusal) -> Failure {
     let (exit, next) = match refusal {
-        Refusal::NoElection { .. } => (Exit::NotFound, "tenure ls lists all elections"),
+        Refusal::NoElection { .. } => (Exit::NotFound, "list the elections with: tenure ls"),
         Refusal::NoSuchCandidate { .. } => {
-            (Exit::NotFound, "tenure status ELECTION lists the candidates in their order")
+            (Exit::NotFound, "list the candidates with: tenure status ELECTION")
         }
         Refusal::Vacant { .. } => {
-            (Exit::Negative, "tenure status ELECTION lists the waiting candidates")
+            (Exit::Negative, "list the candidates with: tenure status ELECTION")
         }
         Refusal::NoSuccessor { .. } | Refusal::NothingReserved { .. } => {
             (Exit::Negative, "start another candidate first")
@@ -428,10 +428,9 @@ pub fn refusal_failure(refusal: &Refusal) -> Failure {
         Refusal::DuplicateCandidate { .. } => {
             (Exit::Conflict, "give every process a unique id with --id")
         }
-        Refusal::InUse { .. } => (
-            Exit::Conflict,
-            "tenure status ELECTION shows what blocks it; tenure resume, tenure unban",
-        ),
+        Refusal::InUse { .. } => {
+            (Exit::Conflict, "check tenure status ELECTION, then run tenure resume or tenure unban")
+        }
         Refusal::Banned { .. } => (Exit::Denied, "wait for the ban to end"),
         Refusal::Limit { .. } => (Exit::Denied, "close what you no longer need"),
         Refusal::NoSession { .. }
@@ -439,9 +438,9 @@ pub fn refusal_failure(refusal: &Refusal) -> Failure {
         | Refusal::Overtaken { .. }
         | Refusal::NotCandidate { .. } => (Exit::Conflict, "start the process again"),
         Refusal::Unsupported { .. } => {
-            (Exit::Usage, "use a quorum of Tenure nodes: tenure dev shows one")
+            (Exit::Usage, "use a quorum of Tenure nodes; to try one, run tenure dev")
         }
-        Refusal::Member { .. } => (Exit::Conflict, "tenure cluster status shows the nodes"),
+        Refusal::Member { .. } => (Exit::Conflict, "list the nodes with: tenure cluster status"),
         Refusal::Later { .. } => (Exit::Unavailable, "try again in a moment"),
     };
     Failure::new(exit, REFUSED, refusal, next)

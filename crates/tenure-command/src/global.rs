@@ -57,6 +57,7 @@ pub struct GlobalArgs {
         long,
         env = "TENURE_LOG_FORMAT",
         value_enum,
+        ignore_case = true,
         default_value_t = LogFormat::Text,
         value_name = "FORMAT",
         global = true

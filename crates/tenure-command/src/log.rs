@@ -1,6 +1,7 @@
 //! The log. Every line is a `tracing` event, which is filtered here and formatted in `format`.
 
 mod format;
+pub mod outage;
 
 use std::{
     io::{self, IsTerminal},
@@ -16,6 +17,9 @@ use crate::{
     global::{GlobalArgs, LogFormat},
     output::{Color, json, queue},
 };
+
+/// For the line that a command logs when it starts.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The target of the events that `node`, `dev` and `campaign` log on standard output.
 pub const EVENTS_TARGET: &str = "tenure::stdout";
@@ -50,7 +54,7 @@ pub fn init(global: &GlobalArgs, default_filter: &str, duplicates: &str, is_chil
         (true, _) => &format!("error,{NOTICE_TARGET}=warn,{duplicates}"),
         (false, 0) => &format!("{default_filter},{FAILURE_TARGET}=error,{duplicates}"),
         (false, 1) if global.json => &format!("info,{duplicates}"),
-        (false, 1) => "info,tenure_run=debug",
+        (false, 1) => &format!("info,tenure_run=debug,{duplicates}"),
         (false, 2) => "debug",
         (false, _) => "trace",
     };
@@ -111,9 +115,9 @@ pub fn takes_all_output() -> bool {
 }
 
 /// Logs a failure. Its cause and advice are fields in JSON, and labelled as usual in text.
-pub(crate) fn failure(Failure { exit, message, reason: why, advice: next }: &Failure) {
+pub(crate) fn failure(Failure { message, reason: why, advice: next, .. }: &Failure) {
     if CONFIG.get().is_some_and(|config| config.is_json) {
-        return tracing::error!(target: FAILURE_TARGET, why, next, code = exit.code(), "{message}");
+        return tracing::error!(target: FAILURE_TARGET, why, next, "{message}");
     }
     // The parentheses keep the fields out of a command that the advice ends with.
     let parts = [("why", why), ("next", next)].into_iter().filter(|part| !part.1.is_empty());

@@ -53,7 +53,7 @@ pub fn local_peer(peers: &[(NodeName, String)], flag: &str) -> CliResult<NodeNam
     match (local_peers.next(), local_peers.next()) {
         (Some((name, _)), None) => Ok(name.clone()),
         (first, _) => Err(Failure::usage(
-            "tenure cannot tell which of the peers this process is",
+            "cannot identify this node in --peers",
             match first {
                 Some(_) => String::from("several of their addresses are on this machine"),
                 None => format!("none is called {host_name}, and no address is on this machine"),
@@ -107,7 +107,7 @@ pub fn start_failure(error: &NodeError) -> Failure {
              --peers instead of --join",
         ),
         NodeError::Refused { .. } => {
-            failure(Exit::Conflict, "tenure cluster status lists the nodes")
+            failure(Exit::Conflict, "list the nodes with: tenure cluster status")
         }
         _ => failure(Exit::Internal, "see the log lines above"),
     }

@@ -36,26 +36,6 @@ pub fn grace_period(url: &StoreUrl, ttl: Ttl) -> Duration {
 /// Why a candidate waits right after a handover.
 pub const HANDOVER_NOTE: &str = "yielding to other candidates after a handover";
 
-/// Logs the start and the end of each outage that lasts longer than an election of the quorum.
-pub async fn log_outages(elector: Elector, election: String) -> Option<()> {
-    let mut observer = elector.observe(&election).await.ok()?;
-    let mut wait_until = async |is_down: bool| {
-        while (observer.latest().view == View::Unknown) != is_down {
-            observer.changed().await?;
-        }
-        Some(observer.latest().reason)
-    };
-    loop {
-        wait_until(true).await?;
-        if tokio::time::timeout(Duration::from_secs(1), wait_until(false)).await.is_err() {
-            let reason = wait_until(true).await?;
-            tracing::warn!(reason, "store is unavailable, retrying");
-            wait_until(false).await?;
-            tracing::info!("store is available again");
-        }
-    }
-}
-
 /// An elector builder with the timeout and certificates from the command line.
 pub fn elector_builder(global: &GlobalArgs) -> ElectorBuilder {
     let elector = Elector::builder().timeout(global.request_timeout());
@@ -87,7 +67,7 @@ pub async fn list(
     let elector = elector.map_err(|error| to_failure(&error))?;
     let listing = tokio::time::timeout(global.request_timeout(), elector.elections(prefix));
     let listing = listing.await.map_err(|_| {
-        let reason = "no answer in time";
+        let reason = "the request timed out";
         Failure::new(Exit::Unavailable, "cannot list elections", reason, "try again")
     })?;
     elector.close();

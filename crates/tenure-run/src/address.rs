@@ -98,7 +98,7 @@ pub(crate) fn check(addresses: &[Address], budget: &Budget) -> CliResult<()> {
                     Exit::NotFound,
                     format!("network device {} not found", address.device),
                     format!("--address assigns {} to that device", address.ip),
-                    "ip link shows the devices",
+                    "list the devices with: ip link",
                 ));
             }
         }

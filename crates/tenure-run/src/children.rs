@@ -7,10 +7,11 @@ use std::{
     os::fd::{AsFd, AsRawFd, OwnedFd},
     os::unix::process::CommandExt,
     path::PathBuf,
-    process::Stdio,
+    process::{ChildStdout, Stdio},
 };
 
 use rustix::{
+    fs::{OFlags, fcntl_setfl},
     io::Errno,
     process::{Pid, Signal, kill_process_group, test_kill_process},
 };
@@ -72,11 +73,13 @@ pub(crate) enum KillOutcome {
 }
 
 /// A running child process.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct Child {
     kind: ChildKind,
     /// When to kill the child. For the command and its two hooks, the state machine decides.
     deadline: Option<Moment>,
+    /// Where a probe says why it failed.
+    stdout: Option<ChildStdout>,
 }
 
 /// What the command inherits from the front process, which the user started.
@@ -147,7 +150,7 @@ impl Children {
         self.reclaim_terminal();
         let child_args = &self.settings.options.child;
         let (exec_error, error_writer) = io::pipe()?;
-        rustix::fs::fcntl_setfl(&exec_error, rustix::fs::OFlags::NONBLOCK)?;
+        fcntl_setfl(&exec_error, OFlags::NONBLOCK)?;
         let error_writer = inheritable(error_writer)?;
         let launch = LaunchSpec {
             error_fd: Some(error_writer.as_raw_fd()),
@@ -250,15 +253,17 @@ impl Children {
         deadline: Option<Moment>,
     ) -> io::Result<u32> {
         let lock_copy = self.lock.as_ref().map(inheritable).transpose()?;
-        let pid = command.spawn()?.id();
+        let mut child = command.spawn()?;
         drop(lock_copy);
-        self.running.insert(pid, Child { kind, deadline });
-        Ok(pid)
+        self.running.insert(child.id(), Child { kind, deadline, stdout: child.stdout.take() });
+        Ok(child.id())
     }
 
-    /// Removes a child that has exited, and returns its kind.
-    pub(crate) fn on_exit(&mut self, pid: u32) -> Option<ChildKind> {
-        self.running.remove(&pid).map(|child| child.kind)
+    /// Removes a child that has exited, and returns its kind and a probe's output.
+    pub(crate) fn on_exit(&mut self, pid: u32) -> Option<(ChildKind, String)> {
+        let Child { kind, stdout, .. } = self.running.remove(&pid)?;
+        let stdout = stdout.filter(|pipe| fcntl_setfl(pipe, OFlags::NONBLOCK).is_ok());
+        Some((kind, stdout.and_then(|pipe| io::read_to_string(pipe).ok()).unwrap_or_default()))
     }
 
     /// Kills the children of this kind. Their exits are not reported.
@@ -456,10 +461,10 @@ pub(crate) fn hook_command(
     };
     let mut command = launch.command(&hook.file, &hook.file.clone().into());
     command.args(&hook.arguments);
-    command.args((context.explains_failure && hook.is_probe()).then(tenure_command::log::export));
     environment::prepare(&mut command, settings, id, context);
     let stderr = io::stderr().as_fd().try_clone_to_owned()?;
-    command.stdin(Stdio::null()).stdout(Stdio::from(stderr)).process_group(0);
+    let stdout = if hook.is_probe() { Stdio::piped() } else { stderr.into() };
+    command.stdin(Stdio::null()).stdout(stdout).process_group(0);
     Ok(command)
 }
 

@@ -126,7 +126,7 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
     let Some(entry) = crontab.entry(name) else {
         let file = args.file.display();
         let app = args.name.as_ref().map(|app| format!(" --name {app}")).unwrap_or_default();
-        let advice = format!("tenure cron {file}{app} --dry-run lists the jobs");
+        let advice = format!("list the jobs with: tenure cron {file}{app} --dry-run");
         return Err(Failure::usage(
             format!("job {name} not found"),
             format!("{file} has no such entry"),

@@ -46,8 +46,6 @@ pub(crate) struct HookContext {
     pub(crate) attempt: Option<(String, u16)>,
     /// The command's exit code, for hooks that run after the command.
     pub(crate) exit_code: Option<u8>,
-    /// A URL check prints why it fails. Mostly off on a standby, whose check may fail for days.
-    pub(crate) explains_failure: bool,
 }
 
 impl HookContext {

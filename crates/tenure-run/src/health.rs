@@ -10,12 +10,16 @@ use crate::{
     settings::Settings,
 };
 
+/// The exit status of a check, and the output of a probe.
+pub(crate) type CheckExit = io::Result<(End, String)>;
+
 /// How a check has failed, if it has. A check is killed at its deadline.
-pub(crate) fn check_error(result: io::Result<End>, is_overdue: bool) -> Option<String> {
+pub(crate) fn check_error(result: CheckExit, is_overdue: bool) -> Option<String> {
     Some(match result {
-        Ok(End::Code(0)) => return None,
-        Ok(End::Signal(_)) if is_overdue => "timed out (--check-interval)".into(),
-        Ok(status) => format!("failed with {status}"),
+        Ok((End::Code(0), _)) => return None,
+        Ok((End::Signal(_), _)) if is_overdue => "timed out (--check-interval)".into(),
+        Ok((status, output)) if output.is_empty() => format!("failed with {status}"),
+        Ok((_, output)) => format!("failed: {output}"),
         Err(error) => format!("could not be started: {error}"),
     })
 }
@@ -103,11 +107,6 @@ impl Health {
         }
     }
 
-    /// Whether a failure of this check would be reported as [`CheckOutcome::NotReady`].
-    pub(crate) fn would_report(&self, kind: ChildKind) -> bool {
-        kind == ChildKind::ReadyCheck && !self.not_ready_reported
-    }
-
     /// Handles the result of a check that finished in this phase.
     pub(crate) fn on_result(
         &mut self,
@@ -134,6 +133,9 @@ impl Health {
         if self.starting_until.is_some() {
             self.cancel();
             return None;
+        }
+        if succeeded && self.failures > 0 {
+            tracing::info!("health check passed again");
         }
         let failures = self.record_result(succeeded);
         match phase {
@@ -170,6 +172,9 @@ impl Health {
     fn record_readiness(&mut self, succeeded: bool) -> bool {
         self.is_running = false;
         let was_reported = std::mem::replace(&mut self.not_ready_reported, !succeeded);
+        if succeeded && was_reported {
+            tracing::info!("--ready-check passed");
+        }
         !succeeded && !was_reported
     }
 }

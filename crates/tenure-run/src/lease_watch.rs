@@ -27,11 +27,11 @@ pub(crate) struct LeaseWatch {
 }
 
 impl LeaseWatch {
-    pub(crate) fn new(budget: &Budget, report_renewals: bool) -> Self {
+    pub(crate) fn new(budget: &Budget, report_renewals: bool, is_logged: bool) -> Self {
         Self {
             default_ttl: budget.ttl,
             report_renewals,
-            renewals: Renewals { mode: budget.renewal_mode, ..Renewals::default() },
+            renewals: Renewals { mode: budget.renewal_mode, is_logged, ..Renewals::default() },
             clocks: Clocks::default(),
         }
     }
@@ -82,6 +82,8 @@ struct Renewals {
     /// When the deadline was last seen to advance.
     extended_at: Moment,
     overdue_reported: bool,
+    /// False with `--json`.
+    is_logged: bool,
 }
 
 impl Renewals {
@@ -91,8 +93,8 @@ impl Renewals {
         match (self.deadline, deadline) {
             (Some(previous), Some(deadline)) if deadline > previous + interval / 4 => {
                 (self.deadline, self.extended_at) = (Some(deadline), now);
-                if std::mem::take(&mut self.overdue_reported) {
-                    tracing::info!("lease renewal succeeded again");
+                if std::mem::take(&mut self.overdue_reported) && self.is_logged {
+                    tracing::warn!("lease renewal succeeded again");
                 }
                 Some(Renewal::Acknowledged)
             }

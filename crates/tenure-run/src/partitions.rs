@@ -22,6 +22,7 @@ use tenure::{Elector, Error, ShareAction, Shares};
 use tenure_command::{
     args,
     error::{CliResult, Exit, Failure},
+    log::outage,
     name::random_id,
     output::{Output, queue},
     process::{self, to_pid},
@@ -144,15 +145,18 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
     // This process holds only its membership in the group of instances. The holders keep their
     // partitions until their commands are dead, so this process's death may be reported at once.
     let builder = builder.timeout(settings.request_timeout).local_proof(true);
-    let on_error = |failure: Failure| {
-        warn!(reason = failure.reason, "store is unavailable, retrying");
-    };
+    let on_error = |failure: Failure| outage::begin(Some(&failure.reason));
     // There is no embedded node: `Settings` rejects `--partitions` with `--peers`.
     let (elector, _) = tokio::select! {
         connected = connection::open(&settings, &builder, on_error) => connected?,
         () = signals.stopped() => return Ok(Exit::Interrupted.code()),
     };
+    outage::end();
     let to_failure = |error: Error| store.to_failure(&error);
+    // A quorum accepts connections before it can elect. The holders log the outages of other stores.
+    if elector.client().is_some() && !output.json {
+        tokio::spawn(outage::observe(elector.clone(), settings.election.to_string()));
+    }
     let base_election =
         elector.partitions(settings.election.as_str(), partitions).map_err(to_failure)?;
     let mut participant =
@@ -399,7 +403,7 @@ impl Coordinator {
                 holder.observer.abort();
                 self.holders.remove(&partition);
                 match &status {
-                    Ok(status) if !is_stopping => info!(partition, %status, "partition exited"),
+                    Ok(_) if !is_stopping => info!(partition, code, "partition process exited"),
                     Err(error) => warn!(partition, %error, "cannot wait for the partition"),
                     Ok(_) => {}
                 }

@@ -1,9 +1,14 @@
 //! The helper process for `--check http://...` and `--check tcp://...`. It runs like any other
-//! check command, so the supervisor needs only one way to start, limit and kill checks.
+//! check command, so the supervisor needs only one way to start, limit and kill checks. It
+//! writes the cause of a failure to a pipe, because the log may be full.
 
-use std::{ffi::OsString, process::ExitCode};
+use std::{
+    ffi::OsString,
+    io::{self, Write},
+    process::ExitCode,
+};
 
-use tenure_command::{check, error::Exit, log, runtime::block_on};
+use tenure_command::{check, error::Exit, runtime::block_on};
 
 /// First argument of the probe process.
 pub(crate) const SUBCOMMAND: &str = "__probe";
@@ -16,8 +21,6 @@ pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let Err(reason) = result.unwrap_or_else(|failure| Err(failure.reason)) else {
         return Exit::Success.into();
     };
-    // The log's settings follow the URL only if the failure is news.
-    arguments.next().inspect(|settings| log::import(settings));
-    tracing::warn!(error = reason, "probe failed");
+    let _ = io::stdout().write_all(reason.as_bytes());
     Exit::Negative.into()
 }

@@ -180,7 +180,14 @@ pub(crate) enum Event {
     /// The command runs.
     ChildStarted { token: Token, child: u32 },
     /// The command has exited.
-    ChildExited { token: Option<Token>, code: Option<u8>, signal: Option<u8> },
+    ChildExited {
+        token: Option<Token>,
+        code: Option<u8>,
+        signal: Option<u8>,
+        /// It was told to stop, so even code 0 is no success.
+        #[serde(skip)]
+        was_stopped: bool,
+    },
     /// The command has exited, but some of its descendants have not.
     LeftBehind {
         token: Option<Token>,
@@ -284,14 +291,14 @@ pub(crate) struct EventLog {
     pub(crate) scope: Option<&'static str>,
     /// The tick, under `tenure cron`.
     pub(crate) tick: Option<String>,
+    /// The current attempt, if the job may have several.
+    pub(crate) attempt: Option<u16>,
     /// Events are logged: `--json` is not set.
     pub(crate) prints_text: bool,
 
     id: CandidateId,
     front_pid: u32,
     queue: Option<Queue<String>>,
-    /// An outage was logged, and its end was not.
-    is_in_outage: bool,
     dropped: u64,
 }
 
@@ -320,10 +327,10 @@ impl EventLog {
             .transpose()
             .map_err(|error| Failure::io("cannot start a thread", &error, "free some memory"))?;
         Ok(Self {
-            is_in_outage: false,
             election,
             scope: None,
             tick: None,
+            attempt: None,
             prints_text: !output.json,
             id,
             front_pid,
@@ -354,20 +361,8 @@ impl EventLog {
         let is_printed = self.prints_text || STDERR.print(line.as_bytes(), Priority::Normal);
         let is_queued = self.queue.as_ref().is_none_or(|queue| queue.push(line, QUEUE_CAPACITY));
         self.dropped = if is_printed && is_queued { 0 } else { self.dropped + 1 };
-        match event {
-            Event::Unanswered { .. } => self.is_in_outage = true,
-            Event::Standby { .. } | Event::Elected { .. } => self.end_outage(),
-            _ => {}
-        }
         if self.prints_text {
             event.log(self);
-        }
-    }
-
-    /// Call when the store has responded.
-    pub(crate) fn end_outage(&mut self) {
-        if std::mem::take(&mut self.is_in_outage) {
-            tracing::info!("store is available again");
         }
     }
 

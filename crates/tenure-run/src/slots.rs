@@ -31,7 +31,11 @@ use crate::{options::Options, settings::Settings};
 pub(crate) fn job_spec(options: &Options, started_at: WallTime) -> CliResult<JobSpec> {
     let Options { candidate, job, restart, timing, .. } = options;
     let invalid = |reason| {
-        Failure::usage("cannot run that slot", reason, "tenure jobs NAME shows the recent slots")
+        Failure::usage(
+            "cannot run that slot",
+            reason,
+            "list the recent slots with: tenure jobs NAME",
+        )
     };
     let mut slot = match (&candidate.once_per, candidate.at_most_every) {
         (Some(OncePer::Name(name)), _) => Some(SlotRequest::named(name.as_str()).map_err(invalid)?),

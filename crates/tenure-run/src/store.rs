@@ -339,7 +339,7 @@ fn node_failure(error: &NodeError) -> Failure {
         Exit::Internal,
         "cannot start the embedded node",
         embedded_node::adapt_advice(&error.to_string()),
-        "check --peers, --node-id and --data-dir; tenure node --help says what they mean",
+        "check --peers, --node-id and --data-dir; see tenure node --help",
     )
 }
 

@@ -26,6 +26,7 @@ use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     process::{getpid, set_child_subreaper},
 };
+use signal_hook::low_level::signal_name;
 use tenure_command::{
     error::{CliResult, Failure},
     output::{Output, queue, time},
@@ -144,7 +145,7 @@ impl Supervisor {
                 settings.machine_config(children.is_on_terminal()),
                 clock::moment(),
             ),
-            lease_watch: LeaseWatch::new(&settings.budget, settings.verbose),
+            lease_watch: LeaseWatch::new(&settings.budget, settings.verbose, !output.json),
             health: Health::new(&settings),
             eligibility: Eligibility::default(),
             settings,
@@ -223,7 +224,13 @@ impl Supervisor {
         if let Some(deadline) = self.workload.lease.deadline() {
             self.machine.extend_deadline(deadline);
         }
-        self.machine.handle(input, clock::moment());
+        let (phase, now) = (self.machine.phase(), clock::moment());
+        self.machine.handle(input, now);
+        if matches!(phase, Phase::Promoting { until } if now >= until)
+            && self.machine.cause() == Some(StopCause::PromoteFailed)
+        {
+            tracing::warn!(hook = "promote", "hook timed out");
+        }
         self.run_effects();
     }
 
@@ -375,7 +382,10 @@ impl Supervisor {
                 Some(StopCause::Handover) => self.event_log.emit(&Event::Handover { token }),
                 _ => self.event_log.emit(&Event::Resigned {
                     token,
-                    cause,
+                    // The parent of a partition has logged why it sent the signal.
+                    cause: cause.filter(|cause| {
+                        self.settings.partition.is_none() || !matches!(cause, StopCause::Signal(_))
+                    }),
                     exit: self.machine.exit_status(),
                 }),
             }
@@ -418,6 +428,12 @@ impl Supervisor {
                 }
                 RecvResult::Message(Message::Signal { number, from_terminal }, _) => {
                     self.workload.children.signal_from_terminal = from_terminal;
+                    // The parent of a partition or a tick logs why it sends the signal.
+                    let is_child =
+                        self.settings.partition.is_some() || self.event_log.tick.is_some();
+                    if STOP_SIGNALS.contains(&number) && !is_child {
+                        tracing::info!(reason = signal_name(number), "shutting down");
+                    }
                     self.handle(Input::Signal(number));
                     if is_terminal_stop(number) && self.workload.children.command_pid().is_none() {
                         self.workload.front.send(&Message::Stopped);
@@ -457,11 +473,11 @@ impl Supervisor {
         let waits =
             self.settings.options.job.wait_children && self.machine.phase() == Phase::Running;
         match self.workload.children.on_exit(pid) {
-            Some(ChildKind::Command) if waits => {
+            Some((ChildKind::Command, _)) if waits => {
                 self.workload.children.reclaim_terminal();
                 self.deferred_exit = Some(status);
             }
-            Some(kind) => self.on_exit_of(kind, status),
+            Some((kind, output)) => self.on_exit_of(kind, status, output),
             // A safeguard or the kernel may have killed the work, which is no success.
             None if status == End::Signal(9) => {
                 self.deferred_exit = self.deferred_exit.and(Some(status));
@@ -470,7 +486,7 @@ impl Supervisor {
         }
     }
 
-    fn on_exit_of(&mut self, kind: ChildKind, status: End) {
+    fn on_exit_of(&mut self, kind: ChildKind, status: End, output: String) {
         let (code, signal) = match status {
             End::Code(code) => (Some(code), None),
             End::Signal(signal) => (None, Some(signal)),
@@ -486,7 +502,9 @@ impl Supervisor {
                 if !self.tenure.has_started && self.tenure.run.is_some() {
                     self.handle(Input::AttemptsLeft(false));
                 }
-                self.event_log.emit(&Event::ChildExited { token: self.tenure.token, code, signal });
+                let (token, was_stopped) =
+                    (self.tenure.token, self.machine.phase() != Phase::Running);
+                self.event_log.emit(&Event::ChildExited { token, code, signal, was_stopped });
                 if !self.tenure.has_started && code == Some(LOST) {
                     self.handle(Input::StartFailed(LOST));
                 }
@@ -511,8 +529,10 @@ impl Supervisor {
             ChildKind::Background(hook) => {
                 self.event_log.emit(&Event::HookEnded { hook, code, signal });
             }
-            ChildKind::Check | ChildKind::ReadyCheck => self.on_check_result(kind, Ok(status)),
-            ChildKind::EligibleCheck => self.on_eligible_check_result(Ok(status)),
+            ChildKind::Check | ChildKind::ReadyCheck => {
+                self.on_check_result(kind, Ok((status, output)))
+            }
+            ChildKind::EligibleCheck => self.on_eligible_check_result(Ok((status, output))),
         }
     }
 
@@ -522,7 +542,7 @@ impl Supervisor {
         // Even if this instance keeps leading without a command, the group id may now be reused.
         self.workload.safeguards.set_group(None);
         if let Some(status) = self.deferred_exit.take() {
-            self.on_exit_of(ChildKind::Command, status);
+            self.on_exit_of(ChildKind::Command, status, String::new());
         }
         self.finish_run();
         self.handle(Input::TreeEmpty);

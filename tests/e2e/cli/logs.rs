@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::support::{
     TIMEOUT, cluster_limit::ClusterPermit, ports::free_address, process::program,
-    prometheus::poll_until,
+    prometheus::poll_until, web::HttpClient,
 };
 
 fn command(dir: &Path, args: &str) -> Command {
@@ -34,7 +34,7 @@ impl Logger {
         let (_, path) = tempfile::NamedTempFile::new_in(dir).unwrap().keep().unwrap();
         let file = || File::options().append(true).open(&path).unwrap();
         let mut command = command(dir, args);
-        command.env("TENURE_LOG_FORMAT", "json").stdout(file()).stderr(file());
+        command.env("TENURE_LOG_FORMAT", "JSON").stdout(file()).stderr(file());
         Self { child: command.spawn().unwrap(), path }
     }
 
@@ -42,22 +42,25 @@ impl Logger {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    /// Waits for a line with this message and these fields. Every line must be a log record.
-    #[track_caller]
-    fn expect(&self, message: &str, fields: &Value) {
-        poll_until(message, || {
-            let text = fs::read_to_string(&self.path).unwrap();
-            let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
-            let matches = lines.filter(|line| {
-                let record: Value = serde_json::from_str(line).expect(line);
-                for key in ["timestamp", "level", "message", "target"] {
-                    assert!(record[key].is_string(), "{line}");
-                }
-                record["message"].as_str().unwrap().contains(message)
-                    && fields.as_object().unwrap().iter().all(|(key, value)| record[key] == *value)
-            });
-            (matches.count() > 0).then_some(())
+    /// The records with this message and these fields. Every line must be a log record.
+    fn find(&self, message: &str, fields: &Value) -> Vec<Value> {
+        let text = fs::read_to_string(&self.path).unwrap();
+        let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+        let records = lines.map(|line| serde_json::from_str::<Value>(line).expect(line));
+        let matches = records.filter(|record| {
+            for key in ["timestamp", "level", "message", "target"] {
+                assert!(record[key].is_string(), "{record}");
+            }
+            record["message"].as_str().unwrap().contains(message)
+                && fields.as_object().unwrap().iter().all(|(key, value)| record[key] == *value)
         });
+        matches.collect()
+    }
+
+    /// Waits for such a record.
+    #[track_caller]
+    fn expect(&self, message: &str, fields: &Value) -> Value {
+        poll_until(message, || self.find(message, fields).pop())
     }
 }
 
@@ -83,6 +86,7 @@ fn every_command_logs_an_outage_and_its_end_in_json() {
         node.expect("Raft leader elected", &json!({}));
     }
     fs::write(dir.path().join("crontab"), "# tenure: tick\n@every 3s true\n").unwrap();
+    fs::write(dir.path().join("idle"), "# tenure: idle\n0 0 29 2 * true\n").unwrap();
     let client = |args: &str, message| {
         let client = start(&format!("--url tenure://{a} {args}"));
         client.expect(message, &json!({ "level": "INFO" }));
@@ -91,7 +95,9 @@ fn every_command_logs_an_outage_and_its_end_in_json() {
     let clients = [
         client("run web --forever -- sleep 600", "acquired leadership"),
         client("campaign web", "waiting for leadership"),
-        client("cron crontab --timeout 1s", "job exited"),
+        client("campaign calm --ttl 10m", "acquired leadership"),
+        client("cron crontab --timeout 1s", "job finished"),
+        client("cron idle --timeout 1s", "loaded 1 job"),
         client(&format!("agent --http {http}"), "listening"),
         client(
             &format!(
@@ -110,13 +116,77 @@ fn every_command_logs_an_outage_and_its_end_in_json() {
         client.expect("store is unavailable", &json!({ "level": "WARN" }));
     }
 
+    let late = start(&format!("--url tenure://{a} run shards --partitions 2 -- sleep 600"));
+    late.expect("store is unavailable", &json!({}));
+
     rome.signal(Signal::CONT);
     rome.expect("this process was paused", &json!({}));
     oslo.expect("peer is reachable again", &json!({ "peer": "rome" }));
     oslo.expect("quorum restored", &json!({}));
-    for client in &clients {
-        client.expect("store is available again", &json!({}));
+    for client in clients.iter().chain([&late]) {
+        client.expect("store is available again", &json!({ "level": "WARN" }));
     }
+}
+
+#[test]
+fn standby_logs_each_leader_once_through_an_outage() {
+    let _permit = ClusterPermit::acquire();
+    let dir = tempfile::tempdir().unwrap();
+    let address = free_address();
+    let start = |args: &str| Logger::start(dir.path(), &format!("--url tenure://{address} {args}"));
+    let start_node = || Logger::start(dir.path(), &format!("node --id a --peers a={address}"));
+    let node = start_node();
+    node.expect("quorum established", &json!({}));
+    let first = start("campaign web --id first --ttl 10m");
+    first.expect("acquired leadership", &json!({}));
+    let second = start("campaign web --id second --ttl 10m");
+    second.expect("waiting for leadership", &json!({}));
+    let standby = start("run web --ttl 10m -- true");
+    standby.expect("new leader", &json!({ "leader": "first" }));
+
+    node.signal(Signal::STOP);
+    standby.expect("store is unavailable", &json!({}));
+    node.signal(Signal::CONT);
+    standby.expect("store is available again", &json!({}));
+    first.signal(Signal::TERM);
+    standby.expect("new leader", &json!({ "leader": "second" }));
+    assert_eq!(standby.find("new leader", &json!({})).len(), 2);
+
+    standby.signal(Signal::TERM);
+    standby.expect("shutting down", &json!({ "reason": "SIGTERM" }));
+}
+
+#[test]
+fn dev_logs_a_failover_in_json() {
+    let _permit = ClusterPermit::acquire();
+    let dir = tempfile::tempdir().unwrap();
+    let dev = Logger::start(dir.path(), "dev --nodes 3 --dir cluster");
+    dev.expect("cluster is ready", &json!({}));
+    assert!(command(dir.path(), "dev --dir cluster kill n1").output().unwrap().status.success());
+    dev.expect("node exited", &json!({ "level": "WARN", "node": "n1" }));
+}
+
+#[test]
+fn proxy_logs_stale_tokens_and_an_outage_of_its_upstream() {
+    let _permit = ClusterPermit::acquire();
+    let dir = tempfile::tempdir().unwrap();
+    let start = |args: &str| Logger::start(dir.path(), args);
+    let [listen, upstream, peer] = [(); 3].map(|()| free_address());
+    let proxy = start(&format!(
+        "fence proxy --election web --listen {listen} --upstream http://{upstream}"
+    ));
+    proxy.expect("listening", &json!({}));
+    let client = HttpClient::at(&format!("http://{listen}/"));
+    let send =
+        |token| client.request("GET /livez", &format!("Tenure-Token: {token}\r\n"), "").status;
+    assert_eq!((send(7), send(6)), (502, 412));
+    proxy.expect("upstream is unavailable", &json!({ "level": "WARN" }));
+    proxy.expect("rejected request", &json!({ "election": "web", "code": "stale" }));
+
+    let node = start(&format!("node --id a --peers a={peer} --http {upstream}"));
+    node.expect("listening", &json!({}));
+    assert_eq!(send(7), 200);
+    proxy.expect("upstream is available again", &json!({}));
 }
 
 #[test]
@@ -131,12 +201,46 @@ fn failures_are_logged_with_their_cause() {
     let hung = start("run b --check sleep\t600 --check-interval 200ms -- sleep 600");
     hung.expect("health check timed out", &json!({ "failures": 1 }));
     let probed = start(&format!("run c --clear-env --check tcp://{} -- sleep 600", free_address()));
-    probed.expect("probe failed", &json!({ "election": "c" }));
+    probed.expect("Connection refused", &json!({ "election": "c", "failures": 1 }));
 
     let killed = start("run d -v -- sleep 600");
     killed.expect("command started", &json!({}));
     killed.signal(Signal::KILL);
     killed.expect("the main tenure process died", &json!({}));
+
+    start("run e -- false").expect("command failed", &json!({ "level": "WARN", "code": 1 }));
+    start("run f -q --on-exit restart --max-restarts 1 -- false").expect("--max-restarts", &error);
+    start("run g --on-promote sh\t-c\t'sleep\t600' --hook-timeout 200ms -- true")
+        .expect("hook timed out", &json!({ "hook": "promote" }));
+}
+
+#[test]
+fn checks_log_their_recovery() {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, args, failure, recovery) in [
+        ("a", "run a --check-fail 9999 --check", "health check failed", "health check passed"),
+        ("b", "run b --ready-check", "cannot join", "--ready-check passed"),
+        ("c", "run c --eligible-check", "cannot join", "--eligible-check passed"),
+        ("d", "campaign d --check", "health check failed", "health check passed"),
+    ] {
+        let tail = if args.starts_with("run") { " -- sleep 600" } else { "" };
+        let args = format!("{args} test\t-e\t{name} --check-interval 200ms{tail}");
+        let process = Logger::start(dir.path(), &args);
+        process.expect(failure, &json!({ "level": "WARN" }));
+        fs::write(dir.path().join(name), "").unwrap();
+        process.expect(recovery, &json!({}));
+    }
+}
+
+/// Regression: it logged the same line as a job that had succeeded.
+#[test]
+fn stopped_job_that_exits_with_zero_is_not_logged_as_finished() {
+    let dir = tempfile::tempdir().unwrap();
+    let entry = "# tenure: slow --time-limit 1s --attempts 2\n@every 3s trap 'exit 0' TERM; sleep 600 & wait\n";
+    fs::write(dir.path().join("crontab"), entry).unwrap();
+    let cron = Logger::start(dir.path(), "cron crontab");
+    cron.expect("job was stopped", &json!({ "level": "WARN", "code": 0, "attempt": 1 }));
+    assert!(cron.find("job finished", &json!({})).is_empty());
 }
 
 #[test]
@@ -149,6 +253,7 @@ fn filters_apply_to_log_lines_but_not_to_events() {
     for (filter, flag, count) in [
         ("", "--id=x", 1),
         ("", "-q", 0),
+        ("", "-v", 1),
         ("INFO", "-q", 1),
         (" Warning\r", "-v", 0),
         ("tenure_quorum=debug", "--id=x", 1),

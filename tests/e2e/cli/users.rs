@@ -87,7 +87,7 @@ fn permission_error_is_not_reported_as_another_leader() {
         // Reported once while waiting, and again on exit.
         let expected_warnings = usize::from(args.contains("--wait"));
         assert_eq!(
-            result.err.matches("cannot campaign yet").count(),
+            result.err.matches("cannot join the election yet").count(),
             expected_warnings,
             "{result:?}"
         );

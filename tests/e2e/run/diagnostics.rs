@@ -272,7 +272,7 @@ fn wrapper_waits_for_store_that_starts_later() {
         let phrases = ["waiting for leadership", "longest="];
         assert!(
             phrases.iter().all(|phrase| printed.contains(phrase))
-                && !printed.contains("observed leader"),
+                && !printed.contains("new leader observed"),
             "{printed}"
         );
     }

@@ -9,6 +9,7 @@ use tenure_command::{
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     help::epilogue,
+    log::{VERSION, outage},
     output::{Output, queue},
     runtime::StopSignals,
     store,
@@ -72,7 +73,7 @@ pub(crate) async fn run(mut args: AgentArgs, global: &GlobalArgs, output: Output
     args.web.http.get_or_insert_with(|| String::from(DEFAULT_HTTP_ADDR));
     let server = args.web.bind()?;
     let url = server.url().unwrap_or_default();
-    let (shutdown, outages) = (server.shutdown_handle(), server.log_outages());
+    let shutdown = server.shutdown_handle();
     let store_access = web::store_access(target.clone());
     let held_tenures = Leads::default();
     web::serve(
@@ -87,7 +88,7 @@ pub(crate) async fn run(mut args: AgentArgs, global: &GlobalArgs, output: Output
     if output.json {
         output.data(&json!({ "event": "agent_started", "http": url }).to_string())?;
     } else {
-        tracing::info!(http = url, "listening");
+        tracing::info!(http = url, version = VERSION, "listening");
     }
     if let Target::Store(url) = &target {
         StoreProfile::of(url).grace_period_note.inspect(|notice| output.info(notice));
@@ -104,7 +105,7 @@ pub(crate) async fn run(mut args: AgentArgs, global: &GlobalArgs, output: Output
     };
     tokio::select! {
         outcome = serve => outcome,
-        never = outages => match never {},
+        never = outage::poll(Duration::from_secs(1), || shutdown.check_store()) => match never {},
         reason = signals.recv() => {
             tracing::info!(reason, "shutting down");
             let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, shutdown.withdraw_waiting()).await;

@@ -16,7 +16,7 @@ use tenure_command::{
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     help::{client_exits, epilogue},
-    log::{self, EVENTS_TARGET as TARGET},
+    log::{self, EVENTS_TARGET as TARGET, VERSION, outage},
     name::random_id,
     output::{Output, json, queue, time},
     realtime,
@@ -196,17 +196,14 @@ pub(crate) async fn run(mut args: CampaignArgs, global: &GlobalArgs, output: Out
         )?;
     }
     let elector = async {
-        let mut is_reported = false;
         loop {
             match target.clone().connect(elector.clone()).await {
                 // A sidecar that exits is restarted with a backoff of up to five minutes.
                 Err(failure) if is_sidecar && failure.exit == Exit::Unavailable => {
-                    if !std::mem::replace(&mut is_reported, true) {
-                        warn!(reason = failure.reason, "waiting for the API server");
-                    }
+                    outage::begin(Some(&failure.reason));
                     tokio::time::sleep(CONNECT_RETRY_DELAY).await;
                 }
-                result => return result,
+                result => return result.inspect(|_| outage::end()),
             }
         }
     };
@@ -215,6 +212,9 @@ pub(crate) async fn run(mut args: CampaignArgs, global: &GlobalArgs, output: Out
         signal = signals.recv() => return Ok(Exit::from_signal(signal)),
     };
     held_tenures.count_renewals(&elector);
+    if !output.json {
+        tokio::spawn(log_outages(elector.clone(), args.election.to_string()));
+    }
     let has_queue = elector.capabilities().queue;
     let ttl = args.ttl.map_or_else(|| elector.ttl(), |lease| lease.first().get());
     let blackout_reason =
@@ -234,6 +234,22 @@ pub(crate) async fn run(mut args: CampaignArgs, global: &GlobalArgs, output: Out
     let exit = runner.contend(&elector, &mut signals).await;
     elector.close();
     exit
+}
+
+/// An observer would cost an external store a connection or a watch, so there only a request that
+/// fails shows an outage.
+async fn log_outages(elector: Elector, election: String) -> Option<()> {
+    if elector.client().is_some() {
+        return outage::observe(elector, election).await;
+    }
+    let mut events = elector.events();
+    loop {
+        match events.next().await?.kind {
+            EventKind::Unanswered { why } => outage::begin(Some(&why)),
+            EventKind::Answered => outage::end(),
+            _ => {}
+        }
+    }
 }
 
 /// How the HTTP port connects to the same store or cluster.
@@ -288,11 +304,15 @@ impl CampaignRunner {
 
     fn log(&self, event: &Event) {
         let has_handed_over = self.has_handed_over.replace(matches!(event, Event::Handover { .. }));
+        if matches!(event, Event::Waiting { .. } | Event::Elected { .. }) {
+            outage::end();
+        }
         match event {
-            Event::Campaigning => info!(target: TARGET, "joining election"),
-            Event::Unanswered { reason } => {
+            Event::Campaigning => info!(target: TARGET, version = VERSION, "joining election"),
+            Event::Unanswered { reason } if outage::record() => {
                 warn!(target: TARGET, reason, "store is unavailable, retrying");
             }
+            Event::Unanswered { .. } => {}
             Event::Waiting { position, rival } => {
                 let position = self.has_queue.then_some(position);
                 let note = has_handed_over.then_some(store::HANDOVER_NOTE).or(self.blackout_reason);
@@ -310,9 +330,11 @@ impl CampaignRunner {
                 warn!(target: TARGET, token = token.get(), reason, "lost leadership");
             }
             Event::Resigned { token } => {
-                info!(target: TARGET, token = token.get(), "released leadership");
+                info!(target: TARGET, token = token.get(), "resigned leadership");
             }
-            Event::Refused { reason } => warn!(target: TARGET, reason, "cannot campaign yet"),
+            Event::Refused { reason } => {
+                warn!(target: TARGET, reason, "cannot join the election yet")
+            }
             Event::CheckFailed { reason, .. } => {
                 warn!(target: TARGET, reason, "health check failed, leaving the election");
             }
@@ -332,7 +354,9 @@ impl CampaignRunner {
                 passed = self.args.health.wait_until_healthy(on_failure) => passed?,
                 signal = signals.recv() => return Ok(Exit::from_signal(signal)),
             }
-            is_failure_reported = false;
+            if std::mem::take(&mut is_failure_reported) {
+                info!(target: TARGET, "health check passed, rejoining the election");
+            }
             let campaign = elector
                 .campaign(self.args.election.as_str(), self.id.as_str())
                 .value(value)
@@ -443,9 +467,6 @@ impl CampaignRunner {
     /// responds again.
     async fn report_outages(&self, elector: &Elector, position: u32) -> CliResult<()> {
         if elector.client().is_some() {
-            if !self.output.json {
-                store::log_outages(elector.clone(), self.args.election.to_string()).await;
-            }
             return Ok(());
         }
         let mut events = elector.events();
@@ -453,7 +474,6 @@ impl CampaignRunner {
             match event.kind {
                 EventKind::Unanswered { why } => self.emit(&Event::Unanswered { reason: why })?,
                 EventKind::Answered => {
-                    info!("store is available again");
                     let has_other_leader =
                         !self.has_queue && has_leader(elector, &self.args.election).await;
                     self.emit(&Event::Waiting { position, rival: has_other_leader })?;

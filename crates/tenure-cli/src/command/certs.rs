@@ -166,7 +166,7 @@ fn init(dir: &Path, now: WallTime, validity: Duration, renew: bool, output: Outp
             Exit::Conflict,
             format!("a CA already exists in {}", dir.display()),
             "replacing it would invalidate its certificates",
-            "tenure certs issue NAME issues from it; --renew puts another one beside it",
+            "use it with tenure certs issue NAME, or add a second CA with --renew",
         ));
     }
     // The timestamp distinguishes this CA from its predecessor.
@@ -244,7 +244,7 @@ fn issue(
                 Exit::Conflict,
                 format!("a certificate already exists in {}", dir.display()),
                 "it may be in use",
-                "--renew replaces it and its key",
+                "add --renew to replace it and its key",
             ));
         }
     }

@@ -222,7 +222,7 @@ fn print_status(view: &ClusterView, output: Output) -> CliResult {
         return Ok(Exit::Success);
     }
     let condition = match view.revision.get() {
-        0 => "all founders are up",
+        0 => "all initial peers are up",
         _ => "most voters are up; if they are permanently gone: tenure cluster recover --help",
     };
     let node = &view.node;
@@ -316,7 +316,7 @@ fn to_text(view: &ClusterView, styler: Styler) -> String {
         Some(age) => format!("last quorum contact {} ago", time::span(age)),
         None => String::from("no quorum contact since startup (try --wait 1m)"),
     };
-    let founding = view.founding.map(|id| format!("   founding {id}")).unwrap_or_default();
+    let founding = view.founding.map(|id| format!("   founding id {id}")).unwrap_or_default();
     let head = format!(
         "cluster {}{founding}   reported by {} ({}, term {}, revision {})   {last_contact}",
         view.cluster,
@@ -424,12 +424,12 @@ fn zone_warning(view: &ClusterView) -> Option<String> {
 
 fn add(view: &ClusterView, (name, address): &(NodeName, String), output: Output) -> CliResult {
     let conflict = |reason: String| {
-        let advice = "choose another one; tenure cluster status shows the nodes";
+        let advice = "choose another one; list the nodes with: tenure cluster status";
         Err(Failure::new(Exit::Conflict, "cannot add that node", reason, advice))
     };
     for member in &view.members {
         if member.name == *name && is_reachable(view, member) {
-            return conflict(format!("a node named {name} is a member already"));
+            return conflict(format!("a node named {name} is already a member"));
         }
         if member.name != *name && member.address == *address {
             return conflict(format!("{} already uses {address}", member.name));
@@ -454,7 +454,7 @@ fn add(view: &ClusterView, (name, address): &(NodeName, String), output: Output)
             "run this on the machine of {name}; the node joins without a vote first:"
         ));
         if uses_tls {
-            output.info(&format!("(DIR is what tenure certs issue {name} makes)"));
+            output.info(&format!("(create DIR with: tenure certs issue {name})"));
         }
         output.data(&command)?;
     }
@@ -499,7 +499,7 @@ fn find_member<'a>(view: &'a ClusterView, node: &NodeName) -> CliResult<&'a Memb
             Exit::NotFound,
             format!("node {node} not found"),
             "the cluster never had that node, or has removed it",
-            "tenure cluster status shows the nodes",
+            "list the nodes with: tenure cluster status",
         )
     })
 }

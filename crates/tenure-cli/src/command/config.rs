@@ -19,6 +19,7 @@ use tenure_command::{
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     help::{client_exits, epilogue},
+    log::outage,
     output::{
         Output, json,
         plain::{escape_invisible, is_invisible},
@@ -345,24 +346,21 @@ async fn watch(client: &ClusterClient, args: WatchArgs, output: Output) -> CliRe
             ChangeCursor::Revision(Revision::new(revision.get() + 1))
         }
     };
-    let mut has_warned = false;
     loop {
         let request = RecordsRequest::Follow { since: cursor, keys: Some(keys.clone()) };
         let reply = match send_request(client, request).await {
             Ok(reply) => reply,
             Err(failure) if failure.exit == Exit::Unavailable => {
                 // If a node is connected, the long poll merely timed out.
-                if client.node().is_none() && !std::mem::replace(&mut has_warned, true) {
-                    tracing::warn!(reason = failure.reason, "store is unavailable, retrying");
+                if client.node().is_none() {
+                    outage::begin(Some(&failure.reason));
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             }
             Err(failure) => return Err(failure),
         };
-        if std::mem::take(&mut has_warned) {
-            tracing::warn!("store is available again");
-        }
+        outage::end();
         match reply.answer {
             RecordsResult::Changed(changed) => {
                 cursor = ChangeCursor::Number(changed.next);
@@ -489,7 +487,7 @@ async fn read_stdin_value(name: &str) -> CliResult<Vec<u8>> {
         return Err(Failure::usage(
             format!("missing value for {name}"),
             "no value was given, and standard input is empty",
-            format!("tenure config set {name} '' writes an empty one"),
+            format!("to write an empty value: tenure config set {name} ''"),
         ));
     }
     Ok(value)
@@ -500,7 +498,7 @@ fn not_found(name: &str) -> Failure {
         Exit::NotFound,
         format!("setting {name} not found"),
         "the setting never existed, or was removed",
-        "tenure config get --prefix '' lists all",
+        "list the settings with: tenure config get --prefix ''",
     )
 }
 

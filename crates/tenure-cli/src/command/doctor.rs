@@ -92,6 +92,10 @@ impl Diagnostic {
             "proof of death" => "exit detection",
             "answers" => "latency",
             "sleep" => "suspend",
+            "rights" => "permissions",
+            "one-holder" => "mutual exclusion",
+            "monotonic-token" => "monotonic tokens",
+            "push" => "notifications",
             name => name,
         };
         let mut text = format!("  {label}  {name:<16}  {}", self.finding);
@@ -179,8 +183,7 @@ fn url_source(global: &GlobalArgs) -> String {
 /// Checks the certificate that this process would present.
 fn check_certificate(files: &Files) -> Diagnostic {
     let name = "certificate";
-    let advice =
-        "tenure certs issue NAME --renew makes a new one, which takes effect without a restart";
+    let advice = "renew it with tenure certs issue NAME --renew; no restart is needed";
     let now = clock::wall_time();
     match files.read_own() {
         Err(error) => Diagnostic::warn_if(true, name, error.to_string(), advice),

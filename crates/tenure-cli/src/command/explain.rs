@@ -38,7 +38,7 @@ pub(crate) fn run(args: &ExplainArgs, output: Output) -> CliResult {
     if entries.is_empty() {
         let suggestions = explain::similar_words(&query);
         let advice = if suggestions.is_empty() {
-            String::from("tenure explain lists all terms")
+            String::from("list all terms with: tenure explain")
         } else {
             format!("perhaps one of these: {}", suggestions.join(", "))
         };

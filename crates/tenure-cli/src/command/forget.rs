@@ -109,7 +109,9 @@ impl Connection {
             Ok(ForgetOutcome::NotFound) => fail(
                 Exit::NotFound,
                 "no run or service is recorded under this name",
-                &format!("tenure ls lists them; for partitions, give --prefix {election}/"),
+                &format!(
+                    "list the elections with tenure ls; for partitions, give --prefix {election}/"
+                ),
             ),
             Ok(ForgetOutcome::InUse) => {
                 fail(Exit::Conflict, "it has a leader", "wait until the run has ended, or stop it")

@@ -75,7 +75,7 @@ pub(crate) async fn run(args: &HistoryArgs, global: &GlobalArgs, output: Output)
             Exit::NotFound,
             format!("{name} has no history of its own"),
             "each of its partitions or slots is a separate election",
-            format!("tenure history {first}; tenure ls {name}/ lists them"),
+            format!("run tenure history {first}, or list them with: tenure ls {name}/"),
         ));
     }
     let detail = detail?;

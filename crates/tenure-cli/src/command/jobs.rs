@@ -94,7 +94,7 @@ async fn show_all(prefix: &str, global: &GlobalArgs, output: Output) -> CliResul
         }
         target.announce(global);
         if jobs.is_empty() {
-            output.info("no jobs yet; tenure run NAME --once-per 1d -- COMMAND runs one");
+            output.info("no jobs yet; run one with: tenure run NAME --once-per 1d -- COMMAND");
         } else {
             output.data(&jobs_table(&jobs, &paused, now, output.styler()))?;
         }

@@ -141,7 +141,7 @@ fn show_external(
     output: Output,
 ) -> CliResult<()> {
     if elections.is_empty() {
-        output.info("no elections yet; tenure run NAME -- COMMAND starts one");
+        output.info("no elections yet; start one with: tenure run NAME -- COMMAND");
         return Ok(());
     }
     let now = clock::wall_time();
@@ -195,7 +195,7 @@ fn abbreviate_names<'a>(names: impl ExactSizeIterator<Item = &'a ElectionName>) 
 /// dead) are only counted, and the most recent of them are named.
 fn show(mut summaries: Vec<ElectionSummary>, show_idle: bool, output: Output) -> CliResult<()> {
     if summaries.is_empty() {
-        output.info("no elections yet; tenure campaign NAME starts one");
+        output.info("no elections yet; start one with: tenure campaign NAME");
         return Ok(());
     }
     let unused = print(&COLUMNS, summaries.iter().map(row).collect(), show_idle, output)?;

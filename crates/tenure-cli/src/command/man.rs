@@ -44,11 +44,7 @@ pub(crate) fn run(args: &ManArgs, mut tree: Command, output: Output) -> CliResul
     for word in &args.command {
         command = command.find_subcommand(word).ok_or_else(|| {
             let message = format!("unknown command {}", args.command.join(" "));
-            Failure::usage(
-                message,
-                format!("{word:?} is not a subcommand"),
-                "tenure --help lists them",
-            )
+            Failure::usage(message, format!("{word:?} is not a subcommand"), "see tenure --help")
         })?;
     }
     let text = page(command)

@@ -180,7 +180,7 @@ fn describe_exit(status: ExitStatus) -> String {
         (None, Some(9)) => String::from("killed"),
         (None, Some(15)) => String::from("terminated"),
         (None, Some(signal)) => format!("signal {signal}"),
-        (None, None) => String::from("unknown end"),
+        (None, None) => String::from("unknown status"),
     }
 }
 

@@ -245,7 +245,7 @@ impl Supervisor {
         let down_nodes = nodes.filter(|node| matches!(node.process_state, ProcessState::Down(_)));
         let down_nodes: Vec<_> = down_nodes.map(|node| node.name.clone()).collect();
         if down_nodes.is_empty() {
-            let advice = "tenure dev restart NODE kills one that runs, and starts it";
+            let advice = "to restart a running node: tenure dev restart NODE";
             return Err(Failure::new(
                 Exit::Conflict,
                 "nothing to start",
@@ -450,7 +450,7 @@ fn live_endpoints(model: &ClusterModel) -> Vec<Endpoint> {
 }
 
 fn no_target_error(reason: &str) -> Failure {
-    let advice = "tenure dev status shows what is down, tenure dev restart starts it";
+    let advice = "check tenure dev status, and start stopped nodes with tenure dev restart";
     Failure::new(Exit::Negative, "there is no node to act on", reason, advice)
 }
 

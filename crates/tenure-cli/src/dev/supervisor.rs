@@ -285,7 +285,11 @@ impl Supervisor {
         // Save later: the survivors need the disk to elect the next leader.
         self.is_dirty = true;
         self.printer.emit(&DevEvent::NodeExited { node: name, pid, status }, || {
-            tracing::warn!(target: log::EVENTS_TARGET, node = %name, status, "node exited");
+            if status == "exit code 0" {
+                tracing::info!(target: log::EVENTS_TARGET, node = %name, "node stopped");
+            } else {
+                tracing::warn!(target: log::EVENTS_TARGET, node = %name, status, "node exited");
+            }
         });
         if let Some(index) = self.restart_queue.iter().position(|queued| queued == name) {
             self.restart_queue.remove(index);

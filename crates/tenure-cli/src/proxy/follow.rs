@@ -7,6 +7,7 @@ use tenure::{Elector, Observer, Sighting};
 use tenure_command::{
     error::{CliResult, Failure},
     global::GlobalArgs,
+    log::outage,
     store,
     targets::{self, Target},
 };
@@ -32,7 +33,7 @@ pub(crate) async fn start(gates: &[Arc<Gate>], global: &GlobalArgs) -> CliResult
         tokio::spawn(async move { while next_update(&mut observer, &gate).await.is_some() {} });
     }
     if let Some(gate) = gates.first() {
-        tokio::spawn(store::log_outages(elector.clone(), gate.election().to_string()));
+        tokio::spawn(outage::observe(elector.clone(), gate.election().to_string()));
     }
     Ok(elector)
 }

@@ -44,11 +44,12 @@ pub(crate) async fn handle_request(
     let election = gate.map(|gate| gate.election());
     match result {
         Ok(response) => {
+            proxy.log.lock().on_response();
             proxy.counts.increment(election, "passed");
             response
         }
         Err(rejection) => {
-            tracing::debug!(?rejection, "request rejected");
+            proxy.log.lock().on_rejection(election, &rejection);
             proxy.counts.increment(election, rejection.code());
             rejection.to_response(election).map(ResponseBody::Local)
         }

@@ -20,6 +20,7 @@ mod forward;
 mod gate;
 mod path;
 mod rejection;
+mod request_log;
 mod rules;
 mod server;
 mod status;
@@ -33,12 +34,14 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use serde_json::json;
 use tenure_command::{
     dirs,
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
+    log::VERSION,
     output::{Output, json, queue},
     runtime::StopSignals,
 };
@@ -46,6 +49,7 @@ use tenure_core::ElectionName;
 use tokio::sync::Semaphore;
 
 use gate::Gate;
+use request_log::RequestLog;
 pub(crate) use rules::{Route, RoutingRules};
 use status::RequestCounters;
 pub(crate) use upstream::Upstream;
@@ -85,6 +89,7 @@ struct Proxy {
     gates: Vec<Arc<Gate>>,
     limits: Limits,
     counts: RequestCounters,
+    log: Mutex<RequestLog>,
     /// Limits concurrent requests. A request keeps its permit until the upstream responds, even if
     /// its client disconnects.
     request_permits: Arc<Semaphore>,
@@ -107,6 +112,7 @@ pub(crate) async fn run(config: ProxyConfig, global: &GlobalArgs, output: Output
         gates: gates?,
         limits: config.limits,
         counts: RequestCounters::default(),
+        log: Mutex::default(),
         request_permits: Arc::new(Semaphore::new(config.limits.max_connections)),
     });
     let listener = server::bind(&config.listen, "--listen").await?;
@@ -147,7 +153,7 @@ fn print_ready(
         });
         return output.data(&json::text(&line));
     }
-    tracing::info!(http = %format!("http://{local_addr}"), upstream = %proxy.upstream, "listening");
+    tracing::info!(http = %format!("http://{local_addr}"), upstream = %proxy.upstream, version = VERSION, "listening");
     for (election, token) in newest_tokens {
         match token {
             0 => {

@@ -125,7 +125,7 @@ impl Rejection {
         !matches!(self, Self::BadUpstream { .. } | Self::UpstreamTimeout { .. })
     }
 
-    fn detail(&self) -> String {
+    pub(crate) fn detail(&self) -> String {
         match self {
             Self::Stale { presented_token, newest_token } => format!(
                 "token {presented_token} is stale: a newer leader has presented {newest_token}"

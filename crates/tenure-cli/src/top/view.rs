@@ -39,7 +39,7 @@ const KEYS: [(&str, &str); 7] = [
 ];
 /// The help text.
 const HELP: &str = "An election has at most one leader. Each new leader gets a higher token.
-(no leader) candidates are waiting   (idle) none contends   (unknown) no quorum answers
+(no leader) candidates are waiting   (idle) no candidates   (unknown) no quorum
 t asks the leader to hand over to the next in line. p stops electing new leaders.
 Both keys ask first, and show the command that does the same.";
 

@@ -108,7 +108,7 @@ fn find_dirs() -> CliResult<ElectionDirs> {
     let account = User::from_uid(Uid::from_raw(uid)).map_err(|error| {
         Failure::new(
             Exit::Unavailable,
-            "tenure cannot tell where this user's elections are",
+            "cannot determine this user's election directory",
             format!("the user database lookup failed: {error}"),
             "try again, or specify a store: --url file:///DIRECTORY",
         )

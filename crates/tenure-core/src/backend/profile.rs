@@ -77,7 +77,9 @@ impl StoreProfile {
         schemes: &["postgres", "postgresql"],
         url_forms: "postgres://user@host/database",
         probes_as_candidate: true,
-        grace_period_note: Some("PostgreSQL elects no leader for the longest ttl after a failover"),
+        grace_period_note: Some(
+            "elections wait for a grace period (the longest TTL) after a PostgreSQL failover",
+        ),
         ..Self::OTHER
     };
 
@@ -93,8 +95,8 @@ impl StoreProfile {
         url_forms: "redis://host:port, redis+sentinel://host:port,host:port/name",
         max_ttl: Some(Duration::from_secs(10)),
         grace_period_note: Some(
-            "Redis elects no leader for longest= (10s by default) after its start, a flush, a \
-             promotion, a backup or its first use",
+            "elections wait for a grace period (longest=, default 10s) after a Redis restart, flush, \
+             failover, backup or first use",
         ),
         ..Self::OTHER
     };

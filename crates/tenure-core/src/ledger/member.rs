@@ -241,7 +241,7 @@ impl Members {
             MemberChange::Add { id, name, .. } => {
                 if let Some((existing_id, _)) = self.find(name) {
                     return refuse(format!(
-                        "a node named {name} is a member already (id {existing_id})"
+                        "a node named {name} is already a member (id {existing_id})"
                     ));
                 }
                 // A relay's id is assigned on apply, because many may be joining concurrently.

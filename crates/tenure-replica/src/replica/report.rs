@@ -25,10 +25,9 @@ impl Replica {
         }
         if self.founders.is_waiting() {
             return format!(
-                "the cluster is founded once all its founders have confirmed that they are new; \
-                 still waiting for: {}. If the cluster has run before, recover it from a node \
-                 with data, or a backup. Only if it never has, and a founder will never come: \
-                 `tenure node --founders-missing`",
+                "cluster bootstrap needs all initial peers, still waiting for: {}. If the cluster has \
+                 run before, recover it from a node with data or from a backup; if it never has, and \
+                 a peer is permanently gone, use `tenure node --founders-missing`",
                 missing.join(", ")
             );
         }

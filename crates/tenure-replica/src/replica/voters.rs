@@ -334,7 +334,7 @@ impl Replica {
         if is_running {
             let name = &member.name;
             let reason =
-                format!("a node named {name} is a member already (id {previous}), and is running");
+                format!("a node named {name} is already a member (id {previous}), and is running");
             return Some(Err(Refusal::Member { why: reason }));
         }
         if now.moment.since(requested_at) < timeout {

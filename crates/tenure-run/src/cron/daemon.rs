@@ -13,6 +13,7 @@ use std::{
 use rustix::process::{Signal, kill_process};
 use tenure_command::{
     error::{CliResult, Exit, Failure},
+    log::{VERSION, outage},
     output::{Output, human, queue},
     process::to_pid,
     runtime,
@@ -53,8 +54,6 @@ use crate::{
 };
 
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(25);
-/// A proxy may silently drop an idle connection, which would delay the next tick.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(25);
 
 /// The process of one start.
 struct Child {
@@ -70,6 +69,7 @@ struct Daemon<'a> {
     /// Tells the HTTP port which jobs to export.
     leads: Leads,
     orphan_report: Option<AbortOnDrop>,
+    keepalive: Option<AbortOnDrop>,
     boot: BootProcesses,
     signals: &'a SignalReader,
     crontab: Crontab,
@@ -118,6 +118,7 @@ pub(super) fn run(args: &CronArgs, source: &Source<'_>, store: &StoreTarget) -> 
             file_watch: args.watch.then(|| FileWatch::new(content)),
             leads,
             orphan_report: None,
+            keepalive: None,
             boot: BootProcesses::start(&crontab, signals.original_mask())?,
             signals: &signals,
             crontab: Crontab::default(),
@@ -143,8 +144,6 @@ impl Daemon<'_> {
         // Its replacement is `unsafe`, and requires only what `BorrowedFd` guarantees.
         #[allow(deprecated)]
         let signals = AsyncFd::new(self.signals.as_fd())?;
-        let mut keepalive = time::interval(KEEPALIVE_INTERVAL);
-        keepalive.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut file_poll = time::interval(file_watch::POLL_INTERVAL);
         file_poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -163,7 +162,7 @@ impl Daemon<'_> {
                 Some(read) = self.reads.join_next() => {
                     let (id, view) = read?;
                     if view.is_ok() {
-                        self.log.events.end_outage();
+                        outage::end();
                     }
                     self.scheduler.on_read(id, view, clock::moment(), clock::wall_time());
                 }
@@ -176,11 +175,6 @@ impl Daemon<'_> {
                     let content = self.source.read();
                     if self.file_watch.as_mut().is_some_and(|watch| watch.is_due(&content)) {
                         self.reload(content);
-                    }
-                }
-                _ = keepalive.tick() => {
-                    if let Some(entry) = self.crontab.entries.first() {
-                        tokio::spawn(self.reader.clone().read(entry.job.name.clone()));
                     }
                 }
                 () = time::sleep(self.scheduler.timeout(clock::moment(), clock::wall_time())) => {}
@@ -225,6 +219,8 @@ impl Daemon<'_> {
         let jobs = human::count(names.len(), "job");
         notice(self.output, Ok(format!("loaded {jobs} from {}", self.source.path.display())));
         self.leads.set_jobs(names.clone());
+        let keep_alive = |name| self.reader.clone().keep_alive(name, self.output);
+        self.keepalive = names.first().cloned().map(keep_alive).map(tokio::spawn).map(AbortOnDrop);
         let task = |app| {
             AbortOnDrop(tokio::spawn(report_orphans(
                 self.reader.clone(),
@@ -346,7 +342,7 @@ impl Daemon<'_> {
 }
 
 fn report_store(store: &StoreTarget, output: Output) {
-    let text = format!("using store {}", store.describe());
+    let text = format!("starting version {VERSION} with store {}", store.describe());
     if matches!(store, StoreTarget::Url(..)) {
         return notice(output, Ok(text));
     }

@@ -6,6 +6,8 @@ use tenure::{Elector, job::driver::read_view};
 use tenure_command::{
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
+    log::outage,
+    output::Output,
     store::candidate_builder,
 };
 use tenure_core::{
@@ -21,6 +23,9 @@ use crate::store::StoreTarget;
 
 const STORE_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// How often the store is read between ticks. That finds an outage, and keeps a proxy from silently
+/// dropping an idle connection, which would delay the next tick.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Limits the rate of reads while a watch fails, or disagrees with them.
 const MIN_WATCH_TIME: Duration = Duration::from_millis(250);
 
@@ -53,6 +58,9 @@ impl Reader {
             }
             let (store, reason) = (store.describe(), &failure.reason);
             notice(global.output(), Err(format!("cannot connect to {store}, retrying: {reason}")));
+            if !global.json {
+                outage::record();
+            }
         }
         // A read is up to three requests.
         Ok(Self { elector, timeout: global.request_timeout().saturating_mul(3) })
@@ -69,6 +77,17 @@ impl Reader {
         let why = format!("no response within {}", Span(self.timeout));
         let view = timeout(self.timeout, read_view(&self.elector()?, name)).await;
         view.map_err(|_| StoreError::Unavailable { why })?
+    }
+
+    /// Reads this job from time to time. Never returns.
+    pub(super) async fn keep_alive(self, name: ElectionName, output: Output) {
+        let check = || async {
+            match self.clone().read(name.clone()).await {
+                Err(StoreError::Unavailable { why }) if !output.json => Err(Some(why)),
+                _ => Ok(()),
+            }
+        };
+        outage::poll(KEEPALIVE_INTERVAL, check).await;
     }
 
     /// The jobs whose names have this prefix, once the store responds.

@@ -36,7 +36,7 @@ pub(super) fn notice(output: Output, message: Result<String, String>) {
 }
 
 pub(super) struct TickLog {
-    pub(super) events: EventLog,
+    events: EventLog,
     store: String,
 }
 
@@ -92,15 +92,14 @@ impl TickLog {
 /// The cause for programs, and for people.
 fn describe(name: &ElectionName, cause: &Cause) -> (&'static str, String) {
     match cause {
-        Cause::Late => (
-            "late",
-            "it could not start in time; too many jobs are due, or the store is slow".into(),
-        ),
+        Cause::Late => {
+            ("late", "start deadline missed: too many jobs are due, or the store is slow".into())
+        }
         Cause::Held => ("held", "an earlier run or another process held the lease".into()),
         Cause::Paused => ("paused", format!("the election is paused; run tenure resume {name}")),
         Cause::Unavailable(why) => ("unavailable", format!("the store is unavailable: {why}")),
         Cause::StartFailed => ("start_failed", "the command could not be started".into()),
-        Cause::NotElected => ("not_elected", "it was not elected in time".into()),
+        Cause::NotElected => ("not_elected", "not elected in time".into()),
         Cause::NewSchedule => ("new_schedule", "the schedule is new".into()),
         Cause::Stopped => {
             ("stopped", "shutting down; a pending start or another replica may still run it".into())

@@ -79,11 +79,11 @@ impl StopCause {
     /// The message for an exit that neither the command nor a signal caused.
     pub(crate) fn early_exit_message(self) -> Option<&'static str> {
         Some(match self {
-            Self::Lost | Self::AtRisk | Self::StartFailed(LOST) => "exiting: leadership was lost",
-            Self::Handover => "exiting: leadership was handed over",
-            Self::CheckFailed => "exiting: the health check failed",
-            Self::TimeLimit => "exiting: the command exceeded --time-limit",
-            Self::AddressLost => "exiting: this host lost the leader's address",
+            Self::Lost | Self::AtRisk | Self::StartFailed(LOST) => "leadership was lost",
+            Self::Handover => "leadership was handed over",
+            Self::CheckFailed => "health check failed",
+            Self::TimeLimit => "command exceeded --time-limit",
+            Self::AddressLost => "this host lost the leader's address",
             _ => return None,
         })
     }

@@ -16,6 +16,7 @@ use tenure::Participant;
 use tenure_command::error::CliResult;
 use tenure_core::CandidateId;
 use tokio::{
+    io::AsyncReadExt,
     process::{Child, Command},
     sync::mpsc::UnboundedSender,
     time::{Instant, sleep_until, timeout_at},
@@ -24,7 +25,7 @@ use tokio::{
 use crate::{
     children,
     environment::HookContext,
-    health::check_error,
+    health::{CheckExit, check_error},
     hooks::Hook,
     machine::End,
     report::{Event, EventLog},
@@ -75,8 +76,9 @@ pub(super) async fn wait_until_ready(
     let mut reported = false;
     loop {
         let next_check_at = Instant::now() + settings.options.health.check_interval;
-        let check = run_check(&settings, id, check, event_log.prints_text && !reported);
-        let result = timeout_at(next_check_at, check).await.unwrap_or(Ok(End::Signal(9)));
+        let check = run_check(&settings, id, check);
+        let result =
+            timeout_at(next_check_at, check).await.unwrap_or(Ok((End::Signal(9), String::new())));
         let Some(error) = check_error(result, Instant::now() >= next_check_at) else {
             return Ok(());
         };
@@ -102,7 +104,7 @@ pub(super) fn add_eligible_check(
         async move {
             let (settings, id, check) = &*shared;
             let Ok(settings) = settings.clone().for_partition(partition) else { return false };
-            result.set(matches!(run_check(&settings, id, check, false).await, Ok(End::Code(0))))
+            result.set(matches!(run_check(&settings, id, check).await, Ok((End::Code(0), _))))
         }
     })
 }
@@ -157,12 +159,7 @@ impl Drop for RunningCheck {
     }
 }
 
-async fn run_check(
-    settings: &Settings,
-    id: &CandidateId,
-    check: &Hook,
-    explains_failure: bool,
-) -> io::Result<End> {
+async fn run_check(settings: &Settings, id: &CandidateId, check: &Hook) -> CheckExit {
     let context = HookContext {
         event: "check",
         is_leader: false,
@@ -173,11 +170,18 @@ async fn run_check(
         reason: None,
         attempt: None,
         exit_code: None,
-        explains_failure,
     };
     let setup = (None, signals::current_mask());
     let command = children::hook_command(settings, id, check, &context, setup);
-    let status = RunningCheck(Command::from(command?).spawn()?).0.wait().await?;
+    let mut running = RunningCheck(Command::from(command?).spawn()?);
+    let mut output = String::new();
+    if let Some(pipe) = &mut running.0.stdout {
+        pipe.read_to_string(&mut output).await?;
+    }
+    let status = running.0.wait().await?;
     let byte = |number: Option<i32>| u8::try_from(number?).ok();
-    Ok(byte(status.code()).map_or(End::Signal(byte(status.signal()).unwrap_or(0)), End::Code))
+    Ok((
+        byte(status.code()).map_or(End::Signal(byte(status.signal()).unwrap_or(0)), End::Code),
+        output,
+    ))
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_command::log::NOTICE_TARGET as NOTICE;
+use tenure_command::log::{NOTICE_TARGET as NOTICE, outage};
 use tenure_core::{Token, job::SkipReason};
 use tracing::{debug, error, info, warn};
 
@@ -11,21 +11,27 @@ use crate::machine::{End, StopCause};
 
 impl Event {
     pub(super) fn log(&self, log: &EventLog) {
-        let _span =
-            tracing::error_span!("event", election = %log.election, tick = log.tick).entered();
-        if log.tick.is_some() { self.log_tick() } else { self.log_election(log) }
+        if matches!(self, Self::Standby { .. } | Self::Elected { .. }) {
+            outage::end();
+        }
+        let EventLog { election, tick, attempt, .. } = log;
+        let _span = tracing::error_span!("event", %election, tick, attempt).entered();
+        if tick.is_some() { self.log_tick() } else { self.log_election(log) }
     }
 
     /// Under `tenure cron`, most starts only find that another replica runs the tick.
     fn log_tick(&self) {
         match self {
             Self::ChildStarted { token, .. } => info!(token = token.get(), "job started"),
-            Self::ChildExited { code: Some(0), .. } => info!(code = 0, "job exited"),
+            Self::ChildExited { code, signal, was_stopped: true, .. } => {
+                warn!(code, signal, "job was stopped");
+            }
+            Self::ChildExited { code: Some(0), .. } => info!(code = 0, "job finished"),
             Self::SlotMismatch { previous, .. } => {
                 warn!(target: NOTICE, previous, "schedule differs from the previous run; unless you edited it, give all replicas the same file and CRON_TZ")
             }
             Self::SlotTaken { slot, rerun, .. } if slot.is_empty() => {
-                info!(rerun, "skipping a tick from before the schedule was added");
+                info!(rerun, "skipping catch-up run: the job is new");
             }
             Self::TickSkipped { description, .. } => {
                 warn!(target: NOTICE, reason = description, "skipping tick on this replica");
@@ -49,7 +55,7 @@ impl Event {
             }
             // Name the leader: two teams may have chosen the same election name.
             Self::Changed { leader: Some(leader), leader_token, is_awaited: true } => {
-                info!(%leader, token = leader_token.map(Token::get), "observed leader");
+                info!(%leader, token = leader_token.map(Token::get), "new leader observed");
             }
             Self::Ineligible { partitions } if partitions.is_empty() => {
                 info!("--eligible-check passed for all partitions");
@@ -74,7 +80,9 @@ impl Event {
             Self::HandoverAsked { .. } => info!("handover requested, stopping command"),
             Self::Handover { token } => info!(token = token.get(), "handing over leadership"),
             Self::Resigned { token, cause, exit } => {
-                let (reason, exit_code) = (cause.map(StopCause::as_str), exit.map(End::code));
+                let has_exited = matches!(cause, Some(StopCause::Exited | StopCause::CrashLoop));
+                let exit_code = exit.filter(|_| has_exited).map(End::code);
+                let reason = cause.map(StopCause::as_str);
                 info!(token = token.get(), reason, exit_code, "releasing leadership");
             }
             _ => self.log_work(),
@@ -86,8 +94,9 @@ impl Event {
         match self {
             Self::ChildStarted { child, .. } => debug!(pid = child, "command started"),
             Self::Demoting { reason, .. } => debug!(reason, "stopping command"),
-            Self::Retrying { attempt, max_attempts } => {
-                info!(attempt, max_attempts, "retrying failed run");
+            Self::Retrying { max_attempts, .. } => info!(max_attempts, "retrying failed job"),
+            Self::Exiting { code: code @ 1.., reason: "exited", exit_message: None } => {
+                warn!(code, "command failed");
             }
             Self::SlotTaken { description, taken_by_self: false, is_constant: false, .. } => {
                 info!("skipping run: {description}");
@@ -121,7 +130,7 @@ impl Event {
             Self::ChildKilled { cause, .. } => {
                 let reason = match cause {
                     Some(StopCause::FrontGone) => "the main tenure process died",
-                    Some(StopCause::Lost) => "exiting: leadership was lost",
+                    Some(StopCause::Lost) => "leadership was lost",
                     Some(cause) if cause.is_orderly() => {
                         "it did not stop in time; see --drain-timeout"
                     }
@@ -144,9 +153,12 @@ impl Event {
             Self::Unanswered { store, reason } => {
                 let reason =
                     reason.as_ref().map(|text| text.replace("the store is unavailable: ", ""));
+                outage::record();
                 warn!(store, reason, "store is unavailable, retrying");
             }
-            Self::Refused { reason } => warn!(target: NOTICE, reason, "cannot campaign yet"),
+            Self::Refused { reason } => {
+                warn!(target: NOTICE, reason, "cannot join the election yet")
+            }
             Self::AtRisk { remaining_ms, .. } => {
                 error!(expires_in = ?Duration::from_millis(*remaining_ms), "failed to renew the lease, stopping command");
             }
@@ -169,12 +181,13 @@ impl Event {
             Self::SteppingAside { reason, code, pause_ms, .. } => {
                 let cause = match *reason {
                     "crash_loop" => "command is in a crash loop",
-                    "exited" => "run failed",
-                    "check_failed" => "--check failed",
+                    "exited" => "job failed",
+                    "check_failed" => "health check failed",
                     "promote_failed" => "--on-promote failed",
-                    "time_limit" => "run exceeded --time-limit",
-                    _ => "run lost its lease",
+                    "time_limit" => "job exceeded --time-limit",
+                    _ => "job lost its lease",
                 };
+                let code = code.filter(|_| matches!(*reason, "crash_loop" | "exited"));
                 error!(code, backoff = ?Duration::from_millis(*pause_ms), "{cause}, stepping down");
             }
             _ => self.log_slot_problem(),
@@ -184,7 +197,10 @@ impl Event {
     fn log_slot_problem(&self) {
         match self {
             Self::SlotTaken { slot, rerun, taken_by_self: true, .. } => {
-                error!(slot, rerun, "run is incomplete: this instance lost leadership during it");
+                error!(
+                    slot,
+                    rerun, "job is incomplete: this instance lost leadership while it ran"
+                );
             }
             Self::SlotTaken { description, is_constant: true, .. } => {
                 warn!(target: NOTICE, "skipping run: {description}; this name never changes, so give --once-per a duration such as 1d, or a name that increases")

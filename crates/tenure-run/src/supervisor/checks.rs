@@ -9,8 +9,8 @@ use super::Supervisor;
 use crate::{
     address::no_link_message,
     children::ChildKind,
-    health::{CheckOutcome, check_error},
-    machine::{End, Input, Phase},
+    health::{CheckExit, CheckOutcome, check_error},
+    machine::{Input, Phase},
     report::Event,
 };
 
@@ -46,8 +46,7 @@ impl Supervisor {
         let phase = self.machine.phase();
         let Some(deadline) = self.health.start_if_due(phase, now) else { return };
         let kind = self.health.kind(phase);
-        let mut context = self.hook_context(kind.event(), phase != Phase::Preparing);
-        context.explains_failure |= self.event_log.prints_text && self.health.would_report(kind);
+        let context = self.hook_context(kind.event(), phase != Phase::Preparing);
         match self.workload.children.start_hook(kind, &context, Some(deadline)) {
             Some(Ok(_)) => self.handle(Input::HookStarted),
             Some(Err(error)) => self.on_check_result(kind, Err(error)),
@@ -55,7 +54,7 @@ impl Supervisor {
         }
     }
 
-    pub(super) fn on_check_result(&mut self, kind: ChildKind, result: io::Result<End>) {
+    pub(super) fn on_check_result(&mut self, kind: ChildKind, result: CheckExit) {
         let error = check_error(result, clock::moment() >= self.health.next_check_at);
         let (succeeded, error) = (error.is_none(), error.unwrap_or_default());
         match self.health.on_result(kind, self.machine.phase(), succeeded, clock::moment()) {

@@ -9,9 +9,9 @@ use tokio::sync::oneshot;
 use super::Supervisor;
 use crate::{
     children::ChildKind,
-    health::check_error,
+    health::{CheckExit, check_error},
     ipc::Message,
-    machine::{End, Input, Phase},
+    machine::{Input, Phase},
     partitions::CheckPermit,
     store_thread::StoreCommand,
 };
@@ -55,8 +55,7 @@ impl Supervisor {
         let kind = ChildKind::EligibleCheck;
         let deadline = now + self.settings.options.health.check_interval;
         self.eligibility.next_check_at = deadline;
-        let mut context = self.hook_context(kind.event(), false);
-        context.explains_failure = self.event_log.prints_text && !self.eligibility.is_failing;
+        let context = self.hook_context(kind.event(), false);
         match self.workload.children.start_hook(kind, &context, Some(deadline)) {
             Some(Ok(_)) => self.handle(Input::HookStarted),
             Some(Err(error)) => self.on_eligible_check_result(Err(error)),
@@ -64,16 +63,17 @@ impl Supervisor {
         }
     }
 
-    pub(super) fn on_eligible_check_result(&mut self, result: io::Result<End>) {
+    pub(super) fn on_eligible_check_result(&mut self, result: CheckExit) {
         self.eligibility.permit = None;
         if !self.machine.needs_eligibility() {
             return;
         }
         let error = check_error(result, clock::moment() >= self.eligibility.next_check_at);
         let passed = error.is_none();
-        if let (false, Some(error)) =
-            (std::mem::replace(&mut self.eligibility.is_failing, !passed), error)
-        {
+        let was_failing = std::mem::replace(&mut self.eligibility.is_failing, !passed);
+        if passed && was_failing {
+            tracing::info!("--eligible-check passed");
+        } else if let (false, Some(error)) = (was_failing, error) {
             let action = if self.machine.awaits_check() { ", releasing leadership" } else { "" };
             let reason = format!("--eligible-check {error}{action}");
             self.event_log.emit(&self.candidacy.on_refused(reason, false));

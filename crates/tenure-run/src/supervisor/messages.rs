@@ -21,7 +21,6 @@ pub(super) fn print_exit_messages(
     cause: Option<StopCause>,
     failure: Option<&Failure>,
     candidacy: &Candidacy,
-
     output: Output,
 ) {
     match (code, cause, candidacy.failure.as_ref().or(failure)) {
@@ -51,12 +50,19 @@ pub(super) fn early_exit_message(
     let run = tenure.run.as_ref().filter(|run| !run.slot.is_empty());
     let has_failed = run.is_some() && tenure.has_started && code != 0;
     let summary = match cause {
-        StopCause::Exited if has_failed => "run failed",
-        StopCause::Signal(_) if has_failed && tenure.is_finished => {
-            "stopped by a signal after the run had completed"
+        StopCause::Exited if has_failed => "job failed",
+        StopCause::Exited if settings.options.restart.restarts() => {
+            return Some("exiting: command reached --max-restarts".into());
         }
-        StopCause::Signal(_) if has_failed => "run was interrupted",
-        _ => cause.early_exit_message()?,
+        StopCause::Signal(_) if has_failed && tenure.is_finished => {
+            "stopped by a signal after the job had finished"
+        }
+        StopCause::Signal(_) if has_failed => "job was interrupted",
+        // Only the process of this tick exits.
+        _ if settings.options.tick.is_some() => {
+            &format!("job failed: {}", cause.early_exit_message()?)
+        }
+        _ => &format!("exiting: {}", cause.early_exit_message()?),
     };
     let RestartArgs { on_lost, lost_code, .. } = settings.options.restart;
     let advice = match run {

@@ -4,6 +4,7 @@ use std::{os::fd::OwnedFd, time::Duration};
 
 use tenure_command::{
     error::{Exit, Failure},
+    log::outage,
     output::time,
 };
 use tenure_core::{
@@ -146,8 +147,9 @@ impl Supervisor {
     }
 
     fn on_run_starting(&mut self, run: Start) {
+        let max_attempts = self.settings.job.max_attempts;
+        self.event_log.attempt = (max_attempts > 1).then_some(run.attempt);
         if run.attempt > 1 && self.settings.job.mode == Mode::Scheduled {
-            let max_attempts = self.settings.job.max_attempts;
             self.event_log.emit(&Event::Retrying { attempt: run.attempt, max_attempts });
         }
         self.event_log.emit_all(messages::start_event(&self.settings, &run));
@@ -194,7 +196,7 @@ impl Supervisor {
     fn on_observation(&mut self, observation: &Sighting) {
         self.event_log.emit_all(self.candidacy.on_observation(observation));
         if self.candidacy.knows_leader {
-            self.event_log.end_outage();
+            outage::end();
         }
         self.update_other_leader();
         let observed_leader =

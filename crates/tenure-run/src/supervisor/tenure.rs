@@ -143,7 +143,6 @@ impl TenureState {
             reason: self.loss_reason.or(cause.map(StopCause::as_str)),
             attempt: self.run.as_ref().map(|run| (run.slot.clone(), run.attempt)),
             exit_code: None,
-            explains_failure: is_leader,
         }
     }
 }

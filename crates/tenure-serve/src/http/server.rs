@@ -2,12 +2,10 @@
 //! command.
 
 use std::{
-    convert::Infallible,
     io,
     net::{SocketAddr, TcpListener as Listener, ToSocketAddrs},
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
-    time::Duration,
 };
 
 use tenure_quorum::client::is_loopback;
@@ -95,6 +93,15 @@ pub struct BoundServer {
 pub struct ShutdownHandle(Arc<OnceLock<Arc<ServerState>>>);
 
 impl ShutdownHandle {
+    /// The check of `/readyz`.
+    ///
+    /// # Errors
+    /// If the store is unavailable, with the reason if it is known.
+    pub async fn check_store(&self) -> Result<(), Option<String>> {
+        let (is_ready, reason) = super::routes::readiness(self.0.get().ok_or(None)?).await;
+        if is_ready { Ok(()) } else { Err(reason) }
+    }
+
     /// Withdraws the waiting candidates. Otherwise they would keep their ids until their lease
     /// expires, and could be elected with no client left to do the work. Leaders stay, because
     /// their work continues. The caller must apply a timeout.
@@ -143,26 +150,6 @@ impl BoundServer {
     #[must_use]
     pub fn shutdown_handle(&self) -> ShutdownHandle {
         self.shutdown.clone()
-    }
-
-    /// Logs the start and the end of each outage of the store, as `/readyz` sees it. Never completes.
-    pub fn log_outages(&self) -> impl Future<Output = Infallible> + use<> {
-        let state = Arc::clone(&self.shutdown.0);
-        async move {
-            let mut failures = 0_u64;
-            loop {
-                tokio::time::sleep(Duration::from_secs(1)).await;
-                let Some(state) = state.get() else { continue };
-                let (is_ready, reason) = super::routes::readiness(state).await;
-                // A single failure may be an election of the quorum.
-                match (is_ready, failures) {
-                    (false, 1) => tracing::warn!(reason, "store is unavailable, retrying"),
-                    (true, 2..) => tracing::info!("store is available again"),
-                    _ => {}
-                }
-                failures = if is_ready { 0 } else { failures + 1 };
-            }
-        }
     }
 
     /// The URL of the main port, with the port number that was actually bound. `None` if there is

@@ -156,7 +156,7 @@ async fn send(elector: &Elector, lead: &Lead, request: Request) -> Result<Respon
         Request::ReadRuns => Response::Runs(read_runs(elector, &election).await?),
         Request::Report(report) => {
             if let WorkReport::Gap(gap) = &report {
-                tracing::warn!(job = %election, count = gap.count, "missed ticks");
+                tracing::warn!(job = %election, count = gap.count, "earlier ticks were missed");
             }
             lead.report(report).await.map(|()| Response::Reported)?
         }

@@ -47,7 +47,7 @@ fn reboot_entry_runs_once_on_each_replica_and_is_stopped_with_it() {
         replica.signal(Signal::HUP);
         replica.signal(Signal::TERM);
         assert_eq!(replica.exit_code(), 0);
-        for text in ["every replica", "using store file://", "signal 15"] {
+        for text in ["every replica", "with store file://", "signal 15"] {
             wait_for_log(&replica, text);
         }
     }

@@ -45,7 +45,7 @@ pub(super) fn run(paths: &[PathBuf], now: WallTime, output: Output) -> CliResult
             Exit::NotFound,
             format!("there are no certificates in {}", searched.join(", ")),
             "no file there ends in .crt or .pem",
-            "tenure certs init makes a CA; tenure certs show DIR looks elsewhere",
+            "create a CA with tenure certs init, or name another directory: tenure certs show DIR",
         ));
     }
     let text = if output.json { to_json(&reports) } else { to_table(&reports, now, output) };

@@ -94,7 +94,7 @@ fn find_only_data_dir() -> CliResult<PathBuf> {
     match (data_dirs.pop(), data_dirs.is_empty()) {
         (Some(path), true) => Ok(path),
         (last, _) => Err(Failure::usage(
-            "tenure cannot tell which node you mean",
+            "cannot determine which node to use",
             match last {
                 Some(_) => format!("{} holds the data of several nodes", nodes_dir.display()),
                 None => format!("there is none in {}", nodes_dir.display()),
@@ -288,7 +288,7 @@ fn last_token(election: &Election) -> Option<u64> {
 pub(super) fn summary(data: &NodeData) -> String {
     let NodeData { path, identity, recovered, .. } = data;
     let head = format!("{} of cluster {}, in {}", identity.name, identity.cluster, path.display());
-    let Some(recovered) = recovered else { return head + "\nit keeps no log" };
+    let Some(recovered) = recovered else { return head + "\nit has no Raft log" };
     let ledger = recovered.ledger();
     let now = clock::wall_time();
     let last_change = ledger.last_change();

@@ -98,7 +98,7 @@ impl SafetyArgs {
         let Some(configured) = self.longest_lease else {
             let max_ttl = known_ttl.map_or(Ttl::OF_JOBS, |known_ttl| known_ttl.max(Ttl::OF_JOBS));
             return Err(Failure::usage(
-                "tenure cannot tell how long a former leader may still act",
+                "cannot determine how long a former leader may still act",
                 match known_ttl {
                     Some(known_ttl) => format!(
                         "the longest lease that this node knows is {known_ttl}, and the lost nodes \

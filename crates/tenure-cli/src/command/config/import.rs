@@ -143,7 +143,7 @@ fn parse_source(args: &ImportArgs) -> CliResult<EtcdSource> {
     };
     if is_file(args.etcd.expose()) {
         let reason = "it is a file, and this command copies keys from a running etcd";
-        let advice = "tenure config set NAME < FILE keeps what is in a file as one setting";
+        let advice = "to store a file as one setting: tenure config set NAME < FILE";
         return Err(Failure { advice: String::from(advice), ..invalid_url(&reason) });
     }
     let url = match (args.etcd.scheme(), args.etcd_certs.is_some()) {

@@ -125,8 +125,10 @@ pub(super) fn refusal_failure(refusal: &RecordRefusal) -> Failure {
         RecordRefusal::TooLong { .. } | RecordRefusal::TooManySteps { .. } => {
             (Exit::Denied, "store large data elsewhere, and its address here")
         }
-        RecordRefusal::Full { .. } => (Exit::Denied, "tenure config rm removes what is not needed"),
-        RecordRefusal::Leads { .. } => (Exit::Denied, "tenure status ELECTION says more"),
+        RecordRefusal::Full { .. } => {
+            (Exit::Denied, "remove unused settings with tenure config rm")
+        }
+        RecordRefusal::Leads { .. } => (Exit::Denied, "check tenure status ELECTION"),
         RecordRefusal::Overtaken => {
             (Exit::Unavailable, "check whether the write happened, then try again")
         }

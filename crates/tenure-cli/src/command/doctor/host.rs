@@ -52,10 +52,7 @@ fn check_pidfd() -> Diagnostic {
     let advice = "leases still expire one ttl after a crash; Linux 5.3 or later is needed, \
                   and a sandbox must allow pidfd_open";
     match measure_death_detection() {
-        Ok(latency) => Diagnostic::ok(
-            name,
-            format!("tenure notices a process's death after {}", span(latency)),
-        ),
+        Ok(latency) => Diagnostic::ok(name, format!("process exit detected in {}", span(latency))),
         Err(error) => Diagnostic::warn_if(true, name, format!("unavailable: {error}"), advice),
     }
 }

@@ -141,7 +141,7 @@ impl StoreReport {
         line("minimum TTL", span(capabilities.shortest_ttl));
         line("lease clock", capabilities.expired_by.clone());
         line("FIFO queue", yes_no(capabilities.queue));
-        line("library handover", yes_no(capabilities.transfer));
+        line("leader transfer (library)", yes_no(capabilities.transfer));
         lines.join("\n")
     }
 
@@ -194,18 +194,13 @@ fn checks(
     let mut checks =
         vec![Diagnostic::warn_if(is_risky(max_latency, ttl), "answers", finding, advice)];
     checks.extend(guarantees(capabilities).map(|(name, guarantee)| {
-        let label = match name {
-            "one-holder" => "at most one leader",
-            "monotonic-token" => "monotonic tokens",
-            _ => "change notifications",
-        };
         match guarantee {
-            Guarantee::Yes => Diagnostic::ok(name, format!("yes: {label}")),
+            Guarantee::Yes => Diagnostic::ok(name, "yes"),
             Guarantee::If(condition) => Diagnostic::warn_if(
                 // A directory has its own check; the remaining conditions are up to its owner.
                 capabilities.store != "file",
                 name,
-                format!("{label}, as long as {condition}"),
+                format!("yes, as long as {condition}"),
                 "if you cannot rely on that, let the resource check the token: tenure fence --help",
             ),
             Guarantee::No(reason) => Diagnostic::warn_if(
@@ -237,7 +232,7 @@ mod tests {
         );
         let text = report.to_text(Styler::default());
         let value = report.to_json();
-        assert!(text.contains("failover time") && text.contains("one-holder"), "{text}");
+        assert!(text.contains("failover time") && text.contains("mutual exclusion"), "{text}");
         assert_eq!(value["ttl_ms"], 2000);
         assert_eq!(value["renewed_every_ms"], 500);
         assert!(value["guarantees"]["one-holder"]["holds"].is_string(), "{value}");

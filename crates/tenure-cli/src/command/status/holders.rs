@@ -108,7 +108,7 @@ impl Holders {
         let vacant =
             (0..self.partitions.unwrap_or(0)).filter(|number| !self.held.contains_key(number));
         lines.extend(vacant.map(|number| format!("  {name}/{number}   {}", styler.bad("vacant"))));
-        lines.push(format!("tenure ls {name}/ shows their work"));
+        lines.push(format!("for details: tenure ls {name}/"));
         lines.join("\n")
     }
 

@@ -446,7 +446,7 @@ impl StoreAdapter {
         let Some(entry) = self.entries.get_mut(election) else { return };
         let reason = match (&self.last_error, entry.reported_at()) {
             (Some((at, error)), reported_at) if Some(*at) >= reported_at => error,
-            (_, Some(_)) => "the store has not responded for a whole lease",
+            (_, Some(_)) => "no response from the store within the lease TTL",
             (_, None) => "the store has not responded yet",
         };
         entry.reported_unknown = true;

@@ -282,3 +282,18 @@ fn command_that_hangs_for_a_minute_at_every_start_keeps_its_failures() {
         scenario.handle(Input::Elected(at(FAR_DEADLINE)));
     }
 }
+
+/// Regression: `status` counted a restart that the check had refused.
+#[test]
+fn restart_counts_only_if_the_eligibility_check_passes() {
+    for is_eligible in [false, true] {
+        let mut scenario = Scenario::leading_with_long_lease(forever_config());
+        scenario.machine.config.has_eligible_check = true;
+        scenario.exit_command(1);
+        assert_eq!(scenario.run_until(2000), [(2000, Effect::Recheck)]);
+        assert_eq!(scenario.machine.failures().restarts, 0);
+        let effects = scenario.handle(Input::Eligible(is_eligible));
+        assert_eq!(effects.contains(&Effect::Start), is_eligible);
+        assert_eq!(scenario.machine.failures().restarts, u32::from(is_eligible));
+    }
+}

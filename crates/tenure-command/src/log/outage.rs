@@ -1,0 +1,72 @@
+//! Logs the start and the end of each outage of the store once, whichever part of a process notices.
+
+use std::{
+    convert::Infallible,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
+
+use tenure::Elector;
+use tenure_core::View;
+use tokio::time::{sleep, timeout};
+
+/// A shorter outage may be an election of the quorum.
+const MIN_DURATION: Duration = Duration::from_secs(1);
+
+static IS_DOWN: AtomicBool = AtomicBool::new(false);
+
+/// Records an outage that the caller logs itself. Returns whether it is new.
+pub fn record() -> bool {
+    !IS_DOWN.swap(true, Relaxed)
+}
+
+/// Call when the store has failed to respond.
+pub fn begin(reason: Option<&str>) {
+    if record() {
+        tracing::warn!(reason, "store is unavailable, retrying");
+    }
+}
+
+/// Call when the store has responded. The line is a warning, so that no filter shows only the start.
+pub fn end() {
+    if IS_DOWN.swap(false, Relaxed) {
+        tracing::warn!("store is available again");
+    }
+}
+
+/// Runs `check` at this interval, and every second while it fails.
+pub async fn poll<F>(interval: Duration, check: impl Fn() -> F) -> Infallible
+where
+    F: Future<Output = Result<(), Option<String>>>,
+{
+    let mut has_failed = false;
+    loop {
+        sleep(if has_failed || IS_DOWN.load(Relaxed) { MIN_DURATION } else { interval }).await;
+        let result = check().await;
+        match &result {
+            Ok(()) => end(),
+            Err(reason) if has_failed => begin(reason.as_deref()),
+            Err(_) => {}
+        }
+        has_failed = result.is_err();
+    }
+}
+
+/// Observes an election, whose leader is unknown during an outage.
+pub async fn observe(elector: Elector, election: String) -> Option<()> {
+    let mut observer = elector.observe(&election).await.ok()?;
+    let mut wait_until = async |is_down: bool| {
+        while (observer.latest().view == View::Unknown) != is_down {
+            observer.changed().await?;
+        }
+        Some(observer.latest().reason)
+    };
+    loop {
+        wait_until(true).await?;
+        if timeout(MIN_DURATION, wait_until(false)).await.is_err() {
+            begin(wait_until(true).await?.as_deref());
+            wait_until(false).await?;
+            end();
+        }
+    }
+}
