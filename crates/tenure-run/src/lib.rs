@@ -198,6 +198,9 @@ fn run_with_options(
     {
         tracing::warn!("{warning}");
     }
+    if !is_supervisor && own_partition.is_none() && settings.options.restart.forever {
+        tracing::info!(version = log::VERSION, store = settings.store.describe(), "starting");
+    }
     let partition_count = settings.options.candidate.partitions.filter(|_| own_partition.is_none());
     let result = if let Some(partitions) = partition_count {
         partitions::run(settings, partitions, output)
@@ -206,6 +209,9 @@ fn run_with_options(
     } else {
         let manager = ServiceManager::from_env(settings.options.monitoring.notify);
         let result = manager.and_then(|manager| front::run(manager, &settings, output));
+        if own_partition.is_some() && partitions::own_partition().is_err() {
+            tracing::warn!("stopped the partition: the main tenure process died");
+        }
         result.inspect(|code| systemd::exit_by_signal(*code))
     };
     match result {

@@ -530,7 +530,7 @@ impl Supervisor {
                 self.event_log.emit(&Event::HookEnded { hook, code, signal });
             }
             ChildKind::Check | ChildKind::ReadyCheck => {
-                self.on_check_result(kind, Ok((status, output)))
+                self.on_check_result(kind, Ok((status, output)));
             }
             ChildKind::EligibleCheck => self.on_eligible_check_result(Ok((status, output))),
         }

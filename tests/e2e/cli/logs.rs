@@ -6,10 +6,12 @@ use std::{
     os::{fd::OwnedFd, unix::net::UnixStream},
     path::{Path, PathBuf},
     process::{Child, Command},
+    time::Duration,
 };
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use tenure_testkit::servers::Redis;
 
 use crate::support::{
     TIMEOUT, cluster_limit::ClusterPermit, ports::free_address, process::program,
@@ -128,6 +130,25 @@ fn every_command_logs_an_outage_and_its_end_in_json() {
     }
 }
 
+/// Regression: the local expiry of the lease was taken for a response of the store.
+#[test]
+fn outage_that_outlasts_the_lease_ends_only_when_the_store_is_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut redis = Redis::start(dir.path(), &[]).unwrap();
+    let url = redis.url_for(Duration::from_secs(3));
+    let leaders = ["run a --ttl 3s --forever -- sleep 600", "campaign b --ttl 3s"]
+        .map(|args| Logger::start(dir.path(), &format!("--url {url} {args}")));
+    leaders.iter().for_each(|leader| _ = leader.expect("acquired leadership", &json!({})));
+    let ends = || leaders.each_ref().map(|leader| leader.find("available again", &json!({})).len());
+    let before = ends();
+    redis.kill();
+    leaders.iter().for_each(|leader| _ = leader.expect("store is unavailable", &json!({})));
+    std::thread::sleep(Duration::from_secs(5));
+    assert_eq!(ends(), before);
+    redis.restart().unwrap();
+    poll_until("both ends", || (ends()[0] > before[0] && ends()[1] > before[1]).then_some(()));
+}
+
 #[test]
 fn standby_logs_each_leader_once_through_an_outage() {
     let _permit = ClusterPermit::acquire();
@@ -181,7 +202,7 @@ fn proxy_logs_stale_tokens_and_an_outage_of_its_upstream() {
         |token| client.request("GET /livez", &format!("Tenure-Token: {token}\r\n"), "").status;
     assert_eq!((send(7), send(6)), (502, 412));
     proxy.expect("upstream is unavailable", &json!({ "level": "WARN" }));
-    proxy.expect("rejected request", &json!({ "election": "web", "code": "stale" }));
+    proxy.expect("rejected request", &json!({ "election": "web", "error": "stale" }));
 
     let node = start(&format!("node --id a --peers a={peer} --http {upstream}"));
     node.expect("listening", &json!({}));
@@ -203,10 +224,13 @@ fn failures_are_logged_with_their_cause() {
     let probed = start(&format!("run c --clear-env --check tcp://{} -- sleep 600", free_address()));
     probed.expect("Connection refused", &json!({ "election": "c", "failures": 1 }));
 
-    let killed = start("run d -v -- sleep 600");
-    killed.expect("command started", &json!({}));
-    killed.signal(Signal::KILL);
-    killed.expect("the main tenure process died", &json!({}));
+    fs::write(dir.path().join("crontab"), "# tenure: tick\n@every 2s sleep 600\n").unwrap();
+    for args in ["run d -v -- sleep 600", "run h -v --partitions 1 -- sleep 600", "cron crontab"] {
+        let killed = start(args);
+        killed.expect(" started", &json!({}));
+        killed.signal(Signal::KILL);
+        killed.expect("the main tenure process died", &json!({}));
+    }
 
     start("run e -- false").expect("command failed", &json!({ "level": "WARN", "code": 1 }));
     start("run f -q --on-exit restart --max-restarts 1 -- false").expect("--max-restarts", &error);

@@ -200,7 +200,7 @@ fn unused_elections_are_listed_separately_and_can_be_forgotten() {
     }
     let list = cluster.tenure("ls").ok();
     assert!(list.out.contains(DEMO) && !list.out.contains("jobs"), "{list:?}");
-    assert!(list.err.contains("no candidates: jobs/2, jobs/1, old"), "{list:?}");
+    assert!(list.err.contains("idle elections are hidden: jobs/2, jobs/1, old"), "{list:?}");
     assert!(cluster.tenure("ls --all").ok().out.contains("jobs/1"));
     let refused = cluster.tenure(&format!("forget {DEMO}")).run().expect(4);
     refused.assert_error(&["is in use", "tenure status"]);

@@ -221,7 +221,8 @@ fn five_nodes_upgrade_and_roll_back_under_load() {
         cluster.raft_leader();
         return;
     }
-    // With a new cluster version, rollback is no longer possible: the old binary exits with an error and damages nothing.
+    // With a new cluster version, rollback is no longer possible: the old binary exits with an error
+    // and damages nothing.
     cluster.terminate("n1", Signal::TERM);
     cluster.spec.program = Some(old);
     cluster.spawn("n1");

@@ -246,7 +246,7 @@ fn wrong_url_fails_at_startup_and_later_errors_name_their_job() {
 #[test]
 fn new_job_says_that_it_skips_the_past_tick() {
     let site = Site::new(None, "--wait 366d", &format!("@yearly {LOG_TICK}"));
-    wait_for_log(&site.start("a"), "before the schedule was added");
+    wait_for_log(&site.start("a"), "the job is new");
     assert!(site.lines("ticks").is_empty());
 }
 

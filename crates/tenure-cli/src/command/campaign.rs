@@ -304,12 +304,12 @@ impl CampaignRunner {
 
     fn log(&self, event: &Event) {
         let has_handed_over = self.has_handed_over.replace(matches!(event, Event::Handover { .. }));
-        if matches!(event, Event::Waiting { .. } | Event::Elected { .. }) {
+        if matches!(event, Event::Elected { .. }) {
             outage::end();
         }
         match event {
             Event::Campaigning => info!(target: TARGET, version = VERSION, "joining election"),
-            Event::Unanswered { reason } if outage::record() => {
+            Event::Unanswered { reason } if outage::record(true) => {
                 warn!(target: TARGET, reason, "store is unavailable, retrying");
             }
             Event::Unanswered { .. } => {}
@@ -333,7 +333,7 @@ impl CampaignRunner {
                 info!(target: TARGET, token = token.get(), "resigned leadership");
             }
             Event::Refused { reason } => {
-                warn!(target: TARGET, reason, "cannot join the election yet")
+                warn!(target: TARGET, reason, "cannot join the election yet");
             }
             Event::CheckFailed { reason, .. } => {
                 warn!(target: TARGET, reason, "health check failed, leaving the election");
@@ -355,7 +355,7 @@ impl CampaignRunner {
                 signal = signals.recv() => return Ok(Exit::from_signal(signal)),
             }
             if std::mem::take(&mut is_failure_reported) {
-                info!(target: TARGET, "health check passed, rejoining the election");
+                info!("health check passed, rejoining the election");
             }
             let campaign = elector
                 .campaign(self.args.election.as_str(), self.id.as_str())
@@ -402,6 +402,7 @@ impl CampaignRunner {
             let elected = tokio::select! {
                 elected = self.wait_until_elected(elector, &mut campaign) => elected?,
                 signal = signals.recv() => {
+                    info!(reason = signal, "shutting down");
                     // A second signal skips the wait for a store that may be unresponsive.
                     tokio::select! {
                         () = campaign.withdraw(RESIGN_TIMEOUT) => {}
@@ -447,6 +448,9 @@ impl CampaignRunner {
                 return Ok(elected);
             }
             if let Some(position) = campaign.position() {
+                if is_reported {
+                    outage::end();
+                }
                 let has_other_leader =
                     !self.has_queue && has_leader(elector, &self.args.election).await;
                 self.emit(&Event::Waiting { position, rival: has_other_leader })?;
@@ -506,6 +510,7 @@ impl CampaignRunner {
                     return emitted.map(|()| None);
                 }
                 signal = signals.recv() => {
+                    info!(reason = signal, "shutting down");
                     leadership.resign();
                     return Ok(Some(Exit::from_signal(signal)));
                 }

@@ -173,7 +173,8 @@ pub(crate) fn report_usage_error(reason: &str) -> u8 {
 }
 
 fn failure_to_result(failure: &Failure) -> CheckResult {
-    let text = format!("{}: {}", failure.message, failure.reason).replace('\n', "; ");
+    let text = format!("{}: {}", failure.message, failure.reason.trim_start_matches("no quorum: "));
+    let text = text.replace('\n', "; ");
     // An election that does not exist has no leader, which is critical.
     let state =
         if failure.exit == Exit::NotFound { CheckState::Critical } else { CheckState::Unknown };

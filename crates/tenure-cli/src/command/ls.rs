@@ -213,7 +213,7 @@ fn unused_note(mut unused: Vec<ElectionSummary>) -> String {
     // The helper elections of `tenure run --partitions` sort last.
     unused.sort_by_key(|summary| (is_seat(&summary.election), Reverse(summary.sighting.revision)));
     let names = abbreviate_names(unused.iter().map(|summary| &summary.election));
-    format!("no candidates: {names} (tenure ls --all)")
+    format!("idle elections are hidden: {names} (use --all to show them)")
 }
 
 /// Whether this is a helper election (a seat or the counter) through which instances of `tenure run
@@ -295,7 +295,7 @@ mod tests {
             (0..9).map(|number| vacant(&format!("o/seat/{number}"), 50 + number, 0)).collect();
         unused.extend([vacant("old", 3, 0), vacant("billing", 40, 0)]);
         let note = unused_note(unused);
-        assert!(note.starts_with("no candidates: billing, old, o/seat/8, "), "{note}");
+        assert!(note.starts_with("idle elections are hidden: billing, old, o/seat/8, "), "{note}");
         assert!(note.contains("o/seat/3 and 3 more (tenure ls --all"), "{note}");
     }
 }

@@ -104,9 +104,8 @@ pub(super) async fn run(config: DevConfig, global: &GlobalArgs, output: Output) 
         let dir = supervisor.cluster_dir.dir.display();
         tracing::info!(nodes = supervisor.model.nodes.len(), %dir, "starting cluster");
         let (election, dir_flag) = (&supervisor.model.election, &supervisor.dir_flag);
-        tracing::info!(
-            "try from another terminal: tenure leader {election} --all{dir_flag}, tenure dev{dir_flag} kill leader"
-        );
+        tracing::info!("to show the leader, run: tenure leader {election} --all{dir_flag}");
+        tracing::info!("to trigger a failover, run: tenure dev{dir_flag} kill leader");
     }
     let mut tick = interval(TICK_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -35,6 +35,6 @@ impl RequestLog {
         self.is_upstream_down |= has_failed;
         let message = if has_failed { "upstream is unavailable" } else { "rejected request" };
         let (election, code) = (election.map(ElectionName::as_str), rejection.code());
-        tracing::warn!(election, code, reason = rejection.detail(), "{message}");
+        tracing::warn!(election, error = code, reason = rejection.detail(), "{message}");
     }
 }

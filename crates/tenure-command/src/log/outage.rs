@@ -2,7 +2,7 @@
 
 use std::{
     convert::Infallible,
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::atomic::{AtomicU8, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -13,23 +13,26 @@ use tokio::time::{sleep, timeout};
 /// A shorter outage may be an election of the quorum.
 const MIN_DURATION: Duration = Duration::from_secs(1);
 
-static IS_DOWN: AtomicBool = AtomicBool::new(false);
+/// 0 while the store is available, 1 during an outage, and 2 once its reason was logged.
+static STATE: AtomicU8 = AtomicU8::new(0);
 
-/// Records an outage that the caller logs itself. Returns whether it is new.
-pub fn record() -> bool {
-    !IS_DOWN.swap(true, Relaxed)
+/// Records an outage that the caller logs itself. Returns whether it, or its reason, is new.
+pub fn record(has_reason: bool) -> bool {
+    let state = 1 + u8::from(has_reason);
+    STATE.fetch_max(state, Relaxed) < state
 }
 
 /// Call when the store has failed to respond.
 pub fn begin(reason: Option<&str>) {
-    if record() {
+    if record(reason.is_some()) {
         tracing::warn!(reason, "store is unavailable, retrying");
     }
 }
 
-/// Call when the store has responded. The line is a warning, so that no filter shows only the start.
+/// Call when the store has responded. A queue position or a cached view is no response: it also
+/// changes when a lease expires locally. The line is a warning, so that no filter shows only the start.
 pub fn end() {
-    if IS_DOWN.swap(false, Relaxed) {
+    if STATE.swap(0, Relaxed) > 0 {
         tracing::warn!("store is available again");
     }
 }
@@ -41,7 +44,7 @@ where
 {
     let mut has_failed = false;
     loop {
-        sleep(if has_failed || IS_DOWN.load(Relaxed) { MIN_DURATION } else { interval }).await;
+        sleep(if has_failed || STATE.load(Relaxed) > 0 { MIN_DURATION } else { interval }).await;
         let result = check().await;
         match &result {
             Ok(()) => end(),

@@ -78,7 +78,7 @@ impl StoreProfile {
         url_forms: "postgres://user@host/database",
         probes_as_candidate: true,
         grace_period_note: Some(
-            "elections wait for a grace period (the longest TTL) after a PostgreSQL failover",
+            "PostgreSQL grace period: no leader is elected for the longest TTL after a failover",
         ),
         ..Self::OTHER
     };
@@ -95,7 +95,7 @@ impl StoreProfile {
         url_forms: "redis://host:port, redis+sentinel://host:port,host:port/name",
         max_ttl: Some(Duration::from_secs(10)),
         grace_period_note: Some(
-            "elections wait for a grace period (longest=, default 10s) after a Redis restart, flush, \
+            "Redis grace period: no leader is elected for 10s (or longest=) after a restart, flush, \
              failover, backup or first use",
         ),
         ..Self::OTHER

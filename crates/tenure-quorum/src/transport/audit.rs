@@ -33,7 +33,12 @@ static RECENT_LINES: Mutex<VecDeque<(Instant, LineKey)>> = Mutex::new(VecDeque::
 /// Remembers a line. Returns `false` if it repeats a recent one.
 fn is_new_line(key: LineKey) -> bool {
     let mut lines = RECENT_LINES.lock().unwrap_or_else(PoisonError::into_inner);
-    if lines.iter().any(|(at, known)| *known == key && at.elapsed() < RETRY_WINDOW) {
+    // The connection of an earlier try may close after a retry has got the outcome.
+    let is_covered_by = |known: &LineKey| {
+        (known.0, &known.1, &known.2) == (key.0, &key.1, &key.2)
+            && [known.3, "unknown"].contains(&key.3)
+    };
+    if lines.iter().any(|(at, known)| is_covered_by(known) && at.elapsed() < RETRY_WINDOW) {
         return false;
     }
     if lines.len() >= MAX_PENDING {
@@ -194,4 +199,21 @@ fn describe(request: &ClientRequest) -> Option<(&'static str, String)> {
         }
         _ => return None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_core::Incarnation;
+
+    use super::*;
+
+    /// Regression: behind a slow disk, a write was logged as accepted, and then as unknown.
+    #[test]
+    fn unknown_outcome_is_not_logged_after_a_known_one() {
+        let id = RequestId { process: Incarnation::from_random(1), number: 1 };
+        let is_new =
+            |subject: &str, outcome| is_new_line((id, "set".into(), subject.into(), outcome));
+        assert!(is_new("a", "unknown") && is_new("a", "accepted"));
+        assert!(is_new("b", "accepted") && !is_new("b", "unknown"));
+    }
 }

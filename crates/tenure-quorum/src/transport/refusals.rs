@@ -184,7 +184,7 @@ impl RefusalCounters {
         if last.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
             *last = Some(Instant::now());
             let reason = reason.name();
-            tracing::warn!(reason, total, from = peer, "closed a connection: {detail}");
+            tracing::warn!(reason, total, from = peer, "closed connection: {detail}");
         }
     }
 }

@@ -59,7 +59,7 @@ impl Reader {
             let (store, reason) = (store.describe(), &failure.reason);
             notice(global.output(), Err(format!("cannot connect to {store}, retrying: {reason}")));
             if !global.json {
-                outage::record();
+                outage::record(true);
             }
         }
         // A read is up to three requests.

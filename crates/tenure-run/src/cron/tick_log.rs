@@ -95,7 +95,9 @@ fn describe(name: &ElectionName, cause: &Cause) -> (&'static str, String) {
         Cause::Late => {
             ("late", "start deadline missed: too many jobs are due, or the store is slow".into())
         }
-        Cause::Held => ("held", "an earlier run or another process held the lease".into()),
+        Cause::Held => {
+            ("held", "previous run is still in progress, or another process holds the lease".into())
+        }
         Cause::Paused => ("paused", format!("the election is paused; run tenure resume {name}")),
         Cause::Unavailable(why) => ("unavailable", format!("the store is unavailable: {why}")),
         Cause::StartFailed => ("start_failed", "the command could not be started".into()),

@@ -11,7 +11,7 @@ use crate::machine::{End, StopCause};
 
 impl Event {
     pub(super) fn log(&self, log: &EventLog) {
-        if matches!(self, Self::Standby { .. } | Self::Elected { .. }) {
+        if matches!(self, Self::Elected { .. }) {
             outage::end();
         }
         let EventLog { election, tick, attempt, .. } = log;
@@ -28,7 +28,7 @@ impl Event {
             }
             Self::ChildExited { code: Some(0), .. } => info!(code = 0, "job finished"),
             Self::SlotMismatch { previous, .. } => {
-                warn!(target: NOTICE, previous, "schedule differs from the previous run; unless you edited it, give all replicas the same file and CRON_TZ")
+                warn!(target: NOTICE, previous, "schedule differs from the previous run; unless you edited it, give all replicas the same file and CRON_TZ");
             }
             Self::SlotTaken { slot, rerun, .. } if slot.is_empty() => {
                 info!(rerun, "skipping catch-up run: the job is new");
@@ -89,7 +89,7 @@ impl Event {
         }
     }
 
-    /// The events of a job's slot, the command, the hooks and the checks.
+    /// The events of a job's slot and the command.
     fn log_work(&self) {
         match self {
             Self::ChildStarted { child, .. } => debug!(pid = child, "command started"),
@@ -127,6 +127,25 @@ impl Event {
                 let condition = if *needs_check { " if --eligible-check passes" } else { "" };
                 warn!(code, ?delay, restarts, "command exited, restarting{condition}");
             }
+            _ => self.log_problem(),
+        }
+    }
+
+    /// The events that `tenure cron` logs too.
+    fn log_problem(&self) {
+        match self {
+            Self::Unanswered { store, reason } if outage::record(reason.is_some()) => {
+                let reason =
+                    reason.as_ref().map(|text| text.replace("the store is unavailable: ", ""));
+                warn!(store, reason, "store is unavailable, retrying");
+            }
+            Self::Refused { reason } => {
+                warn!(target: NOTICE, reason, "cannot join the election yet");
+            }
+            Self::AtRisk { remaining_ms, .. } => {
+                error!(expires_in = ?Duration::from_millis(*remaining_ms), "failed to renew the lease, stopping command");
+            }
+            Self::Lost { token, reason } => error!(token = token.get(), reason, "lost leadership"),
             Self::ChildKilled { cause, .. } => {
                 let reason = match cause {
                     Some(StopCause::FrontGone) => "the main tenure process died",
@@ -143,26 +162,6 @@ impl Event {
                 warn!(hook, code, signal, "hook failed");
             }
             Self::CheckFailed { failures, error } => warn!(failures, "health check {error}"),
-            _ => self.log_problem(),
-        }
-    }
-
-    /// The events that `tenure cron` logs too.
-    fn log_problem(&self) {
-        match self {
-            Self::Unanswered { store, reason } => {
-                let reason =
-                    reason.as_ref().map(|text| text.replace("the store is unavailable: ", ""));
-                outage::record();
-                warn!(store, reason, "store is unavailable, retrying");
-            }
-            Self::Refused { reason } => {
-                warn!(target: NOTICE, reason, "cannot join the election yet")
-            }
-            Self::AtRisk { remaining_ms, .. } => {
-                error!(expires_in = ?Duration::from_millis(*remaining_ms), "failed to renew the lease, stopping command");
-            }
-            Self::Lost { token, reason } => error!(token = token.get(), reason, "lost leadership"),
             Self::SafetyAlarm { .. } => {
                 error!("SAFETY ALARM: the lease expired, and the command may still be running");
             }
@@ -172,23 +171,23 @@ impl Event {
             }
             Self::RunNotRecorded { reason } => error!(reason, "could not record this run"),
             Self::LeftBehind { processes, is_job: true, .. } => {
-                warn!(target: NOTICE, processes = processes.join(", "), "command exited, stopping its leftover processes; --wait-children lets them finish")
+                warn!(target: NOTICE, processes = processes.join(", "), "command exited, stopping its leftover processes; --wait-children lets them finish");
             }
             Self::KillRefused { processes, .. } => error!(
                 processes = processes.join(", "),
                 "not permitted to signal another user's process, keeping the lease until it exits; put sudo before tenure run"
             ),
             Self::SteppingAside { reason, code, pause_ms, .. } => {
-                let cause = match *reason {
-                    "crash_loop" => "command is in a crash loop",
-                    "exited" => "job failed",
-                    "check_failed" => "health check failed",
-                    "promote_failed" => "--on-promote failed",
-                    "time_limit" => "job exceeded --time-limit",
-                    _ => "job lost its lease",
+                let message = match *reason {
+                    "crash_loop" => "command is in a crash loop, stepping down",
+                    "check_failed" => "health check failed, stepping down",
+                    "promote_failed" => "--on-promote failed, stepping down",
+                    "exited" => "job failed, will retry",
+                    "time_limit" => "job exceeded --time-limit, will retry",
+                    _ => "job lost its lease, will retry",
                 };
                 let code = code.filter(|_| matches!(*reason, "crash_loop" | "exited"));
-                error!(code, backoff = ?Duration::from_millis(*pause_ms), "{cause}, stepping down");
+                error!(code, backoff = ?Duration::from_millis(*pause_ms), "{message}");
             }
             _ => self.log_slot_problem(),
         }
@@ -203,22 +202,22 @@ impl Event {
                 );
             }
             Self::SlotTaken { description, is_constant: true, .. } => {
-                warn!(target: NOTICE, "skipping run: {description}; this name never changes, so give --once-per a duration such as 1d, or a name that increases")
+                warn!(target: NOTICE, "skipping run: {description}; this name never changes, so give --once-per a duration such as 1d, or a name that increases");
             }
             Self::SlotUndone { description, rerun, .. } => {
                 warn!(target: NOTICE, rerun, "skipping run: {description}, and did not succeed");
             }
             Self::SlotAdvanced { slot, failed, rerun } => {
-                warn!(target: NOTICE, slot, failed, rerun, "--again claimed a new slot in place of its scheduled run; the failed slot stays failed")
+                warn!(target: NOTICE, slot, failed, rerun, "--again claimed a new slot in place of its scheduled run; the failed slot stays failed");
             }
             Self::SlotMismatch { slot, previous } => {
-                warn!(target: NOTICE, slot, previous, "previous run had another period or time zone, so the job can run twice; give all hosts one zone, as in 1d@UTC")
+                warn!(target: NOTICE, slot, previous, "previous run had another period or time zone, so the job can run twice; give all hosts one zone, as in 1d@UTC");
             }
             Self::Rerun { slot, warning: Some(warning), .. } => {
                 warn!(target: NOTICE, slot, "running slot although {warning}");
             }
             Self::AttemptDelayed { pause_ms, will_wait: false } => {
-                warn!(target: NOTICE, due_in = ?Duration::from_millis(*pause_ms), "skipping run: the next attempt is not due yet")
+                warn!(target: NOTICE, due_in = ?Duration::from_millis(*pause_ms), "skipping run: the next attempt is not due yet");
             }
             Self::SlotPassed { slot, later, rerun, unblock, reason, .. } => {
                 let (reason, next) = match reason {

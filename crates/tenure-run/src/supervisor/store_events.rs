@@ -194,8 +194,10 @@ impl Supervisor {
     }
 
     fn on_observation(&mut self, observation: &Sighting) {
+        let knew_leader = self.candidacy.knows_leader;
         self.event_log.emit_all(self.candidacy.on_observation(observation));
-        if self.candidacy.knows_leader {
+        let token = observation.view.leader().map(|leader| leader.token);
+        if (self.candidacy.knows_leader && !knew_leader) || token > self.candidacy.last_leader {
             outage::end();
         }
         self.update_other_leader();
@@ -207,9 +209,9 @@ impl Supervisor {
             (observed_leader.unzip(), previous_leader.unzip());
         if observation.view != View::Unknown && previous_token != leader_token {
             // After an outage, the old leader is no news.
-            let is_awaited = std::mem::replace(&mut self.candidacy.last_leader, leader_token)
-                != leader_token
+            let is_awaited = leader_token != self.candidacy.last_leader
                 && self.candidacy.is_waiting_for_other_leader(&self.settings);
+            self.candidacy.last_leader = leader_token.or(self.candidacy.last_leader);
             self.event_log.emit(&Event::Changed {
                 leader: leader.clone(),
                 leader_token,

@@ -62,7 +62,7 @@ fn job_lasts_until_its_background_processes_have_ended() {
     {
         let site = Site::new(None, "", &format!("@every 2s {command}"));
         let replica = site.start_with("a", flags);
-        wait_for_log(&replica, "an earlier run");
+        wait_for_log(&replica, "previous run is still");
         assert_safe!(site.lines("ticks").len() <= 1, "runs overlap");
         site.write("gate", "");
         site.wait_for_lines("done", 2);

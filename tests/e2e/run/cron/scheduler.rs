@@ -14,7 +14,7 @@ fn replicas_keep_processes_only_for_the_jobs_that_they_run() {
     site.write("crontab", &(0..JOBS).map(entry).collect::<String>());
     let replicas = ["a", "b", "c"].map(|name| site.start(name));
     site.wait_for_lines("ran", JOBS);
-    wait_for_log(&replicas[0], "reason=\"an earlier run");
+    wait_for_log(&replicas[0], "reason=\"previous run is still");
     let starts = || replicas.iter().map(|replica| children(replica.pid()).len()).sum::<usize>();
     poll_until("the losers exit", || (starts() == JOBS).then_some(()));
     assert_safe!(site.lines("ran").len() == JOBS, "runs overlap");

@@ -123,7 +123,7 @@ fn normalize_field(index: usize, field: &str) -> Result<String, String> {
         return Ok(text);
     }
     Err(format!(
-        "{field:?} is not a valid {name}: use {values}, as in *, 1,3, 1-5, */2 or 1-5/2. A range must rise"
+        "{field:?} is not a valid {name}: expected {values}, a list, an ascending range or a step"
     ))
 }
 

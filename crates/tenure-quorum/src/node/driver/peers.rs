@@ -338,7 +338,7 @@ impl Driver {
                 // Logged when the node stops, or waits to rejoin.
                 _ if fatal_reason.is_some() => {}
                 _ => {
-                    tracing::warn!(by = name_of(&self.replica, peer), why = %reason, "a peer rejected this node")
+                    tracing::warn!(by = name_of(&self.replica, peer), why = %reason, "a peer rejected this node");
                 }
             }
             self.peers.last_rejections.insert(peer, reason.clone());
