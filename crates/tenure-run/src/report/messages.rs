@@ -208,7 +208,7 @@ impl Event {
                 warn!(target: NOTICE, rerun, "skipping run: {description}, and did not succeed");
             }
             Self::SlotAdvanced { slot, failed, rerun } => {
-                warn!(target: NOTICE, slot, failed, rerun, "--again claimed a new slot in place of its scheduled run; the failed slot stays failed");
+                warn!(target: NOTICE, slot, failed, rerun, "--again claimed a new slot, so its scheduled run will be skipped; the failed slot stays failed");
             }
             Self::SlotMismatch { slot, previous } => {
                 warn!(target: NOTICE, slot, previous, "previous run had another period or time zone, so the job can run twice; give all hosts one zone, as in 1d@UTC");

@@ -221,7 +221,7 @@ let lastEnd = '';
 /** Messages for leader changes. Quorum problems go in the banner. @type {Record<string, (event: Election) => string>} */
 const EVENT_MESSAGES = {
   elected: (event) => `${event.leader?.id} became the leader of ${event.election}${event.gap_ms != null && lastEnd === `${event.at} ${event.election}` ? `: ${event.previous?.id} ${event.reason}, and the failover took ${event.gap_ms ? formatDuration(event.gap_ms) : '< 1 ms'}` : ''}`,
-  ended: (event) => `${event.previous?.id} no longer leads ${event.election}: ${event.reason}`,
+  ended: (event) => `${event.previous?.id} is no longer the leader of ${event.election}: ${event.reason}`,
 };
 
 /** Resets the state before a full snapshot, which may come from another process or cluster. */

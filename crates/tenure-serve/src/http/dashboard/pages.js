@@ -193,8 +193,8 @@ export function electionsPage({ loadDetail, loadRuns, draw }) {
   const problemsCheckbox = el('input', { type: 'checkbox', checked: model.onlyProblems, onchange: (/** @type {any} */ event) => { model.onlyProblems = event.target.checked; draw(); } });
   /** @type {[string, string][]} */
   const headers = [['Election', 'name'], ['Leader', 'name'], ['Work', 'work'], ['Token', 'short'], ['For', 'short'], ['Lease', 'short'], ['Waiting', 'short'], [window.name, 'wide'], ['Longest gap', 'short']];
-  const more = found.length > shown.length && el('p', {}, el('button', { onclick: () => { model.rows += 200; draw(); } }, `Show more: ${found.length - shown.length} are left`));
-  const emptyMessage = all.length ? 'No election matches.' : !model.isEmpty ? 'Loading …' : ['No elections yet. This starts one: ', el('code', {}, commandLine('tenure campaign NAME'))];
+  const more = found.length > shown.length && el('p', {}, el('button', { onclick: () => { model.rows += 200; draw(); } }, `Show more: ${found.length - shown.length} remaining`));
+  const emptyMessage = all.length ? 'No election matches.' : !model.isEmpty ? 'Loading …' : ['No elections yet. Start one with: ', el('code', {}, commandLine('tenure campaign NAME'))];
   return [el('h1', {}, 'Elections'), summary(all),
     el('div', { class: 'tools' }, search, el('label', {}, problemsCheckbox, ' unhealthy only'),
       el('span', { class: 'quiet' }, (model.filter || model.onlyProblems) && `${found.length} of ${all.length}`)),
@@ -259,7 +259,7 @@ export function nodesPage() {
   return [el('h1', {}, 'Nodes'),
     el('dl', {}, quorumStats(cluster), stat('Quorum leader', cluster.quorum_leader ?? el('span', { class: 'bad' }, 'none')), stat('Term', String(cluster.term)),
       stat('Last contact with quorum', cluster.contact_age_ms == null ? 'never' : `${formatDuration(Math.ceil(cluster.contact_age_ms / 100) * 100)} ago`)),
-    table([['Node', 'name'], ['Role', 'short'], ['Heard', 'short'], ['Address', 'name'], ['Zone', 'short']], rows),
+    table([['Node', 'name'], ['Role', 'short'], ['Status', 'short'], ['Address', 'name'], ['Zone', 'short']], rows),
     connectivityMatrix(cluster.members.filter((node) => node.role === 'voter'))];
 }
 

@@ -256,6 +256,6 @@ export function connectivityMatrix(voters) {
   };
   const rows = voters.map((row) => ({ cells: [row.node, ...voters.map((column) => cell(row, column))] }));
   /** @type {[string, string][]} */
-  const headers = [['hears', 'name'], ...voters.map((voter) => /** @type {[string, string]} */ ([voter.node, 'mark']))];
+  const headers = [['From', 'name'], ...voters.map((voter) => /** @type {[string, string]} */ ([voter.node, 'mark']))];
   return [el('h2', {}, 'Peer connectivity'), table(headers, rows, 'matrix'), el('p', { class: 'quiet' }, '● reachable   ✕ unreachable   ? no recent report')];
 }

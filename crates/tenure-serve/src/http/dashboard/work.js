@@ -94,7 +94,7 @@ export function jobsPage(loadRuns) {
   const title = el('h1', {}, 'Jobs');
   const jobs = [...model.jobs.values()];
   if (model.jobsError) return [title, el('p', { class: 'quiet' }, model.jobsError)];
-  if (!jobs.length) return [title, el('p', { class: 'quiet' }, 'No runs are recorded. Once all nodes and hosts have 0.1.3 or later, this records one: ', el('code', {}, `${commandLine('tenure run NAME --once-per 1d')} -- COMMAND`))];
+  if (!jobs.length) return [title, el('p', { class: 'quiet' }, 'No runs are recorded. Once all nodes and hosts have 0.1.3 or later, record one with: ', el('code', {}, `${commandLine('tenure run NAME --once-per 1d')} -- COMMAND`))];
   jobs.slice(0, MAX_CHARTS).forEach((job) => loadRuns(job.election));
   const count = (/** @type {Job['state']} */ state) => jobs.filter((job) => job.state === state).length;
   // Problems are listed first, so a truncated list that reaches a success has all of them.
