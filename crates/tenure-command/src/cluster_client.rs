@@ -404,7 +404,7 @@ pub fn no_election_failure(election: &ElectionName) -> Failure {
     Failure::new(
         Exit::NotFound,
         format!("election {election} not found"),
-        "it never had a candidate, or the cluster has forgotten it",
+        "it never had a candidate, or was removed",
         "list the elections with: tenure ls",
     )
 }

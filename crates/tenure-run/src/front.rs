@@ -353,10 +353,15 @@ impl Front {
             match process_tree::try_wait() {
                 WaitResult::Exited(pid, end) if pid == self.helpers.supervisor => return Some(end),
                 // The backstop's PID may now be reused.
-                WaitResult::Exited(pid, _)
+                WaitResult::Exited(pid, end)
                     if self.helpers.backstop.as_ref().is_some_and(|child| child.pid() == pid) =>
                 {
                     self.helpers.backstop = None;
+                    if end == End::Signal(9) && self.stop_signal.is_none() {
+                        tracing::warn!(
+                            "backstop process was killed; restart tenure to restore that safeguard"
+                        );
+                    }
                 }
                 WaitResult::Exited(pid, end)
                     if self.helpers.sigint.as_ref().is_some_and(|child| child.pid() == pid) =>

@@ -89,6 +89,7 @@ fn every_command_logs_an_outage_and_its_end_in_json() {
     }
     fs::write(dir.path().join("crontab"), "# tenure: tick\n@every 3s true\n").unwrap();
     fs::write(dir.path().join("idle"), "# tenure: idle\n0 0 29 2 * true\n").unwrap();
+    fs::write(dir.path().join("long"), "# tenure: long\n@every 3s sleep 600\n").unwrap();
     let client = |args: &str, message| {
         let client = start(&format!("--url tenure://{a} {args}"));
         client.expect(message, &json!({ "level": "INFO" }));
@@ -109,6 +110,8 @@ fn every_command_logs_an_outage_and_its_end_in_json() {
         ),
     ];
 
+    let busy = client("cron long", "job started");
+
     rome.signal(Signal::STOP);
     oslo.expect("peer is unreachable", &json!({ "level": "WARN", "node": "oslo", "peer": "rome" }));
     drop(bern);
@@ -118,6 +121,7 @@ fn every_command_logs_an_outage_and_its_end_in_json() {
         client.expect("store is unavailable", &json!({ "level": "WARN" }));
     }
 
+    busy.expect("lease renewal is overdue", &json!({ "election": "long" }));
     let late = start(&format!("--url tenure://{a} run shards --partitions 2 -- sleep 600"));
     late.expect("store is unavailable", &json!({}));
 
@@ -231,6 +235,16 @@ fn failures_are_logged_with_their_cause() {
         killed.signal(Signal::KILL);
         killed.expect("the main tenure process died", &json!({}));
     }
+
+    let guarded = start("run i -v -- sleep 600");
+    guarded.expect("command started", &json!({}));
+    let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", guarded.child.id()));
+    let is_backstop = |pid: &&str| {
+        fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap().contains("__guard")
+    };
+    let backstop = children.as_ref().unwrap().split_whitespace().find(is_backstop).unwrap();
+    kill_process(Pid::from_raw(backstop.parse().unwrap()).unwrap(), Signal::KILL).unwrap();
+    guarded.expect("backstop process was killed", &json!({}));
 
     start("run e -- false").expect("command failed", &json!({ "level": "WARN", "code": 1 }));
     start("run f -q --on-exit restart --max-restarts 1 -- false").expect("--max-restarts", &error);

@@ -112,7 +112,7 @@ fn check_top_and_doctor_report_cluster_health() {
     assert!(healthy.out.contains(&format!(" | '{DEMO} leaders'=1 ")), "{healthy:?}");
     assert!(check(&format!("{DEMO} --standbys 5")).expect(1).out.starts_with("WARNING: "));
     assert!(check(&format!("{DEMO} nobody")).expect(2).out.starts_with("CRITICAL: nobody: "));
-    assert!(check("").expect(0).out.contains("3 of 3 voters are reachable, 1 more may fail"));
+    assert!(check("").expect(0).out.contains("3 of 3 voters are reachable, failure tolerance 1"));
     assert!(check("--no-such-flag").expect(3).out.starts_with("UNKNOWN: "));
     // A threshold this high could never trigger a warning.
     assert!(check(&format!("{DEMO} --changes 32")).expect(3).out.starts_with("UNKNOWN: "));

@@ -147,7 +147,7 @@ fn hung_disk_is_named_although_the_log_is_idle() {
     }
     assert!(cluster.tenure_at("n1", "cluster status --wait 1s").run().err.contains(fault));
     drop(disk);
-    wait_for_check(|| cluster.tenure("check"), 0, "1 more may fail");
+    wait_for_check(|| cluster.tenure("check"), 0, "failure tolerance 1");
 }
 
 #[test]

@@ -50,7 +50,7 @@ const EXITS: [(&str, &str); 4] = [
         ("tenure check billing", "OK: billing is led by b, token 42, for 3m 12s"),
         ("tenure check billing mailer --standbys 1", "warn if there is no standby"),
         ("tenure check billing --changes 3 --within 15m", "warn when leaders change too often"),
-        ("tenure check", "OK: 5 of 5 voters are reachable, 2 more may fail"),
+        ("tenure check", "OK: 5 of 5 voters are reachable, failure tolerance 2"),
     ],
     &EXITS,
 ))]
@@ -445,7 +445,7 @@ fn evaluate_quorum(view: &ClusterView) -> CheckResult {
             format!("the certificate of client {client} expires soon; {voter_counts}"),
         )
     } else {
-        (CheckState::Ok, format!("{voter_counts}, {spare_voters} more may fail"))
+        (CheckState::Ok, format!("{voter_counts}, failure tolerance {spare_voters}"))
     };
     CheckResult { state, text, perf_data }
 }

@@ -71,7 +71,10 @@ async fn execute(
     let detail = client.summary(election).await.map_err(|failure| match failure.exit {
         // The user may have meant to pause a node of `tenure dev`.
         Exit::NotFound => Failure {
-            advice: format!("{}; for a node, tenure dev pause or resume", failure.advice),
+            advice: format!(
+                "{}; to pause a node of a local cluster, use tenure dev pause",
+                failure.advice
+            ),
             ..failure
         },
         _ => failure,

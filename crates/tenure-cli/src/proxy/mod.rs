@@ -157,7 +157,7 @@ fn print_ready(
     for (election, token) in newest_tokens {
         match token {
             0 => {
-                tracing::warn!(election, state = %dir.display(), "no stored token, accepting any; if one was stored, check --state");
+                tracing::warn!(election, state = %dir.display(), "no stored token found in --state, accepting any token");
             }
             _ => tracing::info!(election, token, "loaded the highest token"),
         }

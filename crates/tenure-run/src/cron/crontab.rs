@@ -105,7 +105,7 @@ impl<'a> Source<'a> {
         })?;
         let crontab = parser::parse(bytes, self).map_err(|errors| {
             let advice = format!("correct it, and check it with: tenure cron {name} --dry-run");
-            Failure::usage(format!("{name} is not a valid crontab"), errors.join("\n"), advice)
+            Failure::usage(format!("invalid crontab: {name}"), errors.join("\n"), advice)
         })?;
         if self.app.is_none() && crontab.has_derived_names {
             return Err(Failure::usage(

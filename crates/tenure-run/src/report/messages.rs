@@ -71,9 +71,6 @@ impl Event {
             Self::AddressTaken { addresses, .. } => {
                 info!(addresses = addresses.join(","), "added addresses to this host");
             }
-            Self::RenewFailed { remaining_ms, .. } => {
-                warn!(expires_in = ?Duration::from_millis(*remaining_ms), "lease renewal is overdue");
-            }
             Self::ClockJump { suspended_ms, wall_ms } => {
                 warn!(suspended_ms, wall_ms, "host was suspended, or its clock was stepped");
             }
@@ -142,6 +139,9 @@ impl Event {
             Self::Refused { reason } => {
                 warn!(target: NOTICE, reason, "cannot join the election yet");
             }
+            Self::RenewFailed { remaining_ms, .. } => {
+                warn!(expires_in = ?Duration::from_millis(*remaining_ms), "lease renewal is overdue");
+            }
             Self::AtRisk { remaining_ms, .. } => {
                 error!(expires_in = ?Duration::from_millis(*remaining_ms), "failed to renew the lease, stopping command");
             }
@@ -205,7 +205,7 @@ impl Event {
                 warn!(target: NOTICE, "skipping run: {description}; this name never changes, so give --once-per a duration such as 1d, or a name that increases");
             }
             Self::SlotUndone { description, rerun, .. } => {
-                warn!(target: NOTICE, rerun, "skipping run: {description}, and did not succeed");
+                warn!(target: NOTICE, rerun, detail = description, "skipping run: an earlier run did not succeed");
             }
             Self::SlotAdvanced { slot, failed, rerun } => {
                 warn!(target: NOTICE, slot, failed, rerun, "--again claimed a new slot, so its scheduled run will be skipped; the failed slot stays failed");

@@ -157,7 +157,10 @@ impl Campaigner {
                     if is_transient(&error)
                         || self.may_be_previous_session(&error, &mut duplicate_seen_at) =>
                 {
-                    let reason = store::refusal_reason(&error);
+                    let mut reason = store::refusal_reason(&error);
+                    if is_duplicate_id(&error) {
+                        reason += "; if that process has died, its lease must expire first";
+                    }
                     if last_reason.as_ref() != Some(&reason) && !matches!(error, Error::Left) {
                         self.events
                             .send(StoreEvent::Refused(reason.clone(), is_duplicate_id(&error)));

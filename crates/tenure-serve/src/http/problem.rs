@@ -69,7 +69,7 @@ impl Problem {
             StatusCode::NOT_FOUND,
             "no_election",
             format!("election {election} not found"),
-            "it never had a candidate, or the cluster has forgotten it",
+            "it never had a candidate, or was removed",
             "GET /v1/elections lists all elections",
         )
     }
