@@ -296,6 +296,6 @@ mod tests {
         unused.extend([vacant("old", 3, 0), vacant("billing", 40, 0)]);
         let note = unused_note(unused);
         assert!(note.starts_with("idle elections are hidden: billing, old, o/seat/8, "), "{note}");
-        assert!(note.contains("o/seat/3 and 3 more (tenure ls --all"), "{note}");
+        assert!(note.contains("o/seat/3 and 3 more (use --all"), "{note}");
     }
 }

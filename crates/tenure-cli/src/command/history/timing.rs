@@ -117,10 +117,10 @@ fn collect_changes(reports: &[(NodeName, ElectionDetail)]) -> Vec<LeaderChange<'
 /// The steps of a change: JSON key, column heading and elapsed time.
 fn steps(timing: &FailoverTiming) -> [(&'static str, &'static str, Option<Duration>); 4] {
     [
-        ("noticed_ms", "detected the exit", timing.noticed),
+        ("noticed_ms", "saw the death", timing.noticed),
         ("quorum_led_ms", "new quorum leader", timing.quorum_led),
         ("granted_ms", "granted", Some(timing.granted)),
-        ("told_ms", "notified the new leader", timing.told),
+        ("told_ms", "told the new leader", timing.told),
     ]
 }
 
@@ -258,7 +258,7 @@ mod tests {
         let changes = collect_changes(&reports);
         insta::assert_snapshot!(format_change(&changes[0], Styler::default()), @r"
         b replaced a (died) with token 9: 4.0 ms without a leader
-        node  detected the exit  new quorum leader  granted  notified the new leader
+        node  saw the death  new quorum leader  granted  told the new leader
         n1    +200 µs        -                  +5.1 ms  +5.2 ms
         n2    -              -                  +5.1 ms  -
         n3    -              -                  -        -
@@ -277,7 +277,7 @@ mod tests {
         let reports = [report];
         insta::assert_snapshot!(format_change(&collect_changes(&reports)[0], Styler::default()), @r"
         b replaced a (died) with token 9: no failover, idle for 3.0 ms; times count from when b was ready
-        node  detected the exit  new quorum leader  granted  notified the new leader
+        node  saw the death  new quorum leader  granted  told the new leader
         n1    -              -                  +1.1 ms  -
         ");
     }

@@ -26,7 +26,7 @@ pub(super) struct FailoverTraces {
     deaths: VecDeque<(Incarnation, WallTime)>,
     /// When this node last learned of a new quorum leader.
     quorum_leader_seen_at: Option<WallTime>,
-    /// When this node detected the exit of the process whose session was closed last.
+    /// When this node saw the death of the process whose session was closed last.
     death_noticed_at: Option<WallTime>,
 }
 
