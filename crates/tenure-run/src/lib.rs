@@ -198,9 +198,6 @@ fn run_with_options(
     {
         tracing::warn!("{warning}");
     }
-    if !is_supervisor && own_partition.is_none() && settings.options.restart.forever {
-        tracing::info!(version = log::VERSION, store = settings.store.describe(), "starting");
-    }
     let partition_count = settings.options.candidate.partitions.filter(|_| own_partition.is_none());
     let result = if let Some(partitions) = partition_count {
         partitions::run(settings, partitions, output)

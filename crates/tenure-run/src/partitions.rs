@@ -125,6 +125,7 @@ struct Coordinator {
 /// Runs this instance's share until a stop signal arrives. Returns the exit code.
 pub(super) fn run(settings: Settings, partitions: u32, output: Output) -> CliResult<u8> {
     queue::enable();
+    settings.log_service_start();
     tenure_command::runtime::block_on(run_coordinator(settings, partitions, output))
 }
 

@@ -263,6 +263,14 @@ impl Settings {
         self.options.restart.restarts() || self.options.job.attempts > 1
     }
 
+    /// Call once lines are queued, so that a stalled reader cannot delay the start.
+    pub(crate) fn log_service_start(&self) {
+        if self.options.restart.forever && self.partition.is_none() {
+            let (version, store) = (tenure_command::log::VERSION, self.store.describe());
+            tracing::info!(version, store, "starting");
+        }
+    }
+
     /// The minimum TTL, if `--ttl` was given.
     pub(crate) fn explicit_ttl(&self) -> Option<Ttl> {
         self.options.timing.ttl.map(TtlRange::shortest)

@@ -108,6 +108,7 @@ impl Supervisor {
         let signals = SignalReader::install()
             .map_err(|error| Failure::out_of_resources("cannot handle signals", error))?;
         queue::enable();
+        settings.log_service_start();
         set_child_subreaper(Some(getpid()))
             .map_err(|error| Failure::out_of_resources("cannot adopt orphans", error))?;
         let _ = rustix::thread::set_name(c"tenure-superv");

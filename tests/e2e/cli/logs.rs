@@ -314,6 +314,28 @@ fn user_text_cannot_forge_a_line() {
     assert!(log.lines().count() == 1 && log.contains(" (why: ") && !log.contains('\x1b'), "{log}");
 }
 
+/// Both ends of a log whose buffer is full.
+fn stalled_log() -> (UnixStream, OwnedFd) {
+    let (log, mut full) = UnixStream::pair().unwrap();
+    log.set_read_timeout(Some(TIMEOUT)).unwrap();
+    full.set_nonblocking(true).unwrap();
+    while full.write(b"\n").is_ok() {}
+    full.set_nonblocking(false).unwrap();
+    (log, full.into())
+}
+
+#[test]
+fn service_starts_behind_a_stalled_reader() {
+    for flags in ["--forever", "--forever --partitions 1"] {
+        let dir = tempfile::tempdir().unwrap();
+        let (_log, full) = stalled_log();
+        let mut command = command(dir.path(), &format!("run a {flags} -c"));
+        let child = command.arg("touch started; exec sleep 600").stderr(full).spawn().unwrap();
+        let service = Logger { child, path: dir.path().join("started") };
+        poll_until("the command", || service.path.exists().then_some(()));
+    }
+}
+
 /// Regression: the process of each tick abandoned its queue when it exited.
 #[test]
 fn cron_counts_the_lines_that_its_ticks_lose() {
@@ -321,12 +343,8 @@ fn cron_counts_the_lines_that_its_ticks_lose() {
     let path = dir.path().join("runs");
     let entry = format!("# tenure: tick\n@every 2s echo >>{}\n", path.display());
     fs::write(dir.path().join("crontab"), entry).unwrap();
-    let (log, mut full) = UnixStream::pair().unwrap();
-    log.set_read_timeout(Some(TIMEOUT)).unwrap();
-    full.set_nonblocking(true).unwrap();
-    while full.write(b"\n").is_ok() {}
-    full.set_nonblocking(false).unwrap();
-    let child = command(dir.path(), "cron crontab").stderr(OwnedFd::from(full)).spawn().unwrap();
+    let (log, full) = stalled_log();
+    let child = command(dir.path(), "cron crontab").stderr(full).spawn().unwrap();
     let cron = Logger { child, path };
     poll_until("three runs", || (fs::read(&cron.path).ok()?.len() >= 3).then_some(()));
     let lines = BufReader::new(log).lines().map(Result::unwrap).filter(|line| !line.is_empty());
