@@ -149,6 +149,16 @@ fn restart_with_binary(cluster: &mut Cluster, nodes: &[&str], program: &Path) {
     }
 }
 
+/// A cluster cannot tell, because it raises its version only some time after its start.
+fn supports_current_cluster_version(program: &Path) -> bool {
+    const FIRST_RELEASE: [u32; 3] = [0, 1, 5];
+    assert_eq!(u64::from(Versions::SUPPORTED.most), 6, "update FIRST_RELEASE");
+    let output = program_at(program).args(["version", "--json"]).output().unwrap();
+    let release = serde_json::from_slice::<Value>(&output.stdout).unwrap()["version"].clone();
+    let numbers = release.as_str().unwrap().split('.').map(|number| number.parse::<u32>().unwrap());
+    numbers.ge(FIRST_RELEASE)
+}
+
 /// The cluster version that a node reports.
 fn version_at(cluster: &Cluster, node: &str) -> Option<u64> {
     let status = cluster.tenure_at(node, "cluster status --json").run().out;
@@ -200,7 +210,6 @@ fn five_nodes_upgrade_and_roll_back_under_load() {
     wait_for_version(&cluster, &[String::from("n1")], || version_at(&cluster, "n5"));
     restart_with_binary(&mut cluster, &first_four, &old);
     instances.hand_over(&old, false);
-    let old_version = version_at(&cluster, "n5");
     restart_with_binary(&mut cluster, &["n5", "n4", "n3", "n2", "n1"], current);
     instances.hand_over(current, false);
     wait_for_version(&cluster, &cluster.names(), || Some(Versions::SUPPORTED.most.into()));
@@ -216,7 +225,7 @@ fn five_nodes_upgrade_and_roll_back_under_load() {
     instances.finish();
     drop((leader, standbys));
 
-    if old_version == Some(Versions::SUPPORTED.most.into()) {
+    if supports_current_cluster_version(&old) {
         restart_with_binary(&mut cluster, &["n1", "n2", "n3", "n4", "n5"], &old);
         cluster.raft_leader();
         return;
