@@ -51,8 +51,15 @@ pub async fn observe(
     election: &ElectionName,
     global: &GlobalArgs,
 ) -> CliResult<(Elector, Observer)> {
-    let elector = elector_builder(global).only_looks(true);
-    let elector = elector.connect(url.expose()).await.map_err(|error| to_failure(&error))?;
+    observe_with(elector_builder(global).only_looks(true), url, election).await
+}
+
+async fn observe_with(
+    builder: ElectorBuilder,
+    url: &StoreUrl,
+    election: &ElectionName,
+) -> CliResult<(Elector, Observer)> {
+    let elector = builder.connect(url.expose()).await.map_err(|error| to_failure(&error))?;
     let observer = elector.observe(election.as_str()).await.map_err(|error| to_failure(&error))?;
     Ok((elector, observer))
 }
@@ -63,7 +70,7 @@ pub async fn list(
     prefix: &str,
     global: &GlobalArgs,
 ) -> CliResult<Vec<(ElectionName, Sighting)>> {
-    let elector = elector_builder(global).only_looks(true).connect(url.expose()).await;
+    let elector = elector_builder(global).one_shot().connect(url.expose()).await;
     let elector = elector.map_err(|error| to_failure(&error))?;
     let listing = tokio::time::timeout(global.request_timeout(), elector.elections(prefix));
     let listing = listing.await.map_err(|_| {
@@ -82,7 +89,9 @@ pub async fn read_election(
     wait: Option<Option<Duration>>,
     global: &GlobalArgs,
 ) -> CliResult<Sighting> {
-    let (elector, mut observer) = observe(url, election, global).await?;
+    let builder = elector_builder(global);
+    let builder = if wait.is_some() { builder.only_looks(true) } else { builder.one_shot() };
+    let (elector, mut observer) = observe_with(builder, url, election).await?;
     let mut refusals = elector.refusals();
     let mut last_seen = None;
     let observed = async {

@@ -2,14 +2,15 @@
 
 use std::{
     future::poll_fn,
+    pin::pin,
     sync::{
-        Arc, OnceLock, Weak,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        Arc, Weak,
+        atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
 };
 
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use futures_util::{StreamExt, future::join3, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tenure_core::{
     ElectionName, Span,
@@ -31,6 +32,7 @@ use tokio_postgres::{
 use crate::{
     address::{ConnectionSettings, Endpoint, is_balanced},
     error::{self, DialError, QueryError},
+    guarantees::NotifySupport,
     sql::Statements,
     tls,
 };
@@ -53,7 +55,9 @@ pub(crate) struct Dialer {
     pub(crate) tls: Option<TlsClient>,
     pub(crate) sql: Arc<Statements>,
     pub(crate) hints: Arc<Subscribers>,
-    pub(crate) probe: Arc<NotifyProbe>,
+    /// The payload of the test notification. It is not a valid election name, so it cannot be
+    /// mistaken for a change.
+    pub(crate) probe_payload: String,
     pub(crate) label: String,
     /// Connect timeout.
     pub(crate) timeout: Duration,
@@ -65,9 +69,10 @@ pub(crate) struct Dialer {
     pub(crate) runtime: Handle,
     /// Several electors use the connections.
     pub(crate) is_shared: bool,
-    /// The statement that configures each connection. It is set once a transaction pooler is ruled
-    /// out, which also allows pipelining.
-    pub(crate) session_setup: OnceLock<String>,
+    /// The result of the last probe.
+    pub(crate) notify_support: Mutex<Option<NotifySupport>>,
+    /// Begins and configures a transaction on a direct connection.
+    pub(crate) begin: String,
 }
 
 /// The pending change notifications of each elector that uses a connection.
@@ -83,18 +88,18 @@ impl Subscribers {
         hints
     }
 
-    fn notify(&self, update: impl Fn(&mut Hints)) {
+    pub(crate) fn notify(&self, update: impl Fn(&mut Hints)) {
         self.0.lock().iter().filter_map(Weak::upgrade).for_each(|hints| update(&mut hints.lock()));
     }
 }
 
-/// Tests whether notifications on the channel are delivered.
-#[derive(Debug)]
-pub(crate) struct NotifyProbe {
-    /// The payload of the test notification. It is not a valid election name, so it cannot be
-    /// mistaken for a change.
-    pub(crate) payload: String,
-    pub(crate) received: Notify,
+/// What a connection shares with the task that drives it.
+#[derive(Debug, Default)]
+pub(crate) struct ServerProcess {
+    /// The process that ran the first statement. Behind a pooler, others may run the next ones.
+    pub(crate) pid: AtomicI32,
+    /// Signalled when the test notification arrives on this connection.
+    pub(crate) probe_received: Notify,
 }
 
 /// The server's durability settings.
@@ -117,7 +122,12 @@ pub(crate) struct PgConnection {
     hints: Arc<Subscribers>,
     is_closed: AtomicBool,
     last_response_at: Mutex<Instant>,
+    /// Keeps the requests of one transaction together.
+    send_lock: Mutex<()>,
     pub(crate) server: ServerInfo,
+    pub(crate) process: Arc<ServerProcess>,
+    /// The probe has ruled out a transaction pooler, so requests may be pipelined.
+    pub(crate) is_direct: bool,
 }
 
 /// The endpoint's `HOST:PORT`, unless it needs no lookup.
@@ -136,8 +146,8 @@ impl Dialer {
     }
 
     /// Connects within the timeout to a server that can hold elections.
-    pub(crate) async fn dial(&self, listen: bool) -> Result<PgConnection, ConnectError> {
-        let why = match tokio::time::timeout(self.timeout, self.connect(listen)).await {
+    pub(crate) async fn dial(&self) -> Result<PgConnection, ConnectError> {
+        let why = match tokio::time::timeout(self.timeout, self.connect()).await {
             Ok(Ok(connection)) => return Ok(connection),
             Ok(Err(DialError::Failed(error))) => return Err(error),
             Ok(Err(DialError::Standby)) => String::from(error::STANDBY_HINT),
@@ -150,7 +160,7 @@ impl Dialer {
 
     /// Connects to the first server that can grant leases. If no server responds, the first server
     /// is retried in parallel, because the kernel retransmits a lost packet only after a second.
-    async fn connect(&self, listen: bool) -> Result<PgConnection, DialError> {
+    async fn connect(&self) -> Result<PgConnection, DialError> {
         let endpoints = &self.settings.endpoints;
         let first_index = if is_balanced(&self.settings.config) {
             std::process::id().try_into().unwrap_or(0)
@@ -159,7 +169,7 @@ impl Dialer {
         };
         let attempt = |offset: usize| async move {
             let index = (first_index + offset) % endpoints.len();
-            let connection = self.connect_to_host(&endpoints[index], listen).await?;
+            let connection = self.connect_to_host(&endpoints[index]).await?;
             self.last_endpoint.store(index, Ordering::Relaxed);
             Ok(connection)
         };
@@ -167,11 +177,7 @@ impl Dialer {
     }
 
     /// Connects to one host, at whichever of its addresses can grant leases.
-    async fn connect_to_host(
-        &self,
-        endpoint: &Endpoint,
-        listen: bool,
-    ) -> Result<PgConnection, DialError> {
+    async fn connect_to_host(&self, endpoint: &Endpoint) -> Result<PgConnection, DialError> {
         let mut resolved_endpoints = Vec::new();
         if let Some(name) = name_to_resolve(endpoint) {
             let addresses =
@@ -186,12 +192,10 @@ impl Dialer {
             );
         }
         if resolved_endpoints.is_empty() {
-            return self.connect_to(endpoint, listen).await;
+            return self.connect_to(endpoint).await;
         }
-        self.race(resolved_endpoints.len(), 0, |index| {
-            self.connect_to(&resolved_endpoints[index], listen)
-        })
-        .await
+        self.race(resolved_endpoints.len(), 0, |index| self.connect_to(&resolved_endpoints[index]))
+            .await
     }
 
     /// Starts attempts `0..count` in order, each when an earlier attempt fails or after
@@ -228,22 +232,16 @@ impl Dialer {
     }
 
     /// Connects to one server, trying each TLS mode that `sslmode` allows in order.
-    async fn connect_to(
-        &self,
-        endpoint: &Endpoint,
-        listen: bool,
-    ) -> Result<PgConnection, DialError> {
+    async fn connect_to(&self, endpoint: &Endpoint) -> Result<PgConnection, DialError> {
         let mut configs = self.settings.configs(endpoint).into_iter().peekable();
-        let backend_pid = Arc::new(Mutex::new(0));
+        let process = Arc::default();
         let mut first_failure = None;
         loop {
             let Some(config) = configs.next() else {
                 return Err(self.unusable_error(String::from("no sslmode is left to try")).into());
             };
-            match self.open(&config, &backend_pid).await {
-                Ok((client, driver)) => {
-                    return self.initialize(client, driver, &backend_pid, listen).await;
-                }
+            match self.open(&config, &process).await {
+                Ok((client, driver)) => return self.initialize(client, driver, process).await,
                 Err(error) if configs.peek().is_some() && error::is_encryption_mismatch(&error) => {
                     first_failure =
                         Some((config.get_ssl_mode(), error::format_with_causes(&error)));
@@ -279,51 +277,43 @@ impl Dialer {
     async fn open(
         &self,
         config: &Config,
-        backend_pid: &Arc<Mutex<i32>>,
+        process: &Arc<ServerProcess>,
     ) -> Result<(Client, ConnectionTask), tokio_postgres::Error> {
         match &self.tls {
             Some(tls) if config.get_ssl_mode() != SslMode::Disable => {
                 let connector = tls::connector(tls, &self.settings).await;
                 let (client, connection) = config.connect(connector).await?;
-                Ok((client, self.drive(connection, backend_pid)))
+                Ok((client, self.drive(connection, process)))
             }
             _ => {
                 let (client, connection) = config.connect(NoTls).await?;
-                Ok((client, self.drive(connection, backend_pid)))
+                Ok((client, self.drive(connection, process)))
             }
         }
     }
 
-    /// Verifies that the server can grant leases, and subscribes to notifications if `listen` is
-    /// set.
+    /// Verifies that the server can grant leases.
     async fn initialize(
         &self,
         client: Client,
         driver: ConnectionTask,
-        backend_pid: &Mutex<i32>,
-        listen: bool,
+        process: Arc<ServerProcess>,
     ) -> Result<PgConnection, DialError> {
         let to_connect_error = |error| error::connect_error(&error, self.label.clone());
         let row =
             client.query_typed_one(&self.sql.server_info, &[]).await.map_err(to_connect_error)?;
         let server = self.check_server(&row)?;
-        *backend_pid.lock() = row.get("pid");
-        if let Some(setup) = self.session_setup.get() {
-            client.batch_execute(setup).await.map_err(to_connect_error)?;
-        }
-        if listen {
-            let listen = format!("LISTEN \"{}\"", self.sql.channel);
-            client.batch_execute(&listen).await.map_err(to_connect_error)?;
-            // Notifications sent before `LISTEN` were missed, so mark all elections as changed.
-            self.hints.notify(Hints::mark_all_changed);
-        }
+        process.pid.store(row.get("pid"), Ordering::Relaxed);
         Ok(PgConnection {
             client,
             driver,
             hints: Arc::clone(&self.hints),
             is_closed: AtomicBool::new(false),
             last_response_at: Mutex::new(Instant::now()),
+            send_lock: Mutex::default(),
             server,
+            process,
+            is_direct: false,
         })
     }
 
@@ -366,30 +356,31 @@ impl Dialer {
     fn drive<S, T>(
         &self,
         mut connection: Connection<S, T>,
-        backend_pid: &Arc<Mutex<i32>>,
+        process: &Arc<ServerProcess>,
     ) -> ConnectionTask
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let hints = Arc::clone(&self.hints);
-        let backend_pid = Arc::clone(backend_pid);
-        let probe = Arc::clone(&self.probe);
+        let process = Arc::clone(process);
+        let probe_payload = self.probe_payload.clone();
         let channel = self.sql.channel.clone();
         let is_shared = self.is_shared;
         let drive = async move {
             loop {
                 match poll_fn(|cx| connection.poll_message(cx)).await {
                     Some(Ok(AsyncMessage::Notification(notification))) => {
-                        let is_own = notification.process_id() == *backend_pid.lock();
+                        let is_own =
+                            notification.process_id() == process.pid.load(Ordering::Relaxed);
                         // Electors that share the connection must hear of each other's changes.
                         if notification.channel() != channel || (is_own && !is_shared) {
                             continue;
                         }
                         match ElectionName::new(notification.payload()) {
                             Ok(election) => hints.notify(|hints| hints.changed(election.clone())),
-                            Err(_) if !is_own && notification.payload() == probe.payload => {
-                                probe.received.notify_one();
+                            Err(_) if !is_own && notification.payload() == probe_payload => {
+                                process.probe_received.notify_waiters();
                             }
                             // Another process's probe, or a notification that is not Tenure's.
                             Err(_) => {}
@@ -434,18 +425,29 @@ impl PgConnection {
 
     /// Runs one statement; several may be in flight. Closes the connection if no statement gets a
     /// response for `idle_timeout`.
-    ///
-    /// If transactions are serializable by default, concurrent transactions can conflict. An
-    /// aborted transaction has changed nothing and is retried.
     pub(crate) async fn query(
         &self,
         statement: &str,
         params: &[SqlParam<'_>],
         idle_timeout: Duration,
     ) -> Result<Vec<Row>, QueryError> {
+        self.transact(None, statement, params, idle_timeout).await
+    }
+
+    /// Like [`Self::query`], optionally between `begin` and `COMMIT`.
+    ///
+    /// If transactions are serializable by default, concurrent transactions can conflict. An
+    /// aborted transaction has changed nothing and is retried.
+    pub(crate) async fn transact(
+        &self,
+        begin: Option<&str>,
+        statement: &str,
+        params: &[SqlParam<'_>],
+        idle_timeout: Duration,
+    ) -> Result<Vec<Row>, QueryError> {
         let started_at = Instant::now();
         loop {
-            match self.query_once(statement, params, idle_timeout).await {
+            match self.with_idle_timeout(self.send(begin, statement, params), idle_timeout).await {
                 Err(error) if error.is_conflict() && started_at.elapsed() < idle_timeout => {
                     // Add jitter so that conflicting statements do not retry in lockstep.
                     let jitter = started_at.elapsed().subsec_nanos() % 8_000;
@@ -456,15 +458,32 @@ impl PgConnection {
         }
     }
 
-    async fn query_once(
+    /// The first poll queues all three requests, so a cancellation leaves no transaction open.
+    async fn send(
         &self,
+        begin: Option<&str>,
         statement: &str,
         params: &[SqlParam<'_>],
+    ) -> Result<Vec<Row>, tokio_postgres::Error> {
+        let query = self.client.query_typed(statement, params);
+        let Some(begin) = begin else { return query.await };
+        debug_assert!(self.is_direct, "a pooler can mix up pipelined responses");
+        let mut requests = pin!(join3(self.batch(begin), query, self.batch("COMMIT")));
+        let (begun, rows, committed) = poll_fn(|cx| {
+            let _guard = self.send_lock.lock();
+            requests.as_mut().poll(cx)
+        })
+        .await;
+        begun.and(rows).and_then(|rows| committed.map(|()| rows))
+    }
+
+    async fn with_idle_timeout(
+        &self,
+        query: impl Future<Output = Result<Vec<Row>, tokio_postgres::Error>>,
         idle_timeout: Duration,
     ) -> Result<Vec<Row>, QueryError> {
         let sent_at = Instant::now();
-        let query = self.client.query_typed(statement, params);
-        tokio::pin!(query);
+        let mut query = pin!(query);
         loop {
             // Statements queue behind each other, so any response resets the timeout.
             let idle_since = self.last_response_at().max(sent_at);

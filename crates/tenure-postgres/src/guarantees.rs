@@ -54,10 +54,11 @@ pub(crate) fn capabilities(server: &ServerInfo, notify_support: NotifySupport) -
             NotifySupport::Working => Guarantee::Yes,
             NotifySupport::NotDelivered => Guarantee::No(String::from(
                 "NOTIFY is not delivered, as happens behind a transaction pooler; \
-                 changes are found by polling. Connect directly to the server, or set listen=no",
+                 changes are found by polling. Connect directly to the server for faster handovers",
             )),
             NotifySupport::Unknown => Guarantee::If(String::from(
-                "no transaction pooler is in between (no second connection was available to test that)",
+                "a second connection is available to test for a transaction pooler; there was \
+                 none, so changes are found by polling",
             )),
             NotifySupport::Disabled => Guarantee::No(String::from("the URL says listen=no")),
         },

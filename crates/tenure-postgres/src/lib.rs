@@ -15,6 +15,7 @@ mod error;
 mod guarantees;
 mod passfile;
 mod pool;
+mod probe;
 mod reconnect;
 mod schema;
 mod sql;
@@ -23,7 +24,7 @@ mod store;
 mod tls;
 
 use std::sync::{
-    Arc, OnceLock,
+    Arc,
     atomic::{AtomicBool, AtomicUsize},
 };
 
@@ -33,11 +34,10 @@ use tenure_core::{
     backend::{Backend, Connect, ConnectError, StoreUrl},
     timing::Ttl,
 };
-use tokio::{runtime::Handle, sync::Notify};
-use tokio_postgres::types::Type;
+use tokio::runtime::Handle;
 
 use address::ConnectionSettings;
-use connection::{Dialer, NotifyProbe};
+use connection::Dialer;
 use environment::Environment;
 use guarantees::NotifySupport;
 use reconnect::ReconnectingClient;
@@ -70,7 +70,7 @@ pub fn migrations(url: &str) -> Result<String, ConnectError> {
 /// # Errors
 /// [`ConnectError`], with the cause and a suggested fix.
 pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
-    Ok(Arc::new(Postgres::new(open(connect, false).await?)))
+    Ok(Arc::new(Postgres::new(open(connect, Mode::Normal).await?)))
 }
 
 /// Like [`connect`], but all candidates of this process with the same URL share a few connections.
@@ -82,7 +82,24 @@ pub async fn connect_shared(connect: &Connect) -> Result<Arc<dyn Backend>, Conne
     Ok(Arc::new(Postgres::new(pool::get(connect.clone()).await?)))
 }
 
-async fn open(connect: &Connect, is_shared: bool) -> Result<Arc<StoreState>, ConnectError> {
+/// Like [`connect`], for a reader that does not wait for changes. It neither listens nor probes.
+///
+/// # Errors
+/// As [`connect`].
+#[doc(hidden)]
+pub async fn connect_one_shot(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
+    Ok(Arc::new(Postgres::new(open(connect, Mode::OneShot).await?)))
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Normal,
+    Shared,
+    OneShot,
+}
+
+async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectError> {
+    let is_shared = mode == Mode::Shared;
     let mut settings = ConnectionSettings::parse(&connect.url, &Environment::from_process())?;
     if settings.config.get_tcp_user_timeout().is_none() {
         settings.config.tcp_user_timeout(connect.timeout);
@@ -94,27 +111,9 @@ async fn open(connect: &Connect, is_shared: bool) -> Result<Arc<StoreState>, Con
             ConnectError::Unusable { store: label.clone(), why }
         })?;
     let sql = Arc::new(Statements::new(&settings.schema, &settings.table));
-    let payload = format!("?{:016x}", connect.process.get());
-    let listen = settings.listen;
+    let listen = settings.listen && mode != Mode::OneShot;
     let migrate = settings.migrate;
     let response_budget = connect.timeout.min(connect.ttl.get());
-    let dialer = Arc::new(Dialer {
-        settings,
-        last_endpoint: AtomicUsize::new(0),
-        tls,
-        sql: Arc::clone(&sql),
-        hints: Arc::default(),
-        probe: Arc::new(NotifyProbe { payload, received: Notify::new() }),
-        label,
-        timeout: connect.timeout,
-        read_only: connect.only_looks,
-        // Long enough for a distant server, short enough to fail over within a lease.
-        attempt_delay: (response_budget / 8).max(Duration::from_millis(20)),
-        runtime: Handle::current(),
-        is_shared,
-        session_setup: OnceLock::new(),
-    });
-    dialer.prefetch().await?;
     // One elector's lease must not set the timeouts for all others.
     let ttl = if is_shared { Ttl::USUAL } else { connect.ttl };
     // Half a lease tolerates a slow disk, and still leaves time to replace a dead connection and
@@ -127,6 +126,24 @@ async fn open(connect: &Connect, is_shared: bool) -> Result<Arc<StoreState>, Con
         statement_timeout = statement_timeout.min(ttl.renew_interval().max(idle_timeout / 2));
     }
     let lock_timeout = if is_shared { SHARED_LOCK_TIMEOUT } else { statement_timeout * 9 / 10 };
+    let dialer = Arc::new(Dialer {
+        settings,
+        last_endpoint: AtomicUsize::new(0),
+        tls,
+        sql: Arc::clone(&sql),
+        hints: Arc::default(),
+        probe_payload: format!("?{:016x}", connect.process.get()),
+        label,
+        timeout: connect.timeout,
+        read_only: connect.only_looks,
+        // Long enough for a distant server, short enough to fail over within a lease.
+        attempt_delay: (response_budget / 8).max(Duration::from_millis(20)),
+        runtime: Handle::current(),
+        is_shared,
+        notify_support: Mutex::new((!listen).then_some(NotifySupport::Disabled)),
+        begin: sql::begin(statement_timeout, connect.timeout),
+    });
+    dialer.prefetch().await?;
     let client = ReconnectingClient::new(&dialer, listen, idle_timeout);
     let connection = client.connection().await?;
     let has_tables = if connect.only_looks {
@@ -134,13 +151,7 @@ async fn open(connect: &Connect, is_shared: bool) -> Result<Arc<StoreState>, Con
     } else {
         schema::prepare(&dialer, &connection, migrate).await.map(|()| true)?
     };
-    let notify_support =
-        if listen { probe_notify(&dialer, response_budget).await } else { NotifySupport::Disabled };
-    if notify_support == NotifySupport::Working {
-        let setup = format!("SET statement_timeout = {}", statement_timeout.as_millis());
-        let result = client.query(dialer.session_setup.get_or_init(|| setup), &[]).await;
-        result.map_err(|error| schema::to_connect_error(&dialer, error))?;
-    }
+    let notify_support = dialer.notify_support.lock().unwrap_or(NotifySupport::Unknown);
     let state = Arc::new(StoreState {
         capabilities: guarantees::capabilities(&connection.server, notify_support),
         sql,
@@ -159,20 +170,4 @@ async fn open(connect: &Connect, is_shared: bool) -> Result<Arc<StoreState>, Con
     tokio::join!(biased; state.sample_clock(), state.warn_of_connection_usage()).0?;
     state.start_heartbeat();
     Ok(state)
-}
-
-/// Sends a `NOTIFY` on a temporary connection and checks that it arrives on the main one, which must
-/// be idle meanwhile. Behind a transaction pooler, the notification is not delivered.
-async fn probe_notify(dialer: &Dialer, timeout: Duration) -> NotifySupport {
-    let Ok(sender) = dialer.dial(false).await else { return NotifySupport::Unknown };
-    let payloads = vec![dialer.probe.payload.as_str()];
-    let params = [(&dialer.sql.channel as _, Type::TEXT), (&payloads as _, Type::TEXT_ARRAY)];
-    if sender.query(&dialer.sql.notify, &params, timeout).await.is_err() {
-        return NotifySupport::NotDelivered;
-    }
-    drop(sender);
-    match tokio::time::timeout(timeout, dialer.probe.received.notified()).await {
-        Ok(()) => NotifySupport::Working,
-        Err(_) => NotifySupport::NotDelivered,
-    }
 }

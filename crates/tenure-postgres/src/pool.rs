@@ -38,7 +38,9 @@ pub(crate) async fn get(connect: Connect) -> Result<Arc<StoreState>, ConnectErro
         return Ok(state);
     }
     let task = runtime().map_err(|error| unavailable(error.to_string()))?.spawn(async move {
-        crate::open(&connect, true).await.inspect(|state| *entry = Arc::downgrade(state))
+        crate::open(&connect, crate::Mode::Shared)
+            .await
+            .inspect(|state| *entry = Arc::downgrade(state))
     });
     task.await.map_err(|error| unavailable(error.to_string()))?
 }

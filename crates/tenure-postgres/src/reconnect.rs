@@ -15,6 +15,8 @@ use tokio_postgres::Row;
 use crate::{
     connection::{Dialer, PgConnection, SqlParam},
     error::QueryError,
+    guarantees::NotifySupport,
+    probe, schema,
 };
 
 /// Backoff between connection attempts, each of which makes a struggling server fork a process.
@@ -109,7 +111,7 @@ impl ReconnectingClient {
         };
         let (dialer, should_listen) = (Arc::clone(&self.dialer), self.should_listen);
         let task = self.dialer.runtime.spawn(async move {
-            match dialer.dial(should_listen).await {
+            match connect(&dialer, should_listen).await {
                 Ok(connection) => {
                     let connection = Arc::new(connection);
                     *state = State { connection: Some(Arc::clone(&connection)), failure: None };
@@ -176,11 +178,15 @@ impl ReconnectingClient {
     ) -> Result<Vec<Row>, QueryError> {
         let increment = u64::from(is_tracked);
         let sequence = self.last_queued.fetch_add(increment, Ordering::Relaxed) + increment;
-        let may_be_pooled = self.dialer.session_setup.get().is_none();
-        let _guard = if may_be_pooled { Some(self.statement_lock.lock().await) } else { None };
+        let guard = self.statement_lock.lock().await;
         let result = match self.connection().await {
+            Ok(connection) if connection.is_direct => {
+                drop(guard);
+                let begin = Some(self.dialer.begin.as_str());
+                connection.transact(begin, statement, params, self.idle_timeout).await
+            }
             Ok(connection) => {
-                let mut on_cancel = CloseOnCancel(may_be_pooled.then_some(&*connection));
+                let mut on_cancel = CloseOnCancel(Some(&connection));
                 let result = connection.query(statement, params, self.idle_timeout).await;
                 on_cancel.0 = None;
                 result
@@ -190,6 +196,17 @@ impl ReconnectingClient {
         self.last_finished.fetch_max(sequence, Ordering::Relaxed);
         result
     }
+}
+
+/// A connection that does not listen relies on the probe of the one that does.
+async fn connect(dialer: &Dialer, should_listen: bool) -> Result<PgConnection, ConnectError> {
+    let mut connection = dialer.dial().await?;
+    if should_listen {
+        let result = probe::listen(dialer, &connection).await;
+        result.map_err(|error| schema::to_connect_error(dialer, error))?;
+    }
+    connection.is_direct = *dialer.notify_support.lock() == Some(NotifySupport::Working);
+    Ok(connection)
 }
 
 fn to_query_error(error: ConnectError) -> QueryError {

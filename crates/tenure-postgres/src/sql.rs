@@ -3,6 +3,8 @@
 //! Each is a single statement and therefore its own transaction. None relies on session state, so
 //! all of them work through a transaction pooler.
 
+use core::time::Duration;
+
 /// Format of the tables that this version reads and writes.
 pub(crate) const FORMAT_VERSION: i32 = 1;
 
@@ -13,9 +15,11 @@ const LINEAGE: &str = "(SELECT system_identifier::text FROM pg_control_system())
 
 /// Reads the clock once, and configures the transaction. The commit must wait for the disk and for
 /// synchronous standbys, so `synchronous_commit` is raised from `off` or `local` to `on`. Otherwise
-/// a partitioned primary would keep renewing leases.
+/// a partitioned primary would keep renewing leases. Only a warning reveals that the wait was
+/// cancelled, so `client_min_messages` must let it through.
 const CONTEXT_CTE: &str = "SELECT clock_timestamp() AS now, {lineage} AS lineage, \
                     set_config('lock_timeout', $1, true) AS lock_timeout, \
+                    set_config('client_min_messages', 'warning', true) AS warnings, \
                     CASE WHEN current_setting('synchronous_commit') IN ('off', 'local') \
                     THEN set_config('synchronous_commit', 'on', true) END AS durable";
 
@@ -44,6 +48,19 @@ const ELECTION_STATE_COLUMNS: &str = "coalesce(lease.expires_at > here.now, fals
            ELSE greatest(extract(epoch FROM line.quiet_until - here.now), \
                          extract(epoch FROM lease.reserved_until - here.now)) \
       END * 1000000)::bigint AS wait_micros";
+
+/// Begins a transaction with the settings that a statement cannot change for itself, because they
+/// apply before it runs. A client that stalls before `COMMIT` must not keep its locks, and with
+/// `enable_seqscan = off` the planner would compile every statement.
+pub(crate) fn begin(statement_timeout: Duration, commit_timeout: Duration) -> String {
+    let millis = |timeout: Duration| i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
+    format!(
+        "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = {}; \
+         SET LOCAL idle_in_transaction_session_timeout = {}; SET LOCAL jit = off",
+        millis(statement_timeout),
+        millis(commit_timeout)
+    )
+}
 
 /// All statements on one pair of tables.
 #[derive(Debug)]
@@ -100,6 +117,8 @@ impl Statements {
                 .replace("{slots}", &slots_table)
                 .replace("{leases}", &leases_table)
                 .replace("{line}", &lineage_table)
+                // `search_path` can put a schema with its own clock before the catalog.
+                .replace("clock_timestamp()", "pg_catalog.clock_timestamp()")
         };
         Self {
             create_tables: substitute(include_str!("../sql/schema.sql")),

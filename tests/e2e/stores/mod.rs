@@ -8,4 +8,5 @@ mod maintenance;
 pub(crate) mod outages;
 mod sentinel;
 mod services;
+mod shared_database;
 mod wrong_clock;

@@ -26,14 +26,14 @@ fn stop(mut service: Wrapper) {
     service.process.wait();
 }
 
-fn wait_for_verdict(url: &str, name: &str, state: &str, text: &str) {
+pub(super) fn wait_for_verdict(url: &str, name: &str, state: &str, text: &str) {
     poll_condition(&format!("{state} with {text:?}"), || {
         let line = tenure("check").arg(name).url(url).run().out;
         line.starts_with(state) && line.contains(text)
     });
 }
 
-fn start_agent(url: &str, dir: &Path) -> (Process, HttpClient) {
+pub(super) fn start_agent(url: &str, dir: &Path) -> (Process, HttpClient) {
     let address = format!("127.0.0.1:{}", free_port().unwrap());
     let mut command = program();
     command.args(["agent", "--http", &address, "--url", url]);
@@ -43,7 +43,7 @@ fn start_agent(url: &str, dir: &Path) -> (Process, HttpClient) {
     (agent, HttpClient::at(&format!("http://{address}")))
 }
 
-fn wait_for_store_up(agent: &HttpClient, value: u8) {
+pub(super) fn wait_for_store_up(agent: &HttpClient, value: u8) {
     let series = format!("tenure_store_up {value}");
     poll_condition(&series, || agent.get("/metrics").text.contains(&series));
 }

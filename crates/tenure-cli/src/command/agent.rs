@@ -96,7 +96,7 @@ pub(crate) async fn run(mut args: AgentArgs, global: &GlobalArgs, output: Output
     ServiceManager::from_env(Notify::Auto)?.notify("READY=1");
     let serve = async {
         // An unavailable store may come back, but a refusal needs an operator.
-        match target.connect(store::elector_builder(global).only_looks(true)).await {
+        match target.connect(store::elector_builder(global).one_shot()).await {
             Ok(elector) => elector.close(),
             Err(failure) if failure.exit == Exit::Unavailable => {}
             Err(failure) => return Err(failure),

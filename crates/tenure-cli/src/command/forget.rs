@@ -80,7 +80,7 @@ impl Connection {
         };
         target.announce(global);
         // This takes no lease, and must not create a directory or tables for a mistyped URL.
-        target.connect(store::elector_builder(global).only_looks(true)).await.map(Self::Store)
+        target.connect(store::elector_builder(global).one_shot()).await.map(Self::Store)
     }
 
     async fn list(&self, prefix: &str) -> CliResult<Vec<ElectionName>> {

@@ -116,7 +116,7 @@ async fn read_with(elector: &Elector, name: &ElectionName) -> CliResult<Option<J
 }
 
 pub(crate) async fn connect(url: &StoreUrl, global: &GlobalArgs) -> CliResult<Elector> {
-    let elector = store::elector_builder(global).only_looks(true).connect(url.expose()).await;
+    let elector = store::elector_builder(global).one_shot().connect(url.expose()).await;
     elector.map_err(|error| store::to_failure(&error))
 }
 

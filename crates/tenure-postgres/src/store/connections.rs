@@ -54,7 +54,7 @@ impl StoreState {
 
     /// Reads the server's clock. It touches no table, so no lock can block it.
     pub(crate) async fn sample_clock(&self) -> Result<(), ConnectError> {
-        let statement = "SELECT (extract(epoch FROM clock_timestamp()) * 1000000)::bigint \
+        let statement = "SELECT (extract(epoch FROM pg_catalog.clock_timestamp()) * 1000000)::bigint \
                          AS now_micros, 0::bigint AS longest_ms";
         let sent_at = tenure_clock::now();
         let rows = self.client.query_untracked(statement, &[]).await;

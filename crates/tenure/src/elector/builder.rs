@@ -19,7 +19,7 @@ use tenure_quorum::{
 use crate::{
     Elector, Error, ErrorKind,
     lease_worker::{self, ConnectTarget, WorkerConfig, WorkerHandle},
-    stores::StoreOpener,
+    stores::{ConnectMode, StoreOpener},
     system, testing,
 };
 
@@ -32,7 +32,7 @@ pub struct ElectorBuilder {
     drift: Drift,
     timeout: Duration,
     wait_for_store: bool,
-    share_connections: bool,
+    mode: ConnectMode,
     pub(super) local_proof: bool,
     pub(super) read_only: bool,
     on_thread_start: Option<fn() -> std::io::Result<()>>,
@@ -53,7 +53,7 @@ impl Default for ElectorBuilder {
             drift: Drift::default(),
             timeout: Duration::from_secs(5),
             wait_for_store: false,
-            share_connections: false,
+            mode: ConnectMode::Normal,
             local_proof: true,
             read_only: false,
             on_thread_start: None,
@@ -201,7 +201,15 @@ impl ElectorBuilder {
     #[doc(hidden)]
     #[must_use]
     pub fn share_connections(self) -> Self {
-        Self { share_connections: true, ..self }
+        Self { mode: ConnectMode::Shared, ..self }
+    }
+
+    /// For Tenure's commands: a read-only elector that does not wait for changes, and so need not
+    /// subscribe to them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn one_shot(self) -> Self {
+        Self { mode: ConnectMode::OneShot, ..self.only_looks(true) }
     }
 
     /// Connects to the store that the URL names:
@@ -287,7 +295,7 @@ impl ElectorBuilder {
             let cluster = cluster.or(self.cluster);
             return Self { certificates, cluster, ..self }.reach(endpoints).await;
         }
-        let opener = StoreOpener::shared(&url).filter(|_| self.share_connections);
+        let opener = StoreOpener::for_mode(&url, self.mode);
         self.start_with_store(url, opener).await
     }
 

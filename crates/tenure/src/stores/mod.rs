@@ -33,14 +33,31 @@ type OpenFuture = Pin<Box<dyn Future<Output = Result<Arc<dyn Backend>, ConnectEr
 /// Connects to a custom store.
 pub(crate) struct StoreOpener(pub(crate) Box<dyn FnOnce(Connect) -> OpenFuture + Send>);
 
+/// How an elector uses its store. Most stores connect in the same way for all modes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum ConnectMode {
+    Normal,
+    Shared,
+    OneShot,
+}
+
 impl StoreOpener {
-    /// Opens the store through this process's connection pool, if the store has one.
-    pub(crate) fn shared(url: &StoreUrl) -> Option<Self> {
-        match StoreProfile::of(url).feature {
+    /// The store's own opener for this mode, if it has one.
+    pub(crate) fn for_mode(url: &StoreUrl, mode: ConnectMode) -> Option<Self> {
+        #[cfg_attr(not(has = "postgres"), allow(unused_macros))]
+        macro_rules! opener {
+            ($open:path) => {
+                Some(Self(Box::new(|connect| Box::pin(async move { $open(&connect).await }))))
+            };
+        }
+        match (StoreProfile::of(url).feature, mode) {
             #[cfg(has = "postgres")]
-            "postgres" => Some(Self(Box::new(|connect| {
-                Box::pin(async move { tenure_postgres::connect_shared(&connect).await })
-            }))),
+            ("postgres", ConnectMode::Shared) => opener!(tenure_postgres::connect_shared),
+            // Only the probe can satisfy `require=push`.
+            #[cfg(has = "postgres")]
+            ("postgres", ConnectMode::OneShot) if url.without("require").1.is_empty() => {
+                opener!(tenure_postgres::connect_one_shot)
+            }
             _ => None,
         }
     }

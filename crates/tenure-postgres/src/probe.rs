@@ -1,0 +1,75 @@
+//! Tests for a transaction pooler, whose sessions belong to the application.
+
+use std::sync::atomic::Ordering;
+
+use tenure_core::backend::Hints;
+use tokio::time::timeout;
+use tokio_postgres::types::Type;
+
+use crate::{
+    connection::{Dialer, PgConnection},
+    error::QueryError,
+    guarantees::NotifySupport,
+};
+
+/// A busy pool may assign the same session twice in a row, but rarely this often.
+const ATTEMPTS: usize = 4;
+
+/// Subscribes a new connection to notifications, unless it is behind a transaction pooler. Every
+/// reconnection repeats the probe, because an address can move to a pooler.
+pub(crate) async fn listen(dialer: &Dialer, listener: &PgConnection) -> Result<(), QueryError> {
+    let previous = *dialer.notify_support.lock();
+    if !matches!(previous, Some(NotifySupport::Disabled | NotifySupport::NotDelivered)) {
+        let support = probe(dialer, listener, previous).await?;
+        *dialer.notify_support.lock() = Some(support);
+    }
+    // Notifications sent before `LISTEN` were missed.
+    dialer.hints.notify(Hints::mark_all_changed);
+    Ok(())
+}
+
+/// Sends a `NOTIFY` on a temporary connection, which a transaction pooler cannot deliver to the idle
+/// listener. Most poolers show before that, by mixing sessions, and so never see a `LISTEN`.
+async fn probe(
+    dialer: &Dialer,
+    listener: &PgConnection,
+    previous: Option<NotifySupport>,
+) -> Result<NotifySupport, QueryError> {
+    // A renewal may be waiting for a reconnection.
+    let dial_timeout = previous.map_or(dialer.timeout, |_| dialer.attempt_delay);
+    let sender = timeout(dial_timeout, dialer.dial()).await.ok().and_then(Result::ok);
+    let pid = |connection: &PgConnection| connection.process.pid.load(Ordering::Relaxed);
+    if sender.as_ref().map(pid) == Some(pid(listener)) {
+        return Ok(NotifySupport::NotDelivered);
+    }
+    let run = async |statement: &str| listener.query(statement, &[], dialer.timeout).await;
+    for _ in 0..ATTEMPTS {
+        let rows = run("SELECT pg_backend_pid()").await?;
+        if rows.iter().any(|row| row.get::<_, i32>(0) != pid(listener)) {
+            return Ok(NotifySupport::NotDelivered);
+        }
+    }
+    let channel = &dialer.sql.channel;
+    let listen = format!("LISTEN \"{channel}\"");
+    let Some(sender) = sender else {
+        // A full server is no reason to doubt the earlier proof.
+        return match previous {
+            Some(NotifySupport::Working) => run(&listen).await.map(|_| NotifySupport::Working),
+            _ => Ok(NotifySupport::Unknown),
+        };
+    };
+    run(&listen).await?;
+    let received = listener.process.probe_received.notified();
+    let payloads = vec![dialer.probe_payload.as_str()];
+    let params = [(channel as _, Type::TEXT), (&payloads as _, Type::TEXT_ARRAY)];
+    let sent = sender.query(&dialer.sql.notify, &params, dialer.timeout).await;
+    drop(sender);
+    if sent.is_ok() && timeout(dialer.timeout, received).await.is_ok() {
+        return Ok(NotifySupport::Working);
+    }
+    // The pooler decides which session gets each statement.
+    for _ in 0..ATTEMPTS {
+        run(&format!("UN{listen}")).await?;
+    }
+    Ok(sent.map_or(NotifySupport::Unknown, |_| NotifySupport::NotDelivered))
+}
