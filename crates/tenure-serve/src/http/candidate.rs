@@ -21,7 +21,10 @@ use hyper::Response;
 use serde_json::json;
 use tenure::{Campaign, Elector, Error, Leadership, Loss};
 use tenure_core::{CandidateId, ElectionName, Moment, Token, View};
-use tenure_quorum::{clock, transport::this_host};
+use tenure_quorum::{
+    clock,
+    transport::{descriptors::Reservation, this_host},
+};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
@@ -53,6 +56,7 @@ pub(super) async fn contend(
     state: Arc<ServerState>,
     request: CandidateRequest,
     permit: OwnedSemaphorePermit,
+    descriptors: Reservation,
 ) -> Result<Response<Body>, Problem> {
     // A single attempt under the current holder's id, for example from a second thread, is reported
     // as "not elected". A client that fails over needs the "duplicate" error, because the duplicate
@@ -67,7 +71,7 @@ pub(super) async fn contend(
         state.candidates.register(&key, request.ticket).await.map_err(map_duplicate)?;
     // From here on, every exit path frees the id.
     let id_guard = IdGuard { state, key };
-    let elector = id_guard.state.elector(request.ttl, request.ticket);
+    let elector = id_guard.state.elector(request.ttl, request.ticket, descriptors);
     let elector = with_store_deadline(request.store_deadline, elector)
         .await?
         .map_err(|error| to_problem(&error))?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use hyper::StatusCode;
 use tenure::{Campaign, Elector, Error, Leadership, Loss, Lost, Taken, Ticket};
 use tenure_core::{Value, WallTime, backend::Slot, ledger::Refusal};
+use tenure_quorum::transport::descriptors::Reservation;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{
@@ -16,6 +17,14 @@ use super::{
 
 /// Maximum time between two reads of the slot record by a waiting candidate.
 const MAX_SLOT_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// File descriptors of a candidate's elector, including the node's end of its connection.
+pub(super) const DESCRIPTORS_PER_CANDIDATE: usize = 8;
+
+/// Reserves a candidate's descriptors. Concurrent requests would otherwise all find the same free.
+pub(super) fn reserve_descriptors() -> Result<Reservation, Problem> {
+    Reservation::new(DESCRIPTORS_PER_CANDIDATE)
+        .ok_or_else(|| Problem::full("candidates", "the server is short of file descriptors"))
+}
 
 /// Waits until the response may start. Also returns the leadership if the candidate has won by then.
 pub(super) async fn start_candidate(
@@ -207,6 +216,8 @@ pub(super) fn to_problem(error: &Error) -> Problem {
             let hint = "stop its work, then contend without resume";
             Problem::new(StatusCode::CONFLICT, "tenure_over", "the tenure has ended", lost, hint)
         }
+        // This server lacks descriptors or threads, which is no fault of the request.
+        Error::Thread(_) => Problem::full("candidates", error),
         _ if error.is_retryable() => Problem::no_quorum(error),
         _ => Problem::bad_request("cannot campaign", error, "check the request parameters"),
     }

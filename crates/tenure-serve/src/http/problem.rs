@@ -84,6 +84,12 @@ impl Problem {
         )
     }
 
+    /// This server has no room for more clients of this kind.
+    pub(super) fn full(kind: &str, detail: impl Display) -> Self {
+        let title = format!("too many {kind} are connected");
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "full", title, detail, "try another node")
+    }
+
     /// The operation needs a Tenure quorum, and the store is an external one.
     pub(super) fn unsupported_by_store(detail: impl Display) -> Self {
         Self::new(

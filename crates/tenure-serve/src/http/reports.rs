@@ -24,7 +24,7 @@ use super::{
     body::Body,
     candidate::KEEPALIVE_INTERVAL,
     candidate_request::{STORE_TIMEOUT, resolve_ttl, store_timed_out, with_store_deadline},
-    candidate_start::to_problem,
+    candidate_start::{reserve_descriptors, to_problem},
     candidates::WITHDRAW_TIMEOUT,
     lines::JsonLinesWriter,
     problem::Problem,
@@ -108,8 +108,9 @@ async fn resume_and_resign(
     id: &CandidateId,
     ticket: Ticket,
 ) -> Result<(), Problem> {
+    let descriptors = reserve_descriptors()?;
     let resigned = async {
-        let elector = state.elector(ticket.ttl, Some(ticket)).await?;
+        let elector = state.elector(ticket.ttl, Some(ticket), descriptors).await?;
         let mut campaign = elector.campaign(election.as_str(), id.as_str()).start()?;
         campaign.elected().await?.resign();
         campaign.withdraw(WITHDRAW_TIMEOUT).await;
@@ -247,7 +248,8 @@ pub(super) async fn add_run(
     state.candidates.ensure_open()?;
     let deadline = Instant::now() + STORE_TIMEOUT;
     let ttl = with_store_deadline(deadline, resolve_ttl(state, target)).await??;
-    let elector = with_store_deadline(deadline, state.elector(ttl, None)).await?;
+    let elector = state.elector(ttl, None, reserve_descriptors()?);
+    let elector = with_store_deadline(deadline, elector).await?;
     let elector = elector.map_err(|error| to_problem(&error))?;
     let campaign = elector.campaign(names.0.as_str(), names.1.as_str()).start();
     let mut campaign = campaign.map_err(|error| to_problem(&error))?;

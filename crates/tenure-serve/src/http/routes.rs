@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use tenure_core::{CandidateId, ElectionName, View};
 use tenure_quorum::{
     client::Client,
+    transport::descriptors::has_room_for,
     wire::{ClientRequest, ElectionDetail, Reply},
 };
 use tokio::{sync::Semaphore, time::timeout};
@@ -23,6 +24,7 @@ use super::{
     body::{Body, full_response, streaming_response},
     candidate,
     candidate_request::{self, CandidateRequest},
+    candidate_start::{DESCRIPTORS_PER_CANDIDATE, reserve_descriptors},
     candidates, dashboard,
     events::EventFilter,
     jobs, operate,
@@ -276,9 +278,11 @@ async fn respond(
         (&Method::PUT, ["v1", "elections", name, "candidates", id]) => {
             state.ensure_candidates_supported()?;
             let permit = acquire_permit(&state.candidate_permits, "candidates")?;
+            // Parsing already opens the client's pidfd.
+            let descriptors = reserve_descriptors()?;
             let names = parse_names(name, id)?;
             let request_to_lead = CandidateRequest::parse(&state, names, &target, caller).await?;
-            candidate::contend(state, request_to_lead, permit).await
+            candidate::contend(state, request_to_lead, permit, descriptors).await
         }
         (&Method::DELETE, ["v1", "elections", name, "candidates", id]) => {
             if let Some(response) = candidates::reject_if_misdirected(&target) {
@@ -388,16 +392,11 @@ fn acquire_permit(
     permits: &Arc<Semaphore>,
     kind: &str,
 ) -> Result<tokio::sync::OwnedSemaphorePermit, Problem> {
-    // A candidate needs eight descriptors.
     let permit = Arc::clone(permits).try_acquire_owned().ok();
-    permit.filter(|_| tenure_quorum::transport::descriptors::has_room_for(8)).ok_or_else(|| {
-        Problem::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "full",
-            format!("too many {kind} are connected"),
-            "each of them keeps a connection open, and the server reserves some for other requests",
-            "try another node",
-        )
+    permit.filter(|_| has_room_for(DESCRIPTORS_PER_CANDIDATE)).ok_or_else(|| {
+        let detail =
+            "each of them keeps a connection open, and the server reserves some for other requests";
+        Problem::full(kind, detail)
     })
 }
 

@@ -11,7 +11,7 @@ use tenure_core::{
 use tenure_quorum::{
     client::{Client, ClientError, ClientOptions, Endpoint},
     tls::{Credentials, Files},
-    transport::LocalClient,
+    transport::{LocalClient, descriptors::Reservation},
 };
 use tokio::sync::Semaphore;
 
@@ -172,11 +172,13 @@ impl ServerState {
         })
     }
 
-    /// An elector for one candidate, whose session does not end when this process dies.
+    /// An elector for one candidate, whose session does not end when this process dies. The
+    /// reservation lasts until the elector has connected.
     pub(super) async fn elector(
         &self,
         ttl: Ttl,
         ticket: Option<Ticket>,
+        _descriptors: Reservation,
     ) -> Result<Elector, tenure::Error> {
         let builder = Elector::builder().ttl(ttl.get()).drift(self.drift).local_proof(false);
         let (endpoints, certificates, cluster) = match &self.candidate_store {
