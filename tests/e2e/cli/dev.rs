@@ -264,3 +264,24 @@ fn usage_errors_are_explained_and_change_nothing() {
     dev.tenure("dev resign").run().expect(1).assert_error(&["another candidate"]);
     assert_eq!(dev.leader(), before);
 }
+
+/// Regression: all nodes of a large cluster had the long lease, so a hung leader stayed for 15 s.
+#[test]
+fn large_cluster_elects_nodes_with_a_short_lease_first() {
+    let dev = DevCluster::start("--nodes 50");
+    // This node then arrives in the queue after all those with a long lease.
+    dev.record_kill("n7");
+    dev.tenure("dev restart n7").ok();
+    let status = poll_until("all candidates", || {
+        let status = dev.tenure("status demo --json").run().json();
+        (status["waiting"].as_array()?.len() == 49 && status["leader"].is_object())
+            .then_some(status)
+    });
+    assert_eq!(status["leader"]["ttl_ms"], 2500, "{status}");
+    let has_short_lease =
+        |candidate: &Value| candidate["id"].as_str().unwrap()[1..].parse::<u8>().unwrap() <= 32;
+    assert!(status["waiting"].as_array().unwrap()[..31].iter().all(has_short_lease), "{status}");
+
+    dev.tenure("dev transfer --to n50").ok();
+    assert_eq!(dev.tenure("status demo --json").ok().json()["leader"]["ttl_ms"], 3000);
+}

@@ -181,6 +181,24 @@ fn standby_logs_each_leader_once_through_an_outage() {
     standby.expect("shutting down", &json!({ "reason": "SIGTERM" }));
 }
 
+/// Regression: a node ignored a store's URL silently, so every host that started one had a leader.
+#[test]
+fn node_warns_that_it_ignores_a_store() {
+    for (flag, warnings) in [
+        (" --url postgres://app:SECRET@127.0.0.1:1/app", 1),
+        (" --url redis://127.0.0.1:1", 1),
+        (" --url tenure+unix:///data/node.sock", 0),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let args = format!("node --id a --data-dir a --listen {}{flag}", free_address());
+        let node = Logger::start(dir.path(), &args);
+        node.expect("quorum established", &json!({}));
+        let records = node.find("run tenure agent", &json!({ "level": "WARN" }));
+        assert_eq!(records.len(), warnings, "{flag}");
+        assert!(!fs::read_to_string(&node.path).unwrap().contains("SECRET"));
+    }
+}
+
 #[test]
 fn dev_logs_a_failover_in_json() {
     let _permit = ClusterPermit::acquire();

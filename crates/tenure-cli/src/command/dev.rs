@@ -66,7 +66,8 @@ pub(crate) struct DevArgs {
     /// run]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=26))]
     zones: Option<u8>,
-    /// Length of leases [default: 1s, and up to 15s for many nodes; or as in the last run]
+    /// Length of every node's lease [default: 1s; from 50 nodes on, 2500ms for those that lead
+    /// first and up to 15s for the others; or as in the last run]
     #[arg(long, value_name = "DUR", value_parser = args::ttl)]
     ttl: Option<Ttl>,
     /// The election that all nodes contend for [default: demo, or as in the last run]

@@ -3,7 +3,7 @@
 mod address;
 
 use std::{
-    fs, io,
+    env, fs, io,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -25,6 +25,7 @@ use tenure_command::{
 };
 use tenure_core::{
     ElectionName, NodeName, Zone,
+    backend::{StoreProfile, StoreUrl},
     timing::{Drift, Ttl, adaptive::TtlRange},
 };
 use tenure_quorum::{
@@ -34,6 +35,7 @@ use tenure_quorum::{
 };
 
 use crate::{
+    dev::PRIORITY_VAR,
     limits,
     serve::{self, CandidateConfig, ServeConfig},
 };
@@ -216,7 +218,20 @@ pub(crate) fn run(args: NodeArgs, global: &GlobalArgs, output: Output) -> CliRes
 
     let config = build_config(args, global.certificates())?;
     log::set_context(&[("node", config.config.name.as_str())]);
+    warn_if_given_a_store(global);
     tenure_command::runtime::block_on(serve::run(config, output))
+}
+
+/// A node is itself a store. Two hosts that each start one to reach the same database both lead.
+fn warn_if_given_a_store(global: &GlobalArgs) {
+    let is_external = |url: &&StoreUrl| !StoreProfile::of(url).feature.is_empty();
+    if let Some(store) = global.url.as_ref().filter(is_external) {
+        tracing::warn!(
+            %store,
+            "ignoring --url or TENURE_URL: a node holds its own elections, so another leader can be \
+             elected outside its cluster; to serve that store over HTTP, run tenure agent instead"
+        );
+    }
 }
 
 fn exit_with_parent(parent: u32) -> CliResult<()> {
@@ -341,6 +356,7 @@ fn build_config(mut args: NodeArgs, certificates: Option<Files>) -> CliResult<Se
         elections: args.campaign,
         candidate: id.to_string(),
         value,
+        priority: env::var(PRIORITY_VAR).ok().and_then(|text| text.parse().ok()).unwrap_or(0),
         ttl: args.ttl.unwrap_or(default_ttl.into()),
         drift: args.drift,
         lease_events: args.lease_events,

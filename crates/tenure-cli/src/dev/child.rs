@@ -17,7 +17,7 @@ use tokio::{
     sync::mpsc::UnboundedSender,
 };
 
-use super::{cluster_dir::ClusterDir, input::Input};
+use super::{PRIORITY_VAR, cluster_dir::ClusterDir, input::Input};
 
 /// Environment variables that the nodes must not inherit.
 const EXCLUDED_ENV_VARS: [&str; 20] = [
@@ -66,11 +66,14 @@ impl NodeProcess {
     ) -> io::Result<Self> {
         let log = cluster_dir.log_file(&node.node);
         let log = File::options().create(true).append(true).open(log)?;
+        let (ttl_ms, priority) = cluster_dir.ttl_ms_and_priority(&node.node);
         // Runs the same binary as this process, even if the file has been replaced.
         let mut command = Command::new("/proc/self/exe");
         command
             .arg0("tenure")
             .args(node_args(cluster_dir, node, settings))
+            .arg(format!("--ttl={ttl_ms}ms"))
+            .env(PRIORITY_VAR, priority.to_string())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(log)
@@ -111,7 +114,7 @@ impl NodeProcess {
 /// Settings shared by all nodes.
 #[derive(Debug, Clone)]
 pub(super) struct NodeSettings {
-    /// Lease TTL.
+    /// The longest lease of any node.
     pub(super) ttl: tenure_core::timing::Ttl,
     /// Raft election timeout and heartbeat interval.
     pub(super) timing: RaftTiming,
@@ -140,7 +143,6 @@ fn node_args(cluster_dir: &ClusterDir, node: &LocalNode, settings: &NodeSettings
         format!("--data-dir={}", cluster_dir.data_dir(&node.node).display()),
         format!("--listen={}", node.addr),
         format!("--campaign={}", file.election),
-        format!("--ttl={}ms", file.ttl_ms),
         format!("--election-timeout={}", micros(settings.timing.election_timeout)),
         format!("--heartbeat={}", micros(settings.timing.heartbeat)),
         format!("--voters={}", settings.voters),

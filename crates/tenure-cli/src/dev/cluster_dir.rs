@@ -26,6 +26,13 @@ use super::{DEFAULT_ELECTION, DEFAULT_NODES, DevConfig, LARGE_CLUSTER_NODES};
 
 const LOCK_FILE: &str = "dev.lock";
 const SOCKET_FILE: &str = "dev.sock";
+/// Exists if the first nodes get a shorter lease than the one in `cluster.json`.
+const SHORT_LEASES_FILE: &str = "short-leases";
+/// Only a node that may lead soon needs a short lease. The others have a lower priority.
+const SHORT_TTL_NODES: usize = 32;
+/// A hung leader that also leads the quorum is replaced after a Raft election and then this lease,
+/// which together must take less than 5 s.
+const SHORT_TTL_MS: u64 = 2_500;
 /// Ports below the kernel's ephemeral range.
 const PORT_RANGE: std::ops::Range<u16> = 20_000..32_000;
 /// Maximum length of a unix socket path, with a safety margin.
@@ -36,6 +43,8 @@ const MAX_SOCKET_PATH_LEN: usize = 100;
 pub(super) struct ClusterDir {
     pub(super) dir: PathBuf,
     pub(super) file: ClusterFile,
+    /// The cluster was created large, and has never been given a `--ttl`.
+    has_short_leases: bool,
     /// Held as long as this process lives.
     _lock: UnlockOnDrop,
     /// Used to build a short socket path when the directory's path is long.
@@ -63,11 +72,37 @@ impl ClusterDir {
         let dir_fd = File::open(&dir).map_err(|error| dir_error(&error))?;
         check_owner(&dir, &dir_fd)?;
         let lock = UnlockOnDrop(lock_dir(&dir)?);
-        let file = match ClusterFile::read(&dir)? {
-            Some(file) => update_cluster(file, config)?,
-            None => new_cluster(config).map_err(|error| dir_error(&error))?,
+        let marker = dir.join(SHORT_LEASES_FILE);
+        let (file, has_short_leases) = match ClusterFile::read(&dir)? {
+            Some(file) => (update_cluster(file, config)?, marker.exists()),
+            None => {
+                let file = new_cluster(config).map_err(|error| dir_error(&error))?;
+                (file, config.nodes >= Some(LARGE_CLUSTER_NODES))
+            }
         };
-        Ok(Self { dir, file, _lock: lock, dir_fd })
+        let has_short_leases = has_short_leases && config.ttl.is_none();
+        if has_short_leases != marker.exists() {
+            let result =
+                if has_short_leases { fs::write(marker, "") } else { fs::remove_file(marker) };
+            result.map_err(|error| dir_error(&error))?;
+        }
+        Ok(Self { dir, file, has_short_leases, _lock: lock, dir_fd })
+    }
+
+    /// The lease of the nodes that lead first, in milliseconds.
+    pub(super) fn leader_ttl_ms(&self) -> u64 {
+        if self.has_short_leases { self.file.ttl_ms.min(SHORT_TTL_MS) } else { self.file.ttl_ms }
+    }
+
+    /// The lease of a node's candidate in milliseconds, and its priority.
+    pub(super) fn ttl_ms_and_priority(&self, name: &NodeName) -> (u64, i32) {
+        let is_among_first =
+            self.file.nodes.iter().take(SHORT_TTL_NODES).any(|it| it.node == *name);
+        if is_among_first || !self.has_short_leases {
+            (self.leader_ttl_ms(), 0)
+        } else {
+            (self.file.ttl_ms, -1)
+        }
     }
 
     /// The path of the control socket.
@@ -295,6 +330,22 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let cluster_dir = ClusterDir::open(&config(dir.path(), Some(7))).unwrap();
         assert_eq!((cluster_dir.file.nodes.len(), cluster_dir.file.founders.len()), (7, 5));
+    }
+
+    #[test]
+    fn short_leases_survive_a_restart_until_a_ttl_is_given() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = |nodes, ttl_ms: Option<u64>| {
+            let ttl = ttl_ms.map(|ms| ms.try_into().unwrap());
+            let cluster_dir = ClusterDir::open(&DevConfig { ttl, ..config(dir.path(), nodes) });
+            let cluster_dir = cluster_dir.unwrap();
+            cluster_dir.save().unwrap();
+            [32, 33].map(|number| cluster_dir.ttl_ms_and_priority(&node_name(number)))
+        };
+        assert_eq!(open(Some(200), None), [(2_500, 0), (6_000, -1)]);
+        assert_eq!(open(None, None), [(2_500, 0), (6_000, -1)]);
+        assert_eq!(open(None, Some(6_000)), [(6_000, 0); 2]);
+        assert_eq!(open(None, None), [(6_000, 0); 2]);
     }
 
     #[test]

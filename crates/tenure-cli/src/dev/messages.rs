@@ -152,7 +152,7 @@ pub(crate) struct DevStatus {
     pub(crate) dir: String,
     /// The election.
     pub(crate) election: String,
-    /// Lease TTL in milliseconds.
+    /// Lease TTL of the nodes that lead first, in milliseconds.
     pub(crate) ttl_ms: u64,
     /// The leader of the election.
     pub(crate) leader: Option<LeaderIdentity>,

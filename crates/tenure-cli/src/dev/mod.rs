@@ -35,6 +35,8 @@ pub(crate) const DEFAULT_NODES: u16 = 5;
 pub(crate) const DEFAULT_VOTERS: u8 = 5;
 /// Clusters of at least this many nodes count as large.
 pub(crate) const LARGE_CLUSTER_NODES: u16 = 50;
+/// Passes a node the priority of its candidate. Only `tenure dev` sets it.
+pub(crate) const PRIORITY_VAR: &str = "TENURE_DEV_PRIORITY";
 
 /// Options of `tenure dev`.
 #[derive(Debug, Clone)]
@@ -47,8 +49,8 @@ pub(crate) struct DevConfig {
     pub(crate) voters: u8,
     /// Number of zones. Defaults to the previous value, or none.
     pub(crate) zones: Option<u8>,
-    /// Lease TTL. Defaults to the previous value, or 1 s. Large clusters get up to 15 s, because
-    /// all nodes share one host's CPUs.
+    /// Lease TTL of all nodes. Defaults to the previous value, or 1 s. Most nodes of a large
+    /// cluster get up to 15 s, because all share one host's CPUs.
     pub(crate) ttl: Option<Ttl>,
     /// The election. Defaults to the previous one, or `demo`.
     pub(crate) election: Option<ElectionName>,

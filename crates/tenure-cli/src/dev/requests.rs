@@ -388,7 +388,7 @@ impl Supervisor {
             pid: std::process::id(),
             dir: self.cluster_dir.dir.display().to_string(),
             election: model.election.to_string(),
-            ttl_ms: self.cluster_dir.file.ttl_ms,
+            ttl_ms: self.cluster_dir.leader_ttl_ms(),
             leader: model.leader().cloned(),
             quorum_leader: model.quorum_leader().map(|(node, _)| node.name.clone()),
             nodes: nodes.collect(),

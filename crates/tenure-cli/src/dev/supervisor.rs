@@ -153,15 +153,17 @@ impl Supervisor {
                 "start over in another directory: tenure dev --dir DIR",
             )
         };
-        let ttl = Ttl::new(Duration::from_millis(cluster_dir.file.ttl_ms));
-        let ttl = ttl.map_err(|error| invalid_file(error.to_string()))?;
+        let to_ttl = |ms: u64| Ttl::try_from(ms).map_err(|error| invalid_file(error.to_string()));
+        let ttl = to_ttl(cluster_dir.file.ttl_ms)?;
+        let leader_ttl = to_ttl(cluster_dir.leader_ttl_ms())?;
         let election = ElectionName::new(cluster_dir.file.election.as_str());
         let election = election.map_err(|error| invalid_file(error.to_string()))?;
-        let mut timing = RaftTiming::choose(Some(ttl), None, None)?;
+        let mut timing = RaftTiming::choose(Some(leader_ttl), None, None)?;
         // On one host, the voters wait for the CPU behind all relays. A relay's keepalives and
         // timeouts follow the election timeout too.
         let node_count = u32::try_from(cluster_dir.file.nodes.len()).unwrap_or(u32::MAX);
         let timeout = (ELECTION_TIMEOUT_PER_NODE * node_count).min(ttl.get() / 4);
+        let timeout = timeout.min(leader_ttl.get() / RaftTiming::TIMEOUTS_PER_LEASE);
         timing.election_timeout = timing.election_timeout.max(timeout);
         timing.heartbeat = timing.heartbeat.max(timeout / 8);
         let voters = config.voters;
@@ -169,7 +171,7 @@ impl Supervisor {
             NodeSettings { ttl, timing, voters, lease_events: is_interactive, etcd: config.etcd };
         let nodes = cluster_dir.file.nodes.iter();
         let nodes = nodes.map(|node| NodeState::down(node.node.clone(), node.addr.clone()));
-        let model = ClusterModel::new(election, settings.ttl.get(), nodes.collect());
+        let model = ClusterModel::new(election, leader_ttl.get(), nodes.collect());
         Ok(Self {
             cluster_dir,
             settings,

@@ -29,6 +29,7 @@ pub(super) async fn contend(
         let campaign = elector
             .campaign(candidate.election.as_str(), &candidate.config.candidate)
             .value(candidate.config.value.as_str())
+            .priority(candidate.config.priority)
             .start();
         let result = match campaign {
             Ok(campaign) => candidate.run_campaign(campaign, &mut stop_rx).await,

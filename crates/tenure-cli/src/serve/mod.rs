@@ -75,6 +75,8 @@ pub(crate) struct CandidateConfig {
     pub(crate) candidate: String,
     /// The value published to observers.
     pub(crate) value: String,
+    /// Candidates with a higher priority are elected first.
+    pub(crate) priority: i32,
     /// Lease TTL.
     pub(crate) ttl: TtlRange,
     /// Bound on clock drift.
