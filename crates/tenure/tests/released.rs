@@ -365,3 +365,9 @@ mod v0_1_4;
 #[rustfmt::skip]
 #[path = "released/released-0.1.5.rs"]
 mod v0_1_5;
+
+#[cfg(all(feature = "cron", feature = "quorum", target_os = "linux"))]
+#[allow(warnings, unused, deprecated, unreachable_patterns, clippy::all, clippy::pedantic)]
+#[rustfmt::skip]
+#[path = "released/released-0.1.6.rs"]
+mod v0_1_6;

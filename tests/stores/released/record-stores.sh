@@ -36,6 +36,8 @@ until_it_works() {
 has_reruns() { [[ $("$tenure" run --help) == *--rerun* ]]; }
 # Since 0.1.5, which also brought cluster version 6, the causes of gaps, and eligibility in seats.
 has_cron() { "$tenure" cron --help &>/dev/null; }
+# Since 0.1.6, which also brought derived job names.
+has_service_records() { [[ $("$tenure" run --help) == *--wait-children* ]]; }
 archive() { tar --owner=0 --group=0 -Sczf "$out/$1.tar.gz" "${@:2}"; }
 
 # Notes a command's exit code and output. The tests repeat the commands of a store in reverse order,
@@ -61,6 +63,32 @@ run_jobs() {
     note run nightly --once-per 2026-12-17 -- false
     if "$tenure" jobs --help &>/dev/null; then record_runs; fi
     if has_cron; then record_ticks; fi
+    if has_service_records; then
+        record_service
+        record_derived_name
+    fi
+}
+
+# Creates the record of a service that failed once, was restarted, and is now stopped.
+record_service() {
+    rm -f crashed serving
+    "$tenure" run web --forever -- sh -c 'test -e crashed || { touch crashed; exit 3; }; touch serving; exec sleep 600' &
+    until_it_works test -e serving
+    until_it_works reports_failure web
+    kill $!
+    wait $! || true
+    note status web
+}
+
+reports_failure() { "$tenure" status "$1" --json | jq -e '.work.restarts == 1'; }
+
+# Creates a slot and a run record under a name that was derived from a crontab's entry.
+record_derived_name() {
+    printf '%s\n' CRON_TZ=Europe/Berlin '# tenure: --expect-every 36500d' '@yearly true' >./unnamed
+    local job
+    job=$("$tenure" cron unnamed --name shop --dry-run --json | jq -r '.jobs[0].election')
+    "$tenure" cron unnamed --name shop --rerun "$job" 2020-01-01
+    note jobs "$job"
 }
 
 # Creates a run record with a schedule and missed ticks.

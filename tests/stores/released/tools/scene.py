@@ -36,6 +36,8 @@ V0_1_3 = (0, 1, 3)
 V0_1_4 = (0, 1, 4)
 # Added crontabs, missed ticks and eligibility.
 V0_1_5 = (0, 1, 5)
+# Added derived job names, the scheduler's events and HTTP port, and service records.
+V0_1_6 = (0, 1, 6)
 
 CRONTAB = r"""
 SHELL=/bin/sh
@@ -48,6 +50,16 @@ CRON_TZ=Europe/Berlin
 # An ordinary comment.
 # tenure: yearly --ttl 60s
 @yearly  env >cron.env; test "$GREETING" = "good morning"
+"""
+
+UNNAMED_CRONTAB = r"""
+0 3 * * mon-fri  /srv/app/report --date "$TENURE_SLOT"
+CRON_TZ=Europe/Berlin
+0  3 * * MON-FRI  /srv/app/report --date "$TENURE_SLOT"
+@hourly  cd /srv && LANG=C ./clean >/dev/null 2>&1
+# tenure: --attempts 2
+@every 10s  (date +\%F) &
+0 0/5 * L * ? *  /srv/a-program-whose-name-is-longer-than-the-limit
 """
 
 
@@ -287,6 +299,49 @@ def crontabs(scene: Recorder) -> None:
     scene.add("cron.env", re.findall(r"^TENURE_SLOT=.*", (scene.directory / "cron.env").read_text(), re.MULTILINE))
 
 
+def derived_names(scene: Recorder) -> None:
+    """Replicas of different releases must derive the same names. Runs before a URL is set."""
+    (scene.directory / "unnamed").write_text(UNNAMED_CRONTAB)
+    # Without --name, the names depend on the file's path. This one is the same in every run.
+    for arguments in ("cron unnamed --name shop --dry-run", "cron /proc/self/cwd/unnamed --dry-run"):
+        scene.run(arguments)
+        output, _ = scene.spawn(arguments, stderr=subprocess.DEVNULL).communicate()
+        jobs = json.loads(output)["jobs"]
+        scene.add(f"tenure {arguments}", (f"job {index} ={job['election']}" for index, job in enumerate(jobs)))
+
+
+def scheduler(scene: Recorder) -> None:
+    scene.run("run skipped --once-per v1", "true")
+    scene.run("pause skipped")
+    (scene.directory / "paused").write_text(f"# tenure: skipped {TTL}\n@every 2s true\n")
+    scene.placeholders.update(cron=free_address(), probes=free_address())
+    process = scene.spawn("cron paused --watch --http {cron} --http-probes {probes}", stderr=subprocess.PIPE)
+    assert process.stderr
+    events = Events(scene, "cron", process.stderr)
+    events.expect("notice")
+    events.expect("tick_skipped", reason="paused")
+    scene.wait_for_body("{cron}/readyz", r'"ready":\s*true')
+    for path in ("livez", "readyz"):
+        scene.request(f"GET {{cron}}/{path}")
+        scene.request(f"GET {{probes}}/{path}")
+    scene.wait_for_body("{cron}/metrics", "tenure_job_last_result")
+    record_metrics(scene, "GET {cron}/metrics")
+    process.terminate()
+    process.wait()
+
+
+def service_records(scene: Recorder) -> None:
+    url = "--url file://{files}"
+    script = "test -e crashed && exec sleep 600; touch crashed; exit 3"
+    process, events = scene.start("recorded", f"run recorded --forever {TTL} --events-fd 1 {url}", "sh", "-c", script)
+    for event in ("child_started", "child_exited", "child_started"):
+        events.expect(event)
+    process.terminate()
+    process.wait()
+    for command in ("status recorded", "check recorded", "forget recorded --yes"):
+        scene.run(f"{command} {url}")
+
+
 def missed_ticks(scene: Recorder) -> None:
     (scene.directory / "ticks").write_text(f"CRON_TZ=UTC\n# tenure: poll {TTL}\n@every 2s true\n")
     # The pause outlasts two ticks.
@@ -447,6 +502,8 @@ def play(scene: Recorder, version: Version) -> None:
     scene.placeholders.update(files=scene.directory / "files", missing=scene.directory / "missing.sock")
     local_commands(scene, version)
     dev(scene, version)
+    if version >= V0_1_6:
+        derived_names(scene)
     start_cluster(scene, version)
     if version >= V0_1_1:
         backups(scene)
@@ -471,9 +528,13 @@ def play(scene: Recorder, version: Version) -> None:
     if version >= V0_1_5:
         crontabs(scene)
         eligibility(scene)
+    if version >= V0_1_6:
+        scheduler(scene)
     cluster(scene, version)
     if version >= V0_1_5:
         missed_ticks(scene)
+    if version >= V0_1_6:
+        service_records(scene)
 
 
 def main(program: str, version: str = "999") -> None:
