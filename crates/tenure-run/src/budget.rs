@@ -22,11 +22,11 @@ use tenure_core::{
 
 use crate::cpu_quota::CpuQuota;
 
-const DEFAULT_KILL_MARGIN: Duration = Duration::from_millis(250);
+pub(super) const DEFAULT_KILL_MARGIN: Duration = Duration::from_millis(250);
 /// Default time from the soft stop to the hard kill.
-const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_millis(1500);
+pub(crate) const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_millis(1500);
 /// From the stop signal to the kill in an orderly stop. Docker kills a container after 10 s.
-const DEFAULT_DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
+pub(crate) const DEFAULT_DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
 /// Maximum time from the end of a store outage until a renewal succeeds. Nodes first have to
 /// reconnect and elect a quorum leader.
 const DEFAULT_RECOVERY_TIME: Duration = Duration::from_millis(450);
@@ -52,8 +52,8 @@ pub(crate) struct TimingArgs {
     /// [default: 1500ms; less when a short lease runs out, see --dry-run]
     #[arg(long, value_name = "DUR", value_parser = args::duration)]
     pub(crate) stop_timeout: Option<Duration>,
-    /// Kill the command this long before the lease runs out [default: 250ms; up to 5s under a limit
-    /// of less than one CPU]
+    /// Kill the command this long before the lease runs out [default: 250ms; up to 5s under a CPU
+    /// limit]
     #[arg(long, value_name = "DUR", value_parser = args::positive_duration)]
     pub(crate) kill_margin: Option<Duration>,
     /// How much the clocks' rates may differ

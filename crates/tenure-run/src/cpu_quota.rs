@@ -4,18 +4,27 @@
 //! 64 of them, a process woke up to 0.8 s late at 0.5 CPU, and 4.3 s at 0.1. A higher priority did
 //! not bring that below a second.
 
-use std::{fmt, fs, path::Path, sync::OnceLock, time::Duration};
+use std::{cmp::Reverse, fmt, fs, path::Path, sync::OnceLock, time::Duration};
+
+use crate::budget::{DEFAULT_KILL_MARGIN, whole_millis};
 
 /// The kill margin is this CPU time divided by the quota.
 const CPU_TIME_TO_KILL: Duration = Duration::from_millis(500);
 const MAX_KILL_MARGIN: Duration = Duration::from_secs(5);
+/// The kernel's default, which the margins already cover.
+const DEFAULT_PERIOD: Duration = Duration::from_millis(100);
 
-/// A quota below one CPU, in thousandths of a CPU.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct CpuQuota(pub(crate) u32);
+/// A quota that can delay a kill: one below one CPU, or with a long period.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct CpuQuota {
+    /// In thousandths of a CPU.
+    pub(crate) millis: u32,
+    /// A cgroup that has used up its quota waits for the next period.
+    pub(crate) period: Duration,
+}
 
 impl CpuQuota {
-    /// The lowest quota of this process's cgroup and its visible ancestors, at the first call.
+    /// The strictest quota of this process's cgroup and its visible ancestors, at the first call.
     pub(crate) fn current() -> Option<Self> {
         static QUOTA: OnceLock<Option<CpuQuota>> = OnceLock::new();
         let read = |path| Some(String::from_utf8_lossy(&fs::read(path).ok()?).into_owned());
@@ -42,9 +51,15 @@ impl CpuQuota {
             let (root, mount_point) =
                 (fields.next()?.replace(r"\134", r"\"), Path::new(fields.next()?));
             let own = Path::new(own).strip_prefix(root).ok()?;
-            own.ancestors().filter_map(|group| Self::read(&mount_point.join(group))).min()
+            Self::strictest(
+                own.ancestors().filter_map(|group| Self::read(&mount_point.join(group))),
+            )
         };
-        mounts.lines().filter_map(in_mount).min()
+        Self::strictest(mounts.lines().filter_map(in_mount))
+    }
+
+    fn strictest(quotas: impl Iterator<Item = Self>) -> Option<Self> {
+        quotas.max_by_key(|quota| (quota.kill_margin(), Reverse(quota.millis)))
     }
 
     fn read(group: &Path) -> Option<Self> {
@@ -53,19 +68,26 @@ impl CpuQuota {
             .or_else(|| Some(read("cpu.cfs_quota_us")? + &read("cpu.cfs_period_us")?))?;
         // Without a limit, the quota is `max` or -1.
         let mut numbers = text.split_whitespace().map(|number| number.parse::<u64>().ok());
-        let millis = numbers.next()??.checked_mul(1000)?.checked_div(numbers.next()??)?;
-        u32::try_from(millis.max(1)).ok().filter(|millis| *millis < 1000).map(Self)
+        let (quota, period) = (numbers.next()??, numbers.next()??);
+        let millis = u32::try_from(quota.checked_mul(1000)?.checked_div(period)?.max(1)).ok()?;
+        let period = Duration::from_micros(period);
+        (millis < 1000 || period > DEFAULT_PERIOD).then_some(Self { millis, period })
     }
 
     /// The time that a kill may take under this quota.
     pub(crate) fn kill_margin(self) -> Duration {
-        crate::budget::whole_millis(CPU_TIME_TO_KILL * 1000 / self.0).min(MAX_KILL_MARGIN)
+        let margin = (CPU_TIME_TO_KILL * 1000 / self.millis).max(DEFAULT_KILL_MARGIN);
+        whole_millis(margin + self.period.saturating_sub(DEFAULT_PERIOD)).min(MAX_KILL_MARGIN)
     }
 }
 
 impl fmt::Display for CpuQuota {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} CPU", f64::from(self.0) / 1000.0)
+        write!(f, "{} CPU", f64::from(self.millis) / 1000.0)?;
+        if self.period > DEFAULT_PERIOD {
+            write!(f, " with a period of {:?}", self.period)?;
+        }
+        Ok(())
     }
 }
 
@@ -73,7 +95,12 @@ impl fmt::Display for CpuQuota {
 mod tests {
     use super::*;
 
-    fn quota(cgroups: &str, root: &str, file_system: &str, files: &[(&str, &str)]) -> Option<u32> {
+    fn find(
+        cgroups: &str,
+        root: &str,
+        file_system: &str,
+        files: &[(&str, &str)],
+    ) -> Option<CpuQuota> {
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in files {
             let path = dir.path().join(name);
@@ -82,7 +109,27 @@ mod tests {
         }
         let mounts =
             format!("30 24 0:26 {root} {} rw shared:4 - {file_system}", dir.path().display());
-        CpuQuota::find(cgroups, &mounts).map(|quota| quota.0)
+        CpuQuota::find(cgroups, &mounts)
+    }
+
+    fn quota(cgroups: &str, root: &str, file_system: &str, files: &[(&str, &str)]) -> Option<u32> {
+        find(cgroups, root, file_system, files).map(|quota| quota.millis)
+    }
+
+    /// Regression: the period was discarded, although a throttled cgroup pauses for most of it.
+    #[test]
+    fn margin_exceeds_the_period() {
+        for (own, parent, expected) in [
+            ("900000 1000000", "max 100000", Some(1455)),
+            ("8000000 1000000", "max 100000", Some(1150)),
+            ("50000 100000", "2000000 1000000", Some(1150)),
+            ("5000 10000", "max 100000", Some(1000)),
+            ("100000 100000", "max 1000000", None),
+        ] {
+            let files = [("pod/a/cpu.max", own), ("pod/cpu.max", parent)];
+            let quota = find("0::/pod/a", "/", "cgroup2 cgroup2 rw", &files);
+            assert_eq!(quota.map(|quota| quota.kill_margin().as_millis()), expected, "{own}");
+        }
     }
 
     #[test]

@@ -186,13 +186,14 @@ fn cpu_quota_widens_the_default_margin_as_far_as_the_lease_allows() {
     ] {
         let timing = Cli::parse_from(["run"].into_iter().chain(flags.split_whitespace())).time;
         let (_, budget) = Budget::choose(&timing, &defaults, |_| true).unwrap();
-        let budget = budget.under_quota(CpuQuota(millis), &timing, &defaults, |_| true);
+        let quota = CpuQuota { millis, period: Duration::from_millis(100) };
+        let budget = budget.under_quota(quota, &timing, &defaults, |_| true);
         let budget = budget.validate().unwrap();
         assert_eq!(
             [budget.ttl.get(), budget.kill_margin].map(|it| it.as_millis()),
             expected,
             "{flags}"
         );
-        assert_eq!(budget.quota_notice(CpuQuota(millis)).is_err(), warns, "{flags}");
+        assert_eq!(budget.quota_notice(quota).is_err(), warns, "{flags}");
     }
 }
