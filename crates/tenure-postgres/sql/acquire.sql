@@ -53,5 +53,6 @@ WITH here AS MATERIALIZED ({here}),
          UNION ALL
          SELECT * FROM {leases} WHERE election = $3 AND NOT EXISTS (SELECT FROM granted)
      )
-SELECT {holding}, EXISTS (SELECT FROM granted WHERE granted.since = here.now) AS fresh
+SELECT {holding}, EXISTS (SELECT FROM granted WHERE granted.since = here.now) AS fresh,
+       NOT EXISTS (SELECT FROM may) AS in_grace_period
   FROM here CROSS JOIN {line} AS line LEFT JOIN stands AS lease ON true

@@ -1,6 +1,6 @@
 -- $1 elections
 WITH here AS MATERIALIZED (SELECT clock_timestamp() AS now)
-SELECT {holding},
+SELECT {holding}, {is_standby},
        CASE WHEN isfinite(lease.expires_at)
             THEN (extract(epoch FROM lease.expires_at) * 1000000)::bigint END AS expires_micros
   FROM here CROSS JOIN {line} AS line

@@ -1,9 +1,6 @@
 -- What kind of server this is, before anything is asked of it
-SELECT pg_is_in_recovery() AS recovering,
+SELECT {is_standby},
        current_setting('transaction_read_only') = 'on' AS read_only,
-       EXISTS (SELECT FROM pg_settings
-                WHERE name = 'default_transaction_read_only'
-                  AND source IN ('user', 'database user', 'client')) AS user_reads,
        current_setting('server_version_num')::integer AS version,
        current_setting('fsync') = 'on' AS fsync,
        current_setting('full_page_writes') = 'on' AS full_pages,

@@ -137,6 +137,10 @@ fn name_to_resolve(endpoint: &Endpoint) -> Option<String> {
     host.map(|host| dns::join_host_port(host, endpoint.port))
 }
 
+fn is_standby(row: &Row) -> bool {
+    row.try_get("is_standby").unwrap_or(false)
+}
+
 impl Dialer {
     /// Waits for the first lookup, if every endpoint needs one.
     pub(crate) async fn prefetch(&self) -> Result<(), ConnectError> {
@@ -332,13 +336,11 @@ impl Dialer {
                 ))
                 .into());
         }
-        let is_read_only: bool = row.get("read_only");
-        let is_user_setting: bool = row.get("user_reads");
         // During a switchover every server is a standby or read-only for a while.
-        if row.get("recovering") || (is_read_only && !is_user_setting) {
+        if is_standby(row) {
             return Err(DialError::Standby);
         }
-        if is_read_only && !self.read_only {
+        if row.get("read_only") && !self.read_only {
             let why = format!(
                 "this user is read-only (default_transaction_read_only), so it cannot hold leases{}",
                 self.settings.variable_notes(&["options"])
@@ -489,6 +491,11 @@ impl PgConnection {
             let idle_since = self.last_response_at().max(sent_at);
             let wait = (idle_since + idle_timeout).saturating_duration_since(Instant::now());
             match tokio::time::timeout(wait, &mut query).await {
+                Ok(Ok(rows)) if rows.first().is_some_and(is_standby) => {
+                    tracing::warn!("PostgreSQL has become read-only, looking for the primary");
+                    self.close();
+                    return Err(StoreError::Unavailable { why: error::STANDBY_HINT.into() }.into());
+                }
                 Ok(result) => {
                     *self.last_response_at.lock() = Instant::now();
                     return result.map_err(|error| {

@@ -155,7 +155,8 @@ fn statement_error(error: &Error) -> StoreError {
             return StoreError::Unavailable { why: format!("{why}; {STANDBY_HINT}") };
         }
         code if *code == SqlState::LOCK_NOT_AVAILABLE => {
-            "another transaction holds a lock on the row or the table: see pg_locks"
+            "another transaction holds a lock on the row or the table, or its commit waits for a \
+             synchronous standby: see pg_stat_activity and pg_locks"
         }
         code => hint_for(code).unwrap_or_default(),
     };

@@ -163,11 +163,17 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         read_grant: schema::grant_statement(&dialer, connect.only_looks, true),
         write_grant: schema::grant_statement(&dialer, false, true),
         has_tables: AtomicBool::new(has_tables),
+        lacks_standby: AtomicBool::new(false),
+        is_in_grace_period: AtomicBool::new(false),
         clock_jumps: Mutex::default(),
         notify_queue: Mutex::default(),
         dialer,
     });
     tokio::join!(biased; state.sample_clock(), state.warn_of_connection_usage()).0?;
+    // Only for the warning: reads still work, and a candidate waits for the standby.
+    if connection.server.has_synchronous_standbys {
+        let _ = state.check_standbys().await;
+    }
     state.start_heartbeat();
     Ok(state)
 }

@@ -23,6 +23,14 @@ const CONTEXT_CTE: &str = "SELECT clock_timestamp() AS now, {lineage} AS lineage
                     CASE WHEN current_setting('synchronous_commit') IN ('off', 'local') \
                     THEN set_config('synchronous_commit', 'on', true) END AS durable";
 
+/// True on a standby, and on a former primary that was made read-only. A role's own setting does not
+/// count, and hides the server's. Reads succeed on such a server, so they return this column, for
+/// which the connection checks.
+const IS_STANDBY: &str = "(pg_is_in_recovery() \
+     OR current_setting('transaction_read_only') = 'on' AND NOT EXISTS ( \
+        SELECT FROM pg_settings WHERE name = 'default_transaction_read_only' \
+           AND source IN ('user', 'database user', 'client'))) AS is_standby";
+
 /// Records a failover and the longest TTL that any candidate uses. The grace period after a
 /// failover (`quiet_until`) never exceeds that TTL; if it appears to, the clock was set back.
 const UPDATE_LINEAGE: &str = "UPDATE {line} AS line \
@@ -80,7 +88,10 @@ pub(crate) struct Statements {
     pub(crate) remove_run_record: String,
     pub(crate) create_slots: String,
     pub(crate) slots_table: String,
+    pub(crate) has_slots: String,
     pub(crate) server_info: String,
+    pub(crate) heartbeat: String,
+    pub(crate) standbys: String,
     pub(crate) check_write_access: String,
     pub(crate) check_read_access: String,
     /// The table names, as `schema.table`. The identifiers are validated, so they need no quotes.
@@ -111,6 +122,7 @@ impl Statements {
                 .replace("{own_seen}", &held_by_process(from_parameters, "="))
                 .replace("{older_seen}", &held_by_process(from_parameters, "<"))
                 .replace("{free_seen}", &is_free(from_parameters))
+                .replace("{is_standby}", IS_STANDBY)
                 .replace("{lineage}", LINEAGE)
                 .replace("{format}", &FORMAT_VERSION.to_string())
                 .replace("{index}", &format!("{table}_process"))
@@ -135,6 +147,9 @@ impl Statements {
             list_run_records: substitute(include_str!("../sql/list_runs.sql")),
             remove_run_record: substitute(include_str!("../sql/remove_runs.sql")),
             create_slots: substitute(include_str!("../sql/slots.sql")),
+            has_slots: substitute(include_str!("../sql/has_slots.sql")),
+            heartbeat: substitute(include_str!("../sql/heartbeat.sql")),
+            standbys: substitute(include_str!("../sql/standbys.sql")),
             server_info: substitute(include_str!("../sql/server.sql")),
             check_write_access: substitute(include_str!("../sql/allowed.sql")),
             check_read_access: substitute(include_str!("../sql/readable.sql")),

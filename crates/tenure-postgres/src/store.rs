@@ -43,6 +43,9 @@ use crate::{
 /// until a connection that was silently dropped times out.
 const RELEASE_HEDGE_DELAY: Duration = Duration::from_millis(400);
 
+const GRACE_PERIOD: &str = "PostgreSQL was promoted or restored, and may have lost leases: it elects \
+     no leader until the longest lease is over";
+
 /// One elector's store, and its pending change notifications.
 #[derive(Debug)]
 pub(crate) struct Postgres(Arc<StoreState>, Arc<Mutex<Hints>>);
@@ -66,6 +69,9 @@ pub(crate) struct StoreState {
     pub(crate) write_grant: String,
     /// A read-only client does not create the tables; it waits for the first candidate to do so.
     pub(crate) has_tables: AtomicBool,
+    /// Whether these conditions held at the last check, so that each is logged once.
+    pub(crate) lacks_standby: AtomicBool,
+    pub(crate) is_in_grace_period: AtomicBool,
     pub(crate) clock_jumps: Mutex<ClockJumpDetector>,
     pub(crate) notify_queue: Mutex<NotifyQueue>,
 }
@@ -150,6 +156,16 @@ impl StoreState {
         let row = rows.first().ok_or_else(|| self.missing_lineage_error())?;
         let state = parse_election_state(row, None)?;
         self.check_clock(row, sent_at);
+        let is_in_grace_period = row.get("in_grace_period");
+        if !self.is_in_grace_period.swap(is_in_grace_period, Ordering::Relaxed)
+            && is_in_grace_period
+        {
+            tracing::warn!(why = GRACE_PERIOD, "waiting for the grace period to end");
+        }
+        if is_in_grace_period && state.token_of(bid.session).is_some() {
+            // The statement did not extend this lease, so it must not confirm the grant.
+            return Err(StoreError::Refused { why: GRACE_PERIOD.into() });
+        }
         if state.token_of(bid.session).is_some()
             && self.clock_jumps.lock().grace_remaining(tenure_clock::now()).is_some()
         {
@@ -330,7 +346,7 @@ impl StoreState {
     async fn has_slots_table(&self) -> Result<bool, StoreError> {
         let params =
             [(&self.lock_timeout as _, Type::TEXT), (&self.sql.slots_table as _, Type::TEXT)];
-        let rows = self.query_slots(include_str!("../sql/has_slots.sql"), &params).await;
+        let rows = self.query_slots(&self.sql.has_slots, &params).await;
         let rows = rows.map_err(|error| self.slots_error(error, &self.read_grant))?;
         Ok(rows.iter().any(|row| row.get("there")))
     }
@@ -513,8 +529,8 @@ impl Backend for Postgres {
 
     fn accepts_writes(&self) -> Answer<'_, bool> {
         Box::pin(async move {
-            let rows = self.0.client.query(include_str!("../sql/accepts_writes.sql"), &[]).await?;
-            Ok(rows.iter().all(|row| row.get("accepts_writes")))
+            self.0.client.query_untracked(&self.0.sql.heartbeat, &[]).await?;
+            self.0.check_standbys().await.map(|()| true)
         })
     }
 

@@ -3,7 +3,8 @@
 -- ARGV: server, process, session, candidate, value, ttl in ms, floor of the token, channel, the
 -- longest lease of any candidate, and the longest that this one has seen, in ms
 -- Gives {'moved', server}, {'quiet', ms}, {'shorter', ms}, {'evicts', policy}, or
--- {'stands', now, token, lease, again in ms}.
+-- {'stands', now, token, lease, again in ms}. A vacancy in the grace period has 'empty' or
+-- 'restarted' in place of 'stands'.
 local witness, lease_key, record_key, next_key = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 local longest_key, longest = KEYS[5], tonumber(ARGV[9])
 local day = 86400000
@@ -18,7 +19,7 @@ local record = redis.call('HMGET', record_key, 'token', 'ttl')
 local last = tonumber(record[1])
 -- The record knows of leases that versions without a bound have granted.
 local forgotten = math.max(longest, tonumber(ARGV[10]), tonumber(record[2]) or 0)
-local wait = quiet(witness, name, forgotten, now)
+local wait, was_empty = quiet(witness, name, forgotten, now)
 
 -- A candidate that expects shorter leases than there are would lead too early once data is lost:
 -- all candidates must say the same. What nobody says any more is forgotten.
@@ -61,7 +62,7 @@ if lease then
 else
   local others = expects_too_little()
   if others then return { 'shorter', others } end
-  if wait > 0 then return { 'stands', now, last or false, false, wait } end
+  if wait > 0 then return { was_empty and 'empty' or 'restarted', now, last or false, false, wait } end
   -- CONFIG SET can turn eviction on at any time. The lease may then be missing while its holder works.
   local memory = redis.call('INFO', 'memory')
   local policy = string.match(memory, 'maxmemory_policy:([%w-]+)')

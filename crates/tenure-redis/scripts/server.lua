@@ -26,13 +26,14 @@ end
 -- For how many milliseconds nobody may be elected yet. Another start of the server, or the same
 -- one before it was flushed, may have granted a lease whose record is lost; its holder may believe
 -- in it for as long as any lease lasts. The wait is counted from the moment at which this start was
--- first seen by anybody. A clock that was set back starts it again.
+-- first seen by anybody. A clock that was set back starts it again. Also gives whether Tenure's data
+-- was missing then.
 local function quiet(witness, name, longest, now)
-  local known = redis.call('HMGET', witness, 'server', 'since')
-  local since = tonumber(known[2])
+  local known = redis.call('HMGET', witness, 'server', 'since', 'empty')
+  local since, empty = tonumber(known[2]), known[3]
   if known[1] ~= name or not since or since > now then
-    redis.call('HSET', witness, 'server', name, 'since', string.format('%.0f', now))
-    since = now
+    since, empty = now, known[1] and '0' or '1'
+    redis.call('HSET', witness, 'server', name, 'since', string.format('%.0f', now), 'empty', empty)
   end
-  return math.ceil(math.max(0, since / 1000 + longest - now / 1000))
+  return math.ceil(math.max(0, since / 1000 + longest - now / 1000)), empty == '1'
 end

@@ -56,6 +56,15 @@ fn optional<T: FromRedisValue>(value: Value) -> Result<Option<T>, ParsingError> 
     }
 }
 
+/// The cause of the grace period, if that keeps the election in this reply to `acquire.lua` vacant.
+pub(crate) fn grace_period_cause(value: &Value) -> Option<&'static str> {
+    match String::from_redis_value_ref(value.as_sequence()?.first()?).ok()?.as_str() {
+        "empty" => Some("Redis is new, or has lost its data, including the records of jobs"),
+        "restarted" => Some("Redis was restarted, promoted or backed up, and may have lost leases"),
+        _ => None,
+    }
+}
+
 pub(crate) fn parse_acquire(value: Value) -> Result<ScriptReply<ElectionState>, RedisError> {
     let Value::Array(mut parts) = value else { return Err(unexpected_reply("acquire", &value)) };
     let Some(first) = (!parts.is_empty()).then(|| parts.remove(0)) else {

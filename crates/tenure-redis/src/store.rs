@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use core::{future::Future, pin::Pin, time::Duration};
+use core::{future::Future, mem::replace, pin::Pin, time::Duration};
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 use tenure_core::{
@@ -64,6 +64,9 @@ pub(crate) struct LocalState {
     min_revisions: BTreeMap<ElectionName, u64>,
     /// The longest TTL observed. Versions that predate `longest=` may exceed the declared maximum.
     max_ttl_seen: Duration,
+    /// Whether these conditions held at the last check, so that each is logged once.
+    is_in_grace_period: bool,
+    rejects_writes: bool,
 }
 
 impl LocalState {
@@ -109,6 +112,11 @@ impl RedisStore {
         let max_ttl_seen = self.local_state.lock().max_ttl_seen;
         script.arg(millis(self.max_ttl)).arg(millis(max_ttl_seen));
         let reply = self.manager.run_script(&conn, &script).await?;
+        let cause = reply::grace_period_cause(&reply);
+        let was_logged = replace(&mut self.local_state.lock().is_in_grace_period, cause.is_some());
+        if let Some(why) = cause.filter(|_| !was_logged) {
+            tracing::warn!(why, longest = ?self.max_ttl, "waiting for the grace period to end");
+        }
         let state = match reply::parse_acquire(reply)
             .map_err(|error| self.manager.on_error(&conn, &error))?
         {
@@ -499,13 +507,18 @@ impl Backend for RedisStore {
             let conn = self.manager.wait_connected().await?;
             let mut set = redis::cmd("SET");
             set.arg(self.keys.absent()).arg("").arg("XX");
-            match set.exec_async(&mut conn.connection.clone()).await {
-                Err(error) if is_temporary(&error) => Ok(false),
+            let result = match set.exec_async(&mut conn.connection.clone()).await {
                 Err(error) if !is_permission_denied(&error) => {
                     Err(self.manager.on_error(&conn, &error))
                 }
                 _ => Ok(true),
+            };
+            let is_refused = matches!(result, Err(StoreError::Refused { .. }));
+            let was_logged = replace(&mut self.local_state.lock().rejects_writes, is_refused);
+            if let (Err(StoreError::Refused { why }), false) = (&result, was_logged) {
+                tracing::warn!(%why, "Redis is rejecting writes");
             }
+            result
         })
     }
 

@@ -9,4 +9,5 @@ pub(crate) mod outages;
 mod sentinel;
 mod services;
 mod shared_database;
+mod switchover;
 mod wrong_clock;

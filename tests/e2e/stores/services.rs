@@ -142,12 +142,6 @@ fn on_postgres() {
     let dir = tempfile::tempdir().unwrap();
     let server = Postgres::start(&[]).unwrap();
     assert_verdicts(&server.url(), dir.path());
-
-    let (_agent, web) = start_agent(&server.url(), dir.path());
-    wait_for_store_up(&web, 1);
-    server.sql("ALTER SYSTEM SET synchronous_standby_names = 'missing'").unwrap();
-    server.sql("SELECT pg_reload_conf()").unwrap();
-    wait_for_store_up(&web, 0);
 }
 
 #[test]
@@ -162,7 +156,7 @@ fn alerts_need_only_an_agent() {
     let dir = tempfile::tempdir().unwrap();
     let server = Redis::start(dir.path(), &["save", ""]).unwrap();
     let url = format!("{}?longest=4s", server.url());
-    let (_agent, web) = start_agent(&url, dir.path());
+    let (agent, web) = start_agent(&url, dir.path());
     let prometheus = Prometheus::start(&[&web.0], &[], dir.path());
     let labels = r#"election="web""#;
 
@@ -188,6 +182,8 @@ fn alerts_need_only_an_agent() {
     wait_for_store_up(&web, 1);
     server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]).unwrap();
     wait_for_store_up(&web, 0);
+    poll_condition("the cause", || agent.stderr().contains("min-replicas-to-write"));
+    tenure("doctor").url(&url).run().expect(3).assert_error(&["min-replicas-to-write"]);
 }
 
 #[test]

@@ -16,7 +16,6 @@ use tenure_command::{
     targets::{self, Target},
     web::{self, HttpArgs, ServerSetup},
 };
-use tenure_core::backend::StoreProfile;
 use tenure_core::timing::Drift;
 use tenure_run::{Notify, ServiceManager};
 use tenure_serve::http::Leads;
@@ -89,9 +88,6 @@ pub(crate) async fn run(mut args: AgentArgs, global: &GlobalArgs, output: Output
         output.data(&json!({ "event": "agent_started", "http": url }).to_string())?;
     } else {
         tracing::info!(http = url, version = VERSION, "listening");
-    }
-    if let Target::Store(url) = &target {
-        StoreProfile::of(url).grace_period_note.inspect(|notice| output.info(notice));
     }
     ServiceManager::from_env(Notify::Auto)?.notify("READY=1");
     let serve = async {

@@ -2,11 +2,11 @@
 
 use std::{
     pin::pin,
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::Ordering},
     time::Duration,
 };
 
-use tenure_core::backend::ConnectError;
+use tenure_core::backend::{ConnectError, StoreError};
 use tokio_postgres::Row;
 
 use super::StoreState;
@@ -47,21 +47,46 @@ impl StoreState {
                 let Some(state) = Weak::upgrade(&state) else { return };
                 state.spare_client.disconnect_if_idle(HEARTBEAT_INTERVAL / 2);
                 // A failure closes the connection, and the next statement reconnects.
-                let _ = state.sample_clock().await;
+                if state.sample_clock().await.is_ok() {
+                    let _ = state.check_standbys().await;
+                }
             }
         });
     }
 
-    /// Reads the server's clock. It touches no table, so no lock can block it.
     pub(crate) async fn sample_clock(&self) -> Result<(), ConnectError> {
-        let statement = "SELECT (extract(epoch FROM pg_catalog.clock_timestamp()) * 1000000)::bigint \
-                         AS now_micros, 0::bigint AS longest_ms";
         let sent_at = tenure_clock::now();
-        let rows = self.client.query_untracked(statement, &[]).await;
+        let rows = self.client.query_untracked(&self.sql.heartbeat, &[]).await;
         for row in rows.map_err(|error| schema::to_connect_error(&self.dialer, error))? {
             self.check_clock(&row, sent_at);
         }
         Ok(())
+    }
+
+    /// Fails while commits wait for a synchronous standby, and logs when that begins and ends.
+    pub(crate) async fn check_standbys(&self) -> Result<(), StoreError> {
+        let rows = match self.client.query_untracked(&self.sql.standbys, &[]).await {
+            // An administrator may have revoked access to the statistics.
+            Err(error) if error.denial().is_some() => Vec::new(),
+            rows => rows?,
+        };
+        let problem = rows.first().and_then(|row| {
+            let names: &str = row.get("names");
+            let (connected, required): (i64, i64) = (row.get("connected"), row.get("required"));
+            (connected < required || row.get("is_stalled")).then(|| {
+                format!(
+                    "commits wait for a synchronous standby that is missing or does not respond \
+                     ({connected} connected, {required} required by synchronous_standby_names = \
+                     '{names}'); restore the standby, or change that setting"
+                )
+            })
+        });
+        match (self.lacks_standby.swap(problem.is_some(), Ordering::Relaxed), &problem) {
+            (false, Some(why)) => tracing::warn!(%why, "PostgreSQL cannot commit"),
+            (true, None) => tracing::info!("PostgreSQL can commit again"),
+            _ => {}
+        }
+        problem.map_or(Ok(()), |why| Err(StoreError::Refused { why }))
     }
 
     pub(crate) async fn warn_of_connection_usage(&self) {

@@ -169,6 +169,18 @@ async fn cancelled_wait_for_a_standby_renews_nothing() {
     }
 }
 
+/// Regression: the retry of a grant counted as an extension, which the grace period had prevented.
+#[tokio::test]
+async fn grant_is_not_confirmed_during_the_grace_period() {
+    let server = server();
+    let (backend, Hold { session, election, ttl, .. }) = acquire(&server.url(), "e").await;
+    server.sql("UPDATE tenure_lease_line SET lineage = 'former primary'").expect("a failover");
+    let candidate = CandidateId::new("a").expect("an id");
+    let bid = Bid { session, election, candidate, value: Value::default(), ttl };
+    let state = backend.acquire(bid).await;
+    assert_safe!(!state.is_ok_and(|state| state.token_of(session).is_some()));
+}
+
 #[tokio::test]
 async fn fifty_electors_share_a_pool_and_notify_each_other() {
     let server = server();

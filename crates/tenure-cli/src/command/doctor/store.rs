@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tenure_command::{
-    error::CliResult,
+    error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     output::{
         human::Styler,
@@ -14,7 +14,7 @@ use tenure_command::{
 };
 use tenure_core::{
     Moment, View,
-    backend::{Capabilities, Guarantee, StoreProfile},
+    backend::{Capabilities, Guarantee, StoreError, StoreProfile},
     timing::{Drift, Ttl, holder_deadline},
 };
 
@@ -71,7 +71,12 @@ pub(super) async fn probe(
     let missing_servers =
         elector.with_backend(|store| async move { store.missing_servers().await });
     let missing_servers = missing_servers.await.unwrap_or_default();
+    let writes = elector.with_backend(|store| async move { store.accepts_writes().await }).await;
     elector.close();
+    if let Err(tenure::Error::Work(StoreError::Refused { why })) = writes {
+        let advice = "fix that first: nobody is elected until then";
+        return Err(Failure::new(Exit::Unavailable, "the store cannot commit", why, advice));
+    }
     latencies.sort_unstable();
     let median = latencies[LATENCY_SAMPLES / 2];
     let max_latency = latencies[LATENCY_SAMPLES - 1];
