@@ -91,11 +91,21 @@ pub async fn connect_one_shot(connect: &Connect) -> Result<Arc<dyn Backend>, Con
     Ok(Arc::new(Postgres::new(open(connect, Mode::OneShot).await?)))
 }
 
+/// Like [`connect`], but rolls back the creation of missing tables.
+///
+/// # Errors
+/// As [`connect`].
+#[doc(hidden)]
+pub async fn connect_dry_run(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
+    Ok(Arc::new(Postgres::new(open(connect, Mode::DryRun).await?)))
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
     Normal,
     Shared,
     OneShot,
+    DryRun,
 }
 
 async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectError> {
@@ -149,7 +159,7 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
     let has_tables = if connect.only_looks {
         schema::check_existing(&dialer, &connection, migrate).await?
     } else {
-        schema::prepare(&dialer, &connection, migrate).await.map(|()| true)?
+        schema::prepare(&dialer, &connection, migrate, mode == Mode::DryRun).await?
     };
     let notify_support = dialer.notify_support.lock().unwrap_or(NotifySupport::Unknown);
     let state = Arc::new(StoreState {

@@ -70,18 +70,21 @@ pub(crate) async fn check_existing(
     }
 }
 
-/// Creates the tables if necessary, and validates them.
+/// Creates the tables if necessary, and validates them. Returns whether they exist: a dry run only
+/// tests that they can be created.
 pub(crate) async fn prepare(
     dialer: &Dialer,
     connection: &PgConnection,
     migrate: bool,
-) -> Result<(), ConnectError> {
+    is_dry_run: bool,
+) -> Result<bool, ConnectError> {
     let sql = &dialer.sql;
     if !tables_exist(dialer, connection).await? {
         if !migrate {
             return Err(missing_tables_error(dialer));
         }
-        if let Err(error) = run_migration(dialer, connection, &sql.create_tables).await {
+        if let Err(error) = run_migration(dialer, connection, &sql.create_tables, is_dry_run).await
+        {
             let error = error::connect_error(&error, dialer.label.clone());
             return Err(match error {
                 ConnectError::Unusable { why, .. } => dialer.unusable_error(format!(
@@ -93,6 +96,9 @@ pub(crate) async fn prepare(
                 error => error,
             });
         }
+        if is_dry_run {
+            return Ok(false);
+        }
         if !tables_exist(dialer, connection).await? {
             return Err(
                 dialer.unusable_error(String::from("the tables were created but cannot be found"))
@@ -102,12 +108,12 @@ pub(crate) async fn prepare(
         // Older versions had no slots table. If it cannot be created, only claiming a slot fails,
         // with its own error.
         if let Err(error) =
-            run_migration(dialer, connection, &format!("{};", sql.create_slots)).await
+            run_migration(dialer, connection, &format!("{};", sql.create_slots), is_dry_run).await
         {
             tracing::debug!(error = error::format_with_causes(&error), "no table for slots");
         }
     }
-    check_format(dialer, connection).await
+    check_format(dialer, connection).await.map(|()| true)
 }
 
 /// The error that asks an administrator to create the tables.
@@ -128,10 +134,12 @@ async fn run_migration(
     dialer: &Dialer,
     connection: &PgConnection,
     script: &str,
+    is_dry_run: bool,
 ) -> Result<(), tokio_postgres::Error> {
+    let end = if is_dry_run { "ROLLBACK" } else { "COMMIT" };
     let script = format!(
         "BEGIN ISOLATION LEVEL READ COMMITTED; \
-         SELECT pg_advisory_xact_lock(hashtextextended('{}', 0)); {script} COMMIT;",
+         SELECT pg_advisory_xact_lock(hashtextextended('{}', 0)); {script} {end};",
         dialer.sql.channel
     );
     let result = connection.batch(&script).await;

@@ -38,6 +38,19 @@ use url::ZooKeeperConfig;
 /// quorum, a permission is missing, the server is not ZooKeeper, or the TTL or timeout does not fit
 /// its session limits.
 pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
+    open(connect, false).await
+}
+
+/// Like [`connect`], but only tests that missing parent nodes can be created.
+///
+/// # Errors
+/// As [`connect`].
+#[doc(hidden)]
+pub async fn connect_dry_run(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
+    open(connect, true).await
+}
+
+async fn open(connect: &Connect, is_dry_run: bool) -> Result<Arc<dyn Backend>, ConnectError> {
     let config = ZooKeeperConfig::parse(&connect.url)?;
     let unusable = |reason: String| ConnectError::Unusable { store: config.label(), why: reason };
     let limits = probe_limits(&config, connect.timeout).await?;
@@ -73,7 +86,9 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
         Ensemble::new(connector, operation_timeout, report_delay, shared_session_timeout);
     let store =
         ZooKeeper::new(ensemble, Paths::new(config.base.clone()), capabilities(&limits, tick));
-    let result = tokio::time::timeout(connect.timeout, prepare(&store, connect.only_looks)).await;
+    let result =
+        tokio::time::timeout(connect.timeout, prepare(&store, connect.only_looks, is_dry_run))
+            .await;
     match result {
         Ok(Ok(())) => {
             warn_of_ignored_server(&config);
@@ -138,8 +153,8 @@ async fn probe_limits(
 }
 
 /// Creates the parent nodes, and checks that this user may write under them. A read-only client
-/// only checks that it may read.
-async fn prepare(store: &ZooKeeper, read_only: bool) -> Result<(), StoreError> {
+/// only checks that it may read. A dry run creates nothing, and tests the closest node that exists.
+async fn prepare(store: &ZooKeeper, read_only: bool, is_dry_run: bool) -> Result<(), StoreError> {
     let client = store.ensemble.shared_client().await?;
     if read_only {
         return with_retries!(store.ensemble, None, async {
@@ -148,8 +163,16 @@ async fn prepare(store: &ZooKeeper, read_only: bool) -> Result<(), StoreError> {
     }
     let acl = with_retries!(store.ensemble, None, store.new_node_acl(&client))?;
     let options = CreateMode::Persistent.with_acls(Acls::new(&acl));
-    for path in [store.paths.elections(), store.paths.sessions()] {
-        create_with_parents(store, &client, &path, &options).await?;
+    for mut path in [store.paths.elections(), store.paths.sessions()] {
+        if is_dry_run {
+            while let Some(parent_len) = path.rfind('/')
+                && with_retries!(store.ensemble, None, client.check_stat(&path))?.is_none()
+            {
+                path.truncate(parent_len);
+            }
+        } else {
+            create_with_parents(store, &client, &path, &options).await?;
+        }
         let probe = format!("{path}/{}", store::PROBE_PREFIX);
         let ephemeral = CreateMode::EphemeralSequential.with_acls(Acls::new(&acl));
         with_retries!(store.ensemble, None, async {

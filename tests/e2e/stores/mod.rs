@@ -3,6 +3,7 @@
 mod conformance;
 mod databases;
 mod features;
+mod footprint;
 pub(crate) mod kubernetes;
 mod maintenance;
 pub(crate) mod outages;

@@ -212,6 +212,14 @@ impl ElectorBuilder {
         Self { mode: ConnectMode::OneShot, ..self.only_looks(true) }
     }
 
+    /// For `tenure doctor`: connecting tests a candidate's permissions, but creates nothing that
+    /// lasts. The elector must not campaign.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn dry_run(self) -> Self {
+        Self { mode: ConnectMode::DryRun, ..self }
+    }
+
     /// Connects to the store that the URL names:
     ///
     /// | URL | store |

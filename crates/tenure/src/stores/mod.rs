@@ -39,12 +39,13 @@ pub(crate) enum ConnectMode {
     Normal,
     Shared,
     OneShot,
+    DryRun,
 }
 
 impl StoreOpener {
     /// The store's own opener for this mode, if it has one.
     pub(crate) fn for_mode(url: &StoreUrl, mode: ConnectMode) -> Option<Self> {
-        #[cfg_attr(not(has = "postgres"), allow(unused_macros))]
+        #[cfg_attr(not(any(has = "postgres", has = "zookeeper")), allow(unused_macros))]
         macro_rules! opener {
             ($open:path) => {
                 Some(Self(Box::new(|connect| Box::pin(async move { $open(&connect).await }))))
@@ -58,6 +59,10 @@ impl StoreOpener {
             ("postgres", ConnectMode::OneShot) if url.without("require").1.is_empty() => {
                 opener!(tenure_postgres::connect_one_shot)
             }
+            #[cfg(has = "postgres")]
+            ("postgres", ConnectMode::DryRun) => opener!(tenure_postgres::connect_dry_run),
+            #[cfg(has = "zookeeper")]
+            ("zookeeper", ConnectMode::DryRun) => opener!(tenure_zookeeper::connect_dry_run),
             _ => None,
         }
     }

@@ -45,7 +45,7 @@ pub(super) async fn probe(
 ) -> CliResult<StoreReport> {
     let profile = StoreProfile::of(&url.into());
     let read_only = !profile.probes_as_candidate;
-    let elector = store::elector_builder(global).ttl(ttl.get()).only_looks(read_only);
+    let elector = store::elector_builder(global).ttl(ttl.get()).only_looks(read_only).dry_run();
     let elector = elector.connect(url).await.map_err(|error| store::to_failure(&error))?;
     let mut latencies = Vec::new();
     for round in 0..LATENCY_SAMPLES {

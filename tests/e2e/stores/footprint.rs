@@ -1,0 +1,98 @@
+//! Looking at a store changes nothing, and the manual's commands remove Tenure from it.
+
+use std::{fs, path::Path, process::Command};
+
+use tenure_testkit::servers::{Etcd, Kubernetes, Postgres, Redis, ZooKeeper, others};
+
+use super::conformance::shell;
+use crate::support::tenure;
+
+/// The code in the section on removal of a store's page.
+fn removal_commands(store: &str) -> String {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../docs/stores/{store}.md"));
+    let page = fs::read_to_string(page).unwrap();
+    let block = page.split_once("## Remove Tenure").unwrap().1.split("```").nth(1).unwrap();
+    block.split_once('\n').unwrap().1.to_owned()
+}
+
+/// Regression: `doctor` created tables on PostgreSQL, and nodes on ZooKeeper.
+fn assert_no_trace(url: &str, content: impl Fn() -> String, remove: impl FnOnce()) {
+    let look = || {
+        let before = content();
+        for command in ["doctor --ttl 4s", "ls --all", "leader job", "check job", "jobs"] {
+            let output = tenure(command).url(url).run();
+            assert!(!output.err.contains("cannot"), "{output:?}");
+            assert_eq!(content(), before, "{command}");
+        }
+        before
+    };
+    let empty = look();
+    tenure("run job --once-per v1 --ttl 3s -- true").url(url).ok();
+    assert_ne!(look(), empty);
+    remove();
+    assert_eq!(content(), empty);
+}
+
+#[test]
+fn on_postgres() {
+    let server = Postgres::start(&[]).unwrap();
+    let content = || {
+        let tables = "SELECT tablename, query_to_xml('TABLE ' || tablename, true, true, '') \
+                      FROM pg_tables WHERE schemaname = 'public' ORDER BY 1";
+        server.sql(tables).unwrap()
+    };
+    let remove = || drop(server.sql(&removal_commands("postgres")).unwrap());
+    assert_no_trace(&server.url(), content, remove);
+
+    server.sql("CREATE ROLE app LOGIN").unwrap();
+    let doctor = tenure("doctor").url(&server.url().replace("postgres@", "app@")).run();
+    doctor.expect(5).assert_error(&["tables cannot be created"]);
+}
+
+#[test]
+fn on_redis() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Redis::start(dir.path(), &["save", ""]).unwrap();
+    let cli = format!("redis-cli -p {}", server.port());
+    let remove = || shell(dir.path(), &removal_commands("redis").replace("redis-cli", &cli));
+    let content = || server.cli(&["DBSIZE"]).unwrap();
+    assert_no_trace(&format!("{}?longest=4s", server.url()), content, remove);
+}
+
+#[test]
+fn on_etcd() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Etcd::start(dir.path(), 1).unwrap();
+    let content = || Etcd::ctl(server.port(), &["get", "--prefix", ""]).unwrap();
+    let endpoint = format!("export ETCDCTL_ENDPOINTS=127.0.0.1:{}\n", server.port());
+    let remove = || shell(dir.path(), &(endpoint + &removal_commands("etcd")));
+    assert_no_trace(&server.url(), content, remove);
+}
+
+#[test]
+fn on_zookeeper() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = ZooKeeper::start(dir.path(), 1).unwrap();
+    let cli = |command: &str| {
+        let mut cli = Command::new("/usr/share/zookeeper/bin/zkCli.sh");
+        let output = cli.args(["-server", &server.hosts()]).args(command.split_whitespace());
+        String::from_utf8(output.output().unwrap().stdout).unwrap()
+    };
+    // ZooKeeper removes an election's empty container node in its own time.
+    let content = || cli("ls /").lines().find(|line| line.starts_with('[')).unwrap().to_owned();
+    let remove = || drop(cli(&removal_commands("zookeeper")));
+    assert_no_trace(&format!("zk://{}", server.hosts()), content, remove);
+}
+
+#[test]
+fn on_kubernetes() {
+    let server = Kubernetes::start().unwrap();
+    let foreign = "apiVersion: coordination.k8s.io/v1\nkind: Lease\nmetadata: {name: foreign}";
+    server.kubectl("create -f -", foreign).unwrap();
+    let content = || server.kubectl("get leases -o name", "").unwrap();
+    let kubectl = others::kubernetes("kubectl").unwrap();
+    let kubectl = format!("{} --kubeconfig=admin --cache-dir=cache", kubectl.display());
+    let remove =
+        || shell(server.dir(), &removal_commands("kubernetes").replace("kubectl", &kubectl));
+    assert_no_trace(&server.url(), content, remove);
+}
