@@ -431,12 +431,12 @@ pub fn debootstrap() -> Outcome {
     }
 }
 
-/// Celery and a YAML parser for the manual's recipes, and a second implementation of cron.
+/// Celery, gunicorn and a YAML parser for the manual's recipes, and a second implementation of cron.
 const RECIPES: Pip = Pip {
     python: "/usr/bin/python3",
     dir: "target/recipes",
-    packages: &["celery[redis]==5.7.0", "cronsim==2.9", "pyyaml"],
-    modules: "celery, cronsim, redis, yaml",
+    packages: &["celery[redis]==5.7.0", "cronsim==2.9", "gunicorn==23.0.0", "pyyaml"],
+    modules: "celery, cronsim, gunicorn, redis, yaml",
     purpose: "the manual's recipes",
 };
 

@@ -1,6 +1,8 @@
 //! The supervisor's child processes: the command, hooks and checks. Leadership is not released
 //! while any of them, or any descendant, is alive.
 
+mod signalling;
+
 use std::{
     collections::{BTreeMap, VecDeque},
     io::{self, PipeReader, Read},
@@ -23,11 +25,12 @@ use crate::{
     environment::{self, HookContext},
     hooks::Hook,
     launch::LaunchSpec,
-    machine::STOP_SIGNALS,
     options::StdinFrom,
     process_tree,
+    recipients::Signalled,
     settings::Settings,
     systemd,
+    terminal::{self, Terminal},
 };
 
 /// The role of a child process.
@@ -103,6 +106,13 @@ pub(crate) struct Children {
     inherited: InheritedState,
     /// The process group of the last command, which may have been given the terminal.
     command_group: Option<Pid>,
+    /// `None` also for a partition or a tick, whose parent keeps the terminal.
+    terminal: Option<Terminal>,
+    /// The command gets the terminal only when it is suspended for using it.
+    is_terminal_shared: bool,
+    /// The last command was given the terminal.
+    has_terminal: bool,
+    signalled: Signalled,
     cgroup: Option<PathBuf>,
     /// The file lock that excludes other leaders, if the store uses one. Every child inherits it,
     /// so it is held as long as any of them lives.
@@ -123,21 +133,23 @@ impl Children {
         inherited: InheritedState,
         cgroup: Option<PathBuf>,
     ) -> Self {
-        let running = BTreeMap::new();
-        let queue = VecDeque::new();
-        let lock = None;
-        let exec_error = None;
-        let group = None;
+        let has_parent = settings.partition.is_some() || settings.options.tick.is_some();
+        let is_group_leader = inherited.front_group == to_pid(inherited.front_pid);
         Self {
+            terminal: Terminal::open(&inherited.stdin, inherited.front_group)
+                .filter(|_| !has_parent),
+            is_terminal_shared: terminal::is_shared(&inherited.stdin, is_group_leader),
+            has_terminal: false,
+            signalled: Signalled::new(settings.options.child.stop_signal),
             settings,
             id,
             inherited,
-            command_group: group,
+            command_group: None,
             cgroup,
-            lock,
-            exec_error,
-            running,
-            queue,
+            lock: None,
+            exec_error: None,
+            running: BTreeMap::new(),
+            queue: VecDeque::new(),
             signal_from_terminal: false,
         }
     }
@@ -148,6 +160,7 @@ impl Children {
         let program = program.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
         // A descendant of the previous command may still have been in the foreground.
         self.reclaim_terminal();
+        self.has_terminal = !self.is_terminal_shared && self.terminal_to_lend().is_some();
         let child_args = &self.settings.options.child;
         let (exec_error, error_writer) = io::pipe()?;
         fcntl_setfl(&exec_error, OFlags::NONBLOCK)?;
@@ -157,7 +170,7 @@ impl Children {
             parent_pid: std::process::id(),
             deadline: Some(self.settings.budget.soft_stop_at(deadline)),
             cgroup: self.cgroup.clone(),
-            take_terminal: self.has_terminal() && self.front_has_terminal(),
+            take_terminal: self.has_terminal,
             signal_mask: self.inherited.signal_mask,
         };
         let mut command = launch.command(&program.file, &program.name);
@@ -276,6 +289,7 @@ impl Children {
     /// The kernel reports no children, so all tracked ones have exited.
     pub(crate) fn clear(&mut self) {
         self.running.clear();
+        self.signalled = Signalled::new(self.settings.options.child.stop_signal);
     }
 
     /// Whether any child is running or any hook is queued.
@@ -284,7 +298,7 @@ impl Children {
     }
 
     /// Whether a child of a matching kind is running.
-    fn is_running(&self, matches: impl Fn(ChildKind) -> bool) -> bool {
+    pub(crate) fn is_running(&self, matches: impl Fn(ChildKind) -> bool) -> bool {
         self.running.values().any(|child| matches(child.kind))
     }
 
@@ -309,53 +323,6 @@ impl Children {
                 signal_group(*pid, Signal::KILL);
             }
         }
-    }
-
-    /// Forwards a signal to the command.
-    pub(crate) fn forward(&self, signal: i32) {
-        let Some(pid) = self.command_pid() else { return };
-        // A stopped command cannot exit.
-        let resume_signal = STOP_SIGNALS.contains(&signal).then_some(Signal::CONT);
-        let Some(signal) = Signal::from_named_raw(signal) else { return };
-        if self.has_own_group() {
-            if signal == Signal::CONT {
-                self.give_terminal(pid);
-            }
-            [signal].into_iter().chain(resume_signal).for_each(|signal| signal_group(pid, signal));
-        } else {
-            // The command shares the front process's group, so it already got terminal signals.
-            let undelivered = (!self.signal_from_terminal).then_some(signal);
-            for signal in undelivered.into_iter().chain(resume_signal) {
-                let _ = to_pid(pid).map(|pid| rustix::process::kill_process(pid, signal));
-            }
-        }
-    }
-
-    /// Sends the stop signal: to each child's process group while the command lives, and afterwards
-    /// to all remaining descendants. Returns the names of those leftovers.
-    pub(crate) fn soft_stop(&self) -> Vec<String> {
-        let signal = self.settings.options.child.stop_signal;
-        let Some(signal) = Signal::from_named_raw(signal) else { return Vec::new() };
-        let leftovers = if self.running.is_empty() {
-            process_tree::descendant_names(std::process::id())
-        } else {
-            Vec::new()
-        };
-        // A check may still run when the command is gone.
-        let work_has_exited = !self.is_running(|kind| {
-            matches!(kind, ChildKind::Command | ChildKind::Promote | ChildKind::Demote)
-        });
-        if work_has_exited || !self.has_own_group() {
-            // Anything missed here is killed later.
-            let _ = process_tree::signal_all(std::process::id(), &[], signal);
-            let _ = process_tree::signal_all(std::process::id(), &[], Signal::CONT);
-        }
-        for pid in self.running.keys().filter(|_| !work_has_exited) {
-            signal_group(*pid, signal);
-            // A stopped process cannot exit.
-            signal_group(*pid, Signal::CONT);
-        }
-        leftovers
     }
 
     /// If the command may not be signalled, returns the descendants that may not be.
@@ -391,17 +358,10 @@ impl Children {
         }
     }
 
-    /// Returns the terminal to the front process if the command or an empty group has it. Any other
-    /// group keeps it, such as the shell after this job was moved to the background.
+    /// Returns the terminal to the front process, if the command was given it.
     pub(crate) fn reclaim_terminal(&self) {
-        let is_ours = |foreground| {
-            self.command_group == Some(foreground) || process_tree::is_group_empty(foreground)
-        };
-        if self.inherited.is_on_terminal
-            && rustix::termios::tcgetpgrp(&self.inherited.stdin).is_ok_and(is_ours)
-            && let Some(front_group) = self.inherited.front_group
-        {
-            let _ = rustix::termios::tcsetpgrp(&self.inherited.stdin, front_group);
+        if let Some(terminal) = self.terminal.as_ref().filter(|_| self.has_terminal) {
+            terminal.reclaim(self.command_group);
         }
     }
 
@@ -411,7 +371,7 @@ impl Children {
         !self.settings.options.child.foreground && process_tree::own_group().is_some()
     }
 
-    /// Whether the front process was started on a terminal.
+    /// Whether the front process was started with a terminal as its standard input.
     pub(crate) fn is_on_terminal(&self) -> bool {
         self.inherited.is_on_terminal
     }
@@ -423,21 +383,26 @@ impl Children {
 
     /// Whether the command was given the terminal.
     pub(crate) fn has_terminal(&self) -> bool {
-        self.inherited.is_on_terminal && self.has_own_group()
+        self.has_terminal
     }
 
-    fn give_terminal(&self, command: u32) {
-        if self.inherited.is_on_terminal
-            && self.front_has_terminal()
-            && let Some(group) = to_pid(command)
-        {
-            let _ = rustix::termios::tcsetpgrp(&self.inherited.stdin, group);
-        }
+    /// Whether a shell may be waiting for the front process to be suspended with the command.
+    pub(crate) fn has_job_control(&self) -> bool {
+        self.terminal.is_some() || self.inherited.is_on_terminal
     }
 
-    fn front_has_terminal(&self) -> bool {
-        let group = rustix::termios::tcgetpgrp(&self.inherited.stdin);
-        group.is_ok_and(|group| Some(group) == self.inherited.front_group)
+    /// Gives the terminal to the command, if the front process has it. Unless the command
+    /// `needs_it`, a shared terminal stays where it is.
+    pub(crate) fn lend_terminal(&mut self, needs_it: bool) -> bool {
+        let terminal = self.terminal_to_lend().filter(|_| needs_it || !self.is_terminal_shared);
+        let group = self.command_pid().and_then(to_pid);
+        let is_lent = terminal.zip(group).is_some_and(|(terminal, group)| terminal.give_to(group));
+        self.has_terminal |= is_lent;
+        is_lent
+    }
+
+    fn terminal_to_lend(&self) -> Option<&Terminal> {
+        self.terminal.as_ref().filter(|terminal| self.has_own_group() && terminal.is_owned())
     }
 }
 

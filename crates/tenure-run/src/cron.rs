@@ -36,6 +36,7 @@ use tenure_quorum::clock;
 
 use boot::Boot;
 use crontab::{Crontab, Entry, Source};
+use flags::SharedFlags;
 pub(crate) use progress::ScheduledTick;
 pub(crate) use start::START_VAR;
 use start::{Reason, Start};
@@ -49,7 +50,8 @@ const SHOWN_TICKS: usize = 3;
 /// and add flags of `tenure run` for jobs: `# tenure: report --time-limit 2h --attempts 3`. A tick may
 /// start late, until the next one and within its --wait (1h). Otherwise `tenure jobs` shows it as missed.
 ///
-/// SIGHUP reads the file again. After SIGTERM, running jobs get their --drain-timeout (8s) to finish.
+/// SIGHUP reads the file again. After SIGTERM, running jobs get their --drain-timeout (8s) to finish,
+/// and then the stop signal and the same time again.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = epilogue_with_codes(
     &[
@@ -70,9 +72,8 @@ pub struct CronArgs {
     /// Read the file again when it has changed
     #[arg(long)]
     watch: bool,
-    /// Let every job last until its background processes have ended, too
-    #[arg(long)]
-    wait_children: bool,
+    #[command(flatten)]
+    shared: SharedFlags,
     /// Check the file and show each job's next ticks, without a store
     #[arg(long)]
     dry_run: bool,
@@ -88,7 +89,7 @@ pub struct CronArgs {
 pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
     if let Some(start) = Start::from_env() {
         let (name, mut options) = start?.prepare()?;
-        options.job.wait_children |= args.wait_children;
+        args.shared.apply_to(&mut options);
         return crate::run_with_options(name, options, global);
     }
     if let Some(boot) = Boot::from_env() {

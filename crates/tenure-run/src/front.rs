@@ -26,8 +26,8 @@ use std::{
 
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
-    process::{Pid, Signal, getpid, kill_current_process_group, kill_process, set_child_subreaper},
-    termios::{tcgetpgrp, tcsetpgrp},
+    process::{Pid, Signal, getpid, kill_current_process_group, set_child_subreaper},
+    termios::tcgetpgrp,
     time::{
         Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create,
         timerfd_settime,
@@ -36,6 +36,7 @@ use rustix::{
 use tenure_command::{
     error::{CliResult, Exit, Failure},
     output::{Output, queue},
+    process::to_pid,
 };
 use tenure_quorum::clock;
 
@@ -53,8 +54,9 @@ use crate::{
     settings::Settings,
     shared_deadline::SharedDeadline,
     sigint::{CtrlC, SigintWatcher},
-    signals::{SIGCHLD, SIGINT, SIGTSTP, SignalReader},
+    signals::{SIGCHLD, SIGINT, SignalReader, is_terminal_access, suspend_by},
     supervisor_loss::{REASON_KILLED, REASON_STALLED, advice, report_unconfirmed_kill},
+    terminal::Terminal,
 };
 
 /// After the deadline, the kill is repeated with backoff while the supervisor is unresponsive.
@@ -86,6 +88,9 @@ struct Front {
     kill_interval: Duration,
     manager: ServiceManager,
     is_on_terminal: bool,
+    terminal: Option<Terminal>,
+    /// The process group of the last command that was given the terminal.
+    borrower: Option<Pid>,
     /// The supervisor stays in this process's group, for the command to inherit it.
     shares_group: bool,
     /// A command that exits may be started again, so Ctrl-C must stop this instance, too.
@@ -95,7 +100,7 @@ struct Front {
 
 /// Starts the supervisor and waits for it. Returns the exit code.
 pub(crate) fn run(manager: ServiceManager, settings: &Settings, output: Output) -> CliResult<u8> {
-    let signals = SignalReader::install()
+    let signals = SignalReader::install_with(&settings.options.child.forward.0)
         .map_err(|error| Failure::out_of_resources("cannot handle signals", error))?;
     queue::enable();
     predecessor::wait_for_exit(settings, &signals);
@@ -137,6 +142,8 @@ pub(crate) fn run(manager: ServiceManager, settings: &Settings, output: Output) 
         kill_interval: MIN_KILL_INTERVAL,
         manager,
         is_on_terminal,
+        terminal: Terminal::open(io::stdin(), own_group()),
+        borrower: None,
         shares_group,
         may_restart: settings.may_restart(),
         output,
@@ -155,7 +162,9 @@ impl Front {
             self.wait(is_closed)
                 .map_err(|error| Failure::io("cannot wait for events", &error, "report this"))?;
             while let Some((number, from_terminal)) = self.next_signal() {
-                if number != SIGCHLD {
+                if from_terminal && is_terminal_access(number) {
+                    self.on_background_access(number);
+                } else if number != SIGCHLD {
                     // If the supervisor is not reading, the lease deadline still applies.
                     let _ = self.helpers.ipc.send(&Message::Signal { number, from_terminal }, None);
                 }
@@ -204,8 +213,21 @@ impl Front {
 
     /// Takes the terminal back after the command has exited, unless the shell already has it.
     fn reclaim_terminal(&self) {
-        if self.is_on_terminal && tcgetpgrp(io::stdin()).is_ok_and(process_tree::is_group_empty) {
-            let _ = own_group().map(|group| tcsetpgrp(io::stdin(), group));
+        if let Some(terminal) = &self.terminal
+            && (self.is_on_terminal || self.borrower.is_some())
+        {
+            terminal.reclaim(None);
+        }
+    }
+
+    /// Another process of this group, such as a pager, was suspended for using the terminal.
+    fn on_background_access(&self, signal: i32) {
+        let terminal = self.terminal.as_ref();
+        terminal.filter(|_| self.borrower.is_some()).inspect(|tty| tty.reclaim(self.borrower));
+        if terminal.is_some_and(Terminal::is_owned) {
+            let _ = kill_current_process_group(Signal::CONT);
+        } else {
+            suspend_by(signal);
         }
     }
 
@@ -259,17 +281,18 @@ impl Front {
             }
             Message::Disarmed => (helpers.armed, helpers.lock) = (None, None),
             // Stop too, so that the shell takes the terminal back and can resume the job later.
-            Message::Stopped => {
-                if helpers.sigint.is_some() {
-                    // A calling script missed the signal, because the command has the terminal.
-                    let _ = kill_current_process_group(Signal::TSTP);
+            Message::Stopped(signal) => {
+                if helpers.sigint.is_some() || is_terminal_access(signal) {
+                    // A calling script missed the signal, which went to the command's group.
+                    let _ = Signal::from_named_raw(signal).map(kill_current_process_group);
                 }
-                let _ = kill_process(getpid(), Signal::STOP);
+                suspend_by(signal);
             }
             Message::Standby => self.manager.notify_standby(),
             Message::Running(is_running) => self.manager.set_command_running(is_running),
             Message::Notify(text) => self.manager.notify(&text),
             Message::Foreground { command_pid: command } => {
+                self.borrower = to_pid(command);
                 if let Some(old) = helpers.sigint.take() {
                     old.kill();
                 }
@@ -507,11 +530,6 @@ impl Front {
             let _ = poll(&mut [PollFd::new(&self.signals, PollFlags::IN)], remaining.as_ref());
         }
     }
-}
-
-/// Whether this is a job-control stop signal.
-pub(crate) fn is_terminal_stop(signal: i32) -> bool {
-    signal == SIGTSTP || signal == Signal::TTIN.as_raw() || signal == Signal::TTOU.as_raw()
 }
 
 /// The PID of the front process, if it is still this process's parent.

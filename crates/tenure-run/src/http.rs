@@ -1,6 +1,7 @@
 //! The `--listen` HTTP endpoints, for load balancers, probes and scripts.
 
 use std::{
+    collections::BTreeSet,
     io,
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -39,6 +40,8 @@ pub(crate) struct Status {
     pub(crate) not_voting_reason: Option<String>,
     /// The last observed leader.
     pub(crate) leader: Option<(CandidateId, Token)>,
+    /// With `--partitions`: those that this instance leads.
+    pub(crate) partitions: Option<BTreeSet<u32>>,
 }
 
 /// The status that the supervisor writes and the HTTP server reads.
@@ -68,13 +71,15 @@ impl Status {
             connected: false,
             not_voting_reason: None,
             leader: None,
+            partitions: None,
         }
     }
 
     fn respond(&self, path: &str) -> (StatusCode, Value) {
         // Check the lease on every request: a cached value could be stale.
         let token = self.lease.token();
-        let is_leader = token.is_some();
+        let has_partitions = self.partitions.as_ref().is_some_and(|led| !led.is_empty());
+        let is_leader = token.is_some() || has_partitions;
         let is_standby = self.is_campaigning && !is_leader;
         let remaining = self.lease.deadline().map(|at| at.since(clock::moment()));
         let role = if is_leader { "leader" } else { "standby" };
@@ -97,12 +102,13 @@ impl Status {
             "ttl_ms": self.lease.ttl().map(time::millis),
             "child": self.command_pid,
             "work": work,
+            "partitions": self.partitions,
             "connected": self.connected,
             "no_vote": self.not_voting_reason,
             "leader": self.leader.as_ref().map(|(id, token)| json!({ "id": id, "token": token })),
         });
         match path {
-            "/leader" => (status_if(is_leader && self.is_serving), body),
+            "/leader" => (status_if(has_partitions || (is_leader && self.is_serving)), body),
             "/standby" => (status_if(is_standby), body),
             "/livez" => (StatusCode::OK, json!({ "alive": true })),
             "/readyz" => (status_if(self.connected && (is_leader || is_standby)), body),

@@ -25,8 +25,8 @@ const SEND_BUFFER_SIZE: usize = 8 << 10;
 /// A message in either direction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Message {
-    /// Front to supervisor, first message, with stdin attached: whether the command gets the
-    /// terminal, and its signal mask.
+    /// Front to supervisor, first message, with stdin attached: whether that is a terminal in the
+    /// foreground, and the command's signal mask.
     Hello { is_on_terminal: bool, signal_mask: u64 },
     /// Front to supervisor, second message, with the shared memory attached.
     SharedMemory,
@@ -50,8 +50,8 @@ pub(crate) enum Message {
     Interrupted,
     /// Front to supervisor: the user wants to stop without waiting.
     ForceStop,
-    /// Supervisor to front: the terminal stopped the command, so the front process should stop too.
-    Stopped,
+    /// Supervisor to front: this signal suspended the command, so the front process should stop too.
+    Stopped(i32),
     /// Supervisor to front: this instance is waiting to lead.
     Standby,
     /// Supervisor to front: the command has started, or has exited.
@@ -79,7 +79,7 @@ impl fmt::Display for Message {
             Self::Foreground { command_pid } => write!(f, "runs {command_pid}"),
             Self::Interrupted => write!(f, "interrupted"),
             Self::ForceStop => write!(f, "hurry"),
-            Self::Stopped => write!(f, "stopped"),
+            Self::Stopped(signal) => write!(f, "stopped {signal}"),
             Self::Standby => write!(f, "standby"),
             Self::Running(is_running) => write!(f, "running {is_running}"),
             Self::Notify(text) => write!(f, "notify {text}"),
@@ -118,7 +118,7 @@ impl Message {
             "runs" => Self::Foreground { command_pid: first.parse().ok()? },
             "interrupted" => Self::Interrupted,
             "hurry" => Self::ForceStop,
-            "stopped" => Self::Stopped,
+            "stopped" => Self::Stopped(first.parse().ok()?),
             "standby" => Self::Standby,
             "running" => Self::Running(first.parse().ok()?),
             "notify" => Self::Notify(rest.to_owned()),
@@ -234,7 +234,7 @@ mod tests {
             Message::Backstop,
             Message::Ping,
             Message::Pong,
-            Message::Stopped,
+            Message::Stopped(20),
             Message::Standby,
             Message::Running(true),
             Message::Notify("READY=1\nSTATUS=a b".into()),

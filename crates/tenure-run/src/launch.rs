@@ -32,6 +32,7 @@ use tenure_quorum::clock;
 use crate::{
     machine::{FAILED, LOST},
     process_tree, signals, systemd,
+    terminal::Terminal,
 };
 
 /// First argument of the launcher process.
@@ -52,7 +53,7 @@ pub(crate) struct LaunchSpec {
     pub(crate) deadline: Option<Moment>,
     /// The cgroup to join.
     pub(crate) cgroup: Option<PathBuf>,
-    /// Whether to put the command in the foreground of the terminal on stdin.
+    /// Whether to put the command in the foreground of the terminal.
     pub(crate) take_terminal: bool,
     /// The command's signal mask.
     pub(crate) signal_mask: u64,
@@ -100,8 +101,8 @@ impl LaunchSpec {
             // From a background group, `tcsetpgrp` would stop this process with SIGTTOU, but the
             // mask inherited from the supervisor blocks it. If the call fails, the command runs in
             // the background.
-            let _ = process_tree::own_group()
-                .map(|group| rustix::termios::tcsetpgrp(io::stdin(), group));
+            let group = process_tree::own_group();
+            Terminal::open(io::stdin(), group).zip(group).map(|(tty, group)| tty.give_to(group));
         }
         signals::restore_mask(self.signal_mask)
             .map_err(|error| to_failure("cannot restore the command's signal mask", error))

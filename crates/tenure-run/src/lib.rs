@@ -56,6 +56,7 @@ mod preempt;
 mod probe;
 mod process_tree;
 mod program;
+mod recipients;
 mod report;
 mod settings;
 mod shared_deadline;
@@ -67,6 +68,7 @@ mod store_thread;
 mod supervisor;
 mod supervisor_loss;
 mod systemd;
+mod terminal;
 mod unused_flags;
 
 use std::{os::unix::process::CommandExt, process::ExitCode};

@@ -15,6 +15,7 @@
 mod eligibility;
 mod exit;
 mod restart;
+mod stop;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -29,6 +30,7 @@ pub(crate) use exit::{
     ALARM, End, FAILED, INELIGIBLE, LEADER_UNKNOWN, LOST, LOST_KILLED, StopCause,
 };
 use restart::Failures;
+pub(crate) use stop::workers_delay;
 pub(crate) use types::{Config, Effect, Input, OnExit, Phase};
 
 /// SIGINT, SIGQUIT and SIGTERM.
@@ -53,8 +55,8 @@ pub(crate) struct StateMachine {
     last_kill_at: Option<Moment>,
     /// The number of hard kills in the current stop.
     kill_count: u32,
-    /// The reason for the current stop has been reported.
-    stop_reported: bool,
+    /// When the current stop also signals the workers, unless it has done so.
+    stop_workers_at: Option<Moment>,
     /// The command of this tenure did not stop by itself.
     was_killed: bool,
     alarm_raised: bool,
@@ -100,7 +102,7 @@ impl StateMachine {
             has_processes: false,
             last_kill_at: None,
             kill_count: 0,
-            stop_reported: false,
+            stop_workers_at: None,
             was_killed: false,
             alarm_raised: false,
             has_other_leader: false,
@@ -205,6 +207,7 @@ impl StateMachine {
             }
             Input::HookStarted => self.has_processes = true,
             Input::ChildExited(end) => self.on_child_exited(end, now),
+            Input::ChildrenAdopted if self.is_stopping_softly() => self.emit(Effect::StopLeftovers),
             Input::TreeEmpty => self.on_tree_empty(now),
             Input::Signal(signal) => self.on_signal(signal, false, now),
             Input::Interrupted => self.on_signal(SIGINT, true, now),
@@ -313,8 +316,6 @@ impl StateMachine {
             }
             Phase::Running if self.is_at_risk(now) => self.stop(StopCause::AtRisk, now),
             Phase::Running => self.stop(StopCause::Exited, now),
-            // The command's remaining descendants have not received the stop signal yet.
-            Phase::Stopping { .. } if self.last_kill_at.is_none() => self.soft_stop(),
             _ => {}
         }
     }
@@ -328,37 +329,6 @@ impl StateMachine {
         self.stop(StopCause::Lost, now);
     }
 
-    /// Ends the tenure, or the wait for it.
-    fn stop(&mut self, cause: StopCause, now: Moment) {
-        match self.phase {
-            Phase::Releasing | Phase::Done => return,
-            Phase::Stopping { .. } | Phase::Demoting { .. } => {
-                // A loss overrides the earlier cause.
-                if cause == StopCause::Lost {
-                    self.cause = Some(cause);
-                }
-                return;
-            }
-            Phase::Running => self.record_run_time(now),
-            _ => {}
-        }
-        self.cause = Some(cause);
-        if self.has_processes {
-            let budget = &self.config.budget;
-            let timeout =
-                if cause.is_orderly() { budget.drain_timeout } else { budget.stop_timeout };
-            self.phase = Phase::Stopping { until: now + timeout };
-            match cause {
-                // The forwarded signal acts as the stop signal.
-                StopCause::Signal(_) => {}
-                StopCause::FrontGone => self.kill(now),
-                _ => self.soft_stop(),
-            }
-        } else {
-            self.on_work_stopped(now);
-        }
-    }
-
     /// Ends the wait. Reports a timeout only if another candidate is known to lead, because callers
     /// take that to mean that the job is being done.
     fn give_up(&mut self, now: Moment) {
@@ -366,18 +336,6 @@ impl StateMachine {
             if self.has_other_leader { StopCause::TimedOut } else { StopCause::LeaderUnknown },
             now,
         );
-    }
-
-    fn soft_stop(&mut self) {
-        let stop_reported = std::mem::replace(&mut self.stop_reported, true);
-        self.emit(if stop_reported { Effect::StopLeftovers } else { Effect::SoftStop });
-    }
-
-    fn kill(&mut self, now: Moment) {
-        (self.last_kill_at, self.kill_count) = (Some(now), self.kill_count.saturating_add(1));
-        self.was_killed |=
-            matches!(self.phase, Phase::Stopping { .. }) && self.exit_status.is_none();
-        self.emit(Effect::HardKill);
     }
 
     fn on_tree_empty(&mut self, now: Moment) {
@@ -389,13 +347,11 @@ impl StateMachine {
             Phase::Demoting { .. } => self.release(),
             _ => {}
         }
-        // The demote hook is part of the same stop.
-        self.stop_reported &= matches!(self.phase, Phase::Demoting { .. });
     }
 
     /// All processes have exited: restart, hold, run the demote hook or release.
     fn on_work_stopped(&mut self, now: Moment) {
-        (self.last_kill_at, self.kill_count) = (None, 0);
+        (self.last_kill_at, self.kill_count, self.stop_workers_at) = (None, 0, None);
         self.has_finished |= self.is_job && self.cause == Some(StopCause::Exited);
         if let Some(phase) = self.after_work(now) {
             self.phase = phase;
@@ -476,51 +432,5 @@ impl StateMachine {
         self.reset_tenure();
         self.phase = Phase::Preparing;
         self.emit(Effect::Prepare);
-    }
-
-    /// Handles a signal. `is_delivered` means that the command has already received it.
-    fn on_signal(&mut self, signal: i32, is_delivered: bool, now: Moment) {
-        let is_stop_signal = STOP_SIGNALS.contains(&signal)
-            || (signal == SIGHUP && self.config.sighup_ends_wait && self.service_state().is_none());
-        let has_command = matches!(self.phase, Phase::Running | Phase::Stopping { .. });
-        if !is_stop_signal {
-            if has_command && self.config.forwarded_signals.contains(&signal) {
-                self.emit(Effect::Forward(signal));
-            }
-            return;
-        }
-        let is_repeat = self.exit_request.is_some();
-        let first_signal_at = *self.first_signal_at.get_or_insert(now);
-        if is_repeat && (self.config.is_partition || now.since(first_signal_at) < SIGNAL_DEBOUNCE) {
-            return;
-        }
-        if is_repeat && self.has_processes {
-            return self.force_stop(signal, now);
-        }
-        self.exit_request = Some(StopCause::Signal(signal));
-        if has_command && is_delivered {
-            // Many programs take a second signal as a request to exit without cleaning up.
-        } else if has_command && self.config.forwarded_signals.contains(&signal) {
-            self.emit(Effect::Forward(signal));
-        } else if self.has_processes && !matches!(self.phase, Phase::Demoting { .. }) {
-            // The demote hook is part of the requested shutdown, so it keeps running.
-            self.soft_stop();
-        }
-        self.stop(StopCause::Signal(signal), now);
-    }
-
-    /// Kills immediately, after a second stop request.
-    fn force_stop(&mut self, signal: i32, now: Moment) {
-        self.exit_request = Some(StopCause::Signal(signal));
-        self.stop(StopCause::Signal(signal), now);
-        self.kill(now);
-    }
-
-    fn on_front_gone(&mut self, now: Moment) {
-        self.exit_request = Some(StopCause::FrontGone);
-        self.stop(StopCause::FrontGone, now);
-        if matches!(self.phase, Phase::Stopping { .. }) && self.last_kill_at.is_none() {
-            self.kill(now);
-        }
     }
 }

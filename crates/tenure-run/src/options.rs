@@ -19,6 +19,7 @@ use crate::{
     member::MemberArgs,
     notify::Notify,
     parse::{self, CompatEnv, ListenAddress, SignalList},
+    recipients::SignalScope,
     slots::{self, OncePer},
 };
 
@@ -100,7 +101,7 @@ pub(crate) struct CandidateArgs {
     /// instances come and go
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=4096),
           conflicts_with_all = ["slots", "preempt", "once_per", "at_most_every", "wait", "no_wait",
-                                "listen", "http", "http_probes", "foreground"])]
+                                "foreground"])]
     pub(crate) partitions: Option<u32>,
     /// Weight of this instance's share; 0 takes no partitions
     #[arg(long, value_name = "N", default_value_t = 1, requires = "partitions")]
@@ -222,11 +223,14 @@ pub(crate) struct ChildArgs {
     /// Pass on only the variables that --env and tenure set
     #[arg(long)]
     pub(crate) clear_env: bool,
-    /// The signal that asks the command to stop
+    /// The signal that asks the command to stop, also when tenure gets SIGTERM
     #[arg(long, value_name = "SIGNAL", default_value = "TERM", value_parser = parse::signal)]
     pub(crate) stop_signal: i32,
-    /// Signals to forward, or none
-    #[arg(long, value_name = "LIST", default_value = "HUP,INT,QUIT,TERM,USR1,USR2,WINCH,TSTP,CONT",
+    /// Which processes get the stop signal first, and forwarded signals [default: main]
+    #[arg(long, value_enum, value_name = "WHO")]
+    pub(crate) signal_scope: Option<SignalScope>,
+    /// Signals to forward, or none. If this lists TERM, it is sent in place of --stop-signal
+    #[arg(long, value_name = "LIST", default_value = "HUP,INT,QUIT,USR1,USR2,WINCH,TSTP,CONT",
           value_parser = parse::signals)]
     pub(crate) forward: SignalList,
     /// Run the command in its own control group, which tenure kills as a whole (needs delegated

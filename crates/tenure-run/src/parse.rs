@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use tenure_command::args;
 
 /// Signal names, without the optional `SIG` prefix.
-const SIGNALS: [(&str, Signal); 12] = [
+const SIGNALS: [(&str, Signal); 14] = [
     ("HUP", Signal::HUP),
     ("INT", Signal::INT),
     ("QUIT", Signal::QUIT),
@@ -20,6 +20,8 @@ const SIGNALS: [(&str, Signal); 12] = [
     ("WINCH", Signal::WINCH),
     ("TSTP", Signal::TSTP),
     ("CONT", Signal::CONT),
+    ("TTIN", Signal::TTIN),
+    ("TTOU", Signal::TTOU),
 ];
 
 /// A list of signals. The newtype keeps clap from treating it as a repeated flag.

@@ -7,6 +7,7 @@
 //! If this process is killed, the kernel sends the holders SIGTERM.
 
 mod checks;
+mod probes;
 mod signals;
 
 use std::{
@@ -44,12 +45,14 @@ use crate::{
     environment::candidate_id,
     machine::{INELIGIBLE, SIGNAL_DEBOUNCE, STOP_SIGNALS},
     notify::{self, Notify, ServiceManager},
+    preempt::AbortOnDrop,
     process_tree::{self, WaitResult},
     report::{Event, EventLog},
     settings::Settings,
     signals::is_read_by,
 };
 use checks::FailingChecks;
+use probes::Probes;
 use signals::{SignalRequest, Signals};
 
 pub(crate) use checks::CheckPermit;
@@ -101,6 +104,8 @@ struct Holder {
     is_stopping: bool,
     /// The task that waits for the holder to lead, which may never happen.
     observer: AbortHandle,
+    /// The task that tells the HTTP ports whether the holder leads.
+    _report: Option<AbortOnDrop>,
 }
 
 struct Coordinator {
@@ -110,6 +115,7 @@ struct Coordinator {
     partitions: u32,
     event_log: EventLog,
     shares: Shares,
+    probes: Option<Probes>,
     /// A holder restarts its command, and exits only to step aside.
     is_forever: bool,
     check_results: UnboundedReceiver<(u32, bool)>,
@@ -132,11 +138,12 @@ pub(super) fn run(settings: Settings, partitions: u32, output: Output) -> CliRes
 async fn run_coordinator(settings: Settings, partitions: u32, output: Output) -> CliResult<u8> {
     let io_failure =
         |summary: &str, error: &io::Error| Failure::io(summary, error, "see tenure run --help");
-    let mut signals =
-        Signals::register().map_err(|error| io_failure("cannot handle signals", &error))?;
+    let mut signals = Signals::register(&settings.options.child.forward.0)
+        .map_err(|error| io_failure("cannot handle signals", &error))?;
     // Do not wait for inherited children (`helper & exec tenure run ...`).
     let has_no_children = process_tree::try_wait() == WaitResult::NoChildren;
     let id = candidate_id(&settings, std::process::id())?;
+    let probes = Probes::start(&settings, &id, partitions)?;
     let args = &settings.options.candidate;
     let budget = settings.budget;
     let builder = tenure_command::store::candidate_builder()
@@ -175,12 +182,16 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
             return Ok(Exit::Success.code());
         }
     }
+    if let (Some(probes), Ok(election)) = (&probes, partition_name(settings.election.as_str(), 0)) {
+        tokio::spawn(probes.clone().follow_store(elector.clone(), election));
+    }
     let (results_tx, check_results) = unbounded_channel();
     let participant = checks::add_eligible_check(participant, &settings, &id, results_tx);
     let permits_name =
         settings.hooks.eligible_check.as_ref().map(|_| random_id(std::process::id()));
     let mut coordinator = Coordinator {
         event_log,
+        probes,
         permits_name: permits_name.transpose()?.map(|name| format!("tenure/{name}")),
         check_results,
         check_interval: settings.options.health.check_interval,
@@ -299,10 +310,12 @@ impl Coordinator {
                 let pid = child.id().unwrap_or_default();
                 self.events.spawn(wait_for_exit(child, partition, pid));
                 let observer = self.observe(partition, pid, HolderEvent::Elected);
-                self.holders.insert(
-                    partition,
-                    Holder { pid, started_at: Instant::now(), is_stopping: false, observer },
-                );
+                let election = partition_name(self.base_election.as_str(), partition).ok();
+                let _report = (self.probes.as_ref().zip(election))
+                    .map(|(probes, name)| probes.follow(self.elector.clone(), partition, name));
+                let started_at = Instant::now();
+                let holder = Holder { pid, started_at, is_stopping: false, observer, _report };
+                self.holders.insert(partition, holder);
             }
             Err(error) => {
                 warn!(partition, %error, "cannot start the partition's process");

@@ -4,7 +4,7 @@
 //! double fork. So every process that it started stays a descendant until it dies, and `ECHILD`
 //! proves that none is left.
 
-use std::{fs, io, sync::Once};
+use std::{collections::BTreeSet, fs, io, sync::Once};
 
 use rustix::{
     io::Errno,
@@ -14,61 +14,120 @@ use rustix::{
     },
 };
 use tenure_command::process::{from_pid, to_pid};
+use tenure_core::Moment;
+use tenure_quorum::clock;
 
-use crate::machine::End;
+use crate::{machine::End, recipients::Process};
 
 /// Maximum number of leftover processes to name in a message.
 const MAX_NAMES: usize = 8;
 
-/// The relevant fields of `/proc/PID/stat`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct ProcStat {
-    pid: u32,
-    parent: u32,
-    /// Exited, but not yet reaped.
-    is_zombie: bool,
-    /// In ticks since boot. Distinguishes processes that reuse a PID.
-    start_time: u64,
+/// The programs that are known to pass no signal on to their children.
+const SHELLS: [&str; 15] = [
+    "ash", "bash", "busybox", "csh", "dash", "fish", "ksh", "ksh93", "mksh", "posh", "rbash", "sh",
+    "tcsh", "yash", "zsh",
+];
+
+fn read_stat(pid: u32) -> Option<Process> {
+    // The name may be any bytes.
+    parse_stat(pid, &String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/stat")).ok()?))
 }
 
-impl ProcStat {
-    fn read(pid: u32) -> Option<Self> {
-        Self::parse(pid, &fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
-    }
-
-    fn parse(pid: u32, stat: &str) -> Option<Self> {
-        // The name is in parentheses, and may itself contain parentheses.
-        let (_, rest) = stat.rsplit_once(')')?;
-        let mut fields = rest.split_ascii_whitespace();
-        let is_zombie = matches!(fields.next()?, "Z" | "X");
-        let parent = fields.next()?.parse().ok()?;
-        // The 22nd field of the line, the 20th after the name.
-        let start_time = fields.nth(17)?.parse().ok()?;
-        Some(Self { pid, parent, is_zombie, start_time })
-    }
+/// Parses `/proc/PID/stat`, whose fields proc_pid_stat(5) numbers from 1.
+fn parse_stat(pid: u32, stat: &str) -> Option<Process> {
+    // The name is in parentheses, and may itself contain parentheses.
+    let (_, rest) = stat.rsplit_once(')')?;
+    let fields: Vec<_> = rest.split_ascii_whitespace().collect();
+    let field = |number: usize| fields.get(number - 3).copied();
+    Some(Process {
+        pid,
+        is_zombie: matches!(field(3)?, "Z" | "X"),
+        parent: field(4)?.parse().ok()?,
+        // A process that is being reaped has the group -1.
+        group: field(5)?.parse().unwrap_or(0),
+        start_time: field(22)?.parse().ok()?,
+        ignored_signals: field(33)?.parse().ok()?,
+        is_shell: false,
+    })
 }
 
-/// The live descendants of a process, except those in `excluded`.
-fn live_descendants(root: u32, excluded: &[u32]) -> io::Result<Vec<ProcStat>> {
-    // Reading all of `/proc` takes seconds on an overloaded host.
-    let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-    if root == std::process::id() && matches!(waitid(WaitId::All, peek), Err(Errno::CHILD)) {
-        return Ok(Vec::new());
-    }
+fn read_table() -> io::Result<Vec<Process>> {
     let mut processes = Vec::new();
     for entry in fs::read_dir("/proc")? {
         let name = entry?.file_name();
         if let Some(pid) = name.to_str().and_then(|name| name.parse().ok()) {
             // The process may have exited since the directory was read.
-            processes.extend(ProcStat::read(pid));
+            processes.extend(read_stat(pid));
         }
     }
-    let mut result = descendants(root, &processes);
+    Ok(processes)
+}
+
+/// The descendants of this process, parents first, as far as they are found by `deadline`.
+///
+/// The cost does not grow with the host's other processes. But the kernel may omit a child from its
+/// list while a sibling exits, so a kill must not rely on this.
+pub(crate) fn list_descendants(deadline: Option<Moment>) -> Vec<Process> {
+    let root = std::process::id();
+    if fs::metadata(format!("/proc/{root}/task/{root}/children")).is_err() {
+        // This kernel was built without `CONFIG_PROC_CHILDREN`.
+        return mark_shells(live_descendants(root, &[]).unwrap_or_default());
+    }
+    let has_time = || deadline.is_none_or(|deadline| clock::moment() < deadline);
+    let mut parents = vec![root];
+    let mut processes = Vec::new();
+    while let Some(parent) = parents.pop() {
+        let threads = fs::read_dir(format!("/proc/{parent}/task")).into_iter().flatten().flatten();
+        for thread in threads.take_while(|_| has_time()) {
+            let list = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+            let pids = list.split_ascii_whitespace().filter_map(|pid| pid.parse().ok());
+            for child in pids.take_while(|_| has_time()).filter_map(read_stat) {
+                parents.push(child.pid);
+                processes.push(child);
+            }
+        }
+    }
+    mark_shells(processes)
+}
+
+/// The live members of these process groups, parents first.
+pub(crate) fn list_groups(is_listed: impl Fn(u32) -> bool) -> Vec<Process> {
+    let mut processes = read_table().unwrap_or_default();
+    processes.retain(|process| !process.is_zombie && is_listed(process.group));
+    processes.sort_by_key(|process| (process.start_time, process.pid));
+    mark_shells(processes)
+}
+
+/// Uses `argv[0]`, because a script's process has the name of the script, and `/proc/PID/exe` of
+/// another user is not readable in most containers.
+fn mark_shells(mut processes: Vec<Process>) -> Vec<Process> {
+    let parents: BTreeSet<_> = processes.iter().map(|process| process.parent).collect();
+    for process in processes.iter_mut().filter(|process| parents.contains(&process.pid)) {
+        let line = fs::read(format!("/proc/{}/cmdline", process.pid)).unwrap_or_default();
+        process.is_shell = is_shell(&String::from_utf8_lossy(&line));
+    }
+    processes
+}
+
+fn is_shell(command_line: &str) -> bool {
+    let name = command_line.split('\0').next().and_then(|path| path.rsplit('/').next());
+    // A login shell's name begins with a hyphen.
+    name.is_some_and(|name| SHELLS.contains(&name.trim_start_matches('-')))
+}
+
+/// The live descendants of a process, except those in `excluded`.
+fn live_descendants(root: u32, excluded: &[u32]) -> io::Result<Vec<Process>> {
+    // Reading all of `/proc` takes seconds on an overloaded host.
+    let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    if root == std::process::id() && matches!(waitid(WaitId::All, peek), Err(Errno::CHILD)) {
+        return Ok(Vec::new());
+    }
+    let mut result = descendants(root, &read_table()?);
     result.retain(|entry| !entry.is_zombie && !excluded.contains(&entry.pid));
     Ok(result)
 }
 
-fn descendants(root: u32, processes: &[ProcStat]) -> Vec<ProcStat> {
+fn descendants(root: u32, processes: &[Process]) -> Vec<Process> {
     let mut parents = vec![root];
     let mut result = Vec::new();
     while let Some(parent) = parents.pop() {
@@ -92,12 +151,13 @@ pub(crate) fn unkillable(root: u32) -> Vec<String> {
     describe(&processes)
 }
 
-fn describe(processes: &[ProcStat]) -> Vec<String> {
-    let name = |entry: &ProcStat| {
+/// The names and PIDs of the first few of these processes that are alive.
+pub(crate) fn describe(processes: &[Process]) -> Vec<String> {
+    let name = |entry: &Process| {
         let name = fs::read_to_string(format!("/proc/{}/comm", entry.pid)).ok()?;
         Some(format!("{} ({})", name.trim_end(), entry.pid))
     };
-    processes.iter().filter_map(name).take(MAX_NAMES).collect()
+    processes.iter().filter(|entry| !entry.is_zombie).filter_map(name).take(MAX_NAMES).collect()
 }
 
 /// Whether `pid` is `root` or its descendant. `None` if it has exited.
@@ -105,7 +165,7 @@ pub(crate) fn is_descendant(pid: u32, root: u32) -> Option<bool> {
     let mut current = pid;
     // If an ancestor exits meanwhile, its children are reparented to a subreaper further up.
     while current != root {
-        match ProcStat::read(current) {
+        match read_stat(current) {
             Some(entry) if entry.parent > 0 => current = entry.parent,
             Some(_) => return Some(false),
             None => return None,
@@ -159,7 +219,7 @@ pub(crate) fn kill_all(root: u32, excluded: &[u32]) -> io::Result<bool> {
 }
 
 /// Sends a signal to a process, unless its PID has been reused.
-fn send(entry: &ProcStat, signal: Signal) {
+pub(crate) fn send(entry: &Process, signal: Signal) {
     let Some(pid) = to_pid(entry.pid) else { return };
     let pidfd = match pidfd_open(pid, PidfdFlags::empty()) {
         Ok(pidfd) => Some(pidfd),
@@ -167,7 +227,7 @@ fn send(entry: &ProcStat, signal: Signal) {
         Err(Errno::PERM | Errno::NOSYS) => None,
         Err(_) => return,
     };
-    if ProcStat::read(entry.pid).is_some_and(|current| current.start_time == entry.start_time) {
+    if read_stat(entry.pid).is_some_and(|current| current.start_time == entry.start_time) {
         // The process may have exited, or belong to another user; the next scan shows that.
         let _ = match pidfd {
             Some(pidfd) => pidfd_send_signal(&pidfd, signal),
@@ -230,11 +290,19 @@ mod tests {
 
     #[test]
     fn parses_stat_with_parentheses_in_the_name() {
-        let stat = "7 (a) Z 1 (b) S 3 7 7 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 991 1 1";
-        let entry = ProcStat::parse(7, stat).unwrap();
-        assert_eq!(entry, ProcStat { pid: 7, parent: 3, is_zombie: false, start_time: 991 });
-        assert_eq!(ProcStat::parse(7, "7 (x"), None);
-        assert!(ProcStat::read(std::process::id()).is_some() && proc_matches_namespace());
+        let stat =
+            "7 (a) Z 1 (b) S 3 5 7 0 -1 4 1 0 0 0 0 0 0 0 20 0 1 0 991 1 1 0 0 0 0 0 0 0 0 6 0";
+        let entry = parse_stat(7, stat).unwrap();
+        let expected = Process { pid: 7, parent: 3, group: 5, ..Process::default() };
+        assert_eq!(entry, Process { start_time: 991, ignored_signals: 6, ..expected });
+        assert_eq!(parse_stat(7, "7 (x"), None);
+        assert!(read_stat(std::process::id()).is_some() && proc_matches_namespace());
+    }
+
+    #[test]
+    fn shell_is_recognised_by_its_first_argument() {
+        assert!(["/bin/sh\0./run\0", "bash\0-c\0x\0", "-zsh\0"].into_iter().all(is_shell));
+        assert!(!["ssh\0sh\0", "/opt/sh/app\0", "npm start\0", ""].into_iter().any(is_shell));
     }
 
     /// Regression: every error was taken as proof that no descendant is left.
@@ -248,7 +316,8 @@ mod tests {
 
     #[test]
     fn finds_descendants_of_zombies() {
-        let entry = |pid, parent, is_zombie| ProcStat { pid, parent, is_zombie, start_time: 0 };
+        let entry =
+            |pid, parent, is_zombie| Process { pid, parent, is_zombie, ..Process::default() };
         let processes = [
             entry(1, 0, false),
             entry(5, 1, false),

@@ -219,6 +219,8 @@ impl Settings {
             },
             timeout_code: timing.conflict_exit_code,
             lost_code: restart.lost_code,
+            stop_signal: child.stop_signal,
+            signal_scope: child.signal_scope.unwrap_or_default(),
             forwarded_signals: child.forward.0.clone(),
             backoff: restart.backoff,
             first_restart_delay: (!restart.has_explicit_backoff).then_some(first_restart_delay),

@@ -25,6 +25,8 @@ const DONE_OFFSET: u64 = 16;
 /// Offset of the command's process group, and of the last one that was killed.
 const GROUP_OFFSET: u64 = 24;
 const KILLED_GROUP_OFFSET: u64 = 32;
+/// Offset of a flag: Tenure has begun to kill the current command.
+const WAS_KILLED_OFFSET: u64 = 40;
 
 /// A handle to the shared memory.
 #[derive(Debug)]
@@ -67,9 +69,18 @@ impl SharedDeadline {
         self.write_at(GROUP_OFFSET, group.unwrap_or(0).into());
     }
 
-    /// Signals the command's process group, and returns its id if it exists. Do this before scanning
-    /// `/proc`: under a CPU quota, a scan takes seconds while the command is busy.
+    pub(crate) fn set_killed(&self, was_killed: bool) {
+        self.write_at(WAS_KILLED_OFFSET, was_killed.into());
+    }
+
+    pub(crate) fn was_killed(&self) -> bool {
+        self.read_u64(WAS_KILLED_OFFSET).is_ok_and(|flag| flag != 0)
+    }
+
+    /// Begins a kill: signals the command's process group, and returns its id if it exists. Do this
+    /// before scanning `/proc`: under a CPU quota, a scan takes seconds while the command is busy.
     pub(crate) fn signal_group(&self, signal: Signal) -> Option<u64> {
+        self.set_killed(true);
         let group = self.read_u64(GROUP_OFFSET).ok()?;
         kill_process_group(Pid::from_raw(group.try_into().ok()?)?, signal).ok().map(|()| group)
     }

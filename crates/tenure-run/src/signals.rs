@@ -12,7 +12,7 @@ use nix::sys::{
 };
 
 /// The signals that `tenure run` receives on behalf of its command.
-const HANDLED_SIGNALS: [Signal; 9] = [
+const HANDLED_SIGNALS: [Signal; 10] = [
     Signal::SIGHUP,
     Signal::SIGINT,
     Signal::SIGQUIT,
@@ -22,7 +22,11 @@ const HANDLED_SIGNALS: [Signal; 9] = [
     Signal::SIGWINCH,
     Signal::SIGTSTP,
     Signal::SIGCONT,
+    Signal::SIGTTIN,
 ];
+/// It receives these only if `--forward` lists them. Otherwise they keep their default action: for
+/// example, systemd's watchdog ends a service with SIGABRT.
+const OPTIONAL_SIGNALS: [Signal; 3] = [Signal::SIGABRT, Signal::SIGALRM, Signal::SIGTTOU];
 /// `si_code` of a signal from the kernel, such as one from the terminal driver.
 const SI_KERNEL: i32 = 0x80;
 
@@ -40,16 +44,20 @@ impl SignalReader {
     ///
     /// A signal that was ignored at startup (`nohup`) stays ignored, here and in child processes.
     pub(crate) fn install() -> io::Result<Self> {
+        Self::install_with(&[])
+    }
+
+    /// Like [`Self::install`], also for the signals of `--forward`.
+    pub(crate) fn install_with(forwarded: &[i32]) -> io::Result<Self> {
         let status = fs::read_to_string("/proc/self/status")?;
         let ignored = parse_mask(&status, IGNORED_FIELD);
         let original_mask = parse_mask(&status, BLOCKED_FIELD);
-        let mut handled: SigSet =
-            HANDLED_SIGNALS.into_iter().filter(|signal| ignored & bit(*signal) == 0).collect();
-        handled.add(Signal::SIGCHLD);
-        // The command may share a group outside this PID namespace with the supervisor, which must
-        // not stop when the command reads the terminal from the background.
-        let terminal_input = crate::process_tree::own_group().is_none().then_some(Signal::SIGTTIN);
-        blocked_signals().chain(terminal_input).collect::<SigSet>().thread_block()?;
+        // SIGTTOU is always blocked, so that `tcsetpgrp` works from the background.
+        let blocked: SigSet =
+            received(forwarded).chain([Signal::SIGTTOU, Signal::SIGCHLD]).collect();
+        blocked.thread_block()?;
+        let handled = blocked.iter().filter(|signal| ignored & bit(*signal) == 0);
+        let handled: SigSet = handled.chain([Signal::SIGCHLD]).collect();
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
         Ok(Self { fd: SignalFd::with_flags(&handled, flags)?, original_mask })
     }
@@ -57,7 +65,7 @@ impl SignalReader {
     /// Also reads SIGHUP under `nohup`, for a process that it does not stop. Linux queues a signal
     /// that is blocked, even if it is ignored.
     pub(crate) fn with_sighup(self) -> io::Result<Self> {
-        let handled = handled_signals().filter_map(|number| Signal::try_from(number).ok());
+        let handled = handled_signals(&[]).filter_map(|number| Signal::try_from(number).ok());
         self.fd.set_mask(&handled.chain([Signal::SIGCHLD, Signal::SIGHUP]).collect())?;
         Ok(self)
     }
@@ -67,9 +75,11 @@ impl SignalReader {
         self.original_mask
     }
 
-    /// The next pending signal: its number, and whether a key press caused it.
+    /// The next pending signal: its number, and whether the terminal caused it. Skips those that
+    /// this process has sent to its own group.
     pub(crate) fn next(&self) -> Option<(i32, bool)> {
-        let signal = self.fd.read_signal().ok()??;
+        let mut pending = std::iter::from_fn(|| self.fd.read_signal().ok()?);
+        let signal = pending.find(|signal| signal.ssi_pid != std::process::id())?;
         let number = i32::try_from(signal.ssi_signo).ok()?;
         Some((number, signal.ssi_code == SI_KERNEL))
     }
@@ -78,8 +88,8 @@ impl SignalReader {
 /// Undoes [`SignalReader::install`], because the mask is inherited across exec. Signals in
 /// `original_mask` stay blocked.
 pub(crate) fn restore_mask(original_mask: u64) -> io::Result<()> {
-    let unblock: SigSet = blocked_signals()
-        .chain([Signal::SIGTTIN])
+    let unblock: SigSet = (HANDLED_SIGNALS.into_iter().chain(OPTIONAL_SIGNALS))
+        .chain([Signal::SIGCHLD])
         .filter(|signal| original_mask & bit(*signal) == 0)
         .collect();
     Ok(unblock.thread_unblock()?)
@@ -94,6 +104,15 @@ pub(crate) fn terminate_by(signal: Signal) {
     tenure_command::output::queue::flush();
     let _ = SigSet::from(signal).thread_unblock();
     let _ = signal_hook::low_level::emulate_default_handler(signal as i32);
+}
+
+/// Suspends this process by a job-control signal that it blocks, so that its parent sees the cause.
+/// Returns when the process is resumed.
+pub(crate) fn suspend_by(signal: i32) {
+    let Ok(signal) = Signal::try_from(signal) else { return };
+    let _ = nix::sys::signal::raise(signal);
+    let _ = SigSet::from(signal).thread_unblock();
+    let _ = SigSet::from(signal).thread_block();
 }
 
 /// The current signal mask.
@@ -112,9 +131,9 @@ pub(crate) fn unignore_sigchld() {
     }
 }
 
-/// SIGTTOU is blocked so that `tcsetpgrp` works from the background.
-fn blocked_signals() -> impl Iterator<Item = Signal> {
-    HANDLED_SIGNALS.into_iter().chain([Signal::SIGCHLD, Signal::SIGTTOU])
+fn received(forwarded: &[i32]) -> impl Iterator<Item = Signal> {
+    let is_listed = |signal: &Signal| forwarded.contains(&(*signal as i32));
+    HANDLED_SIGNALS.into_iter().chain(OPTIONAL_SIGNALS.into_iter().filter(is_listed))
 }
 
 impl AsFd for SignalReader {
@@ -132,6 +151,11 @@ pub(crate) const SIGINT: i32 = Signal::SIGINT as i32;
 /// Ctrl-Z.
 pub(crate) const SIGTSTP: i32 = Signal::SIGTSTP as i32;
 
+/// Whether the terminal sends this signal to a background group that uses it.
+pub(crate) fn is_terminal_access(signal: i32) -> bool {
+    signal == Signal::SIGTTIN as i32 || signal == Signal::SIGTTOU as i32
+}
+
 /// Whether a process ignores SIGINT.
 pub(crate) fn ignores_interrupt(pid: u32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
@@ -139,11 +163,10 @@ pub(crate) fn ignores_interrupt(pid: u32) -> bool {
 }
 
 /// The signals to receive on behalf of the command: those that were not ignored at startup.
-pub(crate) fn handled_signals() -> impl Iterator<Item = i32> {
+pub(crate) fn handled_signals(forwarded: &[i32]) -> impl Iterator<Item = i32> {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = parse_mask(&status, IGNORED_FIELD);
-    HANDLED_SIGNALS
-        .into_iter()
+    received(forwarded)
         .filter(move |signal| ignored & bit(*signal) == 0)
         .map(|signal| signal as i32)
 }

@@ -2,8 +2,8 @@
 //! for the [`StateMachine`], and executes its effects.
 //!
 //! Its state is split between [`Candidacy`], [`TenureState`] and [`Workload`]. None of them feeds
-//! the state machine: the order of inputs is defined in this file, and for store events in
-//! [`store_events`].
+//! the state machine: the order of inputs is defined in this file, and within each source in
+//! [`store_events`], [`exits`] and [`signalling`].
 //!
 //! All children are spawned from the main thread, because the parent-death signal is tied to the
 //! *thread* that forked, and the main thread lives as long as the process.
@@ -11,9 +11,11 @@
 mod candidacy;
 mod checks;
 mod eligibility;
+mod exits;
 mod front;
 mod messages;
 mod safeguards;
+mod signalling;
 mod status;
 mod store_events;
 mod tenure;
@@ -26,7 +28,6 @@ use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     process::{getpid, set_child_subreaper},
 };
-use signal_hook::low_level::signal_name;
 use tenure_command::{
     error::{CliResult, Failure},
     output::{Output, queue, time},
@@ -41,16 +42,14 @@ use crate::{
     address::Addresses,
     children::{ChildKind, Children, KillOutcome, grow_descriptor_table},
     environment::{HookContext, candidate_id},
-    front::is_terminal_stop,
     health::Health,
     http::SharedStatus,
-    ipc::{Message, RecvResult},
     lease_watch::LeaseWatch,
-    machine::{Effect, End, FAILED, Input, LOST, Phase, STOP_SIGNALS, StateMachine, StopCause},
+    machine::{Effect, End, FAILED, Input, Phase, StateMachine, StopCause},
     process_tree::{self, WaitResult},
     report::{Event, EventLog},
     settings::Settings,
-    signals::{CANCEL_SIGNAL, SIGINT, SignalReader},
+    signals::SignalReader,
     store_thread::{SharedLease, StoreCommand},
     supervisor_loss::previous_loss,
 };
@@ -105,7 +104,7 @@ impl Supervisor {
     fn start(settings: Settings, output: Output) -> CliResult<Self> {
         grow_descriptor_table();
         // Must come before any thread starts, because threads inherit the signal mask.
-        let signals = SignalReader::install()
+        let signals = SignalReader::install_with(&settings.options.child.forward.0)
             .map_err(|error| Failure::out_of_resources("cannot handle signals", error))?;
         queue::enable();
         settings.log_service_start();
@@ -259,33 +258,10 @@ impl Supervisor {
             Effect::Promote => self.start_work(ChildKind::Promote),
             Effect::Demote => self.start_work(ChildKind::Demote),
             Effect::Start => self.start_work(ChildKind::Command),
-            Effect::Forward(signal)
-                if self.deferred_exit.is_some() && STOP_SIGNALS.contains(&signal) =>
-            {
-                self.workload.children.soft_stop();
-            }
-            Effect::Forward(signal) => {
-                self.workload.children.forward(signal);
-                self.report_kill_denied(self.workload.children.unkillable());
-            }
-            Effect::SoftStop => {
-                if let (Some(StopCause::AtRisk), Some(token)) = (cause, token) {
-                    let remaining =
-                        self.workload.lease.deadline().map(|at| at.since(clock::moment()));
-                    let remaining_ms = time::millis(remaining.unwrap_or_default());
-                    self.event_log.emit(&Event::AtRisk { token, remaining_ms });
-                }
-                let reason = cause.map_or("exited", StopCause::as_str);
-                self.event_log.emit(&Event::Demoting { token, reason });
-                let processes = self.workload.children.soft_stop();
-                if cause == Some(StopCause::Exited) && !processes.is_empty() {
-                    self.tenure.had_leftovers = true;
-                    let is_job = self.tenure.run.is_some();
-                    self.event_log.emit(&Event::LeftBehind { token, processes, is_job });
-                }
-                self.report_kill_denied(self.workload.children.unkillable());
-            }
-            Effect::StopLeftovers => _ = self.workload.children.soft_stop(),
+            Effect::Forward(signal) => self.forward(signal),
+            Effect::SoftStop { to, signal } => self.soft_stop(to, signal),
+            Effect::StopLeftovers => self.stop_leftovers(),
+            Effect::StopWorkers => self.stop_workers(),
             Effect::HardKill => {
                 self.workload.safeguards.disarm_kill_timer();
                 let has_group =
@@ -417,137 +393,6 @@ impl Supervisor {
             exit_code,
             ..self.tenure.hook_context(event, is_leader, self.machine.cause())
         }
-    }
-
-    fn poll_front(&mut self) {
-        loop {
-            match self.workload.front.try_recv() {
-                RecvResult::Message(Message::Signal { number, .. }, _)
-                    if number == CANCEL_SIGNAL.as_raw() && self.settings.options.tick.is_some() =>
-                {
-                    self.tick.is_cancelled = true;
-                }
-                RecvResult::Message(Message::Signal { number, from_terminal }, _) => {
-                    self.workload.children.signal_from_terminal = from_terminal;
-                    // The parent of a partition or a tick logs why it sends the signal.
-                    let is_child =
-                        self.settings.partition.is_some() || self.event_log.tick.is_some();
-                    if STOP_SIGNALS.contains(&number) && !is_child {
-                        tracing::info!(reason = signal_name(number), "shutting down");
-                    }
-                    self.handle(Input::Signal(number));
-                    if is_terminal_stop(number) && self.workload.children.command_pid().is_none() {
-                        self.workload.front.send(&Message::Stopped);
-                    }
-                }
-                RecvResult::Message(Message::Ping, _) => self.workload.front.send(&Message::Pong),
-                RecvResult::Message(Message::Interrupted, _) => self.handle(Input::Interrupted),
-                RecvResult::Message(Message::ForceStop, _) => self.handle(Input::ForceStop(SIGINT)),
-                RecvResult::Message(..) => {}
-                RecvResult::Empty => break,
-                RecvResult::Closed => break self.handle(Input::FrontGone),
-            }
-        }
-    }
-
-    fn reap_children(&mut self) {
-        loop {
-            match process_tree::try_wait() {
-                WaitResult::Exited(pid, status) => self.on_child_exit(pid, status),
-                WaitResult::Stopped(pid, signal) => {
-                    let is_command = self.workload.children.command_pid() == Some(pid);
-                    if is_command
-                        && is_terminal_stop(signal)
-                        && self.workload.children.is_on_terminal()
-                    {
-                        self.workload.front.send(&Message::Stopped);
-                    }
-                }
-                WaitResult::NoChange if self.workload.children.command_pid().is_some() => break,
-                WaitResult::NoChange => break self.workload.safeguards.clear_group_if_empty(),
-                WaitResult::NoChildren => break self.on_no_children(),
-            }
-        }
-    }
-
-    fn on_child_exit(&mut self, pid: u32, status: End) {
-        let waits =
-            self.settings.options.job.wait_children && self.machine.phase() == Phase::Running;
-        match self.workload.children.on_exit(pid) {
-            Some((ChildKind::Command, _)) if waits => {
-                self.workload.children.reclaim_terminal();
-                self.deferred_exit = Some(status);
-            }
-            Some((kind, output)) => self.on_exit_of(kind, status, output),
-            // A safeguard or the kernel may have killed the work, which is no success.
-            None if status == End::Signal(9) => {
-                self.deferred_exit = self.deferred_exit.and(Some(status));
-            }
-            None => {}
-        }
-    }
-
-    fn on_exit_of(&mut self, kind: ChildKind, status: End, output: String) {
-        let (code, signal) = match status {
-            End::Code(code) => (Some(code), None),
-            End::Signal(signal) => (None, Some(signal)),
-        };
-        let succeeded = code == Some(0);
-        match kind {
-            ChildKind::Command => {
-                self.workload.children.reclaim_terminal();
-                self.workload.front.send(&Message::Running(false));
-                self.workload.front.notify(&format!("STATUS=the command exited with {status}"));
-                self.tenure.has_started = !self.workload.children.exec_failed();
-                // A failed start uses up no attempt, so retrying it would never end.
-                if !self.tenure.has_started && self.tenure.run.is_some() {
-                    self.handle(Input::AttemptsLeft(false));
-                }
-                let (token, was_stopped) =
-                    (self.tenure.token, self.machine.phase() != Phase::Running);
-                self.event_log.emit(&Event::ChildExited { token, code, signal, was_stopped });
-                if !self.tenure.has_started && code == Some(LOST) {
-                    self.handle(Input::StartFailed(LOST));
-                }
-                self.handle(Input::ChildExited(status));
-                // Ctrl-C can come before the process that listens for it has started.
-                let killed_by_ctrl_c =
-                    signal.map(i32::from) == Some(SIGINT) && self.workload.children.has_terminal();
-                if killed_by_ctrl_c
-                    && self.settings.may_restart()
-                    && !self.machine.is_exit_requested()
-                {
-                    self.handle(Input::Interrupted);
-                }
-            }
-            ChildKind::Promote | ChildKind::Demote => {
-                self.event_log.emit(&Event::HookEnded { hook: kind.event(), code, signal });
-                if !succeeded && kind == ChildKind::Promote {
-                    self.workload.failure = Some(messages::hook_failed(&self.settings, status));
-                }
-                self.handle(Input::HookDone { succeeded });
-            }
-            ChildKind::Background(hook) => {
-                self.event_log.emit(&Event::HookEnded { hook, code, signal });
-            }
-            ChildKind::Check | ChildKind::ReadyCheck => {
-                self.on_check_result(kind, Ok((status, output)));
-            }
-            ChildKind::EligibleCheck => self.on_eligible_check_result(Ok((status, output))),
-        }
-    }
-
-    /// The kernel says that no child, and so no descendant, is left.
-    fn on_no_children(&mut self) {
-        self.workload.children.clear();
-        // Even if this instance keeps leading without a command, the group id may now be reused.
-        self.workload.safeguards.set_group(None);
-        if let Some(status) = self.deferred_exit.take() {
-            self.on_exit_of(ChildKind::Command, status, String::new());
-        }
-        self.finish_run();
-        self.handle(Input::TreeEmpty);
-        self.event_log.emit_all(self.tenure.restart_event(&self.machine));
     }
 
     /// Starts the next background hook, except while stopping, during the promote and demote hooks,

@@ -16,5 +16,6 @@ mod options;
 mod partitions;
 mod records;
 mod semaphores;
+mod signals;
 mod stores;
 mod terminal;

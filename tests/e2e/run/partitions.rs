@@ -10,7 +10,10 @@ use crate::support::{
     cluster::ClusterSpec,
     cluster_limit::ClusterPermit,
     journal::{Entry, Journal},
+    ports::free_address,
     process::{PidFd, children, program, program_at},
+    prometheus::poll_until,
+    web::HttpClient,
     wrapper::{FAST_TIMINGS, IGNORES_TERM, OverlapDetector, SLEEPER, Wrapper, make_executable},
 };
 
@@ -433,4 +436,43 @@ fn invalid_partition_flags_are_rejected() {
     refused("--partitions 3 --slots 2", "--slots");
     refused("--weight 2", "--partitions");
     refused("--partitions 2 --peers a=127.0.0.1:1,b=127.0.0.1:2 --node-id a", "--peers");
+}
+
+#[test]
+fn probes_report_the_partitions_and_an_outage() {
+    let mut cluster = ClusterSpec::new(1).without_candidates().start();
+    let start = |id: &str, weight: u8| {
+        let [listen, http, probes] = [(); 3].map(|()| free_address());
+        let args = format!(
+            "--partitions 2 --settle 0s --forever --weight {weight} --listen {listen} --http {http} \
+             --http-probes {probes}"
+        );
+        let instance = Wrapper::with_args(&cluster, id, &args, SLEEPER);
+        for address in [&listen, &http, &probes] {
+            poll_until("an open port", || std::net::TcpStream::connect(address).ok());
+        }
+        (instance, [listen, http, probes].map(|address| HttpClient::at(&address)))
+    };
+    let (leader, ports) = start("a", 1);
+    wait_for_starts(&cluster.journal, &leader, 2);
+    let (_idle, idle_ports) = start("b", 0);
+    for (port, idle_port) in ports.iter().zip(&idle_ports) {
+        port.wait_for_status("/leader", 200);
+        port.wait_for_status("/readyz", 200);
+        idle_port.wait_for_status("/readyz", 200);
+        assert_eq!(idle_port.get("/leader").status, 503);
+    }
+    let led = || ports[0].get("/v1/self").ok()["partitions"].clone();
+    poll_until("both partitions", || (led() == serde_json::json!([0, 1])).then_some(()));
+    for (port, id, value) in [(&ports[1], "a", 1), (&idle_ports[1], "b", 0)] {
+        let metrics = port.get("/metrics").text;
+        let line = format!("tenure_is_leader{{election=\"{DEMO}/1\",candidate=\"{id}\"}} {value}");
+        assert!(metrics.contains(&line), "{metrics}");
+    }
+    cluster.pause("n1");
+    for port in &ports {
+        port.wait_for_status("/readyz", 503);
+        port.wait_for_status("/leader", 503);
+        assert_eq!(port.get("/livez").status, 200);
+    }
 }

@@ -226,3 +226,84 @@ fn restarted_command_gets_terminal_after_supervisor_is_killed() {
     let (code, transcript) = run_on_terminal(&script, &[("ready", "\u{3}")]);
     assert_eq!(code, Some(5), "{transcript}");
 }
+
+/// Types a command line into an interactive shell, and then `dialogue`. Returns the line's exit code.
+fn run_in_interactive_shell(line: &str, dialogue: &[(&str, &str)]) -> (Option<i32>, String) {
+    let line = line.replace("tenure", env!("CARGO_BIN_EXE_tenure")) + "\n";
+    let dialogue = [&[("", line.as_str())], dialogue].concat();
+    run_shell_on_terminal("exec timeout --foreground -s KILL 60 sh -i", &dialogue)
+}
+
+/// Like a password prompt, this changes the terminal's settings, and then reads from it.
+const PROMPT: &str =
+    "sh -c 'exec </dev/tty; stty -echo; echo pass\"\"word: >&2; read code; stty echo; exit $code'";
+
+/// Regression: the command was suspended in the background, and kept the lock.
+#[test]
+fn prompt_works_with_redirected_input_and_output() {
+    for line in [
+        format!("tenure lock a -- {PROMPT} </dev/null"),
+        format!("tenure lock a --stdin null -- {PROMPT}"),
+        format!("echo | tenure lock a -- {PROMPT}"),
+        format!("output=$(tenure lock a -- {PROMPT})"),
+        format!("output=$(tenure lock a -- tenure lock b -- {PROMPT})"),
+        format!("output=$(tenure lock a --foreground -- {PROMPT})"),
+    ] {
+        let line = format!("{line}; exit $?");
+        let (code, transcript) = run_in_interactive_shell(&line, &[("password:", "7\n")]);
+        assert_eq!(code, Some(7), "{transcript}");
+    }
+}
+
+/// Regression: the command took the terminal, so the pager was suspended.
+#[test]
+fn pager_behind_a_pipe_gets_the_terminal() {
+    let pager = "sh -c 'read first; echo mo\"\"re; read code </dev/tty; exit $code'; exit $?";
+    // The command lasts until the pager has exited.
+    let report = "while echo line; do sleep 0.05; done";
+    let line = format!("tenure lock a -- sh -c '{report}' | {pager}");
+    let (code, transcript) = run_in_interactive_shell(&line, &[("more", "7\n")]);
+    assert_eq!(code, Some(7), "{transcript}");
+    // The command needs the terminal first.
+    let ask = "echo pass\"\"word: >&2; read word </dev/tty";
+    let line = format!("tenure lock a -- sh -c '{ask}; {report}' | {pager}");
+    let (code, transcript) =
+        run_in_interactive_shell(&line, &[("password:", "secret\n"), ("more", "7\n")]);
+    assert_eq!(code, Some(7), "{transcript}");
+}
+
+#[test]
+fn prompt_in_the_background_suspends_the_job_until_fg() {
+    let line = format!(
+        "tenure lock a -- {PROMPT} & until grep -q stopped /proc/$!/status; do sleep 0.02; done; fg; exit $?"
+    );
+    let (code, transcript) = run_in_interactive_shell(&line, &[("password:", "7\n")]);
+    assert_eq!(code, Some(7), "{transcript}");
+}
+
+/// In a pipeline, the keys reach Tenure, and not the command's process group.
+#[test]
+fn keys_reach_the_workers_in_a_pipeline() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = dir.path().join("master.py");
+    let master = "import os, signal, sys, time
+signal.signal(signal.SIGINT, signal.SIG_IGN)
+if os.fork(): sys.exit(print('worker ended with', os.wait()[1], file=sys.stderr))
+signal.signal(signal.SIGINT, signal.SIG_DFL)
+signal.signal(signal.SIGCONT, lambda *_: os.write(2, b'resumed'))
+print('up', file=sys.stderr); time.sleep(50)";
+    std::fs::write(&script, master).unwrap();
+    let line = format!("tenure lock a --drain-timeout 1m -- python3 {} | cat", script.display());
+    let dialogue =
+        [("up\r\n", "\u{1a}"), ("topped", "fg\n"), ("resumed", "\u{3}"), ("ended with", "exit\n")];
+    let (_, transcript) = run_in_interactive_shell(&line, &dialogue);
+    assert!(transcript.contains("worker ended with 2"), "{transcript}");
+}
+
+#[test]
+fn ctrl_z_stops_nested_locks() {
+    let line = "tenure lock a -- tenure lock b -- sh -c 'echo u\"\"p; read code; exit $code'";
+    let dialogue = [("up\r\n", "\u{1a}"), ("topped", "fg; exit $?\n7\n")];
+    let (code, transcript) = run_in_interactive_shell(line, &dialogue);
+    assert_eq!(code, Some(7), "{transcript}");
+}

@@ -4,5 +4,6 @@ mod address;
 mod cronsim;
 mod examples;
 mod hosts;
+mod programs;
 mod recipes;
 mod year;

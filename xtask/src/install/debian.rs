@@ -51,7 +51,7 @@ const PACKAGES: &[(&str, &str, &str, &[Tier])] = &[
         "etcd's Go client",
         &[E2e],
     ),
-    ("javac", "default-jdk-headless", "the Java package", &[Clients]),
+    ("javac", "default-jdk-headless", "Java programs", &[System, Clients]),
     ("mvn", "maven", "the Java package", &[Clients]),
     ("cron", "cron", "the cron recipe", &[System]),
     ("scp", "openssh-client", "the three-machine guide", &[System]),
@@ -61,6 +61,8 @@ const PACKAGES: &[(&str, &str, &str, &[Tier])] = &[
     ("podman", "podman", "the container recipes", &[System]),
     ("crun", "crun", "Podman's runtime", &[System]),
     ("/usr/share/doc/busybox-static/copyright", "busybox-static", "the test image", &[System]),
+    ("tini", "tini", "comparison with `tenure run`", &[System]),
+    ("/usr/sbin/nginx", "nginx-light", "a program to stop", &[System]),
     ("sidekiq", "ruby-sidekiq", "the Sidekiq recipe", &[System]),
 ];
 

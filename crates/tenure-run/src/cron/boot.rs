@@ -19,14 +19,20 @@ use tenure_command::{
 use super::{
     columns::REBOOT,
     crontab::{self, Crontab},
+    flags::SharedFlags,
     start::{failure, self_command},
     tick_log::notice,
 };
-use crate::{environment::is_tenure_var, machine::End, process_tree::is_group_empty, signals};
+use crate::{
+    budget::{DEFAULT_DRAIN_TIMEOUT, DEFAULT_STOP_TIMEOUT},
+    environment::is_tenure_var,
+    machine::{End, workers_delay},
+    process_tree::{self, is_group_empty},
+    recipients::{ProcessTree, Recipients, Signalled},
+    signals,
+};
 
 const BOOT_VAR: &str = "TENURE_CRON_BOOT";
-/// The time from SIGTERM to SIGKILL.
-pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The task of a process that restores the signal mask, and then becomes the shell.
 #[derive(Serialize, Deserialize)]
@@ -93,14 +99,38 @@ impl BootProcesses {
     }
 
     pub(super) fn kill(&mut self) {
-        self.signal(Signal::KILL);
-        self.0.clear();
+        for group in std::mem::take(&mut self.0).into_keys().filter_map(to_pid) {
+            let _ = kill_process_group(group, Signal::KILL);
+        }
+    }
+}
+
+/// Stops the commands by the rules for a job. Nothing reports their exits, so this is polled.
+pub(super) struct BootStop {
+    flags: SharedFlags,
+    signalled: Signalled,
+}
+
+impl BootStop {
+    pub(super) fn new(flags: SharedFlags) -> Self {
+        Self { flags, signalled: Signalled::new(Signal::TERM.as_raw()) }
     }
 
-    pub(super) fn signal(&self, signal: Signal) {
-        self.0
-            .keys()
-            .filter_map(|pid| to_pid(*pid))
-            .for_each(|pid| _ = kill_process_group(pid, signal));
+    /// Takes the step that is due, `elapsed` after the stop began.
+    pub(super) fn advance(&mut self, boot: &mut BootProcesses, elapsed: Duration) {
+        let timeout = self.flags.drain_timeout.unwrap_or(DEFAULT_DRAIN_TIMEOUT);
+        if elapsed >= timeout || boot.is_empty() {
+            return boot.kill();
+        }
+        let recipients = if elapsed < workers_delay(timeout, DEFAULT_STOP_TIMEOUT) {
+            Recipients::Main(self.flags.signal_scope.unwrap_or_default())
+        } else {
+            Recipients::All
+        };
+        let processes = process_tree::list_groups(|group| boot.0.contains_key(&group));
+        let tree = ProcessTree { processes, ..ProcessTree::default() };
+        for process in self.signalled.add(&tree, recipients, Signal::TERM.as_raw()) {
+            process_tree::send(&process, Signal::TERM);
+        }
     }
 }

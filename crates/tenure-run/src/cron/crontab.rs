@@ -10,7 +10,7 @@ use tenure_command::{
 };
 use tenure_core::job::scheduler::CronJob;
 
-use super::{CronArgs, file_watch::Content, names, parser, tick_log::notice};
+use super::{CronArgs, file_watch::Content, flags::SharedFlags, names, parser, tick_log::notice};
 
 pub(super) const MAX_FILE_BYTES: u64 = 1 << 20;
 
@@ -80,6 +80,7 @@ pub(super) struct Source<'a> {
     pub(super) app: Option<String>,
     /// `--dry-run` often runs on another host, so it only warns of users and unknown commands.
     pub(super) is_dry_run: bool,
+    pub(super) shared: SharedFlags,
 }
 
 impl<'a> Source<'a> {
@@ -87,7 +88,7 @@ impl<'a> Source<'a> {
         let default_app =
             (args.dry_run || !targets::is_explicit(global)).then(|| names::app_of(&args.file));
         let app = args.name.as_ref().map(ToString::to_string).or(default_app);
-        Self { path: &args.file, global, app, is_dry_run: args.dry_run }
+        Self { path: &args.file, global, app, is_dry_run: args.dry_run, shared: args.shared }
     }
 
     pub(super) fn read(&self) -> Content {

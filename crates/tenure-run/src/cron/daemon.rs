@@ -35,7 +35,7 @@ use tokio::{
 
 use super::{
     CronArgs,
-    boot::{self, BootProcesses},
+    boot::{BootProcesses, BootStop},
     crontab::{Crontab, Source},
     file_watch::{self, Content, FileWatch},
     names,
@@ -320,7 +320,7 @@ impl Daemon<'_> {
         self.reap();
         self.scheduler.stop();
         self.run_effects();
-        self.boot.signal(Signal::TERM);
+        let mut boot_stop = BootStop::new(self.source.shared);
         while !self.children.is_empty() || !self.boot.is_empty() {
             time::sleep(DRAIN_POLL_INTERVAL).await;
             let elapsed = clock::moment().since(started_at);
@@ -328,9 +328,7 @@ impl Daemon<'_> {
                 STOP_SIGNALS.contains(&signal) && elapsed >= SIGNAL_DEBOUNCE
             });
             self.reap();
-            if is_repeated || elapsed >= boot::STOP_TIMEOUT {
-                self.boot.kill();
-            }
+            boot_stop.advance(&mut self.boot, if is_repeated { Duration::MAX } else { elapsed });
             for (pid, child) in &mut self.children {
                 if is_repeated || child.drain_timeout.is_some_and(|timeout| elapsed >= timeout) {
                     child.drain_timeout = None;

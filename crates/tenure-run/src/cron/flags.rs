@@ -3,11 +3,15 @@
 use std::time::Duration;
 
 use clap::{Args, FromArgMatches, parser::ValueSource};
-use tenure_command::error::{CliResult, Failure};
+use tenure_command::{
+    args,
+    error::{CliResult, Failure},
+};
 use tenure_core::{backend::StoreProfile, job::Schedule};
 
 use crate::{
     options::{Options, StdinFrom},
+    recipients::SignalScope,
     settings::Settings,
     slots::OncePer,
     store::StoreTarget,
@@ -15,11 +19,35 @@ use crate::{
 
 /// The others are for services, or would conflict between two starts of one job.
 const JOB_FLAGS: &str = "time-limit attempts backoff expect-every wait no-wait drain-timeout stop-timeout \
-    stop-signal kill-margin ttl drift realtime delay priority value cwd env clear-env cgroup check \
+    stop-signal signal-scope kill-margin ttl drift realtime delay priority value cwd env clear-env cgroup check \
     check-interval check-fail check-start-period ready-check eligible-check on-promote on-demote on-loss \
     hook-timeout events-file wait-children";
 /// How late a tick may start without `--wait`.
 const DEFAULT_MAX_DELAY: Duration = Duration::from_secs(3600);
+
+/// The flags of `tenure cron` that apply to all entries.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(super) struct SharedFlags {
+    /// Let every job last until its background processes have ended, too
+    #[arg(long)]
+    wait_children: bool,
+    /// How long a job gets to finish after SIGTERM, and then again to stop, unless its entry says
+    /// otherwise [default: 8s]
+    #[arg(long, value_name = "DUR", value_parser = args::duration)]
+    pub(super) drain_timeout: Option<Duration>,
+    /// Which processes of a job get the stop signal first, unless its entry says otherwise
+    /// [default: main]
+    #[arg(long, value_enum, value_name = "WHO")]
+    pub(super) signal_scope: Option<SignalScope>,
+}
+
+impl SharedFlags {
+    pub(super) fn apply_to(self, options: &mut Options) {
+        options.job.wait_children |= self.wait_children;
+        options.timing.drain_timeout = options.timing.drain_timeout.or(self.drain_timeout);
+        options.child.signal_scope = options.child.signal_scope.or(self.signal_scope);
+    }
+}
 
 pub(super) struct FlagParser(clap::Command);
 

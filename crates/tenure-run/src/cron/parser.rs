@@ -306,7 +306,8 @@ impl<'a> Parser<'a> {
             self.warn("the schedule has no further ticks");
         }
         let in_flags = |error| format!("in the flags of {name}: {error}");
-        let options = self.flags.job(&text.flags, &schedule).map_err(in_flags)?;
+        let mut options = self.flags.job(&text.flags, &schedule).map_err(in_flags)?;
+        self.source.shared.apply_to(&mut options);
         let max_delay = flags::max_delay(&options);
         let settings =
             Settings::new(name.clone(), options, self.source.global).map_err(|(_, failure)| {

@@ -28,7 +28,13 @@ fn parse_as(bytes: &[u8], is_dry_run: bool) -> Result<Crontab, Vec<String>> {
     let global = &GlobalArgs::from_arg_matches(&matches).unwrap();
     parser::parse(
         bytes,
-        &Source { path: "crontab".as_ref(), global, app: Some("shop".into()), is_dry_run },
+        &Source {
+            path: "crontab".as_ref(),
+            global,
+            app: Some("shop".into()),
+            is_dry_run,
+            shared: Default::default(),
+        },
     )
 }
 

@@ -2,12 +2,16 @@
 
 mod exhaustive;
 mod races;
+mod stop;
 mod work;
 
 use tenure_core::timing::{Drift, Ttl};
 
 use super::*;
-use crate::budget::Budget;
+use crate::{
+    budget::Budget,
+    recipients::{Recipients, SignalScope},
+};
 
 fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
@@ -38,7 +42,9 @@ fn default_config() -> Config {
         on_exit: OnExit::Resign,
         timeout_code: 124,
         lost_code: None,
-        forwarded_signals: vec![1, 2, 3, 15, 10],
+        stop_signal: 15,
+        signal_scope: SignalScope::Main,
+        forwarded_signals: vec![1, 2, 3, 10],
         backoff: (ms(10), ms(15)),
         first_restart_delay: None,
         recovered_after: ms(600_000),
@@ -103,12 +109,15 @@ impl Scenario {
     }
 }
 
+const MAIN: Recipients = Recipients::Main(SignalScope::Main);
+const STOP_MAIN: Effect = Effect::SoftStop { to: MAIN, signal: 15 };
+const STOP_ALL: Effect = Effect::SoftStop { to: Recipients::All, signal: 15 };
 const RESIGN: Effect = Effect::Release { stay_queued: false };
 
 #[test]
 fn command_exit_code_is_propagated() {
     let mut scenario = Scenario::leading(default_config());
-    assert_eq!(scenario.handle(Input::ChildExited(End::Code(7))), [Effect::SoftStop]);
+    assert_eq!(scenario.handle(Input::ChildExited(End::Code(7))), [STOP_MAIN]);
     assert_eq!(scenario.handle(Input::TreeEmpty), [RESIGN]);
     assert_eq!(scenario.handle(Input::Released), [Effect::Exit(7)]);
 }
@@ -125,10 +134,7 @@ fn completed_slot_starts_nothing() {
 fn unrenewed_lease_causes_soft_stop_then_hard_kill() {
     let mut scenario = Scenario::leading(default_config());
     let timeline = scenario.run_until(1900);
-    assert_eq!(
-        timeline,
-        [(1590, Effect::SoftStop), (1890, Effect::HardKill), (1900, Effect::HardKill)]
-    );
+    assert_eq!(timeline, [(1590, STOP_ALL), (1890, Effect::HardKill), (1900, Effect::HardKill)]);
     assert_eq!(scenario.handle(Input::ChildExited(End::Signal(9))), []);
     assert_eq!(scenario.handle(Input::TreeEmpty), [RESIGN]);
     assert_eq!(scenario.handle(Input::Released), [Effect::Exit(121)]);
@@ -139,7 +145,7 @@ fn renewal_postpones_the_stop() {
     let mut scenario = Scenario::leading(default_config());
     scenario.run_until(1500);
     scenario.handle(Input::Renewed(at(2400)));
-    assert_eq!(scenario.run_until(2000), [(2000, Effect::SoftStop)]);
+    assert_eq!(scenario.run_until(2000), [(2000, STOP_ALL)]);
     scenario.handle(Input::ChildExited(End::Code(0)));
     assert_eq!(scenario.handle(Input::TreeEmpty), [RESIGN]);
     assert_eq!(scenario.handle(Input::Released), [Effect::Exit(120)]);
@@ -160,29 +166,10 @@ fn process_outliving_the_lease_raises_alarm() {
 fn signal_is_forwarded_and_command_exit_code_is_kept() {
     let mut scenario = Scenario::leading(default_config());
     assert_eq!(scenario.handle(Input::Signal(10)), [Effect::Forward(10)]);
-    assert_eq!(scenario.handle(Input::Signal(15)), [Effect::Forward(15)]);
+    assert_eq!(scenario.handle(Input::Signal(15)), [STOP_MAIN]);
     scenario.handle(Input::ChildExited(End::Code(3)));
     assert_eq!(scenario.handle(Input::TreeEmpty), [RESIGN]);
     assert_eq!(scenario.handle(Input::Released), [Effect::Exit(3)]);
-}
-
-/// Regression: the cause was reported again when the command's leftovers were stopped.
-#[test]
-fn stop_cause_is_reported_once_per_stop() {
-    let mut scenario = Scenario::leading(default_config());
-    assert_eq!(scenario.run_until(1600), [(1590, Effect::SoftStop)]);
-    assert_eq!(scenario.handle(Input::ChildExited(End::Code(0))), [Effect::StopLeftovers]);
-
-    let mut scenario = Scenario::leading(Config { on_exit: OnExit::Hold, ..default_config() });
-    assert_eq!(scenario.handle(Input::ChildExited(End::Code(0))), [Effect::SoftStop]);
-    assert_eq!(scenario.handle(Input::TreeEmpty), []);
-    assert_eq!(scenario.handle(Input::HookStarted), []);
-    assert_eq!(scenario.handle(Input::CheckFailed), [Effect::SoftStop], "another stop");
-
-    // The signal is forwarded, so the cause has not been reported yet.
-    let mut scenario = Scenario::leading(default_config());
-    assert_eq!(scenario.handle(Input::Signal(15)), [Effect::Forward(15)]);
-    assert_eq!(scenario.handle(Input::ChildExited(End::Code(0))), [Effect::SoftStop]);
 }
 
 #[test]
@@ -203,15 +190,15 @@ fn unforwarded_stop_signal_still_stops_the_command() {
     let mut scenario =
         Scenario::leading(Config { forwarded_signals: Vec::new(), ..default_config() });
     assert_eq!(scenario.handle(Input::Signal(10)), []);
-    assert_eq!(scenario.handle(Input::Signal(15)), [Effect::SoftStop]);
+    assert_eq!(scenario.handle(Input::Signal(15)), [STOP_MAIN]);
 }
 
 #[test]
 fn handover_stops_the_command_and_stays_queued() {
     let mut scenario = Scenario::leading(Config { standby_after_loss: true, ..default_config() });
-    assert_eq!(scenario.handle(Input::HandoverRequested), [Effect::SoftStop]);
+    assert_eq!(scenario.handle(Input::HandoverRequested), [STOP_MAIN]);
     scenario.handle(Input::Renewed(at(2990)));
-    assert_eq!(scenario.run_until(1400)[0], (1300, Effect::HardKill));
+    assert_eq!(scenario.run_until(1400)[1], (1300, Effect::HardKill));
     assert_eq!(scenario.handle(Input::TreeEmpty), [Effect::Release { stay_queued: true }]);
     assert_eq!(scenario.handle(Input::Released), [Effect::Prepare]);
     assert_eq!(scenario.handle(Input::Prepared), [Effect::Campaign]);
@@ -221,7 +208,7 @@ fn handover_stops_the_command_and_stays_queued() {
 #[test]
 fn lost_tenure_kills_immediately() {
     let mut scenario = Scenario::leading(default_config());
-    assert_eq!(scenario.handle(Input::Lost(None)), [Effect::SoftStop, Effect::HardKill]);
+    assert_eq!(scenario.handle(Input::Lost(None)), [STOP_ALL, Effect::HardKill]);
     let alarms = |(at, effect)| (effect == Effect::Alarm).then_some(at);
     let alarms: Vec<u64> = scenario.run_until(1200).into_iter().filter_map(alarms).collect();
     assert_eq!(alarms, [1100], "the alarm waits for the kill margin");
@@ -267,7 +254,7 @@ fn failed_or_hung_promote_hook_prevents_start() {
         } else {
             scenario.handle(Input::HookDone { succeeded: false }).remove(0)
         };
-        assert_eq!(first_effect, Effect::SoftStop);
+        assert_eq!(first_effect, STOP_MAIN);
         assert_eq!(scenario.handle(Input::TreeEmpty), [RESIGN]);
         assert_eq!(scenario.handle(Input::Released), [Effect::Exit(125)]);
     }
@@ -287,8 +274,8 @@ fn next_tenure_gets_a_fresh_stop_timeout() {
     scenario.handle(Input::Released);
     scenario.handle(Input::Prepared);
     assert_eq!(scenario.handle(Input::Elected(at(3990))), [Effect::Start]);
-    assert_eq!(scenario.handle(Input::HandoverRequested), [Effect::SoftStop]);
-    assert_eq!(scenario.run_until(1299), []);
+    assert_eq!(scenario.handle(Input::HandoverRequested), [STOP_MAIN]);
+    assert_eq!(scenario.run_until(1299), [(1240, Effect::StopWorkers)]);
 }
 
 #[test]

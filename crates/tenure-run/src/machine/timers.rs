@@ -34,7 +34,12 @@ impl StateMachine {
         let alarm_at = self
             .work_deadline()
             .filter(|_| is_stopping && self.has_processes && !self.alarm_raised);
-        soft_stop_at.into_iter().chain(phase_deadline).chain(alarm_at).min()
+        soft_stop_at
+            .into_iter()
+            .chain(phase_deadline)
+            .chain(alarm_at)
+            .chain(self.stop_workers_at())
+            .min()
     }
 
     /// The lease deadline, while a process or an address depends on it.
@@ -44,7 +49,7 @@ impl StateMachine {
 
     /// The lease deadline, once work has started under it. An earlier hook may outlive a lease that
     /// expired unused.
-    fn work_deadline(&self) -> Option<Moment> {
+    pub(super) fn work_deadline(&self) -> Option<Moment> {
         self.deadline.filter(|_| self.work_started)
     }
 
@@ -112,6 +117,9 @@ impl StateMachine {
             Phase::Stopping { .. } | Phase::Demoting { .. } if self.has_processes => {
                 if now >= self.next_kill_at() {
                     self.kill(now);
+                } else if self.stop_workers_at().is_some_and(|at| now >= at) {
+                    self.stop_workers_at = None;
+                    self.emit(Effect::StopWorkers);
                 }
                 if is_tick && !self.alarm_raised && self.work_deadline().is_some_and(|at| now >= at)
                 {

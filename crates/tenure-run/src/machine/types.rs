@@ -5,7 +5,10 @@ use std::time::Duration;
 use tenure_core::Moment;
 
 use super::End;
-use crate::budget::Budget;
+use crate::{
+    budget::Budget,
+    recipients::{Recipients, SignalScope},
+};
 
 /// The state machine's configuration, from the command line.
 #[derive(Debug, Clone)]
@@ -24,6 +27,10 @@ pub(crate) struct Config {
     pub(crate) timeout_code: u8,
     /// Exit code after a loss, in place of 120 and 121.
     pub(crate) lost_code: Option<u8>,
+    /// The signal that asks the command to stop.
+    pub(crate) stop_signal: i32,
+    /// Which processes are asked first.
+    pub(crate) signal_scope: SignalScope,
     /// Signals that are forwarded to the command.
     pub(crate) forwarded_signals: Vec<i32>,
     /// Minimum and maximum delay before a restart or another attempt.
@@ -109,6 +116,8 @@ pub(crate) enum Input {
     HookStarted,
     /// The command has exited.
     ChildExited(End),
+    /// A child has exited, so the supervisor may have become the parent of its children.
+    ChildrenAdopted,
     /// No child or descendant is left.
     TreeEmpty,
     /// A signal arrived for the command.
@@ -146,12 +155,14 @@ pub(crate) enum Effect {
     Start,
     /// Run the demote hook.
     Demote,
-    /// Forward a signal to the command.
+    /// Forward a signal to the main processes.
     Forward(i32),
-    /// Report the cause, and send the stop signal to all children.
-    SoftStop,
-    /// Send the stop signal to the remaining descendants.
+    /// Report the cause, and send the first signal of a stop.
+    SoftStop { to: Recipients, signal: i32 },
+    /// Send the stop signal to the processes that have become main processes since.
     StopLeftovers,
+    /// Send the stop signal to every descendant that has had none.
+    StopWorkers,
     /// Kill everything.
     HardKill,
     /// Report that a process may have outlived the lease.

@@ -20,9 +20,10 @@ pub(super) struct Signals {
 }
 
 impl Signals {
-    pub(super) fn register() -> io::Result<Self> {
+    pub(super) fn register(forwarded: &[i32]) -> io::Result<Self> {
         // The holders must not inherit an ignored SIGTERM, which is their parent-death signal.
-        let numbers: BTreeSet<_> = handled_signals().chain([Signal::TERM.as_raw()]).collect();
+        let numbers: BTreeSet<_> =
+            handled_signals(forwarded).chain([Signal::TERM.as_raw()]).collect();
         let streams = numbers
             .into_iter()
             .filter_map(Signal::from_named_raw)

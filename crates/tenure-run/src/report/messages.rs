@@ -9,6 +9,9 @@ use tracing::{debug, error, info, warn};
 use super::{Event, EventLog};
 use crate::machine::{End, StopCause};
 
+const LEFT_BEHIND: &str =
+    "command exited, stopping its leftover processes; --wait-children lets them finish";
+
 impl Event {
     pub(super) fn log(&self, log: &EventLog) {
         if matches!(self, Self::Elected { .. }) {
@@ -111,10 +114,7 @@ impl Event {
                 info!(slot, "released slot: the command was not started");
             }
             Self::LeftBehind { processes, is_job: false, .. } => {
-                warn!(
-                    processes = processes.join(", "),
-                    "command exited, stopping its leftover processes"
-                );
+                warn!(processes = processes.join(", "), "{LEFT_BEHIND}");
             }
             // Report quick restarts at exponentially growing intervals.
             Self::Restarts { restarts, pause_ms, code, needs_check, .. }
@@ -171,7 +171,7 @@ impl Event {
             }
             Self::RunNotRecorded { reason } => error!(reason, "could not record this run"),
             Self::LeftBehind { processes, is_job: true, .. } => {
-                warn!(target: NOTICE, processes = processes.join(", "), "command exited, stopping its leftover processes; --wait-children lets them finish");
+                warn!(target: NOTICE, processes = processes.join(", "), "{LEFT_BEHIND}");
             }
             Self::KillRefused { processes, .. } => error!(
                 processes = processes.join(", "),

@@ -8,6 +8,7 @@ use tenure_command::{
     error::{CliResult, Failure},
     runtime::block_on,
     store::HANDOVER_NOTE,
+    web::HttpArgs,
 };
 use tenure_core::{
     CandidateId, Sighting, Token, View,
@@ -65,8 +66,13 @@ impl Candidacy {
         status: SharedStatus,
     ) -> CliResult<Self> {
         let monitoring = &settings.options.monitoring;
-        let listener = monitoring.listen.as_ref().map(http::bind).transpose()?;
-        let http_server = monitoring.web.bind()?;
+        let (listen, web) = match settings.partition {
+            // The holder's parent serves the ports.
+            Some(_) => (None, &HttpArgs::default()),
+            None => (monitoring.listen.as_ref(), &monitoring.web),
+        };
+        let listener = listen.map(http::bind).transpose()?;
+        let http_server = web.bind()?;
         let waker = Waker::new()
             .map_err(|error| Failure::out_of_resources("cannot create an eventfd", error))?;
         let (event_tx, events) = mpsc::channel();

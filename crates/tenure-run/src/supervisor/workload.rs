@@ -53,6 +53,7 @@ impl Workload {
         );
         self.assign_addresses(deadline, token, event_log)?;
         event_log.emit_all(token.map(|token| Event::Promoted { token }));
+        self.safeguards.shm.set_killed(false);
         let command_pid = self.children.start(context, deadline).map_err(|error| {
             self.failure = Some(Failure::io("cannot start the command", &error, "try again"));
             Input::StartFailed(FAILED)

@@ -1,6 +1,6 @@
 //! Tracks the tenures held by this process's candidates.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tenure::{Elector, Lead};
@@ -53,6 +53,7 @@ struct OwnWork {
     is_down: bool,
     failures: FailureHistory,
     jobs: Option<Vec<ElectionName>>,
+    delegated: BTreeSet<ElectionName>,
 }
 
 impl Leads {
@@ -61,6 +62,16 @@ impl Leads {
         let mut tenures = self.tenures.lock();
         tenures.retain(|(_, lead)| lead.check().is_ok());
         tenures.push((candidate.to_owned(), lead));
+    }
+
+    /// Sets whether a child process leads this election for this process, as for a partition.
+    pub fn set_delegated(&self, election: &ElectionName, is_led: bool) {
+        let delegated = &mut self.work.lock().delegated;
+        _ = if is_led { delegated.insert(election.clone()) } else { delegated.remove(election) };
+    }
+
+    pub(crate) fn delegated(&self) -> BTreeSet<ElectionName> {
+        self.work.lock().delegated.clone()
     }
 
     /// Limits the job metrics to these jobs.

@@ -172,8 +172,11 @@ async fn handle_leader_probe(state: &ServerState, target: &RequestTarget) -> Htt
     };
     let held = own_tenure();
     let view_timeout = if held.is_some() { LEADER_VIEW_TIMEOUT } else { PROBE_TIMEOUT };
-    let Some(election) =
-        held.map(|held| held.election).or_else(|| elections_to_check.first().cloned())
+    let delegated = state.leads.delegated();
+    let delegated = elections_to_check.iter().find(|it| id.is_none() && delegated.contains(it));
+    let Some(election) = held
+        .map(|held| held.election)
+        .or_else(|| delegated.or(elections_to_check.first()).cloned())
     else {
         let reason = "this process contends for no election itself";
         return Err(Problem::bad_request(
@@ -188,6 +191,7 @@ async fn handle_leader_probe(state: &ServerState, target: &RequestTarget) -> Htt
     // Check again: the lease may have expired during the request.
     let held = own_tenure();
     let leads = held.is_some()
+        || delegated.is_some()
         || id.as_ref().is_some_and(|id| observed_leader.is_some_and(|leader| leader.id == *id));
     let leader = match (&held, observed_leader) {
         (Some(held), Some(observed_leader)) if observed_leader.token == held.token => {

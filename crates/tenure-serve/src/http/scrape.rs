@@ -63,6 +63,7 @@ pub(super) async fn handle(
             .into_iter()
             .chain(state.candidates.held_tenures())
             .collect(),
+        delegated: state.leads.delegated(),
         own_failures: state.leads.failures(),
         renewals: state.leads.renewal_latencies(),
         now: clock::wall_time(),

@@ -94,6 +94,8 @@ pub(crate) struct ScrapeSnapshot {
     pub(crate) own_candidates: Vec<(ElectionName, String)>,
     /// The tenures that this process's candidates hold.
     pub(crate) held_tenures: Vec<OwnTenure>,
+    /// The elections that child processes lead for this process.
+    pub(crate) delegated: BTreeSet<ElectionName>,
     /// The latencies of this process's lease renewals.
     pub(crate) renewals: LatencyHistogram,
     /// Jobs that have metrics of their own.
@@ -364,10 +366,11 @@ impl Metrics {
                 .held_tenures
                 .iter()
                 .find(|held| held.election == *election && held.candidate == *candidate);
-            self.is_leader.get_or_create_owned(&labels()).set(i64::from(held.is_some()));
+            let leads = i64::from(held.is_some() || snapshot.delegated.contains(election));
+            self.is_leader.get_or_create_owned(&labels()).set(leads);
             let master =
                 self.master_status.get_or_create_owned(&vec![label("name", election.as_str())]);
-            master.set(master.get() | i64::from(held.is_some()));
+            master.set(master.get() | leads);
             if let Some(held) = held {
                 self.lease_remaining
                     .get_or_create_owned(&labels())

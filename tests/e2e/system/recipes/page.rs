@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 /// The sections whose code blocks are run by a test.
-const TESTED_SECTIONS: [&str; 9] = [
+const TESTED_SECTIONS: [&str; 10] = [
+    "Stop a program without losing work",
     "Cron on several hosts",
     "systemd timers",
     "Celery beat",

@@ -3,6 +3,7 @@
 
 mod fingerprint;
 mod model;
+mod processes;
 
 use tenure_explore::{explore, max_faults};
 
@@ -97,6 +98,27 @@ fn job_with_slots_and_attempts() {
 fn lock() {
     let config = Config { wait_timeout: Some(TICK), sighup_ends_wait: true, ..base_config() };
     check("lock", config, false);
+}
+
+#[test]
+fn script_with_a_master_and_a_worker() {
+    let config = |signal_scope| {
+        let base = base_config();
+        let budget = Budget { drain_timeout: TICK * processes::DRAIN_TICKS, ..base.budget };
+        Config { budget, signal_scope, sighup_ends_wait: true, lost_code: Some(137), ..base }
+    };
+    let scopes = [SignalScope::Main, SignalScope::Command, SignalScope::Group];
+    // Only a deeper search covers the other scopes.
+    for scope in scopes.into_iter().take(if max_faults(1) > 1 { 3 } else { 1 }) {
+        let statistics = explore(System::with_processes(config(scope), None))
+            .unwrap_or_else(|counterexample| panic!("{counterexample}"));
+        eprintln!("tenure run, {scope:?} scope: {statistics}");
+    }
+    let system = |bug| System::with_processes(config(SignalScope::Main), Some(bug));
+    let counterexample = explore(system(Bug::SignalsForgotten)).unwrap_err();
+    assert_eq!(counterexample.violation, processes::SIGNALLED_TWICE, "{counterexample}");
+    let counterexample = explore(system(Bug::RenewalPostponesKill)).unwrap_err();
+    assert_eq!(counterexample.violation, processes::KILL_POSTPONED, "{counterexample}");
 }
 
 #[test]

@@ -13,7 +13,7 @@ fn earlier_hook_exit_is_not_attributed_to_the_command() {
     scenario.machine.extend_deadline(at(1040));
     assert_eq!(scenario.handle(Input::TreeEmpty), [Effect::Start]);
     assert_eq!(scenario.machine.armed_deadline(), Some(at(1040)));
-    assert_eq!(scenario.handle(Input::HandoverRequested), [Effect::SoftStop]);
+    assert_eq!(scenario.handle(Input::HandoverRequested), [STOP_MAIN]);
 
     // A hook that has just started also delays the release.
     let mut scenario = Scenario::leading(Config { on_exit: OnExit::Hold, ..default_config() });
@@ -21,7 +21,7 @@ fn earlier_hook_exit_is_not_attributed_to_the_command() {
     assert_eq!(scenario.handle(Input::TreeEmpty), []);
     scenario.now = 1600;
     scenario.machine.extend_deadline(at(1990));
-    assert_eq!(scenario.handle(Input::HookStarted), [Effect::SoftStop]);
+    assert_eq!(scenario.handle(Input::HookStarted), [STOP_ALL]);
 }
 
 /// Regression: with SIGCHLD ignored, the command's exit was never reported, and the instance led
@@ -38,7 +38,7 @@ fn unreported_command_exit_releases_leadership() {
 #[test]
 fn prompt_exit_after_early_lease_loss_raises_no_alarm() {
     let mut scenario = Scenario::leading(Config { standby_after_loss: true, ..default_config() });
-    assert_eq!(scenario.handle(Input::Lost(None)), [Effect::SoftStop, Effect::HardKill]);
+    assert_eq!(scenario.handle(Input::Lost(None)), [STOP_ALL, Effect::HardKill]);
     scenario.now += 3;
     assert_eq!(scenario.handle(Input::Tick), []);
     scenario.handle(Input::ChildExited(End::Signal(9)));
@@ -59,7 +59,7 @@ fn process_alive_after_lease_expiry_raises_alarm_immediately() {
 #[test]
 fn start_too_close_to_lease_expiry_counts_as_loss() {
     let mut scenario = Scenario::leading(Config { standby_after_loss: true, ..default_config() });
-    assert_eq!(scenario.handle(Input::StartFailed(LOST)), [Effect::SoftStop]);
+    assert_eq!(scenario.handle(Input::StartFailed(LOST)), [STOP_ALL]);
     assert_eq!(scenario.handle(Input::TreeEmpty), [Effect::Release { stay_queued: true }]);
     assert!(scenario.machine.cause().is_some_and(StopCause::is_loss), "--on-loss runs");
     assert_eq!(scenario.handle(Input::Released), [Effect::Prepare]);
@@ -81,7 +81,7 @@ fn unused_lease_does_not_arm_the_safeguards() {
     assert_eq!(scenario.handle(Input::Elected(at(400))), []);
     assert_eq!(scenario.machine.armed_deadline(), None);
     scenario.now = 400;
-    assert_eq!(scenario.handle(Input::Lost(None)), [Effect::SoftStop]);
+    assert_eq!(scenario.handle(Input::Lost(None)), [STOP_ALL]);
     assert_eq!(scenario.handle(Input::Tick), []);
     assert_eq!(scenario.handle(Input::TreeEmpty), [Effect::Release { stay_queued: true }]);
     assert_eq!(scenario.handle(Input::Released), [Effect::Prepare]);
@@ -106,7 +106,7 @@ fn stop_signal_lets_the_demote_hook_finish() {
 #[test]
 fn stop_signal_during_handover_leaves_the_queue() {
     let mut scenario = Scenario::leading(Config { standby_after_loss: true, ..default_config() });
-    assert_eq!(scenario.handle(Input::HandoverRequested), [Effect::SoftStop]);
+    assert_eq!(scenario.handle(Input::HandoverRequested), [STOP_MAIN]);
     assert_eq!(scenario.handle(Input::TreeEmpty), [Effect::Release { stay_queued: true }]);
     assert_eq!(scenario.handle(Input::Signal(15)), []);
     assert_eq!(scenario.handle(Input::Released), [RESIGN]);
@@ -119,7 +119,7 @@ fn late_promote_hook_starts_nothing() {
         Scenario::new(Config { has_promote_hook: true, hook_timeout: ms(900), ..default_config() });
     assert_eq!(scenario.handle(Input::Elected(at(990))), [Effect::Promote]);
     scenario.now = 600;
-    assert_eq!(scenario.handle(Input::HookDone { succeeded: true }), [Effect::SoftStop]);
+    assert_eq!(scenario.handle(Input::HookDone { succeeded: true }), [STOP_ALL]);
     assert_eq!(scenario.handle(Input::TreeEmpty), [RESIGN]);
     assert_eq!(scenario.handle(Input::Released), [Effect::Exit(LOST)]);
 }

@@ -186,7 +186,8 @@ fn failed_promote_hook_is_reported_without_forever() {
 #[test]
 fn ctrl_c_is_not_sent_twice_and_prevents_the_restart() {
     let mut scenario = Scenario::leading_with_long_lease(forever_config());
-    assert_eq!(scenario.handle(Input::Interrupted), []);
+    let delivered = Effect::SoftStop { to: Recipients::Delivered, signal: 2 };
+    assert_eq!(scenario.handle(Input::Interrupted), [delivered]);
     assert_eq!(scenario.exit_command(0), [RESIGN]);
     assert_eq!(scenario.handle(Input::Released), [Effect::Exit(0)]);
 
@@ -208,12 +209,12 @@ fn orderly_stop_gets_the_drain_timeout_only_while_renewals_succeed() {
     {
         let mut scenario = Scenario::leading_with_long_lease(drain_config());
         scenario.handle(input);
-        assert_eq!(scenario.run_until(9000)[0], (killed_at, Effect::HardKill), "{input:?}");
+        assert_eq!(scenario.run_until(9000)[1], (killed_at, Effect::HardKill), "{input:?}");
 
         let mut scenario = Scenario::leading(drain_config());
         scenario.handle(input);
         assert_eq!(
-            scenario.run_until(9000)[0],
+            scenario.run_until(9000)[1],
             (killed_at.min(1890), Effect::HardKill),
             "{input:?}"
         );
@@ -226,7 +227,7 @@ fn time_limit_stops_the_command_whatever_its_exit_code() {
         time_limit: Some(ms(5000)),
         ..default_config()
     });
-    assert_eq!(scenario.run_until(6000), [(6000, Effect::SoftStop)]);
+    assert_eq!(scenario.run_until(6000), [(6000, STOP_MAIN)]);
     assert_eq!(scenario.exit_command(0), [RESIGN]);
     assert_eq!(scenario.machine.run_end().result, RunResult::TimedOut);
     assert_eq!(scenario.handle(Input::Released), [Effect::Exit(118)]);

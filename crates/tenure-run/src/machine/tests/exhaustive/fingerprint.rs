@@ -23,7 +23,7 @@ pub(super) fn fingerprint(machine: &StateMachine, now: Moment) -> u64 {
         has_processes,
         last_kill_at,
         kill_count,
-        stop_reported,
+        stop_workers_at,
         was_killed,
         alarm_raised,
         has_other_leader,
@@ -86,6 +86,7 @@ pub(super) fn fingerprint(machine: &StateMachine, now: Moment) -> u64 {
     let times = (
         phase_timer,
         deadline.map(remaining),
+        stop_workers_at.filter(|_| machine.is_stopping_softly()).map(remaining),
         age(*wait_started_at, config.wait_timeout.unwrap_or_default()),
         // The interval between kills and the signal debounce are shorter than a tick.
         last_kill_at.map(|at| age(at, TICK)),
@@ -106,7 +107,6 @@ pub(super) fn fingerprint(machine: &StateMachine, now: Moment) -> u64 {
         has_stepped_aside,
         &skips_backoff,
         has_processes,
-        stop_reported,
         was_killed,
         alarm_raised,
         has_other_leader,

@@ -6,7 +6,10 @@ use std::time::Duration;
 use tenure_core::{Moment, work::ServiceStatus};
 use tenure_explore::{Model, fingerprint_hash};
 
-use super::fingerprint::fingerprint;
+use super::{
+    fingerprint::fingerprint,
+    processes::{Processes, SIGNALLED_TWICE},
+};
 use crate::machine::{
     Config, Effect, End, Input, LOST, OnExit, Phase, SIGHUP, SIGINT, STOP_SIGNALS, StateMachine,
     StopCause,
@@ -53,12 +56,18 @@ pub(super) enum Bug {
     WaitsForFailedCheck,
     /// An eligibility check that began before the grant keeps running.
     EarlierCheckCounts,
+    /// Each step of a stop forgets which processes the earlier ones have signalled.
+    SignalsForgotten,
+    /// A renewal postpones the kill at the end of a drain.
+    RenewalPostponesKill,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Step {
     /// One tick of time passes.
     Elapse,
+    /// The command is a script, and starts a clean-up.
+    CleanUp,
     Handle(Input),
 }
 
@@ -186,10 +195,9 @@ impl Environment {
                 require(!self.has_work(), "the demote hook starts beside earlier work")?;
                 self.hook = Tree::Running;
             }
-            Effect::Forward(signal) if !STOP_SIGNALS.contains(&signal) => {}
-            Effect::Forward(_) | Effect::SoftStop | Effect::StopLeftovers => {
-                self.soft_stop_sent = self.has_work();
-            }
+            Effect::Forward(signal) => require(!STOP_SIGNALS.contains(&signal), SIGNALLED_TWICE)?,
+            Effect::SoftStop { .. } => self.soft_stop_sent = self.has_work(),
+            Effect::StopLeftovers | Effect::StopWorkers => {}
             Effect::HardKill => self.kill_sent = self.has_work(),
             Effect::Alarm => {
                 require(self.lease_left == Some(0), "the alarm is raised within the lease")?;
@@ -212,7 +220,7 @@ impl Environment {
     }
 }
 
-fn require(condition: bool, violation: &str) -> Result<(), String> {
+pub(super) fn require(condition: bool, violation: &str) -> Result<(), String> {
     if condition { Ok(()) } else { Err(violation.into()) }
 }
 
@@ -236,6 +244,8 @@ macro_rules! steps_for_every_input {
 pub(super) struct System {
     machine: StateMachine,
     environment: Environment,
+    /// The single processes of the command, if they are modelled.
+    processes: Option<Processes>,
     now: Moment,
     has_slots: bool,
     bug: Option<Bug>,
@@ -249,9 +259,16 @@ impl System {
         }
         let now = Moment::default() + TICK * LEASE;
         let machine = StateMachine::new(config, now);
-        let mut system = Self { machine, environment: Environment::default(), now, has_slots, bug };
+        let environment = Environment::default();
+        let mut system = Self { machine, environment, processes: None, now, has_slots, bug };
         system.execute_effects().unwrap();
         system
+    }
+
+    /// Also models the command's processes, and the signals that each gets.
+    pub(super) fn with_processes(config: Config, bug: Option<Bug>) -> Self {
+        let processes = Some(Processes::new(&config, bug == Some(Bug::SignalsForgotten)));
+        Self { processes, ..Self::new(config, false, bug) }
     }
 
     fn after_ticks(&self, ticks: u32) -> Moment {
@@ -265,6 +282,11 @@ impl System {
 
     /// Passes an event to the machine, unless the planted bug alters it.
     fn handle(&mut self, input: Input) {
+        if let (Some(Bug::RenewalPostponesKill), Input::Renewed(_)) = (self.bug, input)
+            && let Phase::Stopping { until } = &mut self.machine.phase
+        {
+            *until = (*until).max(self.now + TICK);
+        }
         let input = match (self.bug, input) {
             (Some(Bug::DescendantsIgnored), Input::ChildExited(_)) => Input::TreeEmpty,
             (Some(Bug::ExitNotReported), Input::ChildExited(_)) => return,
@@ -284,6 +306,10 @@ impl System {
             }
             self.environment.execute(effect)?;
             self.check_failed_service(effect)?;
+            if let Some(processes) = &mut self.processes {
+                let is_at_risk = self.environment.lease_left <= Some(SOFT_STOP_LEFT);
+                processes.execute(effect, is_at_risk || self.environment.is_lost)?;
+            }
         }
         Ok(())
     }
@@ -407,7 +433,7 @@ impl Model for System {
         let is_on_terminal = config.sighup_ends_wait;
         let is_promoting = hook == Tree::Running && matches!(phase, Phase::Promoting { .. });
         let is_stopping = matches!(phase, Phase::Stopping { .. } | Phase::Demoting { .. });
-        steps_for_every_input! {
+        let mut steps = steps_for_every_input! {
             Prepared if pending == Some(Request::Prepare) => [Prepared];
             Eligible if config.has_eligible_check => [Eligible(true), Eligible(false)];
             // The store thread may give an accepted grant back, and win again.
@@ -438,6 +464,7 @@ impl Model for System {
             HookStarted if !is_stopping => [HookStarted];
             ChildExited if command == Tree::Running =>
                 [ChildExited(End::Code(0)), ChildExited(End::Signal(9))];
+            ChildrenAdopted if self.processes.is_some() => [ChildrenAdopted];
             TreeEmpty if true => [TreeEmpty];
             Signal if true => [Signal(SIGTERM), Signal(SIGHUP)];
             Interrupted if is_on_terminal => [Interrupted];
@@ -447,7 +474,11 @@ impl Model for System {
             FrontGone if true => [FrontGone];
             Released if is_releasing => [Released];
             Tick if true => [Tick];
-        }
+        };
+        steps.extend(
+            self.processes.as_ref().is_some_and(Processes::may_clean_up).then_some(Step::CleanUp),
+        );
+        steps
     }
 
     fn apply(&mut self, step: Step) -> Result<(), String> {
@@ -456,22 +487,28 @@ impl Model for System {
                 self.now = self.after_ticks(1);
                 let lease_left = &mut self.environment.lease_left;
                 *lease_left = lease_left.map(|left| left.saturating_sub(1));
+                self.processes.iter_mut().for_each(Processes::elapse);
             }
+            Step::CleanUp => self.processes.iter_mut().for_each(Processes::clean_up),
             Step::Handle(input) => {
+                self.processes.iter_mut().for_each(|processes| processes.observe(input));
                 self.environment.observe(input, self.now);
                 self.handle(input);
                 self.execute_effects()?;
             }
         }
+        if let Some(processes) = self.processes.as_ref().filter(|_| !self.is_timer_due()) {
+            processes.check_deadlines()?;
+        }
         self.check_deadlines()
     }
 
     fn fingerprint(&self) -> u64 {
-        let Self { machine, environment, now, has_slots: _, bug: _ } = self;
+        let Self { machine, environment, processes, now, has_slots: _, bug: _ } = self;
         if environment.has_exited {
             return 0;
         }
-        fingerprint_hash(&(fingerprint(machine, *now), environment))
+        fingerprint_hash(&(fingerprint(machine, *now), environment, processes))
     }
 
     /// A run has no fixed length, so the faults can stop in any state.

@@ -1,0 +1,113 @@
+//! Sends signals to the processes that [`crate::recipients`] selects.
+//!
+//! Each function takes the time of the supervisor's next step, and gives up its search for processes
+//! by then. Under a CPU quota, that search could otherwise delay the kill by seconds.
+
+use rustix::process::{Signal, kill_process};
+use tenure_command::process::{from_pid, to_pid};
+use tenure_core::Moment;
+use tenure_quorum::clock;
+
+use super::{Children, signal_group};
+use crate::{
+    process_tree,
+    recipients::{Process, ProcessTree, Recipients, SignalScope},
+};
+
+impl Children {
+    /// Who gets a signal that was sent to the front process, and is passed on unchanged.
+    pub(crate) fn forwarding_recipients(&self) -> Recipients {
+        let scope = self.settings.options.child.signal_scope.unwrap_or_default();
+        match (self.signal_from_terminal, self.has_own_group(), scope) {
+            (true, true, _) => Recipients::Main(SignalScope::Group),
+            // The command shares the front process's group.
+            (true, false, _) => Recipients::Delivered,
+            (false, false, SignalScope::Group) => Recipients::Main(SignalScope::Command),
+            (false, _, scope) => Recipients::Main(scope),
+        }
+    }
+
+    /// Forwards a signal that is not a request to stop.
+    pub(crate) fn forward(&self, signal: i32, deadline: Option<Moment>) {
+        let recipients = match self.forwarding_recipients() {
+            Recipients::Delivered => return,
+            // Ctrl-Z suspends the workers too.
+            _ if signal == Signal::CONT.as_raw() => Recipients::Main(SignalScope::Group),
+            recipients => recipients,
+        };
+        let tree = self.tree(deadline);
+        let is_hook = |pid| self.running.contains_key(&pid) && Some(pid) != tree.command;
+        self.send(&tree.select(recipients, |process| !is_hook(process.pid)), &[signal], deadline);
+    }
+
+    /// Sends `signal` to those of `recipients` that this stop has not signalled, and returns their
+    /// names.
+    pub(crate) fn stop(
+        &mut self,
+        recipients: Recipients,
+        signal: i32,
+        deadline: Option<Moment>,
+    ) -> Vec<String> {
+        let tree = self.tree(deadline);
+        let processes = self.signalled.add(&tree, recipients, signal);
+        let names = process_tree::describe(&processes);
+        // A suspended process cannot exit.
+        self.send(&processes, &[signal, Signal::CONT.as_raw()], deadline);
+        names
+    }
+
+    /// Like [`Self::stop`], for the first signal of a stop.
+    pub(crate) fn begin_stop(
+        &mut self,
+        recipients: Recipients,
+        signal: i32,
+        deadline: Option<Moment>,
+    ) -> Vec<String> {
+        // One system call reaches the whole group, however busy it keeps the CPU.
+        if recipients == Recipients::All && self.signal_command_group(signal) {
+            self.stop(Recipients::Delivered, signal, deadline);
+        }
+        let names = self.stop(recipients, signal, deadline);
+        // A master would wait for its suspended workers.
+        self.signal_command_group(Signal::CONT.as_raw());
+        names
+    }
+
+    /// Returns false if the command has exited, or has no group of its own.
+    pub(crate) fn signal_command_group(&self, signal: i32) -> bool {
+        let command = self.command_pid().filter(|_| self.has_own_group());
+        let target = command.zip(Signal::from_named_raw(signal));
+        target.map(|(pid, signal)| signal_group(pid, signal)).is_some()
+    }
+
+    fn tree(&self, deadline: Option<Moment>) -> ProcessTree {
+        let group =
+            if self.has_own_group() { self.command_group } else { self.inherited.front_group };
+        // `/proc` shows a group outside this PID namespace as 0.
+        let group = group.map_or(0, from_pid);
+        let command = self.command_pid();
+        let mut processes = process_tree::list_descendants(deadline);
+        if let Some(pid) = command {
+            match processes.iter_mut().find(|process| process.pid == pid) {
+                // It must have the same identity whether it is found or not.
+                Some(process) => process.start_time = 0,
+                // With `hidepid`, `/proc` does not show a program that has capabilities.
+                None => processes.insert(0, Process { pid, group, ..Process::default() }),
+            }
+        }
+        ProcessTree { processes, command, group: Some(group) }
+    }
+
+    fn send(&self, processes: &[Process], signals: &[i32], deadline: Option<Moment>) {
+        let command = self.command_pid();
+        for process in processes {
+            for signal in signals.iter().copied().filter_map(Signal::from_named_raw) {
+                if Some(process.pid) == command {
+                    let _ = to_pid(process.pid).map(|pid| kill_process(pid, signal));
+                } else if deadline.is_none_or(|deadline| clock::moment() < deadline) {
+                    process_tree::send(process, signal);
+                }
+            }
+        }
+    }
+}

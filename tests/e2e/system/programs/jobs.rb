@@ -1,0 +1,7 @@
+require "sidekiq"
+
+class Work
+  include Sidekiq::Job
+
+  def perform = File.write("result", `./work`)
+end
