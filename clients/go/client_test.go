@@ -37,6 +37,7 @@ func TestAddresses(t *testing.T) {
 	for text, cause := range map[string]string{
 		"https://u:SECRET@h": "password", "u:SEC,RET@h": "password", "tenure://a:1,b:2": "tenure://",
 		"redis://h": "tenure agent", "h:1?token=SECRET": "form", "h:SECRET": "form", "http://": "form",
+		"postgres://app:SEC,RET@db/app": "postgres:// names a store", "a:1,redis://h": "tenure agent",
 	} {
 		if _, err := parseURLs([]string{text}); err == nil || !strings.Contains(err.Error(), cause) || strings.Contains(err.Error(), "SEC") {
 			t.Errorf("%s: %v", text, err)

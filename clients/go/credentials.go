@@ -11,14 +11,21 @@ import (
 	"io"
 	"net/url"
 	"os"
+	"regexp"
 	"strings"
 	"unicode"
 	"unicode/utf16"
 )
 
+var schemePrefix = regexp.MustCompile(`^\s*([a-z][a-z\d+.-]*)://`)
+
 // parseURLs never quotes an address in an error: it may hold a secret.
 func parseURLs(lists []string) ([]string, error) {
 	all := strings.Join(lists, " ")
+	// This comes first, because a store's URL often has a user.
+	if m := schemePrefix.FindStringSubmatch(strings.ToLower(all)); m != nil && m[1] != "http" && m[1] != "https" && !strings.HasPrefix(m[1], "tenure") {
+		return nil, fmt.Errorf("tenure: %s:// names a store, not an HTTP port: run `tenure agent --url` with that URL, and name the agent's --http address here", m[1])
+	}
 	if strings.Contains(all, "@") {
 		return nil, errors.New("tenure: an address has a user or password: put the token into a file, and name that in TENURE_HTTP_TOKEN_FILE")
 	}

@@ -31,6 +31,8 @@ def leads(at: tenure.Ports | str) -> bool:
         (f"https://me:{SECRET},x@localhost", "TENURE_HTTP_TOKEN_FILE"),
         (f"http://localhost/?token={SECRET}", r"contains \?"),
         ("tenure://127.0.0.1:7400,127.0.0.1:7401", "not an HTTP port"),
+        (f"postgres://app:{SECRET}@db/app", "^postgres:// names a store.*tenure agent"),
+        (f"redis://cache?password={SECRET}", "^redis:// names a store.*tenure agent"),
         ("localhost:port", "not a valid URL"),
         ("http://", "no host"),
         (" , ", "empty"),

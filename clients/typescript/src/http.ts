@@ -83,7 +83,9 @@ function parseUrl(given: string): URL {
   const bad = (why: string, next: string) => badOption('invalid URL for an HTTP port', why, next);
   const scheme = /^([a-z][a-z\d+.-]*):\/\//i.exec(given)?.[1]?.toLowerCase();
   if (scheme && scheme !== 'http' && scheme !== 'https') {
-    const next = 'name the address of `tenure node --http` or `tenure agent --http`, such as http://127.0.0.1:7480';
+    const next = scheme.startsWith('tenure')
+      ? 'name the address of `tenure node --http` or `tenure agent --http`, such as http://127.0.0.1:7480'
+      : "run `tenure agent --url` with that URL, and name the agent's --http address here";
     throw bad(`${scheme}:// names a store, not an HTTP port`, next);
   }
   if (given.includes('@')) throw bad('it contains a user or password', 'give the token as tokenFile or token');

@@ -88,6 +88,7 @@ describe('ports', { concurrency: 4 }, () => {
     for (const [options, cause] of [
       [{ url: url.replace('http', 'tenure') }, /tenure:\/\/ names a store/],
       [{ url: url.replace('//', '//me:SECRET@') }, /user or password/],
+      [{ url: 'postgres://app:SECRET@db/app' }, /postgres:\/\/ names a store.*tenure agent/s],
       [{ url: [] }, /empty/],
       [{ url: `${url}/behind` }, /page not found/],
       [{ url: secure }, /does not use TLS/],

@@ -87,6 +87,12 @@ def resolve_ports(at: At) -> Ports:
 
 def _split(urls: str | Sequence[str]) -> list[str]:
     text = urls if isinstance(urls, str) else " ".join(urls)
+    # This comes first, because a store's URL often has a user or a query.
+    if store := re.match(r"(?i)\s*(?!https?:|tenure)([a-z][a-z\d+.-]*://)", text):
+        raise Error(
+            f"{store[1]} names a store, not an HTTP port; run `tenure agent --url` with that URL, "
+            "and name the agent's --http address here"
+        )
     if "@" in text:
         raise Error(
             "a port URL contains user:password@, which would appear in logs; "

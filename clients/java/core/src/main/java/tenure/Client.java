@@ -12,6 +12,7 @@ import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.function.Supplier;
+import java.util.regex.Pattern;
 import javax.net.ssl.SSLContext;
 
 /** The ports of one cluster. Share it: its campaigns share threads and connections. */
@@ -192,6 +193,13 @@ public final class Client implements AutoCloseable {
          * @throws TenureException if a URL or a file cannot be used
          */
         public Client build() {
+            // This comes first, because a store's URL often has a user.
+            var store = Pattern.compile("(?i)\\s*(?!https?:|tenure)((jdbc:)?[a-z][a-z\\d+.-]*://)")
+                    .matcher(urls);
+            if (store.lookingAt()) {
+                throw invalid(store.group(1) + " names a store, not an HTTP port."
+                        + " Run tenure agent --url with the store's URL, and name the agent's --http address here");
+            }
             // Before the list is split: a password may hold commas.
             if (urls.contains("@")) {
                 throw invalid("a URL has a user or a password in it, which Tenure does not take."

@@ -34,6 +34,8 @@ class SettingsTest {
     @CsvSource({
         "tenure://127.0.0.1:1, are not HTTP",
         "redis://127.0.0.1:1?password=hunter2, tenure agent",
+        "'postgres://app:hunter2,x@db/app', postgres:// names a store",
+        "jdbc:postgresql://db/app?password=hunter2, jdbc:postgresql:// names a store",
         "https://me:hunter2@127.0.0.1:1, password",
         "'http://me:hunter2,x@127.0.0.1:1', password",
         "http://127.0.0.1:1/?token=hunter2, HOST:PORT",
