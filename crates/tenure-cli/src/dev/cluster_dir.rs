@@ -30,8 +30,8 @@ const SOCKET_FILE: &str = "dev.sock";
 const SHORT_LEASES_FILE: &str = "short-leases";
 /// Only a node that may lead soon needs a short lease. The others have a lower priority.
 const SHORT_TTL_NODES: usize = 32;
-/// A hung leader that also leads the quorum is replaced after a Raft election and then this lease,
-/// which together must take less than 5 s.
+/// All nodes must agree on a hung leader's successor within 5 s. If it was a voter, its relays
+/// first need an election timeout to notice, which is at most a third of this lease.
 const SHORT_TTL_MS: u64 = 2_500;
 /// Ports below the kernel's ephemeral range.
 const PORT_RANGE: std::ops::Range<u16> = 20_000..32_000;
