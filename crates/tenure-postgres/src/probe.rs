@@ -12,8 +12,8 @@ use crate::{
     guarantees::NotifySupport,
 };
 
-/// A busy pool may assign the same session twice in a row, but rarely this often.
-const ATTEMPTS: usize = 4;
+/// The pooler decides which session gets each `UNLISTEN`.
+const UNLISTEN_ATTEMPTS: usize = 4;
 
 /// Subscribes a new connection to notifications, unless it is behind a transaction pooler. Every
 /// reconnection repeats the probe, because an address can move to a pooler.
@@ -42,13 +42,15 @@ async fn probe(
     if sender.as_ref().map(pid) == Some(pid(listener)) {
         return Ok(NotifySupport::NotDelivered);
     }
-    let run = async |statement: &str| listener.query(statement, &[], dialer.timeout).await;
-    for _ in 0..ATTEMPTS {
-        let rows = run("SELECT pg_backend_pid()").await?;
-        if rows.iter().any(|row| row.get::<_, i32>(0) != pid(listener)) {
+    // Taking turns exposes a pool that reuses its latest session, and repeating one that rotates.
+    let other = sender.as_ref().unwrap_or(listener);
+    for connection in [listener, listener, other, listener, other, listener] {
+        let rows = connection.query("SELECT pg_backend_pid()", &[], dialer.timeout).await?;
+        if rows.iter().any(|row| row.get::<_, i32>(0) != pid(connection)) {
             return Ok(NotifySupport::NotDelivered);
         }
     }
+    let run = async |statement: &str| listener.query(statement, &[], dialer.timeout).await;
     let channel = &dialer.sql.channel;
     let listen = format!("LISTEN \"{channel}\"");
     let Some(sender) = sender else {
@@ -67,8 +69,7 @@ async fn probe(
     if sent.is_ok() && timeout(dialer.timeout, received).await.is_ok() {
         return Ok(NotifySupport::Working);
     }
-    // The pooler decides which session gets each statement.
-    for _ in 0..ATTEMPTS {
+    for _ in 0..UNLISTEN_ATTEMPTS {
         run(&format!("UN{listen}")).await?;
     }
     Ok(sent.map_or(NotifySupport::Unknown, |_| NotifySupport::NotDelivered))

@@ -44,7 +44,7 @@ use crate::{
 const RELEASE_HEDGE_DELAY: Duration = Duration::from_millis(400);
 
 const GRACE_PERIOD: &str = "PostgreSQL was promoted or restored, and may have lost leases: it elects \
-     no leader until the longest lease is over";
+     no new leader until the longest lease is over";
 
 /// One elector's store, and its pending change notifications.
 #[derive(Debug)]
@@ -157,9 +157,8 @@ impl StoreState {
         let state = parse_election_state(row, None)?;
         self.check_clock(row, sent_at);
         let is_in_grace_period = row.get("in_grace_period");
-        if !self.is_in_grace_period.swap(is_in_grace_period, Ordering::Relaxed)
-            && is_in_grace_period
-        {
+        let is_waiting = is_in_grace_period && state.holder.is_none();
+        if !self.is_in_grace_period.swap(is_waiting, Ordering::Relaxed) && is_waiting {
             tracing::warn!(why = GRACE_PERIOD, "waiting for the grace period to end");
         }
         if is_in_grace_period && state.token_of(bid.session).is_some() {

@@ -12,6 +12,7 @@ use std::{
 use rustix::process::Signal;
 use tenure_testkit::{
     assert_safe,
+    proxy::Proxy,
     servers::{PgBouncer, Postgres, Server},
 };
 
@@ -156,6 +157,30 @@ fn one_shot_readers_and_pooled_candidates_never_listen() {
     assert!(!server_log(&server).contains("LISTEN"));
     tenure("ls").url(&format!("{}&require=push", server.url())).ok();
     assert!(server_log(&server).contains("LISTEN"));
+}
+
+/// Regression: the first connection's proof also counted for one that reached a pooler.
+#[test]
+fn reconnection_through_a_pooler_neither_listens_nor_pipelines() {
+    let server = Postgres::start(&["log_statement=all"]).unwrap();
+    let pooler = PgBouncer::start(&server, &["pool_mode = transaction"]).unwrap();
+    let proxy = Proxy::start(server.port()).unwrap();
+    let url = pooler.url().replace('@', &format!("@127.0.0.1:{},", proxy.port()));
+    let (dir, journal) = (tempfile::tempdir().unwrap(), Arc::<Journal>::default());
+    let args = format!("--forever --url {url}");
+    let leader = Wrapper::spawn(dir.path(), &journal, "w1", "web", &args, SLEEPER);
+    leader.wait_for("child_started");
+    let start = server_log(&server).len();
+    proxy.truncate_requests(u32::MAX);
+    proxy.disconnect_all();
+    // Each connection begins by asking what kind of server it has reached.
+    let pooled_log = || {
+        let log = server_log(&server);
+        log[start..].split_once("AS full_pages").unwrap_or_default().1.to_owned()
+    };
+    poll_condition("renewals", || pooled_log().matches("AS hold").count() >= 2);
+    let log = pooled_log();
+    assert!(!log.contains("LISTEN") && !log.contains("SET LOCAL"), "{log}");
 }
 
 /// Regression: the setting withheld the only sign that a commit had not reached a standby.
