@@ -48,6 +48,51 @@ pub(super) fn wait_for_store_up(agent: &HttpClient, value: u8) {
     poll_condition(&series, || agent.get("/metrics").text.contains(&series));
 }
 
+/// Each kind of problem turns `check --all` from OK to CRITICAL, and is named first.
+fn assert_one_verdict(url: &str, dir: &Path) {
+    let wait_for = |flags: &str, state: &str, text: &str| {
+        poll_condition(&format!("{flags}: {state} with {text:?}"), || {
+            let line = tenure(&format!("check {flags}")).url(url).run().out;
+            line.starts_with(state) && line.contains(text)
+        });
+    };
+    let run = |args: &str| tenure(args).url(url).env("TENURE_TTL", "4s").run();
+    run("lock app/lock -- true").expect(0);
+    run("run app/report --once-per v1 -- true").expect(0);
+    let web = start(url, dir, "web", "", SLEEPER);
+    let script = format!(
+        "while [ ! -e {}/crash$TENURE_PARTITION ]; do sleep 0.1; done; exit 3",
+        dir.display()
+    );
+    let _shards = start(url, dir, "shards", "--partitions 2 --settle 0s", &script);
+    wait_for("--all", "OK: 3 of 3 services and jobs are healthy", "'problems'=0");
+    wait_for("--prefix typo/", "UNKNOWN: no name starts with typo/", "");
+
+    run("run app/report --once-per v2 -- false").expect(1);
+    wait_for("--all", "CRITICAL: job app/report: failed with code 1", "1 problem among 3");
+    wait_for("--prefix web", "OK: 1 of 1", "");
+    stop(web);
+    fs::write(dir.join("crash1"), "").unwrap();
+    wait_for("--all", "CRITICAL", "1 of 2 partitions of shards are healthy");
+    wait_for("--all", "CRITICAL", "web has no leader");
+    wait_for("--all", "CRITICAL", "3 problems among 3");
+}
+
+#[test]
+fn check_all_gives_the_same_verdicts_on_nodes_redis_and_postgres() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    assert_one_verdict(&cluster.url(), cluster.path());
+    assert!(cluster.tenure("check").ok().out.contains("services and jobs were not checked"));
+    let postgres = Postgres::start(&[]).unwrap();
+    assert_one_verdict(&postgres.url(), tempfile::tempdir().unwrap().path());
+    let dir = tempfile::tempdir().unwrap();
+    let mut redis = Redis::start(dir.path(), &[]).unwrap();
+    let url = redis.url_for(std::time::Duration::from_secs(4));
+    assert_one_verdict(&url, dir.path());
+    redis.kill();
+    assert!(tenure("check --all").url(&url).run().expect(3).out.starts_with("UNKNOWN"));
+}
+
 pub(super) fn assert_verdicts(url: &str, dir: &Path) {
     let work = |name| tenure("status --json").arg(name).url(url).run().json()["work"].take();
     let crashing = start(url, dir, "web", "", "exit 3");

@@ -1,5 +1,6 @@
 //! `tenure check`: a Nagios-style plugin that prints one line and returns a status code.
 
+mod all;
 mod partitions;
 
 use std::{io::Write, time::Duration};
@@ -24,7 +25,7 @@ use tenure_core::{
 use tenure_quorum::{
     client::LeaderConnector,
     clock,
-    wire::{ClusterView, ElectionDetail},
+    wire::{ClusterView, ElectionDetail, ElectionSummary},
 };
 use tenure_serve::work::{WorkView, job_of, summary_run};
 
@@ -41,7 +42,7 @@ const EXITS: [(&str, &str); 4] = [
 /// Check elections or the quorum, as a Nagios plugin
 ///
 /// Prints one line, with performance data after a `|`, and exits with a Nagios code. Without an
-/// election it checks the quorum. A job is OK after a success and during a run, and a lock also
+/// election it checks only the quorum, and with --all every service and job, too. A job is OK after a success and during a run, and a lock also
 /// while it is free. A paused job may be overdue. A paused service is a warning while its
 /// instances wait without a leader. A partitioned service gets the state of its worst partition.
 #[derive(Debug, Args)]
@@ -50,13 +51,21 @@ const EXITS: [(&str, &str); 4] = [
         ("tenure check billing", "OK: billing is led by b, token 42, for 3m 12s"),
         ("tenure check billing mailer --standbys 1", "warn if there is no standby"),
         ("tenure check billing --changes 3 --within 15m", "warn when leaders change too often"),
-        ("tenure check", "OK: 5 of 5 voters are reachable, failure tolerance 2"),
+        ("tenure check --all", "every service and job, and the quorum"),
+        ("tenure check --prefix shop/", "those of one application"),
+        ("tenure check", "only the quorum"),
     ],
     &EXITS,
 ))]
 pub(crate) struct CheckArgs {
     /// Elections to check [default: check the quorum]
     elections: Vec<ElectionName>,
+    /// Check every service and job that the store knows, and the quorum
+    #[arg(long, conflicts_with = "elections")]
+    all: bool,
+    /// Like --all, for the names that start with this
+    #[arg(long, value_name = "TEXT", conflicts_with = "elections")]
+    prefix: Option<String>,
     /// Warn when fewer candidates than this wait to succeed the leader
     #[arg(long, value_name = "N", requires = "elections")]
     standbys: Option<u32>,
@@ -115,6 +124,8 @@ struct ElectionInfo<'a> {
     election: &'a ElectionName,
     observed: &'a Sighting,
     /// Present only for a Tenure cluster: external stores do not provide it.
+    summary: Option<&'a ElectionSummary>,
+    /// The same, and only for an election that was read by its name.
     detail: Option<&'a ElectionDetail>,
     work: Option<WorkView<'a>>,
     /// A job is still checked after a service has used its name.
@@ -123,9 +134,13 @@ struct ElectionInfo<'a> {
 
 impl<'a> ElectionInfo<'a> {
     fn in_cluster(detail: &'a ElectionDetail, now: WallTime) -> Self {
-        let line = &detail.line;
-        let (work, job) = (WorkView::of(line, now), job_of(line));
-        Self { election: &line.election, observed: &line.sighting, detail: Some(detail), work, job }
+        Self { detail: Some(detail), ..Self::in_list(&detail.line, now) }
+    }
+
+    fn in_list(summary: &'a ElectionSummary, now: WallTime) -> Self {
+        let (work, job) = (WorkView::of(summary, now), job_of(summary));
+        let ElectionSummary { election, sighting: observed, .. } = summary;
+        Self { election, observed, summary: Some(summary), detail: None, work, job }
     }
 
     fn in_store(
@@ -135,16 +150,21 @@ impl<'a> ElectionInfo<'a> {
         now: WallTime,
     ) -> Self {
         let (work, job) = (records.view(&observed.view, now), records.readable_job());
-        Self { election, observed, detail: None, work, job }
+        Self { election, observed, summary: None, detail: None, work, job }
     }
 }
 
 /// Runs the command. Always returns a Nagios exit code.
 pub(crate) async fn run(args: CheckArgs, global: &GlobalArgs) -> CliResult<u8> {
     let mut findings = Vec::new();
-    if args.elections.is_empty() {
-        findings
-            .push(check_quorum(global).await.unwrap_or_else(|failure| failure_to_result(&failure)));
+    if let Some(prefix) = args.prefix.as_deref().or(args.all.then_some("")) {
+        findings = all::check(prefix, &args, global).await;
+    } else if args.elections.is_empty() {
+        let finding = check_quorum(global).await.map(|finding| CheckResult {
+            text: format!("{}; services and jobs were not checked (see --all)", finding.text),
+            ..finding
+        });
+        findings.push(finding.unwrap_or_else(|failure| failure_to_result(&failure)));
     }
     for election in &args.elections {
         let finding = check_election(election, &args, global).await;
@@ -250,10 +270,10 @@ async fn check_election(
 fn evaluate(info: &ElectionInfo<'_>, args: &CheckArgs, now: WallTime) -> CheckResult {
     let mut finding = evaluate_leadership(info, args, now);
     let election = info.election;
-    let is_paused = info.detail.is_some_and(|detail| detail.line.paused);
+    let is_paused = info.summary.is_some_and(|summary| summary.paused);
     let is_between_runs = info.observed.view == View::Vacant
         && !is_paused
-        && info.detail.is_none_or(|detail| detail.line.candidates == 0);
+        && info.summary.is_none_or(|summary| summary.candidates == 0);
     match info.work {
         Some(WorkView::Lock) if is_between_runs => {
             finding.state = CheckState::Ok;
@@ -302,8 +322,8 @@ fn evaluate_service(status: &ServiceStatus, now: WallTime) -> CheckState {
 }
 
 fn evaluate_leadership(info: &ElectionInfo<'_>, args: &CheckArgs, now: WallTime) -> CheckResult {
-    let ElectionInfo { election, observed: sighting, detail, .. } = info;
-    let paused = detail.is_some_and(|detail| detail.line.paused);
+    let ElectionInfo { election, observed: sighting, summary, detail, .. } = info;
+    let paused = summary.is_some_and(|summary| summary.paused);
     let standby_count = detail.map(|current| {
         current.waiting.iter().filter(|candidate| candidate.eligible).count() as u64
     });
@@ -318,7 +338,7 @@ fn evaluate_leadership(info: &ElectionInfo<'_>, args: &CheckArgs, now: WallTime)
     perf_data.extend(standby_count.map(|waiting| metric("standbys", waiting)));
     perf_data.extend(ended_count.map(|ended| metric("changes", ended)));
     // Starts of a job are meant to wait during a pause.
-    let is_awaited = detail.is_some_and(|detail| detail.line.candidates > 0)
+    let is_awaited = summary.is_some_and(|summary| summary.candidates > 0)
         && !info.work.is_some_and(WorkView::is_intermittent);
     let (state, text) = match &sighting.view {
         View::Unknown => {
@@ -374,7 +394,7 @@ pub(crate) async fn fetch_voter_view(
     if targets::store_url(global).is_some() {
         return Err(Failure::usage(
             "this store has no quorum of Tenure nodes to check",
-            "name an election or a job",
+            "name an election or a job, or add --all",
             "tenure check ELECTION, or tenure doctor --url URL",
         ));
     }
@@ -457,7 +477,14 @@ mod tests {
 
     fn args(standbys: Option<u32>) -> CheckArgs {
         let within = Duration::from_secs(900);
-        CheckArgs { elections: Vec::new(), standbys, changes: None, within }
+        CheckArgs {
+            elections: Vec::new(),
+            all: false,
+            prefix: None,
+            standbys,
+            changes: None,
+            within,
+        }
     }
 
     fn evaluate_view(
@@ -471,6 +498,7 @@ mod tests {
         let info = ElectionInfo {
             election: &election,
             observed: &sighting,
+            summary: detail.map(|detail| &detail.line),
             detail,
             work: None,
             job: None,

@@ -72,18 +72,18 @@ pub(super) async fn in_store(
 }
 
 /// The partitions for the published count. There are none while no instance runs.
-fn partitions(name: &ElectionName, count: &Sighting) -> Vec<ElectionName> {
+pub(super) fn partitions(name: &ElectionName, count: &Sighting) -> Vec<ElectionName> {
     let count = count.view.leader().and_then(|leader| leader.value.as_str().parse().ok());
     let numbers = 0..MAX_PARTITIONS.min(count.unwrap_or(0));
     numbers.filter_map(|number| partition_name(name.as_str(), number).ok()).collect()
 }
 
-fn vacant(election: &ElectionName) -> CheckResult {
+pub(super) fn vacant(election: &ElectionName) -> CheckResult {
     let text = format!("{election} has no leader");
     CheckResult { state: CheckState::Critical, text, perf_data: Vec::new() }
 }
 
-fn combine(name: &ElectionName, mut findings: Vec<CheckResult>) -> CheckResult {
+pub(super) fn combine(name: &ElectionName, mut findings: Vec<CheckResult>) -> CheckResult {
     findings.sort_by_key(|finding| Reverse(finding.state));
     let Some(state) = findings.first().map(|worst| worst.state) else { return vacant(name) };
     let total = findings.len() as u64;
