@@ -66,8 +66,9 @@ impl Schedule {
     #[cfg(feature = "cron")]
     fn parse(text: &str, zone: Calendar, may_have_seconds: bool) -> Result<Option<Self>, String> {
         let (expression, normalized) = expression::Expression::parse(text, may_have_seconds)?;
-        let first = expression.next(&Calendar::UTC, WallTime::default());
-        Ok(first.map(|_| Self::new(Rule::Cron(expression.into()), &normalized, zone)))
+        Ok(expression
+            .ever_fires()
+            .then(|| Self::new(Rule::Cron(expression.into()), &normalized, zone)))
     }
 
     fn new(rule: Rule, text: &str, zone: Calendar) -> Self {

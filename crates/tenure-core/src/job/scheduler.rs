@@ -69,14 +69,20 @@ impl Scheduler {
         self.effects.extend(self.ticks.remove(name).and_then(|tick| tick.cancel()));
     }
 
-    /// Removes all jobs, and reports the ticks that this leaves to other replicas.
+    /// Removes all jobs. The ticks that this leaves to other replicas are read once more, and then
+    /// reported. To report them without waiting for those reads, call this again.
     pub fn stop(&mut self) {
         self.effects.retain(|effect| !matches!(effect.action, Action::Start { .. }));
-        let ticks = mem::take(&mut self.ticks).into_values();
-        for tick in ticks.chain(mem::take(&mut self.expired).into_values()) {
+        for tick in mem::take(&mut self.expired).into_values().filter(TickState::is_unaccounted) {
+            self.effects.push_back(tick.effect(Action::GiveUp(Cause::Stopped)));
+        }
+        for mut tick in mem::take(&mut self.ticks).into_values() {
             self.effects.extend(tick.cancel());
             if tick.is_unaccounted() {
-                self.effects.push_back(tick.effect(Action::GiveUp(Cause::Stopped)));
+                tick.cause = Cause::Stopped;
+                self.last_id += 1;
+                self.effects.push_back(tick.effect(Action::Read(self.last_id)));
+                self.expired.insert(self.last_id, tick);
             }
         }
     }

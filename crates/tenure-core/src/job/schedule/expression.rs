@@ -40,6 +40,7 @@ pub(super) struct Expression {
     cron: Cron,
     /// It has seven fields, with a second and a year.
     pub(super) has_seconds: bool,
+    has_years: bool,
 }
 
 impl Expression {
@@ -69,7 +70,15 @@ impl Expression {
         }
         let cron = parse_fields(fields.each_ref().map(String::as_str), has_seconds);
         let cron = cron.map_err(|error| format!("{error}"))?;
-        Ok((Self { cron, has_seconds }, fields[range].join(" ")))
+        Ok((Self { cron, has_seconds, has_years: fields[6] != "*" }, fields[range].join(" ")))
+    }
+
+    /// The library searches until the year 5000. The calendar repeats within 28 years, so a search
+    /// that begins shortly before finds the same days.
+    pub(super) fn ever_fires(&self) -> bool {
+        let years = if self.has_years { 0 } else { 4960 - 1970 };
+        let from = WallTime::from_micros(years * 31_556_952 * 1_000_000);
+        self.next(&Calendar::UTC, from).is_some()
     }
 
     pub(super) fn next(&self, zone: &Calendar, at: WallTime) -> Option<WallTime> {

@@ -44,6 +44,8 @@ pub(super) struct TickState {
     pub(super) state: State,
     pub(super) cause: Cause,
     is_taken: bool,
+    /// When the latest read began.
+    read_at: WallTime,
     /// The target of the job's oldest tick that had no turn, so that no job starves under overload.
     owed_since: Option<WallTime>,
     shuffle_key: u64,
@@ -64,6 +66,7 @@ impl TickState {
             state: State::Waiting(Moment::default()),
             cause: Cause::Late,
             is_taken: false,
+            read_at: at,
             owed_since: None,
             shuffle_key: shuffle_key(seed, &job.name, at),
             backed_off_from: None,
@@ -127,7 +130,7 @@ impl TickState {
         if self.job.needs_candidate && wall < self.start_deadline() {
             return self.start(id, true);
         }
-        self.state = State::Reading(id);
+        (self.state, self.read_at) = (State::Reading(id), wall);
         Action::Read(id)
     }
 
@@ -181,6 +184,11 @@ impl TickState {
         if view.slot.as_ref().is_some_and(|slot| machine.settled(slot, job, wall).is_some()) {
             return None;
         }
+        if is_late && !self.is_taken && self.read_at < self.start_deadline() {
+            // Another replica may have taken the tick since this view.
+            self.state = State::Waiting(now);
+            return None;
+        }
         if is_late && !self.is_taken {
             return Some(Action::GiveUp(self.cause.clone()));
         }
@@ -219,6 +227,7 @@ impl TickState {
         match view {
             _ if !self.is_unaccounted() => None,
             Ok(view) => (!self.is_taken_in(&view, wall)).then(|| self.cause.clone()),
+            Err(_) if self.cause == Cause::Stopped => Some(Cause::Stopped),
             Err(StoreError::Unavailable { why }) => Some(Cause::Unavailable(why)),
             Err(error) => Some(Cause::Unavailable(error.to_string())),
         }
