@@ -25,6 +25,9 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub const EVENTS_TARGET: &str = "tenure::stdout";
 /// The target of the warnings that `--quiet` keeps: the work does not run as it was configured.
 pub const NOTICE_TARGET: &str = "tenure::notice";
+/// The target of a command's own output. No filter hides these lines, and none is dropped: the
+/// thread that logs one waits for the reader.
+pub const OUTPUT_TARGET: &str = "tenure::output";
 const FAILURE_TARGET: &str = "tenure::failure";
 const AUDIT_TARGET: &str = "tenure::audit";
 
@@ -82,6 +85,7 @@ pub fn init_json() {
 fn install(config: Config) {
     let config = CONFIG.get_or_init(|| config);
     let filter = parse_filter(&config.filter).0.with_target(queue::DROPS_TARGET, LevelFilter::WARN);
+    let filter = filter.with_target(OUTPUT_TARGET, LevelFilter::INFO);
     let _ = tracing_subscriber::registry().with(filter).with(format::Lines(config)).try_init();
 }
 

@@ -22,11 +22,11 @@ use tenure_core::{CandidateId, Moment};
 
 use crate::{
     cgroup, claim,
-    environment::{self, HookContext},
+    environment::{self, FAILURE_EVENT, HookContext},
     hooks::Hook,
     launch::LaunchSpec,
     options::StdinFrom,
-    process_tree,
+    output_labels, process_tree,
     recipients::Signalled,
     settings::Settings,
     systemd,
@@ -214,6 +214,7 @@ impl Children {
             ChildKind::Demote => hooks.demote.as_ref(),
             ChildKind::Background("standby") => hooks.standby.as_ref(),
             ChildKind::Background("change") => hooks.change.as_ref(),
+            ChildKind::Background(FAILURE_EVENT) => hooks.failure.as_ref(),
             ChildKind::Background(_) => hooks.loss.as_ref(),
             ChildKind::Check => hooks.check.as_ref(),
             ChildKind::ReadyCheck => hooks.ready_check.as_ref(),
@@ -250,13 +251,7 @@ impl Children {
     ) -> Option<io::Result<u32>> {
         let setup = (self.cgroup.clone(), self.inherited.signal_mask);
         let command = hook_command(&self.settings, &self.id, self.hook(kind)?, context, setup);
-        Some(command.and_then(|mut command| {
-            if kind.event() != ChildKind::Check.event() {
-                let token = context.token.map(|token| token.to_string()).unwrap_or_default();
-                command.args([context.event, context.role(), context.election.as_str(), &token]);
-            }
-            self.spawn(command, kind, deadline)
-        }))
+        Some(command.and_then(|command| self.spawn(command, kind, deadline)))
     }
 
     fn spawn(
@@ -266,7 +261,13 @@ impl Children {
         deadline: Option<Moment>,
     ) -> io::Result<u32> {
         let lock_copy = self.lock.as_ref().map(inheritable).transpose()?;
-        let mut child = command.spawn()?;
+        // A probe's output is its result.
+        let is_probe = self.hook(kind).is_some_and(Hook::is_probe);
+        let mut child = if self.settings.options.child.label_output && !is_probe {
+            output_labels::spawn(&mut command, (kind != ChildKind::Command).then(|| kind.event()))?
+        } else {
+            command.spawn()?
+        };
         drop(lock_copy);
         self.running.insert(child.id(), Child { kind, deadline, stdout: child.stdout.take() });
         Ok(child.id())
@@ -426,6 +427,10 @@ pub(crate) fn hook_command(
     };
     let mut command = launch.command(&hook.file, &hook.file.clone().into());
     command.args(&hook.arguments);
+    if context.event != ChildKind::Check.event() {
+        let token = context.token.map(|token| token.to_string()).unwrap_or_default();
+        command.args([context.event, context.role(), context.election.as_str(), &token]);
+    }
     environment::prepare(&mut command, settings, id, context);
     let stderr = io::stderr().as_fd().try_clone_to_owned()?;
     let stdout = if hook.is_probe() { Stdio::piped() } else { stderr.into() };

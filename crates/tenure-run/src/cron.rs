@@ -19,6 +19,7 @@ mod start;
 mod tests;
 mod tick_log;
 mod user;
+mod versions;
 
 use std::{iter, os::unix::process::CommandExt, path::PathBuf};
 
@@ -57,11 +58,13 @@ const SHOWN_TICKS: usize = 3;
     &[
         ("tenure cron crontab --name shop", "on every replica"),
         ("tenure cron crontab --dry-run", "check the file, and show the next ticks"),
+        ("tenure cron crontab --name shop --label-output --on-failure ./notify", ""),
+        ("tenure cron crontab --run report", "run it now"),
         ("tenure cron crontab --rerun report", "repeat the tick that failed"),
         ("tenure cron crontab --rerun report 2026-12-24T03:00", "make up for this tick"),
     ],
     &[("0", "stopped by a signal, or the file is valid"), ("2", "the file, URL or login is not valid"),
-      ("any", "with --rerun: as for tenure run")],
+      ("any", "with --run or --rerun: as for tenure run")],
 ))]
 pub struct CronArgs {
     /// The crontab
@@ -81,8 +84,21 @@ pub struct CronArgs {
     #[arg(long, num_args = 1..=2, value_names = ["JOB", "SLOT"], conflicts_with = "dry_run",
           action = clap::ArgAction::Set)]
     rerun: Vec<String>,
+    /// Run a job now, once no other run is in progress. This takes no tick, and sets no deadline
+    #[arg(long, value_name = "JOB", conflicts_with_all = ["dry_run", "rerun"])]
+    run: Option<String>,
     #[command(flatten)]
     web: HttpArgs,
+}
+
+impl CronArgs {
+    /// The part of the command line that determines the jobs' names.
+    fn command_line(&self) -> String {
+        let app = self.name.as_ref().map(|app| format!(" --name {app}")).unwrap_or_default();
+        let file = self.file.display().to_string();
+        let quoted = format!("'{}'", file.replace('\'', r"'\''"));
+        format!("tenure cron {}{app}", if command::is_plain(&file) { file } else { quoted })
+    }
 }
 
 /// Runs `tenure cron`, or one of the jobs that it starts with its own command line.
@@ -90,6 +106,10 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
     if let Some(start) = Start::from_env() {
         let (name, mut options) = start?.prepare()?;
         args.shared.apply_to(&mut options);
+        // A URL may hold a password.
+        let has_url = global.url.is_some() && std::env::var_os("TENURE_URL").is_none();
+        let url = if has_url { " (with the same --url)" } else { "" };
+        options.run_now = Some(format!("{} --run {name}{url}", args.command_line()));
         return crate::run_with_options(name, options, global);
     }
     if let Some(boot) = Boot::from_env() {
@@ -111,9 +131,14 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
     if !crate::process_tree::proc_matches_namespace() {
         return Err(Failure { exit: Exit::Usage, ..crate::foreign_proc_error() });
     }
-    let store = crate::store::find(&flags::FlagParser::new().defaults()?.member, global)?;
+    let mut defaults = flags::FlagParser::new().defaults()?;
+    args.shared.apply_to(&mut defaults);
+    crate::hooks::find_failure_hook(&defaults)
+        .map_err(|failure| Failure { exit: Exit::Usage, ..failure })?;
+    let store = crate::store::find(&defaults.member, global)?;
     let source = Source::new(args, global);
-    let Some((name, slot)) = args.rerun.split_first() else {
+    let rerun = args.rerun.first().map(|name| (name, Reason::Rerun(args.rerun.get(1).cloned())));
+    let Some((name, reason)) = rerun.or(args.run.as_ref().map(|name| (name, Reason::Now))) else {
         if args.watch && args.file.exists() && !args.file.is_file() {
             return Err(Failure::usage(
                 "--watch needs a regular file",
@@ -126,15 +151,14 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
     let crontab = source.load(&source.read())?;
     let Some(entry) = crontab.entry(name) else {
         let file = args.file.display();
-        let app = args.name.as_ref().map(|app| format!(" --name {app}")).unwrap_or_default();
-        let advice = format!("list the jobs with: tenure cron {file}{app} --dry-run");
+        let advice = format!("list the jobs with: {} --dry-run", args.command_line());
         return Err(Failure::usage(
             format!("job {name} not found"),
             format!("{file} has no such entry"),
             advice,
         ));
     };
-    let error = Start::new(&crontab, entry, Reason::Rerun(slot.first().cloned())).command().exec();
+    let error = Start::new(&crontab, entry, reason).command().exec();
     Err(Failure::out_of_resources("cannot start the job", error))
 }
 
@@ -151,14 +175,26 @@ fn print_ticks(crontab: &Crontab, output: Output) -> CliResult<()> {
         let jobs = entries.map(|entry| {
             json!({
                 "election": entry.job.name, "schedule": entry.text.schedule, "zone": entry.text.zone,
-                "command": entry.text.command, "next": next_ticks(entry),
+                "command": entry.text.command, "next": next_ticks(entry), "line": entry.line,
             })
         });
         return output.data(&json::text(&json!({ "jobs": jobs.collect::<Vec<_>>() })));
     }
     let row = |entry: &Entry| {
-        vec![entry.job.name.to_string(), entry.text.schedule.clone(), next_ticks(entry).join("  ")]
+        let Entry { job, text, line, .. } = entry;
+        let ticks = next_ticks(entry).join("  ");
+        vec![
+            job.name.to_string(),
+            text.schedule.clone(),
+            ticks,
+            line.to_string(),
+            text.command.clone(),
+        ]
     };
     let rows: Vec<_> = entries.map(row).collect();
-    output.data(&human::table(&["job", "schedule", "next ticks"], &rows, output.styler()))
+    output.data(&human::table(
+        &["job", "schedule", "next ticks", "line", "command"],
+        &rows,
+        output.styler(),
+    ))
 }

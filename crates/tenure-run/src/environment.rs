@@ -3,9 +3,10 @@
 use std::{ffi::OsString, process::Command};
 
 use tenure_command::{error::CliResult, name::random_id, output::time};
-use tenure_core::{CandidateId, ElectionName, Token};
+use tenure_core::{CandidateId, ElectionName, Token, work::RunResult};
 
 use crate::{
+    machine::{FAILED, LOST, TIME_LIMIT},
     notify::{NOTIFY_VARS, Notify},
     parse::{CompatEnv, ListenAddress},
     settings::Settings,
@@ -13,6 +14,8 @@ use crate::{
 
 /// Set only for processes that `tenure run` starts.
 pub(crate) const EVENT_VAR: &str = "TENURE_EVENT";
+/// The event of `--on-failure`.
+pub(crate) const FAILURE_EVENT: &str = "failure";
 
 /// Whether this process was started by another `tenure run`, whose id is in the environment.
 pub fn is_nested() -> bool {
@@ -46,9 +49,38 @@ pub(crate) struct HookContext {
     pub(crate) attempt: Option<(String, u16)>,
     /// The command's exit code, for hooks that run after the command.
     pub(crate) exit_code: Option<u8>,
+    /// How the run ended, for `--on-failure`.
+    pub(crate) result: Option<RunResult>,
 }
 
 impl HookContext {
+    /// The context outside a tenure.
+    pub(crate) fn new(event: &'static str, election: ElectionName) -> Self {
+        Self {
+            event,
+            is_leader: false,
+            election,
+            token: None,
+            leader: None,
+            previous_leader: None,
+            reason: None,
+            attempt: None,
+            exit_code: None,
+            result: None,
+        }
+    }
+
+    /// The context of `--on-failure`. Its exit code is never 0, although the command's may be.
+    pub(crate) fn into_failure(self, result: RunResult) -> Self {
+        let code = match result {
+            RunResult::Failed(Some(status)) => status.code(),
+            RunResult::TimedOut => TIME_LIMIT,
+            RunResult::Lost => LOST,
+            _ => FAILED,
+        };
+        Self { event: FAILURE_EVENT, exit_code: Some(code), result: Some(result), ..self }
+    }
+
     pub(crate) fn role(&self) -> &'static str {
         if self.is_leader { "leader" } else { "standby" }
     }
@@ -99,6 +131,8 @@ pub(crate) fn prepare(
         command.envs(attempt.map(|attempt| ("TENURE_ATTEMPT", attempt.to_string())));
     }
     command.envs(context.exit_code.map(|code| ("TENURE_EXIT_CODE", code.to_string())));
+    command.envs(context.result.map(|result| ("TENURE_RESULT", result.as_str())));
+    command.envs(settings.options.entry.iter().map(|entry| ("TENURE_ENTRY", entry)));
     if let Some((partition, count)) = settings.partition {
         command.env("TENURE_PARTITION", partition.to_string());
         command.env("TENURE_PARTITIONS", count.to_string());

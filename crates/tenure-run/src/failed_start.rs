@@ -1,29 +1,43 @@
 //! Records a job whose command cannot be executed as a failed run. Its slot stays free.
 
-use std::time::Duration;
+use std::{io, time::Duration};
 
 use nix::sys::signal::{SigSet, Signal};
 use tenure::job::driver::JobDriver;
 use tenure_command::{args, error::CliResult, log::NOTICE_TARGET, runtime, store};
 use tenure_core::{
     job::{Decision, JobMachine, JobSpec, Mode, RunEnd, StartError, scheduler::Progress},
-    work::ExitStatus,
+    work::{ExitStatus, Job, Run, RunReason, RunResult},
 };
 use tenure_quorum::clock;
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    connection,
-    environment::candidate_id,
+    children, connection,
+    environment::{FAILURE_EVENT, HookContext, candidate_id},
+    machine::StopCause,
+    output_labels,
     settings::{Settings, WorkKind},
+    signals,
     slots::OncePer,
 };
 
 /// Hosts that can run the job go first: with `--no-wait`, they would give up while this one leads.
 const START_DELAY: Duration = Duration::from_secs(2);
+const HOOK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Waits for the lease for at most one ttl, and says so if a due run could not be recorded.
-pub(crate) fn record(settings: &Settings, code: u8) {
+/// What became of a failed start.
+enum Outcome {
+    /// It is this host's first for the slot.
+    Recorded,
+    /// The slot is not due, another instance has it, or the failure was known.
+    NothingNew,
+    NotRecorded(String),
+}
+
+/// Records the failure, waiting for the lease for at most one ttl, and calls `--on-failure`.
+/// `is_repeat` means that an earlier start has reported it.
+pub(crate) fn report(settings: &Settings, code: u8, is_repeat: bool) {
     let options = &settings.options;
     let has_command = !options.command.is_empty() || options.child.shell.is_some();
     // A typo in a rerun says nothing about the job, and its author sees the error.
@@ -32,12 +46,48 @@ pub(crate) fn record(settings: &Settings, code: u8) {
     if !is_scheduled || options.dry_run || !has_command {
         return;
     }
-    let result = runtime::block_on(contend_and_record(settings, code));
-    if let Some(reason) =
-        result.unwrap_or_else(|failure| Some(format!("{}: {}", failure.message, failure.reason)))
-    {
-        tracing::warn!(target: NOTICE_TARGET, reason, "could not record the failed start");
+    let signal_mask = signals::current_mask();
+    let outcome = runtime::block_on(contend_and_record(settings, code)).unwrap_or_else(|failure| {
+        Outcome::NotRecorded(format!("{}: {}", failure.message, failure.reason))
+    });
+    match outcome {
+        _ if is_repeat => return,
+        Outcome::NothingNew => return,
+        Outcome::Recorded => {}
+        Outcome::NotRecorded(reason) => {
+            tracing::warn!(target: NOTICE_TARGET, reason, "could not record the failed start");
+        }
     }
+    if let Err(error) = run_hook(settings, code, signal_mask) {
+        tracing::warn!(hook = FAILURE_EVENT, %error, "hook failed");
+    }
+}
+
+/// There is no supervisor that could run it.
+fn run_hook(settings: &Settings, code: u8, signal_mask: u64) -> io::Result<()> {
+    let Some(hook) = &settings.hooks.failure else { return Ok(()) };
+    let id =
+        candidate_id(settings, std::process::id()).map_err(|it| io::Error::other(it.reason))?;
+    let context = HookContext::new(FAILURE_EVENT, settings.election.clone());
+    let context = HookContext { reason: Some(StopCause::StartFailed(code).as_str()), ..context };
+    let context = context.into_failure(RunResult::Failed(Some(ExitStatus::Code(code))));
+    let mut command = children::hook_command(settings, &id, hook, &context, (None, signal_mask))?;
+    let mut child = if settings.options.child.label_output {
+        output_labels::spawn(&mut command, Some(FAILURE_EVENT))?
+    } else {
+        command.spawn()?
+    };
+    let deadline = clock::moment() + settings.options.hooks.hook_timeout;
+    while child.try_wait()?.is_none() {
+        if clock::moment() >= deadline {
+            children::signal_group(child.id(), rustix::process::Signal::KILL);
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        std::thread::sleep(HOOK_POLL_INTERVAL);
+    }
+    output_labels::flush();
+    let status = child.wait()?;
+    if status.success() { Ok(()) } else { Err(io::Error::other(status.to_string())) }
 }
 
 /// The failure must be recorded before its tick expires.
@@ -50,19 +100,20 @@ fn start_delay(settings: &Settings) -> Duration {
     START_DELAY.min(schedule.next(now).since(now).min(wait) / 3)
 }
 
-/// Returns the reason if nothing was recorded, unless the slot is not due.
-async fn contend_and_record(settings: &Settings, code: u8) -> CliResult<Option<String>> {
+async fn contend_and_record(settings: &Settings, code: u8) -> CliResult<Outcome> {
     let tick = settings.options.tick.as_ref();
-    tick.inspect(|tick| tick.report(std::io::stdin(), Progress::Waiting));
+    tick.inspect(|tick| tick.report(io::stdin(), Progress::Waiting));
     sleep(start_delay(settings)).await;
     // The scheduler's cancellation must not end this process while it holds the lease.
-    let _ = tick.map(|_| SigSet::from(Signal::SIGUSR2).thread_block());
+    if tick.is_some() {
+        let _ = SigSet::from(Signal::SIGUSR2).thread_block();
+    }
     let limit = settings.options.timing.wait.unwrap_or(Duration::MAX);
     let limit = limit.min(settings.budget.ttl.get().max(settings.request_timeout));
     let builder = store::candidate_builder().adaptive_ttl(args::ttl_bounds(settings.ttl_range));
     let builder = builder.drift(settings.budget.drift).timeout(settings.request_timeout);
     let Ok(connected) = timeout(limit, connection::open(settings, &builder, drop)).await else {
-        return Ok(Some("the store did not respond".into()));
+        return Ok(Outcome::NotRecorded("the store did not respond".into()));
     };
     let (elector, _node) = connected?;
     let to_failure = |error| settings.store.to_failure(&error);
@@ -72,28 +123,46 @@ async fn contend_and_record(settings: &Settings, code: u8) -> CliResult<Option<S
         && let Ok(Ok(sighting)) = timeout(limit, election.leader()).await
         && sighting.view.leader().is_some()
     {
-        return Ok(None);
+        return Ok(Outcome::NothingNew);
     }
+    let job = timeout(limit, elector.job(settings.election.as_str())).await;
+    let is_known = matches!(job, Ok(Ok(Some(job))) if has_failed_start(&job, &settings.job));
     let id = candidate_id(settings, std::process::id())?;
     let candidate = elector.candidate(settings.election.as_str(), id.as_str());
     let mut campaign = candidate.start().map_err(to_failure)?;
     let spec = JobSpec { start_failure: Some(ExitStatus::Code(code)), ..settings.job.clone() };
     let mut driver =
         JobDriver::new(elector, settings.election.clone(), JobMachine::new(spec, None));
-    let reason = match timeout(limit, campaign.elected()).await {
-        Err(_) => Some("another instance leads, or the store did not respond".into()),
+    let outcome = match timeout(limit, campaign.elected()).await {
+        Err(_) => {
+            Outcome::NotRecorded("another instance leads, or the store did not respond".into())
+        }
         Ok(elected) => {
             let leadership = elected.map_err(to_failure)?;
             match driver.begin(&leadership).await {
-                Decision::Wait(_) => Some("the lease was lost".into()),
-                Decision::Failed(StartError::Read(error)) => Some(error.to_string()),
-                _ => {
-                    let recorded = driver.finish(&leadership, RunEnd::NOT_STARTED).await;
-                    recorded.run.and_then(Result::err).map(|error| error.to_string())
+                Decision::Wait(_) => Outcome::NotRecorded("the lease was lost".into()),
+                Decision::Failed(StartError::Read(error)) => {
+                    Outcome::NotRecorded(error.to_string())
                 }
+                _ => match driver.finish(&leadership, RunEnd::NOT_STARTED).await.run {
+                    Some(Err(error)) => Outcome::NotRecorded(error.to_string()),
+                    Some(Ok(())) if !is_known => Outcome::Recorded,
+                    _ => Outcome::NothingNew,
+                },
             }
         }
     };
     campaign.withdraw(settings.request_timeout).await;
-    Ok(reason)
+    Ok(outcome)
+}
+
+/// Whether this host has recorded a failed start for the same slot.
+fn has_failed_start(job: &Job, spec: &JobSpec) -> bool {
+    let is_same_slot =
+        |run: &Run| spec.slot.as_ref().is_some_and(|it| it.name() == run.slot.as_str());
+    job.runs().iter().any(|run| {
+        run.reason == Some(RunReason::StartFailed)
+            && run.host.as_str() == spec.host
+            && is_same_slot(run)
+    })
 }

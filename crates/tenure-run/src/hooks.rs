@@ -43,6 +43,7 @@ pub(crate) struct Hooks {
     pub(crate) standby: Option<Hook>,
     pub(crate) change: Option<Hook>,
     pub(crate) loss: Option<Hook>,
+    pub(crate) failure: Option<Hook>,
     pub(crate) check: Option<Hook>,
     pub(crate) ready_check: Option<Hook>,
     pub(crate) eligible_check: Option<Hook>,
@@ -71,10 +72,17 @@ pub(super) fn find(options: &Options) -> CliResult<Hooks> {
         standby: hook("--on-standby", hooks.on_standby)?,
         change: hook("--on-change", hooks.on_change)?,
         loss: hook("--on-loss", hooks.on_loss)?,
+        failure: find_failure_hook(options)?,
         check: check("--check", health.check)?,
         ready_check: check("--ready-check", health.ready_check)?,
         eligible_check: check("--eligible-check", health.eligible_check)?,
     })
+}
+
+/// Resolves `--on-failure`.
+pub(crate) fn find_failure_hook(options: &Options) -> CliResult<Option<Hook>> {
+    let path = search_path(&options.child);
+    resolve_hook("--on-failure", options.hooks.on_failure.clone(), path.as_deref())
 }
 
 /// Resolves a hook on this process's `PATH`, and its `#!` interpreter on `child_path`.

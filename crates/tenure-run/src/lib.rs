@@ -49,6 +49,7 @@ mod machine;
 mod member;
 mod notify;
 mod options;
+mod output_labels;
 mod parse;
 mod partitions;
 mod predecessor;
@@ -164,9 +165,11 @@ fn run_with_options(
     let suffix = own_partition.map(|partition| format!("/{partition}")).unwrap_or_default();
     log::set_context(&[("election", &format!("{}{suffix}", settings.election))]);
     if let Some((code, failure)) = settings.start_error.clone() {
-        let exit = fail((code, failure));
+        // The scheduler keeps trying a tick, because the script may appear.
+        let is_repeat = settings.options.tick.as_ref().is_some_and(|tick| tick.has_failed_to_start);
+        let exit = if is_repeat { Ok(code) } else { fail((code, failure)) };
         if !is_supervisor {
-            failed_start::record(&settings, code);
+            failed_start::report(&settings, code, is_repeat);
         }
         return exit;
     }

@@ -27,7 +27,7 @@ use tenure_core::Moment;
 
 use exit::NextStep;
 pub(crate) use exit::{
-    ALARM, End, FAILED, INELIGIBLE, LEADER_UNKNOWN, LOST, LOST_KILLED, StopCause,
+    ALARM, End, FAILED, INELIGIBLE, LEADER_UNKNOWN, LOST, LOST_KILLED, StopCause, TIME_LIMIT,
 };
 use restart::Failures;
 pub(crate) use stop::workers_delay;

@@ -32,6 +32,12 @@ pub(crate) struct Options {
     /// The job is an entry of a crontab.
     #[arg(skip)]
     pub(crate) is_cron: bool,
+    /// Where in the crontab, as `FILE:LINE`.
+    #[arg(skip)]
+    pub(crate) entry: Option<String>,
+    /// The command line that runs the entry now.
+    #[arg(skip)]
+    pub(crate) run_now: Option<String>,
     /// The tick for which `tenure cron` has started this process.
     #[arg(skip)]
     pub(crate) tick: Option<ScheduledTick>,
@@ -211,6 +217,9 @@ pub(crate) struct ChildArgs {
     /// The command's standard input
     #[arg(long, value_enum, value_name = "WHAT", default_value_t = StdinFrom::Inherit)]
     pub(crate) stdin: StdinFrom,
+    /// Turn each line of the command's output into a log line, with its election and stream
+    #[arg(long)]
+    pub(crate) label_output: bool,
     /// Keep the command in tenure's process group
     #[arg(long)]
     pub(crate) foreground: bool,
@@ -298,6 +307,9 @@ pub(crate) struct HookArgs {
     /// Run after a loss of leadership, once the command is dead
     #[arg(long, value_name = "CMD", value_parser = command_line::parse)]
     pub(crate) on_loss: Option<CommandLine>,
+    /// Run when a job's last attempt has failed, timed out or been lost, or could not be started
+    #[arg(long, value_name = "CMD", value_parser = command_line::parse)]
+    pub(crate) on_failure: Option<CommandLine>,
     /// Time limit for one hook
     #[arg(long, value_name = "DUR", default_value = "10s", value_parser = args::positive_duration)]
     pub(crate) hook_timeout: Duration,

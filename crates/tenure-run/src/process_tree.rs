@@ -109,7 +109,8 @@ fn mark_shells(mut processes: Vec<Process>) -> Vec<Process> {
     processes
 }
 
-fn is_shell(command_line: &str) -> bool {
+/// Takes a path, or the content of `/proc/PID/cmdline`.
+pub(crate) fn is_shell(command_line: &str) -> bool {
     let name = command_line.split('\0').next().and_then(|path| path.rsplit('/').next());
     // A login shell's name begins with a hyphen.
     name.is_some_and(|name| SHELLS.contains(&name.trim_start_matches('-')))

@@ -269,6 +269,8 @@ struct CommonFields<'a> {
     id: &'a CandidateId,
     #[serde(skip_serializing_if = "Option::is_none")]
     tick: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    entry: Option<&'a str>,
     /// The PID of the front process, which the user started.
     pid: u32,
     /// The PID of the supervisor.
@@ -291,6 +293,8 @@ pub(crate) struct EventLog {
     pub(crate) scope: Option<&'static str>,
     /// The tick, under `tenure cron`.
     pub(crate) tick: Option<String>,
+    /// The file and line of the job, under `tenure cron`.
+    pub(crate) entry: Option<String>,
     /// The current attempt, if the job may have several.
     pub(crate) attempt: Option<u16>,
     /// Events are logged: `--json` is not set.
@@ -330,6 +334,7 @@ impl EventLog {
             election,
             scope: None,
             tick: None,
+            entry: None,
             attempt: None,
             prints_text: !output.json,
             id,
@@ -353,6 +358,7 @@ impl EventLog {
             election: &self.election,
             id: &self.id,
             tick: self.tick.as_deref(),
+            entry: self.entry.as_deref(),
             pid: self.front_pid,
             supervisor: std::process::id(),
             dropped: self.dropped,

@@ -60,7 +60,7 @@ pub(crate) struct Settings {
     pub(crate) verbose: bool,
     /// Warnings about likely mistakes.
     pub(crate) warnings: Vec<String>,
-    /// The CPU quota and the resulting times, if it is below one CPU.
+    /// The CPU quota and the resulting times, if it affects them.
     pub(crate) quota_notice: Option<Result<String, String>>,
 }
 
@@ -90,7 +90,11 @@ impl Settings {
         let timing = &options.timing;
         let has_slot =
             options.candidate.once_per.is_some() || options.candidate.at_most_every.is_some();
-        let defaults = if has_slot || options.is_lock { Defaults::JOB } else { Defaults::SERVICE };
+        let defaults = if has_slot || options.is_lock || options.is_cron {
+            Defaults::JOB
+        } else {
+            Defaults::SERVICE
+        };
         let profile = targets::store_url(global).map(StoreProfile::of);
         let max_ttl = profile.and_then(|profile| Ttl::new(profile.max_ttl?).ok());
         let defaults = max_ttl.map_or(defaults, |max_ttl| defaults.with_max_ttl(max_ttl));
@@ -152,7 +156,10 @@ impl Settings {
         }
         let (hooks, program, start_error) = match (hooks, resolve_program(&options)) {
             (Ok(hooks), Ok(program)) => (hooks, program, None),
-            (Err(error), _) | (_, Err(error)) => (Hooks::default(), None, Some(error)),
+            (Err(error), _) | (_, Err(error)) => {
+                let failure = hooks::find_failure_hook(&options).ok().flatten();
+                (Hooks { failure, ..Hooks::default() }, None, Some(error))
+            }
         };
         Ok(Self {
             election,
@@ -240,8 +247,8 @@ impl Settings {
     }
 
     pub(crate) fn work_kind(&self) -> WorkKind {
-        let Options { job, timing, restart, is_lock, .. } = &self.options;
-        if self.job.slot.is_some() || job.time_limit.is_some() || job.expect_every.is_some() {
+        let Options { timing, restart, is_lock, is_cron, .. } = &self.options;
+        if self.job.slot.is_some() || *is_cron || self.options.has_job_flag() {
             WorkKind::Job
         } else if (*is_lock || timing.no_wait) && !restart.restarts() {
             WorkKind::Lock
@@ -294,6 +301,11 @@ impl Settings {
 }
 
 impl Options {
+    fn has_job_flag(&self) -> bool {
+        let Self { job, hooks, .. } = self;
+        job.time_limit.is_some() || job.expect_every.is_some() || hooks.on_failure.is_some()
+    }
+
     fn slot_election(&self, election: &ElectionName, slot: u16) -> Option<ElectionName> {
         if self.candidate.slots == 1 {
             return Some(election.clone());
@@ -331,9 +343,9 @@ fn check_conflicts(
         ));
     }
     let restarts = options.restart.restarts();
-    if restarts && (options.job.time_limit.is_some() || options.job.expect_every.is_some()) {
+    if restarts && options.has_job_flag() {
         return Err(Failure::usage(
-            "--time-limit and --expect-every cannot be used with --forever or --on-exit restart",
+            "--time-limit, --expect-every and --on-failure cannot be used with --forever or --on-exit restart",
             "they are for jobs, which end; a service runs until it is stopped",
             "remove one of them; --check detects a service that hangs",
         ));

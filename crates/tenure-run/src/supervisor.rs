@@ -74,6 +74,8 @@ struct Supervisor {
     tick: TickState,
     /// With `--wait-children`: how the command exited, while its descendants still run.
     deferred_exit: Option<End>,
+    /// `--on-failure` waits for the release, so that it finds the result recorded.
+    pending_failure: Option<HookContext>,
     exit_code: Option<u8>,
 }
 
@@ -89,6 +91,7 @@ pub(crate) fn run(settings: Settings, output: Output) -> CliResult<u8> {
         supervisor.poll_all();
     };
     supervisor.run_final_hooks();
+    crate::output_labels::flush();
     supervisor.event_log.finish();
     let Supervisor { machine, candidacy, settings, workload, .. } = &supervisor;
     let failure = workload.failure.as_ref();
@@ -124,6 +127,7 @@ impl Supervisor {
             EventLog::start(election.clone(), id.clone(), front.pid, monitoring, output)?;
         event_log.tick =
             settings.options.tick.as_ref().map(|tick| tick.request.short_name(tick.request.name()));
+        event_log.entry.clone_from(&settings.options.entry);
         event_log.scope = settings.store.local_scope();
         let tenure = TenureState::new(id.clone(), election.clone());
         let mut children =
@@ -156,6 +160,7 @@ impl Supervisor {
             workload: Workload { lease, children, addresses, front, safeguards, failure: None },
             tick: TickState::default(),
             deferred_exit: None,
+            pending_failure: None,
             exit_code: None,
         })
     }
@@ -237,6 +242,10 @@ impl Supervisor {
     fn run_effects(&mut self) {
         while let Some(effect) = self.machine.poll() {
             self.execute(effect);
+        }
+        let is_released = self.machine.phase() != Phase::Releasing;
+        if let Some(context) = self.pending_failure.take_if(|_| is_released) {
+            self.workload.children.queue_hook(context);
         }
         self.publish_status();
     }
@@ -371,6 +380,7 @@ impl Supervisor {
             }
         }
         let end = self.tenure.run_end(&self.machine);
+        self.pending_failure = self.final_failure(end).or(self.pending_failure.take());
         self.tenure.token = None;
         self.eligibility.accept_tx = None;
         if !self.candidacy.is_connected {
@@ -416,8 +426,10 @@ impl Supervisor {
 
     /// Runs the remaining background hooks before exiting.
     fn run_final_hooks(&mut self) {
-        let deadline =
-            clock::moment() + self.settings.options.hooks.hook_timeout.min(FINAL_HOOKS_TIMEOUT);
+        let timeout = self.settings.options.hooks.hook_timeout;
+        let reports_failure = self.settings.hooks.failure.is_some();
+        let timeout = if reports_failure { timeout } else { timeout.min(FINAL_HOOKS_TIMEOUT) };
+        let deadline = clock::moment() + timeout;
         loop {
             self.start_next_hook();
             while let change @ (WaitResult::Exited(..) | WaitResult::Stopped(..)) =
@@ -435,6 +447,7 @@ impl Supervisor {
             let _ = poll(&mut [PollFd::new(&self.signals, PollFlags::IN)], poll_timeout.as_ref());
             while self.signals.next().is_some() {}
         }
+        self.workload.children.kill_overdue(clock::moment() + timeout);
         // A hook that runs as another user survives this, but it was not part of the work.
         let _ = process_tree::kill_all(std::process::id(), &[]);
         while !matches!(process_tree::try_wait(), WaitResult::NoChildren | WaitResult::NoChange) {}

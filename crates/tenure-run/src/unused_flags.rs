@@ -15,10 +15,16 @@ pub(crate) fn warnings(
     let has_check = [&health.check, &health.ready_check, &health.eligible_check]
         .into_iter()
         .any(Option::is_some);
-    let has_hook =
-        [&hooks.on_promote, &hooks.on_demote, &hooks.on_standby, &hooks.on_change, &hooks.on_loss]
-            .into_iter()
-            .any(Option::is_some);
+    let has_hook = [
+        &hooks.on_promote,
+        &hooks.on_demote,
+        &hooks.on_standby,
+        &hooks.on_change,
+        &hooks.on_loss,
+        &hooks.on_failure,
+    ]
+    .into_iter()
+    .any(Option::is_some);
     let backs_off = restart.restarts() || job.attempts > 1 || health.check.is_some();
     let never_exits = restart.forever || restart.on_lost == Some(OnLost::Standby);
     let has_partitions = candidate.partitions.is_some();

@@ -1,6 +1,8 @@
 //! `tenure cron`, judged by the log that its commands write.
 
+mod failures;
 mod files;
+mod output;
 mod scheduler;
 
 use std::{
@@ -240,7 +242,7 @@ fn next_attempt_runs_the_edited_command() {
 fn wrong_url_fails_at_startup_and_later_errors_name_their_job() {
     let site = Site::new(Some("tenure://127.0.0.1:1".into()), "--wait 1s", "@every 3s true");
     assert!(site.tenure("cron crontab --url bogus://x").run().expect(2).err.contains("bogus"));
-    wait_for_log(&site.start("a"), "Z reason=\"the store is unavailable");
+    wait_for_log(&site.start("a"), "Z entry=crontab:3 reason=\"the store is unavailable");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    io::{self, IsTerminal},
+    io::{self, IsTerminal, Write},
     os::fd::AsFd,
 };
 
@@ -15,7 +15,7 @@ use tracing::{
 };
 use tracing_subscriber::{Layer, layer::Context, registry::LookupSpan};
 
-use super::{AUDIT_TARGET, CONTEXT, Config, EVENTS_TARGET, FAILURE_TARGET};
+use super::{AUDIT_TARGET, CONTEXT, Config, EVENTS_TARGET, FAILURE_TARGET, OUTPUT_TARGET};
 use crate::output::{
     human::Styler,
     json, plain,
@@ -53,7 +53,11 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
             let styler = Styler { use_color: self.0.color.is_enabled_for(&fd), columns: None };
             fields.to_text(level, styler, fd.is_terminal())
         };
-        stream.print(line.as_bytes(), priority);
+        if target == OUTPUT_TARGET {
+            let _ = stderr.lock().write_all(line.as_bytes());
+        } else {
+            stream.print(line.as_bytes(), priority);
+        }
     }
 }
 

@@ -22,6 +22,14 @@ pub(super) fn parse_schedule(text: &str, zone: Option<&str>) -> Result<Option<Sc
     }
 }
 
+/// Whether a comment is an entry that was commented out, and not a remark that begins with a date.
+pub(super) fn is_entry(text: &str) -> bool {
+    split_entry(text, true).is_ok_and(|(schedule, command)| {
+        !command.is_empty()
+            && (schedule == REBOOT || parse_schedule(&schedule, Some("UTC")).is_ok())
+    })
+}
+
 /// Returns the schedule, and the command with any user before it.
 pub(super) fn split_entry(line: &str, is_named: bool) -> Result<(String, &str), String> {
     // Cronie does not log an entry that begins with a minus.

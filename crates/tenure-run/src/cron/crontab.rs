@@ -1,6 +1,11 @@
 //! A valid crontab, and how it is loaded.
 
-use std::{fs::File, io::Read, path::Path, time::Duration};
+use std::{
+    fs::File,
+    io::Read,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use serde::{Deserialize, Serialize};
 use tenure_command::{
@@ -34,6 +39,10 @@ pub(super) struct Entry {
     /// How many of the crontab's variables stand above the entry.
     pub(super) variable_count: usize,
     pub(super) drain_timeout: Duration,
+    pub(super) events_file: Option<PathBuf>,
+    pub(super) line: usize,
+    /// `FILE:LINE`. The log names this, because a command may hold secrets.
+    pub(super) location: String,
 }
 
 /// The parts of an entry, as the file has them.
@@ -88,7 +97,13 @@ impl<'a> Source<'a> {
         let default_app =
             (args.dry_run || !targets::is_explicit(global)).then(|| names::app_of(&args.file));
         let app = args.name.as_ref().map(ToString::to_string).or(default_app);
-        Self { path: &args.file, global, app, is_dry_run: args.dry_run, shared: args.shared }
+        Self {
+            path: &args.file,
+            global,
+            app,
+            is_dry_run: args.dry_run,
+            shared: args.shared.clone(),
+        }
     }
 
     pub(super) fn read(&self) -> Content {

@@ -22,7 +22,7 @@ use tenure_command::{
 use tenure_core::{
     ElectionName, WallTime,
     backend::StoreError,
-    job::scheduler::{Action, Effect, JobView, Scheduler},
+    job::scheduler::{Action, Effect, JobView, Progress, Scheduler},
     timing::Drift,
 };
 use tenure_quorum::clock;
@@ -36,6 +36,7 @@ use tokio::{
 use super::{
     CronArgs,
     boot::{BootProcesses, BootStop},
+    command,
     crontab::{Crontab, Source},
     file_watch::{self, Content, FileWatch},
     names,
@@ -43,6 +44,7 @@ use super::{
     reader::Reader,
     start::{Reason, Start, Tick},
     tick_log::{TickLog, notice},
+    versions::Versions,
 };
 use crate::{
     launch::NOT_FOUND,
@@ -54,10 +56,13 @@ use crate::{
 };
 
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// How long a shutdown waits to learn whether other replicas have its pending ticks.
+const FINAL_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The process of one start.
 struct Child {
     id: u64,
+    tick: (ElectionName, WallTime),
     /// `None` once it has been told to stop.
     drain_timeout: Option<Duration>,
 }
@@ -68,7 +73,13 @@ struct Daemon<'a> {
     file_watch: Option<FileWatch>,
     /// Tells the HTTP port which jobs to export.
     leads: Leads,
-    orphan_report: Option<AbortOnDrop>,
+    /// The task that reads [`Self::versions`], until it has ended.
+    versions_read: JoinSet<Versions>,
+    versions: Versions,
+    /// The starts that catch up on a tick, and wait for that task.
+    deferred: Vec<Effect>,
+    /// The latest tick of each job that this replica could not start.
+    failed_starts: BTreeMap<ElectionName, WallTime>,
     keepalive: Option<AbortOnDrop>,
     boot: BootProcesses,
     signals: &'a SignalReader,
@@ -101,6 +112,7 @@ pub(super) fn run(args: &CronArgs, source: &Source<'_>, store: &StoreTarget) -> 
     runtime::block_on(async {
         let reader = Reader::connect(store, global).await?;
         let leads = Leads::default();
+        leads.set_reload_result(true);
         if let Some(reach) = store.store_access(None).filter(|_| server.is_open()) {
             web::serve(
                 server,
@@ -117,7 +129,10 @@ pub(super) fn run(args: &CronArgs, source: &Source<'_>, store: &StoreTarget) -> 
             output,
             file_watch: args.watch.then(|| FileWatch::new(content)),
             leads,
-            orphan_report: None,
+            versions_read: JoinSet::new(),
+            versions: Versions::default(),
+            deferred: Vec::new(),
+            failed_starts: BTreeMap::new(),
             keepalive: None,
             boot: BootProcesses::start(&crontab, signals.original_mask())?,
             signals: &signals,
@@ -134,6 +149,7 @@ pub(super) fn run(args: &CronArgs, source: &Source<'_>, store: &StoreTarget) -> 
         daemon.install(crontab, started_at);
         daemon.serve().await.map_err(failure)?;
         daemon.drain().await;
+        daemon.log.finish();
         Ok(Exit::Success.code())
     })
 }
@@ -166,6 +182,7 @@ impl Daemon<'_> {
                     }
                     self.scheduler.on_read(id, view, clock::moment(), clock::wall_time());
                 }
+                Some(versions) = self.versions_read.join_next() => self.on_versions(versions?),
                 Some(watch) = self.watches.join_next() => {
                     if let Ok(name) = watch {
                         self.scheduler.on_change(&name);
@@ -183,7 +200,9 @@ impl Daemon<'_> {
     }
 
     fn reload(&mut self, content: Content) {
-        match self.source.load(&content) {
+        let crontab = self.source.load(&content);
+        self.leads.set_reload_result(crontab.is_ok());
+        match crontab {
             Ok(crontab) => {
                 // The effects that are due belong to the previous entries.
                 self.run_effects();
@@ -206,12 +225,14 @@ impl Daemon<'_> {
                 (&old.job, &old.text) == (&entry.job, &entry.text)
                     && previous.variables_of(old) == self.crontab.variables_of(entry)
             });
+            self.log.scheduled(entry);
             if !is_unchanged {
                 self.scheduler.insert(entry.job.clone(), now);
             }
         }
         for name in removed.into_keys() {
             self.scheduler.remove(name);
+            self.failed_starts.remove(name);
             self.latest_watches.remove(name).inspect(AbortHandle::abort);
         }
         let names: Vec<_> =
@@ -221,15 +242,25 @@ impl Daemon<'_> {
         self.leads.set_jobs(names.clone());
         let keep_alive = |name| self.reader.clone().keep_alive(name, self.output);
         self.keepalive = names.first().cloned().map(keep_alive).map(tokio::spawn).map(AbortOnDrop);
-        let task = |app| {
-            AbortOnDrop(tokio::spawn(report_orphans(
-                self.reader.clone(),
-                format!("{app}/"),
-                names,
-                self.output,
-            )))
-        };
-        self.orphan_report = self.source.app.as_ref().map(task);
+        self.versions_read = JoinSet::new();
+        if let Some(app) = &self.source.app {
+            let (reader, prefix) = (self.reader.clone(), format!("{app}/"));
+            self.versions_read.spawn(async move {
+                Versions::new(&prefix, &names.into_iter().collect(), reader.jobs(&prefix).await)
+            });
+        }
+    }
+
+    fn on_versions(&mut self, versions: Versions) {
+        // An edited entry is a new job, and the old one would become overdue.
+        for name in &versions.orphans {
+            let advice = format!(
+                "{name} is no longer in the file; once no replica runs it, retire it with: tenure forget {name}"
+            );
+            notice(self.output, Err(advice));
+        }
+        self.versions = versions;
+        std::mem::take(&mut self.deferred).into_iter().for_each(|effect| self.execute(effect));
     }
 
     fn run_effects(&mut self) {
@@ -248,6 +279,10 @@ impl Daemon<'_> {
                 if let Some((pid, _)) = self.children.iter().find(|(_, child)| child.id == id) {
                     send(*pid, CANCEL_SIGNAL);
                 }
+                let has_id = |it: &mut Effect| matches!(it.action, Action::Start { id: own, .. } if own == id);
+                if self.deferred.extract_if(.., has_id).count() > 0 {
+                    self.scheduler.on_exit(id, false, clock::moment());
+                }
             }
             (_, None) => {}
             (Action::Watch(token), Some(entry)) => {
@@ -259,12 +294,26 @@ impl Daemon<'_> {
                     .insert(entry.job.name.clone(), watch)
                     .inspect(AbortHandle::abort);
             }
+            (action @ Action::Start { is_catch_up: true, .. }, _)
+                if !self.versions_read.is_empty()
+                    && names::is_derived(command::base_name(name.as_str())) =>
+            {
+                self.deferred.push(Effect { name, tick, action });
+            }
+            (Action::Start { id, is_catch_up: true, .. }, Some(entry))
+                if self.versions.was_replaced(&name, tick) =>
+            {
+                self.log.replaced(entry, tick);
+                self.scheduler.on_progress(id, Progress::Settled);
+                self.scheduler.on_exit(id, false, clock::moment());
+            }
             (Action::Start { id, is_catch_up, stays_queued }, Some(entry)) => {
                 let reason = Reason::Tick(Tick {
                     id,
                     at: tick,
                     is_catch_up,
                     stays_queued,
+                    has_failed_to_start: self.failed_starts.get(&name) == Some(&tick),
                     scheduler_pid: std::process::id(),
                     signal_mask: self.signals.original_mask(),
                     addresses: tenure_tls::dns::known_addresses(),
@@ -278,16 +327,17 @@ impl Daemon<'_> {
                 {
                     Ok(child) => {
                         let drain_timeout = Some(entry.drain_timeout);
-                        self.children.insert(child.id(), Child { id, drain_timeout });
+                        self.children
+                            .insert(child.id(), Child { id, tick: (name, tick), drain_timeout });
                     }
                     Err(error) => {
-                        self.log.spawn_failed(&entry.job, tick, &error);
+                        self.log.spawn_failed(entry, tick, &error);
                         self.scheduler.on_exit(id, false, clock::moment());
                     }
                 }
             }
-            (Action::Delay(cause), Some(entry)) => self.log.delayed(&entry.job, tick, cause),
-            (Action::GiveUp(cause), Some(entry)) => self.log.given_up(&entry.job, tick, &cause),
+            (Action::Delay(cause), Some(entry)) => self.log.delayed(entry, tick, cause),
+            (Action::GiveUp(cause), Some(entry)) => self.log.given_up(entry, tick, &cause),
         }
     }
 
@@ -302,8 +352,9 @@ impl Daemon<'_> {
             match change {
                 WaitResult::Exited(pid, end) => {
                     self.boot.on_exit(pid, end, self.output);
-                    if let Some(Child { id, .. }) = self.children.remove(&pid) {
+                    if let Some(Child { id, tick, .. }) = self.children.remove(&pid) {
                         let has_failed = matches!(end, End::Code(FAILED..=NOT_FOUND));
+                        self.failed_starts.extend(has_failed.then_some(tick));
                         self.scheduler.on_exit(id, has_failed, clock::moment());
                     }
                 }
@@ -313,14 +364,28 @@ impl Daemon<'_> {
         }
     }
 
+    /// Reports the ticks that no replica is known to have taken.
+    async fn stop_scheduler(&mut self) {
+        self.reads = JoinSet::new();
+        self.scheduler.stop();
+        self.run_effects();
+        let deadline = time::Instant::now() + FINAL_READ_TIMEOUT;
+        while let Ok(Some(Ok((id, view)))) =
+            time::timeout_at(deadline, self.reads.join_next()).await
+        {
+            self.scheduler.on_read(id, view, clock::moment(), clock::wall_time());
+        }
+        self.scheduler.stop();
+        self.run_effects();
+    }
+
     /// Lets each running job finish until its drain timeout, or until another signal.
     async fn drain(&mut self) {
         notice(self.output, Ok("shutting down, waiting for running jobs".into()));
         let started_at = clock::moment();
         self.reap();
-        self.scheduler.stop();
-        self.run_effects();
-        let mut boot_stop = BootStop::new(self.source.shared);
+        self.stop_scheduler().await;
+        let mut boot_stop = BootStop::new(self.source.shared.clone());
         while !self.children.is_empty() || !self.boot.is_empty() {
             time::sleep(DRAIN_POLL_INTERVAL).await;
             let elapsed = clock::moment().since(started_at);
@@ -346,25 +411,6 @@ fn report_store(store: &StoreTarget, output: Output) {
     }
     let warning = format!("{text}: without --url or TENURE_URL, each machine runs every tick");
     notice(output, Err(warning));
-}
-
-/// An edited entry is a new job, and the old one would become overdue.
-async fn report_orphans(
-    reader: Reader,
-    prefix: String,
-    current: Vec<ElectionName>,
-    output: Output,
-) {
-    for name in reader.job_names(&prefix).await.unwrap_or_default() {
-        if name.as_str().strip_prefix(&prefix).is_some_and(names::is_derived)
-            && !current.contains(&name)
-        {
-            let advice = format!(
-                "{name} is no longer in the file; once no replica runs it, retire it with: tenure forget {name}"
-            );
-            notice(output, Err(advice));
-        }
-    }
 }
 
 /// The process is a child that has not been reaped, so its id is still its own.

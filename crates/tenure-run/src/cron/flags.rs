@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::{Args, FromArgMatches, parser::ValueSource};
 use tenure_command::{
     args,
+    command_line::{self, CommandLine},
     error::{CliResult, Failure},
 };
 use tenure_core::{backend::StoreProfile, job::Schedule};
@@ -21,12 +22,12 @@ use crate::{
 const JOB_FLAGS: &str = "time-limit attempts backoff expect-every wait no-wait drain-timeout stop-timeout \
     stop-signal signal-scope kill-margin ttl drift realtime delay priority value cwd env clear-env cgroup check \
     check-interval check-fail check-start-period ready-check eligible-check on-promote on-demote on-loss \
-    hook-timeout events-file wait-children";
+    on-failure label-output hook-timeout events-file wait-children";
 /// How late a tick may start without `--wait`.
 const DEFAULT_MAX_DELAY: Duration = Duration::from_secs(3600);
 
 /// The flags of `tenure cron` that apply to all entries.
-#[derive(Debug, Clone, Copy, Default, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub(super) struct SharedFlags {
     /// Let every job last until its background processes have ended, too
     #[arg(long)]
@@ -39,11 +40,20 @@ pub(super) struct SharedFlags {
     /// [default: main]
     #[arg(long, value_enum, value_name = "WHO")]
     pub(super) signal_scope: Option<SignalScope>,
+    /// Run this when a job has failed, unless its entry names another hook. It gets
+    /// TENURE_ELECTION, TENURE_ENTRY, TENURE_SLOT, TENURE_RESULT and TENURE_EXIT_CODE
+    #[arg(long, value_name = "CMD", value_parser = command_line::parse)]
+    on_failure: Option<CommandLine>,
+    /// Turn each line of a job's output into a log line, with its job, tick and stream
+    #[arg(long)]
+    label_output: bool,
 }
 
 impl SharedFlags {
-    pub(super) fn apply_to(self, options: &mut Options) {
+    pub(super) fn apply_to(&self, options: &mut Options) {
         options.job.wait_children |= self.wait_children;
+        options.child.label_output |= self.label_output;
+        options.hooks.on_failure = options.hooks.on_failure.take().or(self.on_failure.clone());
         options.timing.drain_timeout = options.timing.drain_timeout.or(self.drain_timeout);
         options.child.signal_scope = options.child.signal_scope.or(self.signal_scope);
     }

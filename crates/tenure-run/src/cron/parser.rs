@@ -17,7 +17,7 @@ use super::{
     flags::{self, FlagParser},
     names, user,
 };
-use crate::{settings::Settings, slots::Zone};
+use crate::{hooks, settings::Settings, slots::Zone};
 
 const MAX_ENTRIES: usize = 1000;
 /// The limit for a line, and for all variables together. They reach a job's process in one
@@ -44,6 +44,15 @@ pub(super) fn parse(bytes: &[u8], source: &Source<'_>) -> Result<Crontab, Vec<St
     if parser.errors.is_empty() { Ok(parser.crontab) } else { Err(parser.errors) }
 }
 
+/// What a line means for a `# tenure:` comment above it.
+#[derive(Clone, Copy)]
+enum LineKind {
+    Header,
+    Entry,
+    DisabledEntry,
+    Other,
+}
+
 struct Parser<'a> {
     source: &'a Source<'a>,
     flags: FlagParser,
@@ -57,6 +66,8 @@ struct Parser<'a> {
     header: Option<String>,
     /// The line of such a comment that no entry followed directly.
     stray_header: Option<usize>,
+    /// The line of such a comment whose entry, in the previous line, is commented out.
+    disabled_header: Option<usize>,
     name_lines: BTreeMap<ElectionName, usize>,
     entry_count: usize,
     variable_bytes: usize,
@@ -74,6 +85,7 @@ impl<'a> Parser<'a> {
             zone: None,
             header: None,
             stray_header: None,
+            disabled_header: None,
             name_lines: BTreeMap::new(),
             entry_count: 0,
             variable_bytes: 0,
@@ -100,28 +112,34 @@ impl<'a> Parser<'a> {
         self.crontab.warnings.push(format!("line {}: {text}", self.number));
     }
 
+    fn refuse_on_this_host(&mut self, problem: &str) {
+        if self.source.is_dry_run {
+            self.warn(&format!("would be refused here: {problem}"));
+        } else {
+            self.fail(problem);
+        }
+    }
+
     fn parse_line(&mut self, line: &str) -> Result<(), String> {
         let header = self.header.take();
-        // The entry may be commented out.
-        let is_entry = line
-            .trim_start_matches(['#', ' ', '-'])
-            .starts_with(|c: char| c.is_ascii_digit() || "*?@".contains(c));
-        let stray_header = self.stray_header.take_if(|_| is_entry).filter(|_| header.is_none());
-        if header.is_some() && !is_entry {
-            self.stray_header = Some(self.number - 1);
-        }
-        if let Some(number) = stray_header.filter(|_| !line.starts_with('#')) {
-            return Err(format!(
-                "move the # tenure: comment of line {number} directly above its entry, or remove it"
-            ));
-        }
+        let comment = line.strip_prefix('#').map(|text| text.trim_start_matches(['#', ' ', '\t']));
+        let next_header = comment.and_then(|text| text.split_once(':'));
+        let next_header = next_header.filter(|(key, _)| key.trim().eq_ignore_ascii_case("tenure"));
+        let starts_schedule = |c: char| c.is_ascii_digit() || "*?@".contains(c);
+        let kind = match comment {
+            Some(_) if next_header.is_some() => LineKind::Header,
+            Some(text) if columns::is_entry(text) => LineKind::DisabledEntry,
+            None if line.trim_start_matches(['-', ' ']).starts_with(starts_schedule) => {
+                LineKind::Entry
+            }
+            _ => LineKind::Other,
+        };
+        self.check_header(header.is_some(), kind)?;
         if line.len() > MAX_TEXT_BYTES {
             return Err("it is longer than 16 KB: put it into a script".into());
         }
         if line.is_empty() || line.starts_with('#') {
-            let comment = line.trim_start_matches('#').split_once(':');
-            let comment = comment.filter(|(key, _)| key.trim().eq_ignore_ascii_case("tenure"));
-            self.header = comment.map(|(_, text)| text.to_owned());
+            self.header = next_header.map(|(_, text)| text.to_owned());
             return Ok(());
         }
         if line.contains(char::REPLACEMENT_CHARACTER) {
@@ -139,6 +157,43 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// A job must never lose its name or flags unnoticed: it would run its ticks a second time.
+    fn check_header(&mut self, follows_header: bool, kind: LineKind) -> Result<(), String> {
+        let previous = self.number - 1;
+        let disabled_header = self.disabled_header.take();
+        match (kind, follows_header) {
+            (LineKind::Header, true) => {
+                return Err(format!("line {previous} is a # tenure: comment, too: join the two"));
+            }
+            (LineKind::Other, true) => self.stray_header = Some(previous),
+            (LineKind::Header, false) => {
+                if let Some(number) = self.stray_header.take() {
+                    self.warn(&format!("this replaces the # tenure: comment of line {number}"));
+                }
+            }
+            (LineKind::DisabledEntry, _) => {
+                self.stray_header = None;
+                self.disabled_header = follows_header.then_some(previous).or(disabled_header);
+            }
+            (LineKind::Entry, false) => {
+                let advice = |number| {
+                    format!("move the # tenure: comment of line {number} directly above its entry")
+                };
+                if let Some(number) = self.stray_header.take() {
+                    return Err(format!("{}, or remove it", advice(number)));
+                }
+                if let Some(number) = disabled_header {
+                    self.warn(&format!(
+                        "this entry has no name or flags: {}, or add an empty line",
+                        advice(number)
+                    ));
+                }
+            }
+            (LineKind::Entry, true) | (LineKind::Other, false) => {}
+        }
+        Ok(())
+    }
+
     fn assign(&mut self, name: &str, value: &str) -> Result<(), String> {
         match name {
             "CRON_TZ" => {
@@ -150,7 +205,9 @@ impl<'a> Parser<'a> {
                 self.warn("TZ is only for the commands; CRON_TZ sets the zone of the schedules");
             }
             "MAILTO" if !value.is_empty() => {
-                self.warn("MAILTO is ignored: no mail is sent, and jobs write to the output of tenure cron");
+                self.warn(
+                    "MAILTO is ignored: no mail is sent; --on-failure reports a job that fails",
+                );
             }
             "PATH" if value.contains('$') => {
                 self.warn("a crontab does not expand $ in a variable's value");
@@ -245,10 +302,7 @@ impl<'a> Parser<'a> {
         };
         match checked {
             Err(problem) if is_named && !self.has_users => self.warn(&problem),
-            Err(problem) if self.source.is_dry_run => {
-                self.warn(&format!("would be refused here: {problem}"));
-            }
-            Err(problem) => self.fail(&problem),
+            Err(problem) => self.refuse_on_this_host(&problem),
             Ok(()) => {}
         }
         Ok(command)
@@ -307,6 +361,10 @@ impl<'a> Parser<'a> {
         }
         let in_flags = |error| format!("in the flags of {name}: {error}");
         let mut options = self.flags.job(&text.flags, &schedule).map_err(in_flags)?;
+        // Otherwise the job would fail to start, and nobody would be told.
+        if let Err(failure) = hooks::find_failure_hook(&options) {
+            self.refuse_on_this_host(&format!("{}: {}", failure.message, failure.reason));
+        }
         self.source.shared.apply_to(&mut options);
         let max_delay = flags::max_delay(&options);
         let settings =
@@ -326,6 +384,9 @@ impl<'a> Parser<'a> {
             text,
             variable_count: self.crontab.variables.len(),
             drain_timeout: settings.budget.drain_timeout,
+            events_file: settings.options.monitoring.events_file,
+            line: self.number,
+            location: format!("{}:{}", self.source.path.display(), self.number),
         });
         Ok(())
     }

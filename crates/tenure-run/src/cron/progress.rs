@@ -5,7 +5,10 @@ use std::{io, os::fd::AsFd, process::Stdio};
 
 use rustix::fs::{OFlags, fcntl_setfl};
 use tenure_command::output::queue::{self, STDERR};
-use tenure_core::job::{SlotRequest, scheduler::Progress};
+use tenure_core::{
+    WallTime,
+    job::{SlotRequest, scheduler::Progress},
+};
 use tokio::net::unix::pipe::Receiver;
 
 /// A report is one number: the start's id, followed by one byte that is an index into this list.
@@ -19,6 +22,10 @@ pub(crate) struct ScheduledTick {
     pub(crate) request: SlotRequest,
     /// Whether to wait behind another leader. Otherwise the scheduler waits.
     pub(crate) stays_queued: bool,
+    /// When the next tick comes.
+    pub(crate) next: WallTime,
+    /// An earlier start of this tick has failed on this replica, and has reported that.
+    pub(crate) has_failed_to_start: bool,
     pub(super) id: u64,
 }
 

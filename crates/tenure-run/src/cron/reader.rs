@@ -12,6 +12,7 @@ use tenure_command::{
 };
 use tenure_core::{
     ElectionName, Span, Token, backend::StoreError, job::scheduler::JobView, timing::Drift,
+    work::Job,
 };
 use tokio::{
     sync::watch,
@@ -90,11 +91,25 @@ impl Reader {
         outage::poll(KEEPALIVE_INTERVAL, check).await;
     }
 
-    /// The jobs whose names have this prefix, once the store responds.
-    pub(super) async fn job_names(mut self, prefix: &str) -> Option<Vec<ElectionName>> {
-        self.elector.wait_for(Result::is_ok).await.ok()?;
-        let jobs = self.elector().ok()?.jobs(prefix).await.ok()?;
-        Some(jobs.into_iter().map(|(name, _)| name).collect())
+    /// The jobs whose names have this prefix, once the store responds. Empty if it refuses to list them.
+    pub(super) async fn jobs(mut self, prefix: &str) -> Vec<(ElectionName, Job)> {
+        // A store that refuses the connection also refuses every start.
+        let Ok(Ok(elector)) = self.elector.wait_for(Result::is_ok).await.map(|it| it.clone())
+        else {
+            return Vec::new();
+        };
+        loop {
+            match elector.jobs(prefix).await {
+                Err(error) if error.is_retryable() => sleep(RECONNECT_DELAY).await,
+                Err(_) => return Vec::new(),
+                Ok(jobs) => {
+                    return jobs
+                        .into_iter()
+                        .filter_map(|(name, job)| Some((name, job.ok()?)))
+                        .collect();
+                }
+            }
+        }
     }
 
     /// Returns once the tenure with this token may have ended.

@@ -23,7 +23,9 @@ use super::{
     crontab::{self, Crontab, Entry, EntryText},
     flags::{self, FlagParser},
 };
-use crate::{ipc::SUPERVISOR_VAR, notify::NOTIFY_VARS, options::Options, signals};
+use crate::{
+    ipc::SUPERVISOR_VAR, notify::NOTIFY_VARS, options::Options, process_tree::is_shell, signals,
+};
 
 pub(crate) const START_VAR: &str = "TENURE_CRON_START";
 
@@ -31,6 +33,7 @@ pub(crate) const START_VAR: &str = "TENURE_CRON_START";
 pub(super) struct Start {
     name: ElectionName,
     text: EntryText,
+    location: String,
     variables: Vec<(String, String)>,
     reason: Reason,
 }
@@ -40,6 +43,8 @@ pub(super) enum Reason {
     Tick(Tick),
     /// The value of `--rerun`.
     Rerun(Option<String>),
+    /// `--run`.
+    Now,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -48,6 +53,7 @@ pub(super) struct Tick {
     pub(super) at: WallTime,
     pub(super) is_catch_up: bool,
     pub(super) stays_queued: bool,
+    pub(super) has_failed_to_start: bool,
     pub(super) scheduler_pid: u32,
     pub(super) signal_mask: u64,
     /// What the scheduler has resolved, in case the name server is down.
@@ -57,7 +63,8 @@ pub(super) struct Tick {
 impl Start {
     pub(super) fn new(crontab: &Crontab, entry: &Entry, reason: Reason) -> Self {
         let variables = crontab.variables_of(entry).to_vec();
-        Self { name: entry.job.name.clone(), text: entry.text.clone(), variables, reason }
+        let (text, location) = (entry.text.clone(), entry.location.clone());
+        Self { name: entry.job.name.clone(), text, location, variables, reason }
     }
 
     pub(super) fn command(&self) -> Command {
@@ -71,14 +78,14 @@ impl Start {
 
     /// Ties this process to the scheduler, and returns the arguments of `tenure run`.
     pub(super) fn prepare(self) -> CliResult<(ElectionName, Options)> {
-        let Self { name, text, variables, reason } = self;
+        let Self { name, text, location, variables, reason } = self;
         let schedule =
             columns::parse_schedule(&text.schedule, text.zone.as_deref()).map_err(failure)?;
         let schedule = schedule.ok_or_else(|| failure("its schedule never fires"))?;
         let mut options = FlagParser::new().job(&text.flags, &schedule).map_err(failure)?;
         let shell = crontab::shell(&variables);
         // A hook may provide the script, and another interpreter may not take the word for a path.
-        if shell.ends_with("sh")
+        if is_shell(shell)
             && options.hooks.on_promote.is_none()
             && options.health.ready_check.is_none()
         {
@@ -87,8 +94,19 @@ impl Start {
         options.job.wait_children |= command::ends_in_background(&text.command, shell);
         options.command = vec![shell.into(), "-c".into(), text.command.into()];
         options.child.env.splice(..0, variables);
+        options.entry = Some(location.clone());
+        if !matches!(reason, Reason::Tick(_)) {
+            log::set_context(&[("election", name.as_str()), ("entry", &location)]);
+        }
         match reason {
             Reason::Rerun(slot) => options.job.rerun = Some(slot),
+            Reason::Now => {
+                (options.candidate.once_per, options.script) = (None, None);
+                (options.job.attempts, options.job.expect_every) = (1, None);
+                // The command may take its date from there.
+                let slot = ("TENURE_SLOT".into(), schedule.format(clock::wall_time()));
+                options.child.env.extend([slot, ("TENURE_ATTEMPT".into(), "1".into())]);
+            }
             Reason::Tick(tick) => {
                 if std::env::var_os(SUPERVISOR_VAR).is_none() {
                     // The supervisor then kills the command, and releases the lease.
@@ -97,12 +115,20 @@ impl Start {
                 }
                 let time = schedule.format(tick.at);
                 SUBJECT.get_or_init(|| format!("{name}: {time}"));
-                log::set_context(&[("election", name.as_str()), ("tick", &time)]);
+                log::set_context(&[
+                    ("election", name.as_str()),
+                    ("tick", &time),
+                    ("entry", &location),
+                ]);
                 let max_delay = flags::max_delay(&options);
-                let request = SlotRequest::tick(schedule, tick.at)
-                    .with_max_delay(max_delay, tick.is_catch_up);
-                options.tick =
-                    Some(ScheduledTick { request, stays_queued: tick.stays_queued, id: tick.id });
+                options.tick = Some(ScheduledTick {
+                    next: schedule.next(tick.at),
+                    request: SlotRequest::tick(schedule, tick.at)
+                        .with_max_delay(max_delay, tick.is_catch_up),
+                    stays_queued: tick.stays_queued,
+                    has_failed_to_start: tick.has_failed_to_start,
+                    id: tick.id,
+                });
                 tenure_tls::dns::inherit(tick.addresses);
                 limit_wait(&mut options, tick.at.after(max_delay));
                 // `pkill -HUP tenure` must not reach a job, and a stop uses its `--stop-signal`.

@@ -91,6 +91,46 @@ fn comment_that_is_apart_from_its_entry_is_refused() {
     assert!(with("# @hourly true").is_ok() && with("\n# tenure: b").is_ok());
 }
 
+/// Regression: a remark that began with a digit, or a second comment, removed the name and flags.
+#[test]
+fn name_and_flags_are_never_dropped_silently() {
+    let file = |middle: &str| format!("# tenure: bill --time-limit 1h\n{middle}\n@daily true");
+    for middle in
+        ["# 2026-12-01: moved here from there", "# @ops: ask first", "# tenure: --attempts 2"]
+    {
+        assert!(parse(file(middle)).unwrap_err()[0].contains("line 1"), "{middle}");
+    }
+    for middle in ["# @hourly true", "#-5 4 * * * true", "\n# tenure: other"] {
+        assert!(parse(file(middle)).unwrap().warnings[0].contains("line 1"), "{middle}");
+    }
+    assert_eq!(parse(file("# @hourly true\n")).unwrap().warnings, [""; 0]);
+}
+
+#[test]
+fn rare_schedules_fire_and_impossible_ones_do_not() {
+    for (schedule, fires) in [
+        ("0 0 29 2 */7", true),
+        ("0 0 * 2 mon#5", true),
+        ("0 0 0 29 2 * 2096", true),
+        ("0 0 30 2 *", false),
+        ("0 0 0 29 2 * 2097", false),
+    ] {
+        let crontab = parse(format!("{schedule} true")).unwrap();
+        assert_eq!(crontab.entries.len(), usize::from(fires), "{schedule}");
+    }
+}
+
+/// Regression: the `&` ended up in quotes, so the job's processes were killed.
+#[test]
+fn suggested_runuser_line_still_waits_for_background_work() {
+    let error = super::user::check_column("@daily", "nobody-else /srv/export &", "/bin/sh", None);
+    let error = error.unwrap_err();
+    assert!(
+        command::ends_in_background(error.split_once("@daily").unwrap().1, "/bin/sh"),
+        "{error}"
+    );
+}
+
 #[test]
 fn corrected_lines_are_accepted() {
     for (line, corrected) in [

@@ -1,9 +1,13 @@
 //! The log of `tenure cron` itself, with the events of ticks that have no process to report them.
 
-use std::io;
+use std::{
+    collections::{BTreeMap, btree_map::Entry::Vacant},
+    io,
+    path::PathBuf,
+};
 
 use tenure_command::{
-    error::{CliResult, Failure},
+    error::CliResult,
     log::NOTICE_TARGET,
     name::random_id,
     output::{
@@ -12,13 +16,11 @@ use tenure_command::{
         time::LineTimestamp,
     },
 };
-use tenure_core::{
-    ElectionName, Token, WallTime,
-    job::scheduler::{Cause, CronJob},
-};
+use tenure_core::{CandidateId, ElectionName, Token, WallTime, job::scheduler::Cause};
 
-use super::flags::FlagParser;
+use super::{crontab::Entry, flags::FlagParser};
 use crate::{
+    options::MonitoringArgs,
     report::{Event, EventLog},
     store::StoreTarget,
 };
@@ -36,36 +38,51 @@ pub(super) fn notice(output: Output, message: Result<String, String>) {
 }
 
 pub(super) struct TickLog {
-    events: EventLog,
+    /// One log for each `--events-file` that has had an event, and one for the entries without.
+    logs: BTreeMap<Option<PathBuf>, EventLog>,
+    id: CandidateId,
+    monitoring: MonitoringArgs,
+    output: Output,
     store: String,
 }
 
 impl TickLog {
     pub(super) fn start(store: &StoreTarget, output: Output) -> CliResult<Self> {
-        let (pid, monitoring) = (std::process::id(), FlagParser::new().defaults()?.monitoring);
-        // Each event replaces this name with its job's.
-        let name = ElectionName::new("cron")
-            .map_err(|error| Failure::usage("cannot run jobs", error, ""))?;
-        let events = EventLog::start(name, random_id(pid)?, pid, &monitoring, output)?;
-        Ok(Self { events, store: store.describe() })
+        let (id, monitoring) =
+            (random_id(std::process::id())?, FlagParser::new().defaults()?.monitoring);
+        Ok(Self { logs: BTreeMap::new(), id, monitoring, output, store: store.describe() })
     }
 
-    pub(super) fn delayed(&mut self, job: &CronJob, tick: WallTime, cause: Cause) {
+    /// Maps a job's name to its line.
+    pub(super) fn scheduled(&self, Entry { job, location, text, .. }: &Entry) {
+        if self.output.json {
+            return notice(self.output, Ok(format!("scheduled job {} from {location}", job.name)));
+        }
+        tracing::info!(election = %job.name, entry = location, schedule = text.schedule, "scheduled job");
+    }
+
+    pub(super) fn delayed(&mut self, entry: &Entry, tick: WallTime, cause: Cause) {
         let event = match cause {
             Cause::Unavailable(why) => {
                 Event::Unanswered { store: self.store.clone(), reason: Some(why) }
             }
-            cause => Event::Refused { reason: describe(&job.name, &cause).1 },
+            cause => Event::Refused { reason: describe(&entry.job.name, &cause).1 },
         };
-        self.emit(job, tick, &event);
+        self.emit(entry, tick, &event);
     }
 
-    pub(super) fn spawn_failed(&mut self, job: &CronJob, tick: WallTime, error: &io::Error) {
+    pub(super) fn spawn_failed(&mut self, entry: &Entry, tick: WallTime, error: &io::Error) {
         let reason = format!("cannot start a process: {error}");
-        self.emit(job, tick, &Event::Refused { reason });
+        self.emit(entry, tick, &Event::Refused { reason });
     }
 
-    pub(super) fn given_up(&mut self, job: &CronJob, tick: WallTime, cause: &Cause) {
+    pub(super) fn replaced(&mut self, entry: &Entry, tick: WallTime) {
+        let description = "another version of the crontab was running at that time".into();
+        self.emit(entry, tick, &Event::TickSkipped { reason: "other_version", description });
+    }
+
+    pub(super) fn given_up(&mut self, entry: &Entry, tick: WallTime, cause: &Cause) {
+        let job = &entry.job;
         let (reason, description) = describe(&job.name, cause);
         let event = match cause {
             // The event of a start that finds this out by itself.
@@ -79,13 +96,31 @@ impl TickLog {
             },
             _ => Event::TickSkipped { reason, description },
         };
-        self.emit(job, tick, &event);
+        self.emit(entry, tick, &event);
     }
 
-    fn emit(&mut self, job: &CronJob, tick: WallTime, event: &Event) {
-        self.events.election = job.name.clone();
-        self.events.tick = Some(job.schedule.format(tick));
-        self.events.emit(event);
+    pub(super) fn finish(&mut self) {
+        self.logs.values_mut().for_each(EventLog::finish);
+    }
+
+    fn emit(&mut self, entry: &Entry, tick: WallTime, event: &Event) {
+        // The job's own process reports a file that cannot be opened.
+        let mut files = [entry.events_file.clone(), None].into_iter();
+        let file = files.find(|file| self.open(&entry.job.name, file.clone()).is_ok());
+        let Some(log) = file.and_then(|file| self.logs.get_mut(&file)) else { return };
+        log.election = entry.job.name.clone();
+        log.tick = Some(entry.job.schedule.format(tick));
+        log.entry = Some(entry.location.clone());
+        log.emit(event);
+    }
+
+    fn open(&mut self, name: &ElectionName, events_file: Option<PathBuf>) -> CliResult<()> {
+        if let Vacant(slot) = self.logs.entry(events_file.clone()) {
+            let monitoring = MonitoringArgs { events_file, ..self.monitoring.clone() };
+            let (id, pid) = (self.id.clone(), std::process::id());
+            slot.insert(EventLog::start(name.clone(), id, pid, &monitoring, self.output)?);
+        }
+        Ok(())
     }
 }
 

@@ -6,7 +6,10 @@ use std::{ffi::OsStr, path::Path};
 
 use nix::unistd::{Uid, User};
 
-use super::{columns::split_word, command::is_interpreter};
+use super::{
+    columns::split_word,
+    command::{ends_in_background, is_interpreter},
+};
 use crate::program::find_program;
 
 /// The builtins and keywords of sh and bash that can begin a command.
@@ -53,8 +56,10 @@ pub(super) fn check_column(
         )),
         _ => Err(format!(
             "the entry is for {user}, and Tenure changes no user: start tenure cron as {user}, or as root with: \
-             {schedule} root /sbin/runuser -u {user} -- {shell} -c '{}'",
-            command.replace('\'', r"'\''")
+             {schedule} root /sbin/runuser -u {user} -- {shell} -c '{}'{}",
+            command.replace('\'', r"'\''"),
+            // Within the quotes, an `&` would no longer make the job wait for its processes.
+            if ends_in_background(command, shell) { " &" } else { "" }
         )),
     }
 }

@@ -160,17 +160,7 @@ impl Drop for RunningCheck {
 }
 
 async fn run_check(settings: &Settings, id: &CandidateId, check: &Hook) -> CheckExit {
-    let context = HookContext {
-        event: "check",
-        is_leader: false,
-        election: settings.election.clone(),
-        token: None,
-        leader: None,
-        previous_leader: None,
-        reason: None,
-        attempt: None,
-        exit_code: None,
-    };
+    let context = HookContext::new("check", settings.election.clone());
     let setup = (None, signals::current_mask());
     let command = children::hook_command(settings, id, check, &context, setup);
     let mut running = RunningCheck(Command::from(command?).spawn()?);

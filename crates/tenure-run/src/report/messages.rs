@@ -17,8 +17,8 @@ impl Event {
         if matches!(self, Self::Elected { .. }) {
             outage::end();
         }
-        let EventLog { election, tick, attempt, .. } = log;
-        let _span = tracing::error_span!("event", %election, tick, attempt).entered();
+        let EventLog { election, tick, entry, attempt, .. } = log;
+        let _span = tracing::error_span!("event", %election, tick, entry, attempt).entered();
         if tick.is_some() { self.log_tick() } else { self.log_election(log) }
     }
 

@@ -54,7 +54,7 @@ pub(super) fn early_exit_message(
         StopCause::Exited if settings.options.restart.restarts() => {
             return Some("exiting: command reached --max-restarts".into());
         }
-        StopCause::Signal(_) if has_failed && tenure.is_finished => {
+        StopCause::Signal(_) if has_failed && tenure.result.is_some() => {
             "stopped by a signal after the job had finished"
         }
         StopCause::Signal(_) if has_failed => "job was interrupted",
@@ -69,7 +69,7 @@ pub(super) fn early_exit_message(
         // The alarm has its own message.
         _ if code == ALARM => return None,
         // The command had ended by itself, and this instance only held the lease.
-        Some(_) if tenure.is_finished && cause != StopCause::Exited => "",
+        Some(_) if tenure.result.is_some() && cause != StopCause::Exited => "",
         // The rollback of the slot has its own message.
         Some(_) if !tenure.has_started => "; start it again",
         Some(run) if run.has_attempts_left => "; the next instance will retry it",
@@ -141,12 +141,14 @@ pub(super) fn start_event(settings: &Settings, run: &Start) -> Option<Event> {
 }
 
 /// The error for a run that must not start.
-pub(super) fn start_failure(error: StartError) -> Failure {
+pub(super) fn start_failure(settings: &Settings, error: StartError) -> Failure {
     const NOT_TAKEN: &str = "cannot claim the slot of --once-per";
     let unavailable = |summary: &str, error, advice: &str| {
         Failure::new(Exit::Unavailable, summary, error, advice)
     };
     let nothing_to_rerun = |reason: &str, advice: &str| {
+        let run_now = settings.options.run_now.as_ref();
+        let advice = run_now.map_or(advice.into(), |line| format!("to run it now: {line}"));
         Failure::new(Exit::Internal, "there is no failed slot to rerun", reason, advice)
     };
     match error {

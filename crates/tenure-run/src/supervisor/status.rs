@@ -1,11 +1,15 @@
 //! The state of the work as others see it: on this process's HTTP ports, and in the store.
 
-use tenure_core::work::{RunResult, ServiceStatus};
+use tenure_core::{
+    job::RunEnd,
+    work::{RunResult, ServiceStatus},
+};
 use tenure_quorum::clock;
 
 use super::Supervisor;
 use crate::{
-    machine::{Phase, StopCause},
+    environment::{FAILURE_EVENT, HookContext},
+    machine::{FAILED, Phase, StopCause},
     store_thread::StoreCommand,
 };
 
@@ -53,15 +57,35 @@ impl Supervisor {
         (last != Some(&status)).then_some(ServiceStatus { sequence, ..status })
     }
 
+    /// The context for `--on-failure`, if this tenure's run has failed and is not tried again.
+    pub(super) fn final_failure(&self, end: RunEnd) -> Option<HookContext> {
+        use StopCause::{Exited, PromoteFailed, StartFailed};
+        let run = self.tenure.run.as_ref().filter(|_| self.tenure.token.is_some())?;
+        let tick = self.settings.options.tick.as_ref();
+        let is_final = if self.tenure.has_started {
+            // No attempt starts after the next tick.
+            let retry_at = clock::wall_time().after(self.machine.step_aside_delay());
+            !run.has_attempts_left || tick.is_some_and(|tick| retry_at >= tick.next)
+        } else {
+            let has_failed =
+                matches!(self.machine.cause(), Some(Exited | PromoteFailed | StartFailed(FAILED)));
+            has_failed && !tick.is_some_and(|tick| tick.has_failed_to_start)
+        };
+        let result = self.tenure.result.unwrap_or(end.result);
+        (is_final && result != RunResult::Succeeded)
+            .then(|| self.hook_context(FAILURE_EVENT, false).into_failure(result))
+    }
+
     /// Records a job's result once the command and all its descendants have exited on their own.
     /// This does not wait for the release, which a hook or `--on-exit hold` can delay.
     pub(super) fn finish_run(&mut self) {
         let has_exited =
             self.machine.cause() == Some(StopCause::Exited) && self.machine.exit_status().is_some();
-        if !has_exited || std::mem::replace(&mut self.tenure.is_finished, true) {
+        if !has_exited || self.tenure.result.is_some() {
             return;
         }
         let end = self.tenure.run_end(&self.machine);
+        self.tenure.result = Some(end.result);
         if let Some(token) = self.tenure.token.filter(|_| end.result == RunResult::Succeeded) {
             // Do this before the release, because this same instance may be elected next.
             self.workload.safeguards.shm.record_slot_done(token);

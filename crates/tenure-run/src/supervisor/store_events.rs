@@ -81,7 +81,7 @@ impl Supervisor {
                 self.tick.claim = if is_claiming { Claim::InProgress } else { Claim::Ended }
             }
             StoreEvent::RunRefused(error) => {
-                let failure = messages::start_failure(error);
+                let failure = messages::start_failure(settings, error);
                 self.on_store_event(StoreEvent::Failed(failure));
             }
             StoreEvent::AttemptDelayed(delay) => self.on_attempt_delayed(delay),

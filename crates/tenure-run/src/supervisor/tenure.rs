@@ -4,7 +4,7 @@ use tenure_command::output::time;
 use tenure_core::{
     CandidateId, ElectionName, Token,
     job::{RunEnd, Start},
-    work::{FailureReason, RunReason, ServiceFailure},
+    work::{FailureReason, RunReason, RunResult, ServiceFailure},
 };
 use tenure_quorum::clock;
 
@@ -29,8 +29,8 @@ pub(super) struct TenureState {
     pub(super) had_leftovers: bool,
     /// The current or last run, if the command is a job.
     pub(super) run: Option<Start>,
-    /// The command's result has been sent to the store thread.
-    pub(super) is_finished: bool,
+    /// The command's result, once it has been sent to the store thread.
+    pub(super) result: Option<RunResult>,
     /// The kernel's refusal to deliver a signal has been reported.
     pub(super) kill_denial_reported: bool,
     /// The number of restarts that have been reported.
@@ -57,7 +57,7 @@ impl TenureState {
             has_started: false,
             had_leftovers: false,
             run: None,
-            is_finished: false,
+            result: None,
             kill_denial_reported: false,
             reported_restarts: 0,
             reported_failures: 0,
@@ -70,7 +70,7 @@ impl TenureState {
         (self.election, self.token, self.loss_reason) = (election, Some(token), None);
         self.has_started = false;
         self.had_leftovers = false;
-        self.is_finished = false;
+        self.result = None;
         self.kill_denial_reported = false;
         self.reported_restarts = 0;
     }
@@ -143,6 +143,7 @@ impl TenureState {
             reason: self.loss_reason.or(cause.map(StopCause::as_str)),
             attempt: self.run.as_ref().map(|run| (run.slot.clone(), run.attempt)),
             exit_code: None,
+            result: None,
         }
     }
 }

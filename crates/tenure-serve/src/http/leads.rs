@@ -54,6 +54,7 @@ struct OwnWork {
     failures: FailureHistory,
     jobs: Option<Vec<ElectionName>>,
     delegated: BTreeSet<ElectionName>,
+    is_crontab_valid: Option<bool>,
 }
 
 impl Leads {
@@ -77,6 +78,15 @@ impl Leads {
     /// Limits the job metrics to these jobs.
     pub fn set_jobs(&self, jobs: Vec<ElectionName>) {
         self.work.lock().jobs = Some(jobs);
+    }
+
+    /// Sets whether the crontab was accepted when it was last read.
+    pub fn set_reload_result(&self, is_valid: bool) {
+        self.work.lock().is_crontab_valid = Some(is_valid);
+    }
+
+    pub(crate) fn is_crontab_valid(&self) -> Option<bool> {
+        self.work.lock().is_crontab_valid
     }
 
     pub(crate) fn jobs(&self) -> Option<Vec<ElectionName>> {

@@ -63,6 +63,7 @@ pub(super) async fn handle(
             .into_iter()
             .chain(state.candidates.held_tenures())
             .collect(),
+        is_crontab_valid: state.leads.is_crontab_valid(),
         delegated: state.leads.delegated(),
         own_failures: state.leads.failures(),
         renewals: state.leads.renewal_latencies(),

@@ -78,6 +78,7 @@ pub(crate) struct ScrapeSnapshot {
     pub(crate) exports_node_metrics: bool,
     /// The quorum or store can commit.
     pub(crate) is_store_up: bool,
+    pub(crate) is_crontab_valid: Option<bool>,
     /// The node's view of the cluster. `None` if it did not respond.
     pub(crate) cluster: Option<ClusterView>,
     pub(crate) voters: usize,
@@ -147,6 +148,7 @@ pub(crate) struct Metrics {
     renewals: SharedHistogram,
     process: ProcessMetrics,
     store_up: Gauge,
+    reload_successful: node::OptionalGauge,
     /// Elections whose counters have their own label.
     labeled_elections: Mutex<BTreeSet<String>>,
     /// Serializes scrapes, because each one resets the gauges.
@@ -227,6 +229,8 @@ impl Metrics {
 
         let help = "Whether the quorum, or the other store, responds and can commit";
         group.add("tenure_store_up", help, self.store_up.clone());
+        let help = "Whether tenure cron accepted its file when it last read it";
+        group.add("tenure_cron_last_reload_successful", help, self.reload_successful.clone());
         let build: Family<Labels, Gauge> = Family::default();
         let version = label("version", env!("CARGO_PKG_VERSION"));
         build.get_or_create_owned(&vec![version]).set(1);
@@ -425,6 +429,7 @@ impl Metrics {
             self.has_leader.get_or_create_owned(&labels).set(0);
         }
         self.store_up.set(i64::from(snapshot.is_store_up));
+        self.reload_successful.set(snapshot.is_crontab_valid.map(i64::from));
         for (view, count) in ["led", "vacant", "unknown"].into_iter().zip(snapshot.view_counts) {
             let count = i64::try_from(count).unwrap_or(i64::MAX);
             self.elections.get_or_create_owned(&vec![label("view", view)]).set(count);

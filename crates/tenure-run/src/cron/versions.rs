@@ -1,0 +1,77 @@
+//! What the store knows of other versions of a crontab.
+//!
+//! An edited entry gets another derived name. So after a rollback, the restored name has not run the
+//! latest tick, although its command has.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tenure_core::{ElectionName, WallTime, work::Job};
+
+use super::names;
+
+/// The jobs of one application that have derived names.
+#[derive(Debug, Default)]
+pub(super) struct Versions {
+    /// Those that are not in this version of the file.
+    pub(super) orphans: Vec<ElectionName>,
+    /// When the latest run of any of them began.
+    other_started_at: Option<WallTime>,
+    /// When the latest run of each of the others began.
+    started_at: BTreeMap<ElectionName, WallTime>,
+}
+
+impl Versions {
+    pub(super) fn new(
+        prefix: &str,
+        current: &BTreeSet<ElectionName>,
+        jobs: Vec<(ElectionName, Job)>,
+    ) -> Self {
+        let mut versions = Self::default();
+        let is_derived =
+            |name: &ElectionName| name.as_str().strip_prefix(prefix).is_some_and(names::is_derived);
+        for (name, job) in jobs.into_iter().filter(|(name, _)| is_derived(name)) {
+            let started_at = job.runs().iter().map(|run| run.started).max();
+            if current.contains(&name) {
+                versions.started_at.extend(started_at.map(|at| (name, at)));
+            } else {
+                versions.other_started_at = versions.other_started_at.max(started_at);
+                versions.orphans.push(name);
+            }
+        }
+        versions
+    }
+
+    /// Whether another version was running at this tick, and did not have this job.
+    pub(super) fn was_replaced(&self, name: &ElectionName, tick: WallTime) -> bool {
+        self.other_started_at >= Some(tick)
+            && self.started_at.get(name).is_some_and(|at| *at < tick)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_core::{Token, work::Run};
+
+    use super::*;
+
+    #[test]
+    fn only_a_run_of_a_removed_entry_at_or_after_the_tick_prevents_the_catch_up() {
+        let at = WallTime::from_micros;
+        let job = |name: &str, started| {
+            let run = Run::start("", 1, "host", Token::new(1), at(started));
+            let job = serde_json::json!({ "runs": [run], "first_started": at(started) });
+            let job: Job = serde_json::from_value(job).unwrap();
+            (ElectionName::new(name).unwrap(), job)
+        };
+        let was_replaced = |own_start, other: &str, other_start| {
+            let own = job("app/a-00000001", own_start);
+            let (name, current) = (own.0.clone(), [own.0.clone()].into());
+            Versions::new("app/", &current, vec![own, job(other, other_start)])
+                .was_replaced(&name, at(10))
+        };
+        assert!(was_replaced(5, "app/a-00000002", 10));
+        assert!(!was_replaced(5, "app/a-00000002", 9), "all replicas were down at the tick");
+        assert!(!was_replaced(11, "app/a-00000002", 10), "the tick has attempts left");
+        assert!(!was_replaced(5, "app/report", 10), "that job may be from anywhere");
+    }
+}
