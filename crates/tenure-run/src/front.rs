@@ -36,7 +36,6 @@ use rustix::{
 use tenure_command::{
     error::{CliResult, Exit, Failure},
     output::{Output, queue},
-    process::to_pid,
 };
 use tenure_quorum::clock;
 
@@ -89,8 +88,8 @@ struct Front {
     manager: ServiceManager,
     is_on_terminal: bool,
     terminal: Option<Terminal>,
-    /// The process group of the last command that was given the terminal.
-    borrower: Option<Pid>,
+    /// A command has been given the terminal.
+    has_lent_terminal: bool,
     /// The supervisor stays in this process's group, for the command to inherit it.
     shares_group: bool,
     /// A command that exits may be started again, so Ctrl-C must stop this instance, too.
@@ -143,7 +142,7 @@ pub(crate) fn run(manager: ServiceManager, settings: &Settings, output: Output) 
         manager,
         is_on_terminal,
         terminal: Terminal::open(io::stdin(), own_group()),
-        borrower: None,
+        has_lent_terminal: false,
         shares_group,
         may_restart: settings.may_restart(),
         output,
@@ -214,7 +213,7 @@ impl Front {
     /// Takes the terminal back after the command has exited, unless the shell already has it.
     fn reclaim_terminal(&self) {
         if let Some(terminal) = &self.terminal
-            && (self.is_on_terminal || self.borrower.is_some())
+            && (self.is_on_terminal || self.has_lent_terminal)
         {
             terminal.reclaim(None);
         }
@@ -223,7 +222,10 @@ impl Front {
     /// Another process of this group, such as a pager, was suspended for using the terminal.
     fn on_background_access(&self, signal: i32) {
         let terminal = self.terminal.as_ref();
-        terminal.filter(|_| self.borrower.is_some()).inspect(|tty| tty.reclaim(self.borrower));
+        // The supervisor's message that the command has the terminal may still be on its way.
+        if let (Some(terminal), Some(group)) = (terminal, self.shm.group()) {
+            terminal.reclaim(Some(group));
+        }
         if terminal.is_some_and(Terminal::is_owned) {
             let _ = kill_current_process_group(Signal::CONT);
         } else {
@@ -286,13 +288,24 @@ impl Front {
                     // A calling script missed the signal, which went to the command's group.
                     let _ = Signal::from_named_raw(signal).map(kill_current_process_group);
                 }
-                suspend_by(signal);
+                if suspend_by(signal) {
+                    return;
+                }
+                // No shell will resume the command, which would keep the lease for ever.
+                let next = if is_terminal_access(signal) { Signal::TERM } else { Signal::CONT };
+                if next == Signal::TERM {
+                    tracing::error!(
+                        "command needs the terminal, which this background job cannot get"
+                    );
+                }
+                let message = Message::Signal { number: next.as_raw(), from_terminal: false };
+                let _ = helpers.ipc.send(&message, None);
             }
             Message::Standby => self.manager.notify_standby(),
             Message::Running(is_running) => self.manager.set_command_running(is_running),
             Message::Notify(text) => self.manager.notify(&text),
             Message::Foreground { command_pid: command } => {
-                self.borrower = to_pid(command);
+                self.has_lent_terminal = true;
                 if let Some(old) = helpers.sigint.take() {
                     old.kill();
                 }

@@ -15,6 +15,7 @@ use rustix::{
     fs::{MemfdFlags, memfd_create},
     process::{Pid, Signal, kill_process_group},
 };
+use tenure_command::process::from_pid;
 use tenure_core::{Moment, Token};
 use tenure_quorum::clock;
 
@@ -69,6 +70,11 @@ impl SharedDeadline {
         self.write_at(GROUP_OFFSET, group.unwrap_or(0).into());
     }
 
+    /// The command's process group, if it has its own.
+    pub(crate) fn group(&self) -> Option<Pid> {
+        Pid::from_raw(self.read_u64(GROUP_OFFSET).ok()?.try_into().ok()?)
+    }
+
     pub(crate) fn set_killed(&self, was_killed: bool) {
         self.write_at(WAS_KILLED_OFFSET, was_killed.into());
     }
@@ -81,8 +87,8 @@ impl SharedDeadline {
     /// before scanning `/proc`: under a CPU quota, a scan takes seconds while the command is busy.
     pub(crate) fn signal_group(&self, signal: Signal) -> Option<u64> {
         self.set_killed(true);
-        let group = self.read_u64(GROUP_OFFSET).ok()?;
-        kill_process_group(Pid::from_raw(group.try_into().ok()?)?, signal).ok().map(|()| group)
+        let group = self.group()?;
+        kill_process_group(group, signal).ok().map(|()| from_pid(group).into())
     }
 
     /// Kills the command's process group, and reports if the first kill comes after the deadline.

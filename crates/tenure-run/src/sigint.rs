@@ -176,7 +176,7 @@ fn listen(command_pid: u32, front_pid: u32, reports_each: bool, output: Output) 
             if signal != signals::SIGINT || !from_terminal {
                 continue;
             }
-            if signals::ignores_interrupt(command_pid) {
+            if signals::is_ignored_by(command_pid, nix::sys::signal::SIGINT) {
                 if last_press_at.is_some_and(|last| last.elapsed() < DOUBLE_PRESS_WINDOW) {
                     return Ok(PRESSED_TWICE);
                 }

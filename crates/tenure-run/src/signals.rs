@@ -107,12 +107,15 @@ pub(crate) fn terminate_by(signal: Signal) {
 }
 
 /// Suspends this process by a job-control signal that it blocks, so that its parent sees the cause.
-/// Returns when the process is resumed.
-pub(crate) fn suspend_by(signal: i32) {
-    let Ok(signal) = Signal::try_from(signal) else { return };
+/// Returns true once it is resumed. The kernel does not suspend an orphaned process group, which no
+/// shell could resume.
+pub(crate) fn suspend_by(signal: i32) -> bool {
+    let Ok(signal) = Signal::try_from(signal) else { return false };
     let _ = nix::sys::signal::raise(signal);
     let _ = SigSet::from(signal).thread_unblock();
     let _ = SigSet::from(signal).thread_block();
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    parse_mask(&status, PENDING_FIELD) & bit(Signal::SIGCONT) != 0
 }
 
 /// The current signal mask.
@@ -156,10 +159,10 @@ pub(crate) fn is_terminal_access(signal: i32) -> bool {
     signal == Signal::SIGTTIN as i32 || signal == Signal::SIGTTOU as i32
 }
 
-/// Whether a process ignores SIGINT.
-pub(crate) fn ignores_interrupt(pid: u32) -> bool {
+/// Whether a process ignores a signal.
+pub(crate) fn is_ignored_by(pid: u32, signal: Signal) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    parse_mask(&status, IGNORED_FIELD) & bit(Signal::SIGINT) != 0
+    parse_mask(&status, IGNORED_FIELD) & bit(signal) != 0
 }
 
 /// The signals to receive on behalf of the command: those that were not ignored at startup.
@@ -184,6 +187,7 @@ fn bit(signal: Signal) -> u64 {
 
 /// Field names in `/proc/PID/status`.
 const IGNORED_FIELD: &str = "SigIgn:";
+const PENDING_FIELD: &str = "ShdPnd:";
 const BLOCKED_FIELD: &str = "SigBlk:";
 
 fn parse_mask(status: &str, field: &str) -> u64 {

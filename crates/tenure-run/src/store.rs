@@ -136,6 +136,12 @@ impl StoreTarget {
         }
     }
 
+    /// The same, for the log of a candidate that waits.
+    pub(crate) fn waiting_note(&self) -> Option<&'static str> {
+        let Self::Url(url, _) = self else { return None };
+        StoreProfile::of(url).waiting_note()
+    }
+
     /// Describes how much later than other stores this one expires a lease.
     pub(crate) fn expiry_lag_note(&self) -> Option<&'static str> {
         match self {

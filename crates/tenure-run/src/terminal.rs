@@ -16,7 +16,7 @@ use rustix::{
     termios::{tcgetpgrp, tcsetpgrp},
 };
 
-use crate::process_tree::is_group_empty;
+use crate::{process_tree::is_group_empty, signals};
 
 /// The terminal of a process group.
 #[derive(Debug)]
@@ -56,15 +56,17 @@ impl Terminal {
     }
 }
 
-/// Whether another process of the front's group may use the terminal while the command runs: the
-/// rest of a pipeline, or a script that has started Tenure with `&`, and so without input.
+/// Whether the command must wait for the terminal, because another process of the front's group may
+/// use it: the rest of a pipeline, or a script that has started Tenure with `&`, and so without input.
 pub(crate) fn is_shared(stdin: &OwnedFd, is_group_leader: bool) -> bool {
     // Some shells build their pipelines from sockets.
     let is_pipe = |fd: BorrowedFd<'_>| {
         let kind = fstat(fd).map(|stat| FileType::from_raw_mode(stat.st_mode));
         matches!(kind, Ok(FileType::Fifo | FileType::Socket))
     };
-    is_pipe(io::stdout().as_fd())
+    let has_others = is_pipe(io::stdout().as_fd())
         || is_pipe(io::stderr().as_fd())
-        || !(is_group_leader || stdin.is_terminal())
+        || !(is_group_leader || stdin.is_terminal());
+    // Within `$(...)`, an interactive bash ignores SIGTTIN, so a read would fail and not wait.
+    has_others && !signals::is_ignored_by(std::process::id(), nix::sys::signal::SIGTTIN)
 }

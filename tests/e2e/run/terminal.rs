@@ -255,6 +255,34 @@ fn prompt_works_with_redirected_input_and_output() {
     }
 }
 
+/// Regression: bash ignores SIGTTIN there, so the read failed, and the password went to the shell.
+#[test]
+fn prompt_works_in_a_command_substitution_of_bash() {
+    let line = format!("x=$({} lock a -- {PROMPT}); exit $?\n", env!("CARGO_BIN_EXE_tenure"));
+    let (code, transcript) = run_shell_on_terminal(
+        "HISTFILE=/dev/null exec timeout --foreground -s KILL 60 bash --norc -i",
+        &[("", &line), ("password:", "7\n")],
+    );
+    assert_eq!(code, Some(7), "{transcript}");
+}
+
+/// Regression: no shell could resume the suspended command, so it kept the lock.
+#[test]
+fn prompt_in_an_orphaned_job_ends_the_command() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = dir.path().join("script");
+    // The script's exit orphans its process group, and the shell then takes the terminal back.
+    let ask = "sh -c 'while kill -0 $0 2>&-; do sleep 0.02; done; sleep 1; read line </dev/tty' $$";
+    let program = env!("CARGO_BIN_EXE_tenure");
+    std::fs::write(&script, format!("({program} lock a -- {ask}; echo code $?) &")).unwrap();
+    let line = format!("sh {}", script.display());
+    let (_, transcript) = run_in_interactive_shell(&line, &[("code 1", "exit\n")]);
+    assert!(
+        transcript.contains("needs the terminal") && transcript.contains("code 143"),
+        "{transcript}"
+    );
+}
+
 /// Regression: the command took the terminal, so the pager was suspended.
 #[test]
 fn pager_behind_a_pipe_gets_the_terminal() {
@@ -288,7 +316,7 @@ fn keys_reach_the_workers_in_a_pipeline() {
     let script = dir.path().join("master.py");
     let master = "import os, signal, sys, time
 signal.signal(signal.SIGINT, signal.SIG_IGN)
-if os.fork(): sys.exit(print('worker ended with', os.wait()[1], file=sys.stderr))
+if os.fork(): os._exit(os.write(2, b'worker ended with %d' % os.wait()[1]))
 signal.signal(signal.SIGINT, signal.SIG_DFL)
 signal.signal(signal.SIGCONT, lambda *_: os.write(2, b'resumed'))
 print('up', file=sys.stderr); time.sleep(50)";

@@ -103,6 +103,7 @@ impl Site<'_> {
     }
 }
 
+#[allow(clippy::print_stderr)] // shown when the test fails
 impl Drop for Site<'_> {
     fn drop(&mut self) {
         for process in &mut self.processes {
@@ -135,6 +136,7 @@ impl Program {
         row.unwrap().split('|').nth(2).unwrap().trim().trim_matches('`')
     }
 
+    #[allow(clippy::print_stderr)] // shown when the test fails
     fn check(&self, parent: Parent, action: Action) {
         eprintln!("{} under {parent:?}: {action:?}", self.name);
         let cluster = ClusterSpec::new(1).without_candidates().start();

@@ -218,7 +218,7 @@ pub(crate) async fn run(mut args: CampaignArgs, global: &GlobalArgs, output: Out
     let has_queue = elector.capabilities().queue;
     let ttl = args.ttl.map_or_else(|| elector.ttl(), |lease| lease.first().get());
     let blackout_reason =
-        targets::store_url(global).and_then(|url| StoreProfile::of(url).grace_period_note);
+        targets::store_url(global).and_then(|url| StoreProfile::of(url).waiting_note());
     let runner = CampaignRunner {
         args,
         id,

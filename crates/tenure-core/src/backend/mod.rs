@@ -215,7 +215,8 @@ pub trait Backend: fmt::Debug + Send + Sync {
         self.swap_record(RecordKind::Runs, election, Some(expected), None)
     }
 
-    /// False if the store serves reads, but would not commit anyone's write. Changes nothing.
+    /// False if the store serves reads, but would not commit anyone's write. A store that knows why
+    /// fails with [`StoreError::Refused`] instead. Changes nothing.
     fn accepts_writes(&self) -> Answer<'_, bool> {
         Box::pin(core::future::ready(Ok(true)))
     }

@@ -136,6 +136,12 @@ impl StoreProfile {
         }
     }
 
+    /// The [`Self::grace_period_note`], unless the store logs its grace period when one applies.
+    #[must_use]
+    pub fn waiting_note(self) -> Option<&'static str> {
+        self.grace_period_note.filter(|_| !matches!(self.feature, "postgres" | "redis"))
+    }
+
     /// Parses the value of `longest=`: a positive whole number and `ms`, `s`, `m` or `h`.
     #[must_use]
     pub fn parse_max_ttl(text: &str) -> Option<Duration> {

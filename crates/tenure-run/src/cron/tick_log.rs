@@ -128,7 +128,7 @@ impl TickLog {
 fn describe(name: &ElectionName, cause: &Cause) -> (&'static str, String) {
     match cause {
         Cause::Late => {
-            ("late", "start deadline missed: too many jobs are due, or the store is slow".into())
+            ("late", "start deadline missed: too many jobs are due, or the store is slow or in its grace period".into())
         }
         Cause::Held => {
             ("held", "previous run is still in progress, or another process holds the lease".into())

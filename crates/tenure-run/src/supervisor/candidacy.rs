@@ -214,7 +214,7 @@ impl Candidacy {
         self.leader_tracker.on_queued();
         let saw_other_leader = self.leader_tracker.saw_other_leader();
         let handover_note = std::mem::take(&mut self.is_handing_over).then_some(HANDOVER_NOTE);
-        let idle_reason = handover_note.or(self.store.idle_reason());
+        let idle_reason = handover_note.or(self.store.waiting_note());
         Event::Standby { position, has_queue, will_wait, saw_other_leader, idle_reason }
     }
 

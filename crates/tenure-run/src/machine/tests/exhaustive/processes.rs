@@ -95,7 +95,7 @@ impl Processes {
                 self.exit(MASTER);
             }
             Input::TreeEmpty => {
-                *self = Self::empty(self.scope, self.stop_signal, self.forgets_signals)
+                *self = Self::empty(self.scope, self.stop_signal, self.forgets_signals);
             }
             _ => {}
         }
