@@ -115,7 +115,16 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
     if let Some(boot) = Boot::from_env() {
         match boot?.exec()? {}
     }
+    let mut defaults = flags::FlagParser::new().defaults()?;
+    args.shared.apply_to(&mut defaults);
+    let hook = crate::hooks::find_failure_hook(&defaults).map_err(|failure| {
+        Failure::usage(failure.message, failure.reason, "give a program that this user may execute")
+    });
     if args.dry_run {
+        if let Err(Failure { message, reason, .. }) = hook {
+            let warning = format!("would be refused here: {message}: {reason}");
+            tick_log::notice(global.output(), Err(warning));
+        }
         // The store's URL may limit the ttl, but a check needs no store.
         let url = global.url.clone().or_else(|| Some("mem://".into()));
         let global = &GlobalArgs { url, ..global.clone() };
@@ -131,10 +140,7 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
     if !crate::process_tree::proc_matches_namespace() {
         return Err(Failure { exit: Exit::Usage, ..crate::foreign_proc_error() });
     }
-    let mut defaults = flags::FlagParser::new().defaults()?;
-    args.shared.apply_to(&mut defaults);
-    crate::hooks::find_failure_hook(&defaults)
-        .map_err(|failure| Failure { exit: Exit::Usage, ..failure })?;
+    hook?;
     let store = crate::store::find(&defaults.member, global)?;
     let source = Source::new(args, global);
     let rerun = args.rerun.first().map(|name| (name, Reason::Rerun(args.rerun.get(1).cloned())));
@@ -154,7 +160,9 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
         let advice = format!("list the jobs with: {} --dry-run", args.command_line());
         return Err(Failure::usage(
             format!("job {name} not found"),
-            format!("{file} has no such entry"),
+            format!(
+                "{file} has no such entry; an entry without a name gets a new one when it is edited"
+            ),
             advice,
         ));
     };

@@ -14,6 +14,8 @@ use crate::{
 
 /// Set only for processes that `tenure run` starts.
 pub(crate) const EVENT_VAR: &str = "TENURE_EVENT";
+/// The slot of a crontab's job, as the log spells it.
+pub(crate) const TICK_VAR: &str = "TENURE_TICK";
 /// The event of `--on-failure`.
 pub(crate) const FAILURE_EVENT: &str = "failure";
 
@@ -127,7 +129,9 @@ pub(crate) fn prepare(
     }
     if let Some(request) = &settings.job.slot {
         let (slot, attempt) = context.attempt.clone().unzip();
-        command.env("TENURE_SLOT", slot.as_deref().unwrap_or(request.name()));
+        let slot = slot.as_deref().unwrap_or(request.name());
+        command.env("TENURE_SLOT", slot);
+        command.envs(settings.options.is_cron.then(|| (TICK_VAR, request.short_name(slot))));
         command.envs(attempt.map(|attempt| ("TENURE_ATTEMPT", attempt.to_string())));
     }
     command.envs(context.exit_code.map(|code| ("TENURE_EXIT_CODE", code.to_string())));

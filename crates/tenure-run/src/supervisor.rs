@@ -296,7 +296,9 @@ impl Supervisor {
                 let exit_message =
                     self.machine.effective_cause().filter(|_| !self.machine.has_service_failed());
                 let exit_message = exit_message.and_then(|cause| {
-                    messages::early_exit_message(&self.settings, &self.tenure, cause, code)
+                    let Self { settings, tenure, tick, machine, .. } = self;
+                    let is_retry_cancelled = tick.is_cancelled && machine.exit_status().is_none();
+                    messages::early_exit_message(settings, tenure, cause, code, is_retry_cancelled)
                 });
                 self.event_log.emit(&Event::Exiting { code, reason, exit_message });
                 self.workload.front.notify("STOPPING=1");

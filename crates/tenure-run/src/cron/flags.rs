@@ -41,7 +41,7 @@ pub(super) struct SharedFlags {
     #[arg(long, value_enum, value_name = "WHO")]
     pub(super) signal_scope: Option<SignalScope>,
     /// Run this when a job has failed, unless its entry names another hook. It gets
-    /// TENURE_ELECTION, TENURE_ENTRY, TENURE_SLOT, TENURE_RESULT and TENURE_EXIT_CODE
+    /// TENURE_ELECTION, TENURE_ENTRY, TENURE_TICK, TENURE_RESULT and TENURE_EXIT_CODE
     #[arg(long, value_name = "CMD", value_parser = command_line::parse)]
     on_failure: Option<CommandLine>,
     /// Turn each line of a job's output into a log line, with its job, tick and stream

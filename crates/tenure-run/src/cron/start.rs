@@ -24,7 +24,8 @@ use super::{
     flags::{self, FlagParser},
 };
 use crate::{
-    ipc::SUPERVISOR_VAR, notify::NOTIFY_VARS, options::Options, process_tree::is_shell, signals,
+    environment::TICK_VAR, ipc::SUPERVISOR_VAR, notify::NOTIFY_VARS, options::Options,
+    process_tree::is_shell, signals,
 };
 
 pub(crate) const START_VAR: &str = "TENURE_CRON_START";
@@ -104,8 +105,12 @@ impl Start {
                 (options.candidate.once_per, options.script) = (None, None);
                 (options.job.attempts, options.job.expect_every) = (1, None);
                 // The command may take its date from there.
-                let slot = ("TENURE_SLOT".into(), schedule.format(clock::wall_time()));
-                options.child.env.extend([slot, ("TENURE_ATTEMPT".into(), "1".into())]);
+                let now = schedule.format(clock::wall_time());
+                let variables = [("TENURE_SLOT", &*now), (TICK_VAR, &now), ("TENURE_ATTEMPT", "1")];
+                options
+                    .child
+                    .env
+                    .extend(variables.map(|(name, value)| (name.into(), value.into())));
             }
             Reason::Tick(tick) => {
                 if std::env::var_os(SUPERVISOR_VAR).is_none() {

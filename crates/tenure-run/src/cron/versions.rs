@@ -5,7 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenure_core::{ElectionName, WallTime, work::Job};
+use tenure_core::{
+    ElectionName, WallTime,
+    job::Schedule,
+    work::{Job, RunResult},
+};
 
 use super::names;
 
@@ -16,8 +20,8 @@ pub(super) struct Versions {
     pub(super) orphans: Vec<ElectionName>,
     /// When the latest run of any of them began.
     other_started_at: Option<WallTime>,
-    /// When the latest run of each of the others began.
-    started_at: BTreeMap<ElectionName, WallTime>,
+    /// When each of the others last ran.
+    active_at: BTreeMap<ElectionName, WallTime>,
 }
 
 impl Versions {
@@ -30,10 +34,14 @@ impl Versions {
         let is_derived =
             |name: &ElectionName| name.as_str().strip_prefix(prefix).is_some_and(names::is_derived);
         for (name, job) in jobs.into_iter().filter(|(name, _)| is_derived(name)) {
-            let started_at = job.runs().iter().map(|run| run.started).max();
             if current.contains(&name) {
-                versions.started_at.extend(started_at.map(|at| (name, at)));
+                let active_at = job.runs().iter().map(|run| match run.result {
+                    RunResult::Running => Schedule::NEVER,
+                    _ => run.ended.unwrap_or(run.started),
+                });
+                versions.active_at.extend(active_at.max().map(|at| (name, at)));
             } else {
+                let started_at = job.runs().iter().map(|run| run.started).max();
                 versions.other_started_at = versions.other_started_at.max(started_at);
                 versions.orphans.push(name);
             }
@@ -41,10 +49,10 @@ impl Versions {
         versions
     }
 
-    /// Whether another version was running at this tick, and did not have this job.
+    /// Whether another version was running at this tick, and did not have this job. A run of its own
+    /// at that time shows that the tick only had to wait.
     pub(super) fn was_replaced(&self, name: &ElectionName, tick: WallTime) -> bool {
-        self.other_started_at >= Some(tick)
-            && self.started_at.get(name).is_some_and(|at| *at < tick)
+        self.other_started_at >= Some(tick) && self.active_at.get(name).is_some_and(|at| *at < tick)
     }
 }
 
@@ -59,6 +67,7 @@ mod tests {
         let at = WallTime::from_micros;
         let job = |name: &str, started| {
             let run = Run::start("", 1, "host", Token::new(1), at(started));
+            let run = run.finish(RunResult::Succeeded, at(started + 2));
             let job = serde_json::json!({ "runs": [run], "first_started": at(started) });
             let job: Job = serde_json::from_value(job).unwrap();
             (ElectionName::new(name).unwrap(), job)
@@ -72,6 +81,7 @@ mod tests {
         assert!(was_replaced(5, "app/a-00000002", 10));
         assert!(!was_replaced(5, "app/a-00000002", 9), "all replicas were down at the tick");
         assert!(!was_replaced(11, "app/a-00000002", 10), "the tick has attempts left");
+        assert!(!was_replaced(9, "app/a-00000002", 10), "the tick waited for the previous run");
         assert!(!was_replaced(5, "app/report", 10), "that job may be from anywhere");
     }
 }

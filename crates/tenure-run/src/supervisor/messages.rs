@@ -5,6 +5,7 @@ use tenure_command::{
     output::Output,
 };
 use tenure_core::job::{Mode, Skip, SkipReason, Start, StartError, Warning};
+use tenure_quorum::clock;
 
 use super::{candidacy::Candidacy, tenure::TenureState};
 use crate::{
@@ -46,11 +47,13 @@ pub(super) fn early_exit_message(
     tenure: &TenureState,
     cause: StopCause,
     code: u8,
+    is_retry_cancelled: bool,
 ) -> Option<String> {
     let run = tenure.run.as_ref().filter(|run| !run.slot.is_empty());
     let has_failed = run.is_some() && tenure.has_started && code != 0;
     let summary = match cause {
         StopCause::Exited if has_failed => "job failed",
+        StopCause::Signal(_) if has_failed && is_retry_cancelled => "job failed",
         StopCause::Exited if settings.options.restart.restarts() => {
             return Some("exiting: command reached --max-restarts".into());
         }
@@ -65,14 +68,18 @@ pub(super) fn early_exit_message(
         _ => &format!("exiting: {}", cause.early_exit_message()?),
     };
     let RestartArgs { on_lost, lost_code, .. } = settings.options.restart;
+    let is_overtaken =
+        settings.options.tick.as_ref().is_some_and(|tick| clock::wall_time() >= tick.next);
     let advice = match run {
         // The alarm has its own message.
         _ if code == ALARM => return None,
         // The command had ended by itself, and this instance only held the lease.
-        Some(_) if tenure.result.is_some() && cause != StopCause::Exited => "",
+        Some(_) if tenure.result.is_some() && cause != StopCause::Exited && !is_retry_cancelled => {
+            ""
+        }
         // The rollback of the slot has its own message.
         Some(_) if !tenure.has_started => "; start it again",
-        Some(run) if run.has_attempts_left => "; the next instance will retry it",
+        Some(run) if run.has_attempts_left && !is_overtaken => "; the next instance will retry it",
         Some(run) => &format!("; to repeat it, add {}", rerun_flag(settings, &run.slot)),
         // The user configured this behaviour.
         None if tenure.run.is_some() || on_lost.is_some() || lost_code.is_some() => "",

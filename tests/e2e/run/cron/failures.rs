@@ -54,6 +54,9 @@ fn hook_is_called_if_the_next_tick_leaves_no_time_for_another_attempt() {
     let replica = site.start_with("a", HOOK);
     site.wait_for_lines("calls", 1);
     assert_eq!(site.calls()[0], "job crontab:3 failed 1");
+    // Regression: the log blamed a signal, and promised a retry.
+    wait_for_log(&replica, "to repeat it, add --rerun job");
+    assert!(!replica.stderr().contains("signal"), "{}", replica.stderr());
     stop(replica);
 }
 
@@ -98,8 +101,10 @@ fn hook_that_cannot_start_is_refused_at_once() {
 #[test]
 fn log_names_the_line_and_never_the_command() {
     let site = Site::new(None, "", "@every 1s false s3cret");
-    let replica = site.start("a");
-    wait_for_log(&replica, "job failed");
+    site.script("notify", "echo tick=$TENURE_TICK entry=$TENURE_ENTRY >>calls");
+    let replica = site.start_with("a", HOOK);
+    site.wait_for_lines("calls", 1);
+    wait_for_log(&replica, &site.lines("calls")[0]);
     site.write("crontab", "# moved\n\n\n\n# tenure: job\n@every 1s false s3cret\n");
     replica.signal(Signal::HUP);
     wait_for_log(&replica, "scheduled job election=job entry=crontab:6");
