@@ -5,4 +5,6 @@ SELECT {is_standby},
        current_setting('fsync') = 'on' AS fsync,
        current_setting('full_page_writes') = 'on' AS full_pages,
        current_setting('synchronous_standby_names') <> '' AS synchronous,
+       -- The name was in the startup message. Only a pooler applies it with SET.
+       EXISTS (SELECT FROM pg_settings WHERE name = 'application_name' AND source = 'session') AS pooled,
        pg_backend_pid() AS pid

@@ -102,12 +102,14 @@ pub(crate) struct ServerProcess {
     pub(crate) probe_received: Notify,
 }
 
-/// The server's durability settings.
+/// The server's durability settings, and how it is reached.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ServerInfo {
     pub(crate) fsync: bool,
     pub(crate) full_page_writes: bool,
     pub(crate) has_synchronous_standbys: bool,
+    /// Also true in a session pool, which the probe cannot tell from a direct connection.
+    pub(crate) is_pooled: bool,
 }
 
 /// The task that drives a connection. Dropping it closes the connection.
@@ -126,7 +128,7 @@ pub(crate) struct PgConnection {
     send_lock: Mutex<()>,
     pub(crate) server: ServerInfo,
     pub(crate) process: Arc<ServerProcess>,
-    /// The probe has ruled out a transaction pooler, so requests may be pipelined.
+    /// There is no pooler, so requests may be pipelined.
     pub(crate) is_direct: bool,
 }
 
@@ -351,6 +353,7 @@ impl Dialer {
             fsync: row.get("fsync"),
             full_page_writes: row.get("full_pages"),
             has_synchronous_standbys: row.get("synchronous"),
+            is_pooled: row.get("pooled"),
         })
     }
 

@@ -269,6 +269,7 @@ fn hint_for(code: &SqlState) -> Option<&'static str> {
             "the user needs USAGE on the schema, CREATE to create the tables, and SELECT, INSERT and \
              UPDATE on them afterwards",
         ),
+        (&SqlState::RAISE_EXCEPTION, "a trigger in the database raised this error"),
         (&SqlState::UNDEFINED_TABLE, "the tables are missing: see migrate=yes"),
     ];
     hints.iter().find(|(known, _)| *known == code).map(|(_, hint)| *hint)

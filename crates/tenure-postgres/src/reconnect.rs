@@ -32,7 +32,7 @@ pub(crate) struct ReconnectingClient {
     state: Arc<Mutex<State>>,
     /// Held from request to response, unless the connection is known not to be pooled. PgBouncer
     /// 1.18 hands a server connection to the next client after the first of several pipelined
-    /// responses, and that client then receives the rest.
+    /// responses, and that client then receives the rest. A session pool does so when we disconnect.
     statement_lock: Mutex<()>,
     /// The sequence numbers of the last statement that was queued, and of the last that finished.
     /// A cancelled statement still runs on the server, so it counts until a later one finishes.
@@ -205,7 +205,8 @@ async fn connect(dialer: &Dialer, should_listen: bool) -> Result<PgConnection, C
         let result = probe::listen(dialer, &connection).await;
         result.map_err(|error| schema::to_connect_error(dialer, error))?;
     }
-    connection.is_direct = *dialer.notify_support.lock() == Some(NotifySupport::Working);
+    connection.is_direct = !connection.server.is_pooled
+        && *dialer.notify_support.lock() == Some(NotifySupport::Working);
     Ok(connection)
 }
 

@@ -35,7 +35,9 @@ const LINEAGE_COLUMNS: [(&str, &str); 5] = [
     ("longest_ms", "bigint"),
 ];
 
-const COLUMNS_QUERY: &str = "SELECT attname::text AS name, format_type(atttypid, atttypmod) AS type \
+/// `quote_all_identifiers` puts quotes around some types.
+const COLUMNS_QUERY: &str = "SELECT attname::text AS name, \
+     btrim(format_type(atttypid, atttypmod), '\"') AS type \
      FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped";
 
 /// The privileges needed to campaign and to observe.
@@ -251,8 +253,9 @@ async fn check_format(dialer: &Dialer, connection: &PgConnection) -> Result<(), 
              processes must use compatible versions"
         ))),
         None => Err(dialer.unusable_error(format!(
-            "the only row of {lineage} is gone, so it is not known whether leases were lost. Once \
-             all candidates have stopped, drop both tables and let Tenure recreate them"
+            "the only row of {lineage} is gone or hidden, so it is not known whether leases were \
+             lost. Turn off row-level security on Tenure's tables. If it is off, stop all \
+             candidates, drop both tables (the leases and this one) and let Tenure recreate them"
         ))),
     }
 }

@@ -183,6 +183,36 @@ fn reconnection_through_a_pooler_neither_listens_nor_pipelines() {
     assert!(!log.contains("LISTEN") && !log.contains("SET LOCAL"), "{log}");
 }
 
+/// Regression: when Tenure exited, the responses to its pipelined statements went to the session's
+/// next client.
+#[test]
+fn session_pool_delivers_notifications_but_gets_no_pipeline() {
+    let server = Postgres::start(&["log_statement=all"]).unwrap();
+    let pooler = PgBouncer::start(&server, &["pool_mode = session"]).unwrap();
+    // The second run gets the first one's sessions.
+    for _ in 0..2 {
+        tenure("run web -- true").url(&pooler.url()).ok();
+    }
+    let log = server_log(&server);
+    assert!(log.contains("LISTEN") && !log.contains("SET LOCAL"), "{log}");
+    tenure("run web -- true").url(&server.url()).ok();
+    assert!(server_log(&server).contains("SET LOCAL"));
+}
+
+#[test]
+fn quoted_identifiers_work_and_a_trigger_against_ddl_is_named() {
+    let server = Postgres::start(&["quote_all_identifiers=on"]).unwrap();
+    tenure("run web -- true").url(&server.url()).ok();
+    let trigger = "CREATE FUNCTION reject() RETURNS event_trigger LANGUAGE plpgsql \
+                   AS $$ BEGIN RAISE 'no DDL here'; END $$; \
+                   CREATE EVENT TRIGGER reject ON ddl_command_start EXECUTE FUNCTION reject()";
+    server.sql(trigger).unwrap();
+    let url = format!("{}&table=other", server.url());
+    let refused = tenure("run web --no-wait -- true").url(&url).run();
+    assert!(refused.err.contains("no DDL here"), "{refused:?}");
+    assert!(refused.err.contains("CREATE TABLE"), "{refused:?}");
+}
+
 /// Regression: the setting withheld the only sign that a commit had not reached a standby.
 #[test]
 fn cancelled_commit_does_not_count_when_warnings_are_off() {

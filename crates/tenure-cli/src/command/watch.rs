@@ -41,7 +41,7 @@ use crate::events::{ElectionView, ViewKind};
     &client_exits(&[(Exit::Interrupted, "interrupted")]),
 ))]
 pub(crate) struct WatchArgs {
-    /// Elections to follow [default: all]
+    /// Elections to follow [default: all, where the store can]
     elections: Vec<ElectionName>,
     /// Follow every election whose name starts with this, including future ones
     #[arg(long, value_name = "PREFIX")]

@@ -117,8 +117,7 @@ fn create_user(redis: &Redis, name: &str, rights: &str) {
 #[tokio::test]
 async fn recommended_acl_is_sufficient() {
     let (_dir, redis) = start(&[]);
-    let rights =
-        "~{tenure}:* &{tenure}:* +@read +@write +@scripting +@pubsub +@connection +info +time";
+    let rights = "~{tenure}:* &{tenure}:* +@read +@write +@scripting +@pubsub +@connection -@dangerous +info +time";
     create_user(&redis, "few", rights);
     let url = format!("redis://few:pw@127.0.0.1:{}?longest=600ms", redis.port());
     let elector = Elector::builder().ttl(TTL).connect(&url).await.expect("Redis");
