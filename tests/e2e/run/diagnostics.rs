@@ -204,13 +204,15 @@ fn long_election_names_work() {
 /// Returns the message that `tenure campaign` prints while it waits.
 fn campaign_wait_message(url: &str) -> String {
     let mut campaign = crate::support::process::program();
-    campaign.args(["campaign", "alone", "--ttl", "1s", "--url", url]).stdout(Stdio::piped());
-    let mut campaign = campaign.spawn().unwrap();
+    campaign.args(["campaign", "alone", "--ttl", "1s", "--url", url]);
+    let mut campaign = campaign.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut printed = BufReader::new(campaign.stdout.take().unwrap()).lines().map_while(Result::ok);
     let message = printed.find(|line| line.contains("lead"));
+    let mut logged = BufReader::new(campaign.stderr.take().unwrap()).lines().map_while(Result::ok);
+    let warning = logged.find(|line| line.contains("WARN"));
     campaign.kill().unwrap();
     campaign.wait().unwrap();
-    message.unwrap_or_default()
+    [message, warning].map(Option::unwrap_or_default).join("\n")
 }
 
 /// Regression: the wrapper waited forever on a wrong port without reporting the connection error.
