@@ -74,14 +74,17 @@ pub(crate) fn list_descendants(deadline: Option<Moment>) -> Vec<Process> {
         return mark_shells(live_descendants(root, &[]).unwrap_or_default());
     }
     let has_time = || deadline.is_none_or(|deadline| clock::moment() < deadline);
-    let mut parents = vec![root];
-    let mut processes = Vec::new();
+    // If a parent dies during the walk, as a shell does of a signal to its group, its children move
+    // to the root's list. So that list is read again, also for a shell within that shell.
+    let mut parents = vec![root; 3];
+    let (mut processes, mut seen) = (Vec::new(), BTreeSet::new());
     while let Some(parent) = parents.pop() {
         let threads = fs::read_dir(format!("/proc/{parent}/task")).into_iter().flatten().flatten();
         for thread in threads.take_while(|_| has_time()) {
             let list = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
             let pids = list.split_ascii_whitespace().filter_map(|pid| pid.parse().ok());
-            for child in pids.take_while(|_| has_time()).filter_map(read_stat) {
+            let new_pids = pids.take_while(|_| has_time()).filter(|pid| seen.insert(*pid));
+            for child in new_pids.filter_map(read_stat) {
                 parents.push(child.pid);
                 processes.push(child);
             }
