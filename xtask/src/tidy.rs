@@ -107,6 +107,7 @@ fn violations() -> Result<Vec<String>, String> {
     found.extend(licences(&root));
     let metadata = metadata()?;
     found.extend(crate_licences(&metadata));
+    found.extend(loose_requirements(&metadata));
     found.extend(store_test_targets(&metadata));
     found.extend(edge_rules(
         &edges(&metadata),
@@ -218,6 +219,16 @@ fn crate_licences(metadata: &Value) -> Vec<String> {
     packages(metadata)
         .filter(|package| package["license"] != "MIT OR Apache-2.0")
         .map(|package| format!("{}: licence is {}", package["name"], package["license"]))
+        .collect()
+}
+
+/// Without `=`, Cargo could combine two versions of our crates, which use each other's hidden items.
+fn loose_requirements(metadata: &Value) -> Vec<String> {
+    packages(metadata)
+        .flat_map(|package| package["dependencies"].as_array().into_iter().flatten())
+        .filter(|dependency| dependency["path"].is_string())
+        .filter(|dependency| dependency["req"].as_str().is_some_and(|req| req.starts_with('^')))
+        .map(|dependency| format!("{}: require its version with `=`", dependency["name"]))
         .collect()
 }
 
