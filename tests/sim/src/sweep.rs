@@ -124,7 +124,7 @@ fn catch_mutant(
     expected: &[&str],
     run: &(dyn Fn(u64) -> RunOutcome + Sync),
 ) -> bool {
-    let end_seed = args.first_seed + args.seeds.unwrap_or(800);
+    let end_seed = args.first_seed + args.seeds.unwrap_or(1600);
     let stop = |seed: u64, report: &Report| seed >= end_seed || report.failures > 0;
     let report = run_seeds(
         args.first_seed,

@@ -75,6 +75,8 @@ const STORE_REGRESSION_SEEDS: &[(Store, u64)] = &[
     (Store::RollsBack, 11_405_212),
     (Store::RollsBack, 11_406_034),
     (Store::RollsBack, 11_406_114),
+    // A tenure is granted while a renewal is in flight, which must not extend it.
+    (Store::LateResponses, 764),
 ];
 
 /// Regression seeds of the job series.

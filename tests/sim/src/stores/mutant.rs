@@ -12,6 +12,8 @@ mutants! {
     AckAttributedToLatest = "answer-for-another" by "one_holder" | "lease_respected",
     /// A renewal without a response is treated as successful.
     TimeoutCountsAsRenewal = "silence-is-renewal" by "one_holder" | "lease_respected",
+    /// A renewal also counts for a tenure that was granted while it was in flight.
+    RenewsOmittedTenures = "renews-omitted-tenures" by "one_holder" | "lease_respected",
     /// The holder does not allow for clocks that run at different rates.
     NoDrift = "no-drift" by "one_holder" | "lease_respected",
     /// The holder allows only for its own clock's drift, although the store adds no margin.
@@ -50,7 +52,9 @@ impl StoreMutant {
     #[must_use]
     pub fn store(self) -> Store {
         match self {
-            Self::CountsFromReceipt | Self::AckAttributedToLatest => Store::LateResponses,
+            Self::CountsFromReceipt | Self::AckAttributedToLatest | Self::RenewsOmittedTenures => {
+                Store::LateResponses
+            }
             Self::TimeoutCountsAsRenewal | Self::ReleasesAnything => Store::LostResponses,
             Self::NoDrift | Self::DriftOfOneSide | Self::ExpiresEarly | Self::FailoverFreesAll => {
                 Store::DriftingClock

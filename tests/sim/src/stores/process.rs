@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tenure_core::{
-    CandidateId, ElectionName, Incarnation, Moment, Token, View,
+    CandidateId, ElectionName, Incarnation, Moment, SessionId, Token, View,
     backend::{AdapterEffect, StoreAdapter, StoreError, StoreEvent, StoreOperation, StoreResponse},
     candidate::{Action, Contender, Phase},
     timing::{Drift, Ttl, holder_deadline},
@@ -37,9 +37,9 @@ pub(super) struct Process {
     pub(super) cut_until: u64,
     inbox: VecDeque<ProcessInput>,
     wakes_at: u64,
-    /// Operations awaiting a response. The value is true for renewals.
-    in_flight: BTreeMap<u64, bool>,
-    last_renewal: u64,
+    /// Operations awaiting a response. A renewal has its session and number.
+    in_flight: BTreeMap<u64, Option<(SessionId, u64)>>,
+    last_renewal: Option<(SessionId, u64)>,
     /// The deadline used by the mutant that counts the lease from the acknowledgement.
     mutant_deadline: Moment,
 }
@@ -65,7 +65,7 @@ impl Process {
             inbox: VecDeque::new(),
             wakes_at: u64::MAX,
             in_flight: BTreeMap::new(),
-            last_renewal: 0,
+            last_renewal: None,
             mutant_deadline: Moment::default(),
         }
     }
@@ -134,23 +134,29 @@ impl World {
         match input {
             ProcessInput::Response(number, result) => {
                 // Ignore responses to requests that have timed out.
-                if self.processes[index].in_flight.remove(&number).is_some() {
-                    self.processes[index].adapter.on_result(number, result, now);
-                } else {
-                    self.fault_counts.add(Kind::ResponseAfterTimeout);
+                let Some(renewal) = self.processes[index].in_flight.remove(&number) else {
+                    return self.fault_counts.add(Kind::ResponseAfterTimeout);
+                };
+                if let Some((session, renewal)) = renewal
+                    && matches!(&result, Ok(StoreResponse::Lapsed(lapsed)) if lapsed.is_empty())
+                    && self.has_mutant(StoreMutant::RenewsOmittedTenures)
+                {
+                    self.processes[index].contender.on_renewed(session, renewal, now);
                 }
+                self.processes[index].adapter.on_result(number, result, now);
             }
             ProcessInput::Timeout(number) => {
                 self.processes[index].cas.cancel(number);
-                let Some(is_renewal) = self.processes[index].in_flight.remove(&number) else {
+                let Some(renewal) = self.processes[index].in_flight.remove(&number) else {
                     return;
                 };
                 let error = StoreError::Unavailable { why: String::from("the request timed out") };
-                let result = if is_renewal && self.has_mutant(StoreMutant::TimeoutCountsAsRenewal) {
-                    Ok(StoreResponse::Lapsed(Vec::new()))
-                } else {
-                    Err(error)
-                };
+                let result =
+                    if renewal.is_some() && self.has_mutant(StoreMutant::TimeoutCountsAsRenewal) {
+                        Ok(StoreResponse::Lapsed(Vec::new()))
+                    } else {
+                        Err(error)
+                    };
                 self.processes[index].adapter.on_result(number, result, now);
             }
             ProcessInput::Hint(change) => self.processes[index].adapter.changed(change, now),
@@ -215,7 +221,7 @@ impl World {
                         process.adapter.submit(request, command, now);
                     }
                     Action::Renew { session, renewal } => {
-                        process.last_renewal = renewal;
+                        process.last_renewal = Some((session, renewal));
                         process.adapter.renew(session, renewal);
                     }
                     Action::Tell(notice) => self.on_notice(index, notice),
@@ -237,7 +243,8 @@ impl World {
                 if skips_polls && matches!(step, StoreOperation::Look(_)) {
                     return;
                 }
-                process.in_flight.insert(number, matches!(step, StoreOperation::Renew { .. }));
+                let is_renewal = matches!(step, StoreOperation::Renew { .. });
+                process.in_flight.insert(number, process.last_renewal.filter(|_| is_renewal));
                 let generation = process.generation;
                 let short_timeout = self.mutant == Some(StoreMutant::TimeoutCountsAsRenewal);
                 let request_timeout =
@@ -257,7 +264,7 @@ impl World {
     }
 
     fn on_adapter_event(&mut self, index: usize, event: StoreEvent, now: Moment) {
-        let latest_renewal = self.processes[index].last_renewal;
+        let latest_renewal = self.processes[index].last_renewal.map_or(0, |(_, number)| number);
         let process = &mut self.processes[index];
         match event {
             StoreEvent::Outcome(request, outcome) => {
