@@ -25,7 +25,10 @@ use std::{
 };
 
 use tenure::{Elector, ElectorBuilder, Sighting};
-use tenure_core::{ElectionName, backend::StoreUrl};
+use tenure_core::{
+    ElectionName,
+    backend::{StoreProfile, StoreUrl},
+};
 use tenure_quorum::client::Endpoint;
 
 use crate::{
@@ -40,19 +43,8 @@ use crate::{
 /// Timeout for checking whether the `tenure dev` cluster has an election.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Prefixes of store URL schemes. `http` is excluded: a web address is a valid lock name.
-const STORE_SCHEMES: [&str; 10] = [
-    "tenure",
-    "file",
-    "redis",
-    "valkey",
-    "postgres",
-    "etcd",
-    "zk",
-    "zookeeper",
-    "k8s",
-    "kubernetes",
-];
+/// Schemes that a store accepts, but that also make sense in the name of a lock.
+const GENERIC_SCHEMES: [&str; 3] = ["http", "https", "unix"];
 
 /// The store or cluster that holds an election.
 #[derive(Debug, Clone)]
@@ -387,7 +379,9 @@ pub fn warn_if_url(prefix: &str, global: &GlobalArgs) {
 /// If `--url` is forgotten, each host elects its own leader, using the store URL as the name.
 fn url_as_name_note(name: &str) -> Option<String> {
     let (scheme, _) = name.split_once("://")?;
-    let is_store = STORE_SCHEMES.iter().any(|prefix| scheme.starts_with(prefix));
+    let external = StoreProfile::ALL.iter().flat_map(|profile| profile.schemes);
+    let mut known = external.chain(&["tenure", "file"]).filter(|it| !GENERIC_SCHEMES.contains(it));
+    let is_store = known.any(|prefix| scheme.starts_with(prefix));
     is_store.then(|| {
         String::from(
             "this looks like a store's URL, but tenure treats it as a name: put --url before it",

@@ -1,11 +1,12 @@
 //! The interface to external stores that only provide leases: Redis, etcd, ZooKeeper, PostgreSQL,
 //! Kubernetes and the file system.
 //!
-//! A store crate implements [`Backend`]: a few idempotent operations of one round trip each,
-//! without any policy. Two state machines, shared by all stores, decide what to send, how to
-//! interpret responses and how long a lease is valid: the contender ([`crate::candidate`]) and the
-//! [`StoreAdapter`]. The latter executes the contender's commands on a store that has no queue,
-//! session table or log.
+//! A store crate implements [`Backend`]. Its required methods acquire, renew, release and read
+//! leases, and are safe to retry. The others have defaults, and add features such as the records of
+//! jobs. None contains policy: two state machines, shared by all stores, decide what to send, how
+//! to interpret responses and how long a lease is valid. They are the contender
+//! ([`crate::candidate`]) and the [`StoreAdapter`], which executes the contender's commands on a
+//! store that has no queue, session table or log.
 
 mod capabilities;
 mod hints;

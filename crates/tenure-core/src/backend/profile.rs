@@ -27,6 +27,8 @@ pub struct StoreProfile {
     pub recovery_time: Option<Duration>,
     /// Whether only a candidate's connection reveals missing permissions and the ttl limits.
     pub probes_as_candidate: bool,
+    /// Whether an election without candidates or records leaves no trace in the store.
+    pub forgets_vacant_elections: bool,
     /// When a candidate has to wait although nobody leads.
     pub grace_period_note: Option<&'static str>,
     /// The extra time that the store needs, by default, to expire a lost host's lease.
@@ -44,6 +46,7 @@ impl StoreProfile {
         renewal_mode: RenewalMode::Pipelined,
         recovery_time: None,
         probes_as_candidate: false,
+        forgets_vacant_elections: false,
         grace_period_note: None,
         expiry_delay_note: None,
     };
@@ -54,6 +57,7 @@ impl StoreProfile {
         schemes: &["etcd", "etcds", "http", "https"],
         url_forms: "etcd://host:port,host:port",
         probes_as_candidate: true,
+        forgets_vacant_elections: true,
         expiry_delay_note: Some("plus 1.2 s for etcd, which counts whole seconds"),
         ..Self::OTHER
     };
@@ -107,6 +111,7 @@ impl StoreProfile {
         schemes: &["zk", "zookeeper"],
         url_forms: "zk://host:port,host:port/path",
         recovery_time: Some(Duration::from_secs(1)),
+        forgets_vacant_elections: true,
         probes_as_candidate: true,
         expiry_delay_note: Some("plus up to 4 s for ZooKeeper, which counts ticks"),
         ..Self::OTHER
@@ -120,11 +125,15 @@ impl StoreProfile {
         ..Self::ZOOKEEPER
     };
 
+    /// Every external store.
+    #[doc(hidden)]
+    pub const ALL: &[Self] =
+        &[Self::ETCD, Self::KUBERNETES, Self::POSTGRES, Self::REDIS, Self::ZOOKEEPER];
+
     /// The profile for this URL. Every other store gets the defaults, and an empty `feature`.
     #[must_use]
     pub fn of(url: &StoreUrl) -> Self {
-        let all = [Self::ETCD, Self::KUBERNETES, Self::POSTGRES, Self::REDIS, Self::ZOOKEEPER];
-        match all.into_iter().find(|profile| profile.schemes.contains(&url.scheme())) {
+        match Self::ALL.iter().copied().find(|profile| profile.schemes.contains(&url.scheme())) {
             Some(Self::ZOOKEEPER) if url.expose().contains(',') => Self::ZOOKEEPER_ENSEMBLE,
             Some(Self::REDIS) => {
                 let settings = url.parts().map(|parts| parts.settings).unwrap_or_default();

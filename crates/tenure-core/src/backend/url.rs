@@ -473,6 +473,7 @@ fn is_local(scheme: &str) -> bool {
     matches!(scheme, "file" | "mem" | "tenure+unix")
 }
 
+/// The hosts may be absent if the URL names a socket, or if the store's client has a default.
 fn are_hosts(scheme: &str, hosts: &str) -> bool {
     if hosts.is_empty() {
         ["postgres", "unix", "socket", "k8s", "kubernetes"].iter().any(|kind| scheme.contains(kind))

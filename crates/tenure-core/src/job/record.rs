@@ -1,20 +1,28 @@
 //! The encoding of the last taken slot.
 //!
 //! A slot is the name or period for which a job runs once. A store keeps one string per election,
-//! and replaces it only with a bytewise greater string. Markers encode the slot and its status
-//! where the intended order differs from the bytewise order:
+//! and replaces it only with a bytewise greater string. But `v1.10.0` sorts below `v1.9.0`, and a
+//! run's result must replace its start. So a record keeps a prefix that never falls, and appends
+//! markers that begin with the writer's token, which only rises:
 //!
-//! | record | meaning |
-//! |---|---|
-//! | `2026-12-17` | this slot is taken; its result is unknown |
-//! | `v1.9.0 !TOKEN=v1.10.0` | the same for `v1.10.0`, which sorts below the previous record |
-//! | `v1.9.0 #TOKEN1 OWNER !TOKEN=v1.10.0` | OWNER started the work in that tenure |
-//! | `v1.9.0 #TOKEN2 OWNER !TOKEN>v1.10.0` | that tenure has ended, and the work did not succeed |
-//! | `v1.9.0 #TOKEN3 OWNER !TOKEN>v1.10.0` | the work succeeded |
+//! ```text
+//! record = legacy " #" token status " " owner " !" token sign slot
 //!
-//! Released versions write the first two forms. They read the others as "`v1.10.0` is taken", and
-//! preserve the text before the `!` marker, so a status applies only if its token matches. Rolling
-//! back an unused slot restores the previous slot, in the same form.
+//! v1.9.0 #000000000000000000423 host1 !00000000000000000042>v1.10.0
+//! ```
+//!
+//! The token has 20 digits, and the status is the next digit. So the example says that `host1` ran
+//! `v1.10.0` under token 42, with status 3:
+//!
+//! | status | sign | meaning |
+//! |---|---|---|
+//! | 1 | `=` | the work has started |
+//! | 2 | `>` | it has ended without success |
+//! | 3 | `>` | it has succeeded |
+//! | 4 | `>` | nothing was started, and the record names the previous slot again, whose result is unknown |
+//!
+//! Versions up to 0.1.1 store no status: they write a bare slot, or only the `!` marker. They also
+//! preserve the text before that marker, so a status applies only if the two tokens match.
 //!
 //! **Invariant:** the text before the markers is never lower than what versions without markers
 //! would have recorded, so they see the slot as taken. The token keeps a stale leader from
