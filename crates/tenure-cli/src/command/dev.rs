@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::Args;
 use serde_json::Value;
 use tenure_command::{
-    args,
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     help::{client_exits, epilogue},
@@ -16,14 +15,12 @@ use tenure_command::{
     },
     runtime::block_on,
     targets::dev::{dev_dir, dir_hint, insert_dir_hint},
-    web::HttpArgs,
 };
-use tenure_core::{CandidateId, ElectionName, NodeName, timing::Ttl};
 
 use crate::{
     dev::{
-        self, DEFAULT_VOTERS, DevConfig, control,
-        messages::{self, ActionReport, ControlRequest, DevStatus, Target},
+        self, DevConfig, control,
+        messages::{ActionReport, ControlRequest, DevStatus},
     },
     limits,
 };
@@ -55,101 +52,10 @@ const CONTROL_TIMEOUT: Duration = Duration::from_secs(30);
     ]),
 ))]
 pub(crate) struct DevArgs {
-    /// Number of nodes; the first five vote [default: 5, or as in the last run]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=2000))]
-    nodes: Option<u16>,
-    /// Maximum number of voters
-    #[arg(long, value_name = "N", default_value_t = DEFAULT_VOTERS,
-          value_parser = clap::value_parser!(u8).range(1..=7))]
-    voters: u8,
-    /// Spread the nodes over this many zones: z1, z2 and so on [default: none, or as in the last
-    /// run]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=26))]
-    zones: Option<u8>,
-    /// Length of every node's lease [default: 1s; from 50 nodes on, 2500ms for those that lead
-    /// first and up to 15s for the others; or as in the last run]
-    #[arg(long, value_name = "DUR", value_parser = args::ttl)]
-    ttl: Option<Ttl>,
-    /// The election that all nodes contend for [default: demo, or as in the last run]
-    #[arg(long, value_name = "NAME")]
-    election: Option<ElectionName>,
     #[command(flatten)]
-    web: HttpArgs,
-    /// Serve the etcd API: n1 on this loopback port, n2 on the next, and so on
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=63000))]
-    etcd: Option<u16>,
+    config: DevConfig,
     #[command(subcommand)]
-    command: Option<DevCommand>,
-}
-
-#[derive(Debug, Subcommand)]
-enum DevCommand {
-    /// Show the nodes, the leader and recent handovers
-    #[command(after_help = example("status", ""))]
-    Status,
-    /// Start one more node; it joins without a vote first
-    #[command(after_help = example("add", ""))]
-    Add,
-    /// Remove a node from the cluster permanently
-    #[command(after_help = example("remove", " n3"))]
-    Remove {
-        /// The node, like n3 or 3
-        #[arg(value_parser = messages::parse_node)]
-        node: NodeName,
-    },
-    /// Kill a node with SIGKILL, and print who takes over and how fast
-    #[command(after_help = example("kill", " leader"))]
-    Kill {
-        /// leader, quorum-leader, or a node like n3
-        #[arg(value_parser = messages::parse_target)]
-        target: Target,
-    },
-    /// Stop a node with SIGSTOP, as if its machine hung
-    #[command(after_help = example("pause", " leader"))]
-    Pause {
-        /// leader, quorum-leader, or a node like n3
-        #[arg(value_parser = messages::parse_target)]
-        target: Target,
-    },
-    /// Resume a paused node with SIGCONT
-    #[command(after_help = example("resume", " n3"))]
-    Resume {
-        /// The node, like n3 or 3
-        #[arg(value_parser = messages::parse_node)]
-        node: NodeName,
-    },
-    /// Start a node that is down, or kill and restart one that runs
-    #[command(after_help = example("restart", " n3"))]
-    Restart {
-        /// The node, like n3 or 3 [default: all that are down]
-        #[arg(value_parser = messages::parse_node)]
-        node: Option<NodeName>,
-    },
-    /// Ask the leader to step down
-    #[command(after_help = example("resign", ""))]
-    Resign,
-    /// Ask the leader to hand over
-    #[command(after_help = example("transfer", " --to n3"))]
-    Transfer {
-        /// The next leader [default: the next running node]
-        #[arg(long, value_name = "NODE", value_parser = messages::parse_node)]
-        to: Option<NodeName>,
-    },
-    /// Stop all nodes and `tenure dev` itself; the data stays
-    #[command(after_help = example("down", ""))]
-    Down,
-}
-
-fn example(command: &str, rest: &str) -> String {
-    epilogue(
-        &[(&format!("tenure dev {command}{rest}"), "")],
-        &client_exits(&[
-            (Exit::Success, "done"),
-            (Exit::Negative, "there is no leader to act on"),
-            (Exit::Conflict, "the node's state does not allow that now"),
-            (Exit::NotFound, "no local cluster runs, or it has no such node"),
-        ]),
-    )
+    command: Option<ControlRequest>,
 }
 
 impl DevArgs {
@@ -167,30 +73,22 @@ pub(crate) fn run(args: DevArgs, global: &GlobalArgs, output: Output) -> CliResu
     let hint = dir_hint(global);
     let with_dir_hint =
         |failure: Failure| Failure { advice: insert_dir_hint(&failure.advice, &hint), ..failure };
-    let Some(command) = args.command else {
+    let DevArgs { config, command } = args;
+    let Some(request) = command else {
         limits::raise_open_files();
-        let config = DevConfig {
-            dir,
-            nodes: args.nodes,
-            voters: args.voters,
-            zones: args.zones,
-            ttl: args.ttl,
-            election: args.election,
-            web: args.web,
-            etcd: args.etcd,
-        };
+        let config = DevConfig { dir, ..config };
         return block_on(dev::run(config, global, output)).map_err(with_dir_hint);
     };
     // --voters is not checked, because 0.1.0 accepts it here.
     let startup_flags = [
-        ("--nodes", args.nodes.is_some()),
-        ("--zones", args.zones.is_some()),
-        ("--ttl", args.ttl.is_some()),
-        ("--election", args.election.is_some()),
-        ("--etcd", args.etcd.is_some()),
-        ("--http", args.web.http.is_some()),
-        ("--http-probes", args.web.http_probes.is_some()),
-        ("--http-token-file", args.web.http_token_file.is_some()),
+        ("--nodes", config.nodes.is_some()),
+        ("--zones", config.zones.is_some()),
+        ("--ttl", config.ttl.is_some()),
+        ("--election", config.election.is_some()),
+        ("--etcd", config.etcd.is_some()),
+        ("--http", config.web.http.is_some()),
+        ("--http-probes", config.web.http_probes.is_some()),
+        ("--http-token-file", config.web.http_token_file.is_some()),
     ];
     if let Some((flag, _)) = startup_flags.into_iter().find(|(_, is_given)| *is_given) {
         return Err(with_dir_hint(Failure::usage(
@@ -200,31 +98,10 @@ pub(crate) fn run(args: DevArgs, global: &GlobalArgs, output: Output) -> CliResu
         )));
     }
 
-    let request = to_request(command)?;
     let timeout = global.timeout.unwrap_or(CONTROL_TIMEOUT);
     let response = block_on(control::call(&dir, &request, timeout)).map_err(with_dir_hint)?;
     let succeeded = show(&request, response, output)?;
     Ok(if succeeded { Exit::Success } else { Exit::Unavailable })
-}
-
-fn to_request(command: DevCommand) -> CliResult<ControlRequest> {
-    Ok(match command {
-        DevCommand::Status => ControlRequest::Status,
-        DevCommand::Add => ControlRequest::Add,
-        DevCommand::Remove { node } => ControlRequest::Remove { node },
-        DevCommand::Kill { target } => ControlRequest::Kill { target },
-        DevCommand::Pause { target } => ControlRequest::Pause { target },
-        DevCommand::Resume { node } => ControlRequest::Resume { node },
-        DevCommand::Restart { node } => ControlRequest::Restart { node },
-        DevCommand::Resign => ControlRequest::Resign,
-        DevCommand::Transfer { to } => {
-            let to = to.map(|to| CandidateId::new(to.as_str())).transpose();
-            let invalid_id =
-                |error| Failure::usage("no such candidate", error, "tenure dev status");
-            ControlRequest::Transfer { to: to.map_err(invalid_id)? }
-        }
-        DevCommand::Down => ControlRequest::Down,
-    })
 }
 
 /// Prints a response. Returns whether the command succeeded.
@@ -345,7 +222,7 @@ fn status_text(status: &DevStatus, styler: Styler) -> String {
 mod tests {
     use super::*;
     use crate::{dev::messages::HandoverReport, events::LeaderIdentity};
-    use tenure_core::Token;
+    use tenure_core::{CandidateId, NodeName, Token};
 
     #[test]
     fn kill_report_has_two_lines() {

@@ -1,8 +1,12 @@
 //! Requests and responses of the supervisor's control socket.
 
+use clap::Subcommand;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tenure_command::error::CliResult;
+use tenure_command::{
+    error::{CliResult, Exit},
+    help::{client_exits, epilogue},
+};
 use tenure_core::{CandidateId, NodeName, Token};
 
 use crate::events::LeaderIdentity;
@@ -20,7 +24,7 @@ pub(crate) enum Target {
 }
 
 /// Parses `leader`, `quorum-leader`, `n3` or just `3`.
-pub(crate) fn parse_target(text: &str) -> Result<Target, String> {
+fn parse_target(text: &str) -> Result<Target, String> {
     match text {
         "leader" => Ok(Target::Leader),
         "quorum-leader" => Ok(Target::QuorumLeader),
@@ -29,54 +33,87 @@ pub(crate) fn parse_target(text: &str) -> Result<Target, String> {
 }
 
 /// Parses `n3` or just `3`.
-pub(crate) fn parse_node(text: &str) -> Result<NodeName, String> {
+fn parse_node(text: &str) -> Result<NodeName, String> {
     let is_number = text.chars().all(|c| c.is_ascii_digit()) && !text.is_empty();
     let name = if is_number { format!("n{text}") } else { text.to_owned() };
     NodeName::new(name).map_err(|error| error.to_string())
 }
 
-/// A request to the supervisor.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A node's candidate has the node's name.
+fn parse_candidate(text: &str) -> Result<CandidateId, String> {
+    CandidateId::new(parse_node(text)?.as_str()).map_err(|error| error.to_string())
+}
+
+/// A subcommand of `tenure dev`, which is sent to the supervisor as it is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Subcommand)]
 #[serde(tag = "do", rename_all = "snake_case")]
 pub(crate) enum ControlRequest {
-    /// Report the cluster's status.
+    /// Show the nodes, the leader and recent handovers
+    #[command(after_help = example("status", ""))]
     Status,
-    /// Add a node.
+    /// Start one more node; it joins without a vote first
+    #[command(after_help = example("add", ""))]
     Add,
-    /// Remove a node permanently.
+    /// Remove a node from the cluster permanently
+    #[command(after_help = example("remove", " n3"))]
     Remove {
-        /// The node.
+        /// The node, like n3 or 3
+        #[arg(value_parser = parse_node)]
         node: NodeName,
     },
-    /// SIGKILL.
+    /// Kill a node with SIGKILL, and print who takes over and how fast
+    #[command(after_help = example("kill", " leader"))]
     Kill {
-        /// The node.
+        /// leader, quorum-leader, or a node like n3
+        #[arg(value_parser = parse_target)]
         target: Target,
     },
-    /// SIGSTOP.
+    /// Stop a node with SIGSTOP, as if its machine hung
+    #[command(after_help = example("pause", " leader"))]
     Pause {
-        /// The node.
+        /// leader, quorum-leader, or a node like n3
+        #[arg(value_parser = parse_target)]
         target: Target,
     },
-    /// SIGCONT.
+    /// Resume a paused node with SIGCONT
+    #[command(after_help = example("resume", " n3"))]
     Resume {
-        /// The node.
+        /// The node, like n3 or 3
+        #[arg(value_parser = parse_node)]
         node: NodeName,
     },
-    /// Start a node. If it is running, kill it first.
+    /// Start a node that is down, or kill and restart one that runs
+    #[command(after_help = example("restart", " n3"))]
     Restart {
-        /// The node, or `None` for all nodes that are down.
+        /// The node, like n3 or 3 [default: all that are down]
+        #[arg(value_parser = parse_node)]
         node: Option<NodeName>,
     },
-    /// The leader steps down.
+    /// Ask the leader to step down
+    #[command(after_help = example("resign", ""))]
     Resign,
-    /// The leader hands over.
+    /// Ask the leader to hand over
+    #[command(after_help = example("transfer", " --to n3"))]
     Transfer {
-        /// The successor, or `None` for the next running node.
+        /// The next leader [default: the next running node]
+        #[arg(long, value_name = "NODE", value_parser = parse_candidate)]
         to: Option<CandidateId>,
     },
-    /// Stop all nodes and the supervisor.
+    /// Stop all nodes and `tenure dev` itself; the data stays
+    #[command(after_help = example("down", ""))]
     Down,
+}
+
+fn example(command: &str, rest: &str) -> String {
+    epilogue(
+        &[(&format!("tenure dev {command}{rest}"), "")],
+        &client_exits(&[
+            (Exit::Success, "done"),
+            (Exit::Negative, "there is no leader to act on"),
+            (Exit::Conflict, "the node's state does not allow that now"),
+            (Exit::NotFound, "no local cluster runs, or it has no such node"),
+        ]),
+    )
 }
 
 /// The result of a request that changes the cluster.

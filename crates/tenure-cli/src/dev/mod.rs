@@ -24,7 +24,8 @@ mod view;
 
 use std::path::PathBuf;
 
-use tenure_command::{error::CliResult, global::GlobalArgs, output::Output, web::HttpArgs};
+use clap::Args;
+use tenure_command::{args, error::CliResult, global::GlobalArgs, output::Output, web::HttpArgs};
 use tenure_core::{ElectionName, timing::Ttl};
 
 /// The election that all nodes contend for by default.
@@ -32,31 +33,40 @@ pub(crate) const DEFAULT_ELECTION: &str = "demo";
 /// Default number of nodes in a new cluster.
 pub(crate) const DEFAULT_NODES: u16 = 5;
 /// Default for `--voters`, which also limits the founding nodes.
-pub(crate) const DEFAULT_VOTERS: u8 = 5;
+const DEFAULT_VOTERS: u8 = 5;
 /// Clusters of at least this many nodes count as large.
 pub(crate) const LARGE_CLUSTER_NODES: u16 = 50;
 /// Passes a node the priority of its candidate. Only `tenure dev` sets it.
 pub(crate) const PRIORITY_VAR: &str = "TENURE_DEV_PRIORITY";
 
 /// Options of `tenure dev`.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct DevConfig {
-    /// The directory of the cluster.
+    /// The directory of the cluster, from the global `--dir`.
+    #[arg(skip)]
     pub(crate) dir: PathBuf,
-    /// Number of nodes. Defaults to the previous count, or five.
+    /// Number of nodes; the first five vote [default: 5, or as in the last run]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=2000))]
     pub(crate) nodes: Option<u16>,
-    /// Maximum number of voters.
+    /// Maximum number of voters
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_VOTERS,
+          value_parser = clap::value_parser!(u8).range(1..=7))]
     pub(crate) voters: u8,
-    /// Number of zones. Defaults to the previous value, or none.
+    /// Spread the nodes over this many zones: z1, z2 and so on [default: none, or as in the last
+    /// run]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=26))]
     pub(crate) zones: Option<u8>,
-    /// Lease TTL of all nodes. Defaults to the previous value, or 1 s. Most nodes of a large
-    /// cluster get up to 15 s, because all share one host's CPUs.
+    /// Length of every node's lease [default: 1s; from 50 nodes on, 2500ms for those that lead
+    /// first and up to 15s for the others; or as in the last run]
+    #[arg(long, value_name = "DUR", value_parser = args::ttl)]
     pub(crate) ttl: Option<Ttl>,
-    /// The election. Defaults to the previous one, or `demo`.
+    /// The election that all nodes contend for [default: demo, or as in the last run]
+    #[arg(long, value_name = "NAME")]
     pub(crate) election: Option<ElectionName>,
-    /// The HTTP listener. Without an address it uses the default port, or any free one.
+    #[command(flatten)]
     pub(crate) web: HttpArgs,
-    /// The etcd port of the first node. Each further node uses the next port.
+    /// Serve the etcd API: n1 on this loopback port, n2 on the next, and so on
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=63000))]
     pub(crate) etcd: Option<u16>,
 }
 
