@@ -11,15 +11,13 @@ use std::{
 };
 
 use rustix::process::Signal;
+use tenure_test_support::wait_until;
 use tenure_testkit::servers::free_port;
 
-use crate::{
-    stores::kubernetes::poll_condition,
-    support::{
-        process::{Process, program, program_at},
-        raise_nofile_limit,
-        web::HttpClient,
-    },
+use crate::support::{
+    process::{Process, program, program_at},
+    raise_nofile_limit,
+    web::HttpClient,
 };
 
 const LIMIT: usize = 128;
@@ -33,7 +31,7 @@ fn start_node(dir: &Path, limit: usize) -> (Process, [String; 3]) {
     command.args(["--listen", &listen, "--http", &http, "--etcd", &etcd]);
     command.arg("--data-dir").arg(dir.join("data"));
     let node = Process::start("node", command, &dir.join("node"), &Arc::default());
-    poll_condition("the HTTP port", || TcpStream::connect(&http).is_ok());
+    wait_until("the HTTP port", || TcpStream::connect(&http).is_ok());
     HttpClient::at(&format!("http://{http}")).wait_for_status("/readyz", 200);
     (node, [listen, http, etcd])
 }
@@ -54,7 +52,7 @@ fn clients_of_all_ports_leave_descriptors_for_the_log_and_for_probes() {
         command.args(["watch", "web", "--json", "--url", &format!("tenure://{listen}")]);
         Process::start("watch", command, &dir.path().join("watch"), &Arc::default())
     });
-    poll_condition("a refused client", || node.stderr().contains("too many connections"));
+    wait_until("a refused client", || node.stderr().contains("too many connections"));
     let _idle = [&etcd, &http].map(|port| [(); LIMIT].map(|()| TcpStream::connect(port).unwrap()));
     web.wait_for_status("/readyz", 200);
     let open = open_descriptors(&node);
@@ -77,7 +75,7 @@ fn burst_of_candidates_is_admitted_only_as_far_as_descriptors_last() {
         client
     });
     let mut candidates = [(); 80].map(|()| connect(&http));
-    poll_condition("all connections", || open_descriptors(&node) > 580);
+    wait_until("all connections", || open_descriptors(&node) > 580);
 
     node.signal(Signal::STOP);
     for (index, candidate) in candidates.iter_mut().enumerate() {
@@ -98,7 +96,7 @@ fn burst_of_candidates_is_admitted_only_as_far_as_descriptors_last() {
     // No reservation outlives its request.
     drop(candidates);
     let web = HttpClient::at(&format!("http://{http}"));
-    poll_condition("the candidates' end", || open_descriptors(&node) < 600);
+    wait_until("the candidates' end", || open_descriptors(&node) < 600);
     for _ in 0..40 {
         web.post("/v1/elections/job/candidates/c/runs?result=ok&duration_ms=1", "{}").ok();
     }

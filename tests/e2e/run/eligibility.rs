@@ -8,9 +8,9 @@ use std::{
 };
 
 use rustix::process::Signal;
+use tenure_test_support::wait_until;
 use tenure_testkit::servers::Redis;
 
-use crate::stores::kubernetes::poll_condition;
 use crate::support::{
     DEMO,
     cluster::ClusterSpec,
@@ -178,7 +178,7 @@ fn transfer_fails_if_its_target_passes_the_election_on() {
     let leader = replicas.start_in_sync("a", "", "child_started");
     let stale = replicas.start_in_sync("b", "--check-interval 1h", "standby");
     replicas.set_in_sync("b", false);
-    poll_condition("the service's report", || {
+    wait_until("the service's report", || {
         output_of(&format!("status {DEMO} --json")).out.contains("running")
     });
     let transfer = output_of(&format!("transfer {DEMO} --to b"));
@@ -197,7 +197,7 @@ fn flapping_check_preempts_only_once() {
     let leader = replicas.start("a", "", SLEEPER);
     leader.wait_for("child_started");
     let flapping = replicas.start("b", "--priority 1 --preempt", SLEEPER);
-    poll_condition("relapses", || count(&flapping, "refused") >= 6);
+    wait_until("relapses", || count(&flapping, "refused") >= 6);
     assert!(count(&leader, "handover_asked") <= 1);
     [leader, flapping].iter().for_each(|it| _ = it.process.request_stop(Signal::TERM));
 }
@@ -257,7 +257,7 @@ fn instance_without_a_seat_leads_a_partition_that_only_it_can() {
     };
     let seated = [start("a", 0), start("b", 0)];
     for seat in 0..2 {
-        poll_condition("a seat", || {
+        wait_until("a seat", || {
             tenure(&format!("leader {DEMO}/seat/{seat}")).url(&url).run().code == Some(0)
         });
     }

@@ -1,17 +1,13 @@
 //! The workload fails while the lease is healthy: a standby takes over, and the views show why.
 
-use std::{
-    net::TcpListener,
-    path::Path,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{net::TcpListener, path::Path, sync::Arc, time::Duration};
 
 use serde_json::Value;
+use tenure_test_support::wait_until;
 use tenure_testkit::servers::Redis;
 
 use crate::support::{
-    Candidate, DEMO, TIMEOUT,
+    Candidate, DEMO,
     cluster::ClusterSpec,
     cluster_limit::ClusterPermit,
     exclusivity,
@@ -133,15 +129,6 @@ fn file_url(dir: &Path) -> String {
     format!("file://{}", dir.join("elections").display())
 }
 
-#[track_caller]
-fn eventually(description: &str, check: impl Fn() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !check() {
-        assert!(Instant::now() < deadline, "timed out waiting until {description}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 #[test]
 fn three_instances_hang_in_turn_and_then_one_works_and_two_wait() {
     let cluster = ClusterSpec::new(1).without_candidates().start();
@@ -163,11 +150,11 @@ fn three_instances_hang_in_turn_and_then_one_works_and_two_wait() {
         (id, instance)
     });
     for (id, instance) in &instances {
-        eventually("the check passes", || marker(id).with_extension("up.seen").exists());
+        wait_until("the check passes", || marker(id).with_extension("up.seen").exists());
         std::fs::remove_file(marker(id)).unwrap();
         assert_eq!(instance.wait_for("stepping_aside").text("reason"), "check_failed");
     }
-    eventually("one works and two wait", || {
+    wait_until("one works and two wait", || {
         let status = cluster.tenure(&format!("status {DEMO} --json")).run().json();
         status["work"]["state"] == "running" && status["waiting"][1].is_object()
     });
@@ -188,7 +175,7 @@ fn broken_instance_returns_without_its_priority_and_stays_visible() {
     healthy.wait_for_output("runs");
     let flags = format!("--ttl 20s --forever --priority 9 --preempt --http {broken_port}");
     let _broken = Wrapper::with_args(&cluster, "broken", &flags, "exit 3");
-    eventually("the broken instance is an ordinary standby", || {
+    wait_until("the broken instance is an ordinary standby", || {
         let status = cluster.tenure(&format!("status {DEMO} --json")).run().json();
         let standby = &status["waiting"][0];
         standby["id"] == "broken" && standby["priority"] == 0
@@ -197,7 +184,7 @@ fn broken_instance_returns_without_its_priority_and_stays_visible() {
     assert!(check.out.contains("exited with code 3 on broken"), "{check:?}");
     for port in [healthy_port, broken_port].map(HttpClient) {
         let series = format!("tenure_service_failing{{election=\"{DEMO}\"}} 1");
-        eventually("the metric is set", || port.get("/metrics").text.contains(&series));
+        wait_until("the metric is set", || port.get("/metrics").text.contains(&series));
     }
 }
 
@@ -240,7 +227,7 @@ fn load_balancer_gets_503_between_restarts() {
     assert_eq!(self_status["role"], "leader");
     let work = serde_json::json!({ "state": "restarting", "restarts": 1, "last_exit_code": 3 });
     assert_eq!(self_status["work"], work);
-    eventually("the nodes show the restart", || {
+    wait_until("the nodes show the restart", || {
         let status: Value = cluster.tenure(&format!("status {DEMO} --json")).ok().json();
         status["work"]["state"] == "restarting" && status["work"]["exit_code"] == 3
     });

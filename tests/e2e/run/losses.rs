@@ -1,8 +1,8 @@
 //! `tenure run`: leadership that ends before the command does.
 
 use rustix::process::Signal;
+use tenure_test_support::wait_until;
 
-use crate::stores::kubernetes::poll_condition;
 use crate::support::{
     DEMO,
     cluster::ClusterSpec,
@@ -179,7 +179,7 @@ fn delay_beyond_the_kill_margin_is_reported() {
     wrapper.wait_for_output("runs");
     let supervisor = PidFd::new(wrapper.supervisor_pid());
     // The supervisor wakes up every second. A pause counts only if it begins during that wait.
-    poll_condition("a warning", || {
+    wait_until("a warning", || {
         supervisor.signal(Signal::STOP);
         std::thread::sleep(std::time::Duration::from_millis(1500));
         supervisor.signal(Signal::CONT);

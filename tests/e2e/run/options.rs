@@ -7,6 +7,7 @@ use std::{
 };
 
 use rustix::process::Signal;
+use tenure_test_support::wait_until;
 
 use crate::support::{
     Cluster, DEMO,
@@ -299,7 +300,7 @@ fn preempt_does_not_undo_an_operators_action() {
     let actions = ["transfer NAME --to spare", "resign NAME", "evict NAME --yes"];
     for (count, action) in actions.into_iter().enumerate() {
         run(action);
-        crate::stores::kubernetes::poll_condition("the notice", || {
+        wait_until("the notice", || {
             best.process.stderr().matches("not preempting").count() > count
         });
         assert_eq!(run("leader NAME -q").out.trim(), "spare", "{action}");

@@ -3,16 +3,14 @@
 use std::{fs, path::Path, process::Command, sync::Arc, time::Duration};
 
 use tenure::Elector;
+use tenure_test_support::wait_until;
 use tenure_testkit::proxy::Proxy;
 
-use crate::{
-    stores::kubernetes::poll_condition,
-    support::{
-        journal::Journal,
-        process::{Process, program},
-        tenure,
-        wrapper::{SLEEPER, Wrapper},
-    },
+use crate::support::{
+    journal::Journal,
+    process::{Process, program},
+    tenure,
+    wrapper::{SLEEPER, Wrapper},
 };
 
 const TTL: Duration = Duration::from_secs(3);
@@ -47,22 +45,20 @@ pub(super) fn service_works_through_rotation(
     let mut rotate = || {
         issue_certificates(dir);
         install();
-        poll_condition("the server's new certificate", || {
-            tenure("ls").url(url).run().code == Some(0)
-        });
+        wait_until("the server's new certificate", || tenure("ls").url(url).run().code == Some(0));
     };
     rotate();
     let heartbeat = dir.join("heartbeat");
     let script = format!("while :; do : >{}; sleep 0.1; done", heartbeat.display());
     let args = format!("--forever --ttl {TTL:?} --url {url}");
     let _service = Wrapper::spawn(dir, &Arc::default(), "w1", "rotated", &args, &script);
-    poll_condition("the service", || heartbeat.exists());
+    wait_until("the service", || heartbeat.exists());
     let assert_reconnects = |description| {
         proxy.disconnect_all();
         // After one lease, the service can only be working if it has connected again.
         std::thread::sleep(TTL);
         fs::remove_file(&heartbeat).unwrap();
-        poll_condition(description, || heartbeat.exists());
+        wait_until(description, || heartbeat.exists());
     };
     shell(dir, "truncate --size 100 ca.crt client.crt; rm client.key; : >pgpass");
     assert_reconnects("work while the files are half written");

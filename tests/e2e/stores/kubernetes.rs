@@ -8,24 +8,16 @@ use std::{fs, net::TcpListener, path::Path, process::Command, sync::Arc};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use tenure_test_support::wait_until;
 use tenure_testkit::servers::{Kubernetes, Server, free_port};
 
 use crate::support::{
-    TIMEOUT,
     journal::Journal,
     process::{Process, program},
     skip_test, tenure,
     web::HttpClient,
     wrapper::{SLEEPER, Wrapper, make_executable},
 };
-
-pub(crate) fn poll_condition(description: &str, condition: impl Fn() -> bool) {
-    let started = std::time::Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < TIMEOUT * 2, "timed out waiting for {description}");
-        std::thread::sleep(std::time::Duration::from_millis(200));
-    }
-}
 
 #[test]
 fn commands_and_shipped_manifests_work_on_real_api_server() {
@@ -90,7 +82,7 @@ fn commands_work_as_on_every_store(server: &Kubernetes) {
     assert!(tenure("ls").url(&url).ok().out.contains("Jobs/nightly"));
     assert!(server.kubectl("get leases", "").unwrap().contains(" w1_"));
     let web = HttpClient::at(&format!("http://127.0.0.1:{port}"));
-    poll_condition("metrics of the election", || web.get("/metrics").text.contains("Jobs/nightly"));
+    wait_until("metrics of the election", || web.get("/metrics").text.contains("Jobs/nightly"));
     tenure("run Jobs/nightly --no-wait -- true").url(&url).run().expect(124);
 
     // Regression: the pause after a handover was blamed on an abandoned Lease.
@@ -99,7 +91,7 @@ fn commands_work_as_on_every_store(server: &Kubernetes) {
     let alone = Process::start("alone", alone, &dir.join("alone.log"), &journal);
     tenure("leader alone --wait").url(&url).ok();
     tenure("resign alone").url(&url).run();
-    poll_condition("the reason for the pause", || alone.stderr().contains("after a handover"));
+    wait_until("the reason for the pause", || alone.stderr().contains("after a handover"));
 
     let run_once = || tenure("run once --once-per v1 -- echo ran").url(&url).run().out;
     assert_eq!(run_once(), "ran\n");
@@ -109,7 +101,7 @@ fn commands_work_as_on_every_store(server: &Kubernetes) {
     // Leases of other electors are listed too: the API server holds one for itself.
     let list_system_leases =
         || tenure("ls").url("k8s://kube-system").env("KUBECONFIG", dir.join("admin")).ok();
-    poll_condition("the control plane", || list_system_leases().out.contains("apiserver-"));
+    wait_until("the control plane", || list_system_leases().out.contains("apiserver-"));
 
     let unprivileged = server
         .write_kubeconfig("nobody", server.port(), &json!({"token": Kubernetes::NOBODY}))
@@ -237,7 +229,7 @@ fn deploy(
         }
         let process =
             Process::start(&pod, command, &server.dir().join(format!("{pod}.log")), journal);
-        poll_condition("a port", || std::net::TcpStream::connect(&address).is_ok());
+        wait_until("a port", || std::net::TcpStream::connect(&address).is_ok());
         let web = HttpClient::at(&format!("http://{address}"));
         for probe in ["livenessProbe", "readinessProbe"] {
             web.wait_for_status(container[probe]["httpGet"]["path"].as_str().unwrap(), 200);
@@ -256,7 +248,7 @@ fn one_pod_of_the_deployment_leads(server: &Kubernetes) {
     first.request_stop(Signal::TERM);
     web.wait_for_status("/leader", 200);
     first.exit_code();
-    poll_condition("events", || {
+    wait_until("events", || {
         let description = server.kubectl("describe lease worker", "").unwrap();
         ["worker-1 became leader", "worker-2 became leader"]
             .iter()
@@ -277,7 +269,7 @@ fn service_endpoint_follows_leading_sidecar(server: &Kubernetes) {
             .unwrap()
     };
     let wait_for_endpoint = |address: Value| {
-        poll_condition("the endpoint", || slice()["endpoints"][0]["addresses"][0] == address);
+        wait_until("the endpoint", || slice()["endpoints"][0]["addresses"][0] == address);
     };
     wait_for_endpoint(json!("10.1.0.1"));
     assert_eq!(slice()["metadata"]["labels"]["kubernetes.io/service-name"], "web");
@@ -286,7 +278,7 @@ fn service_endpoint_follows_leading_sidecar(server: &Kubernetes) {
     assert_eq!(endpoint["nodeName"], "node-1");
     assert_eq!(endpoint["targetRef"]["uid"], pod["metadata"]["uid"]);
     assert_eq!(slice()["metadata"]["ownerReferences"][0]["uid"], pod["metadata"]["uid"]);
-    poll_condition("the first pod's label", || pods::leader_pods(server) == ["web-1"]);
+    wait_until("the first pod's label", || pods::leader_pods(server) == ["web-1"]);
     assert_eq!(slice()["ports"], json!([{"name": "", "port": 8080, "protocol": "TCP"}]));
     assert_eq!(web.get("/leader").status, 503);
 
@@ -294,7 +286,7 @@ fn service_endpoint_follows_leading_sidecar(server: &Kubernetes) {
     first.signal(Signal::STOP);
     wait_for_endpoint(json!("10.1.0.2"));
     assert_eq!(slice()["metadata"]["ownerReferences"][0]["name"], "web-2");
-    poll_condition("the second pod's label", || {
+    wait_until("the second pod's label", || {
         let labelled = pods::leader_pods(server);
         assert!(labelled.len() <= 1, "{labelled:?}");
         labelled == ["web-2"]

@@ -10,6 +10,7 @@ use std::{
 };
 
 use rustix::process::Signal;
+use tenure_test_support::wait_until;
 use tenure_testkit::{
     proxy::Proxy,
     servers::{Etcd, Postgres, Redis, ZooKeeper, free_port},
@@ -42,9 +43,7 @@ fn no_command_is_ready_while_its_store_is_frozen() {
         let mut command = program();
         command.args(args.replace("ADDRESS", &address).split(' ')).env("TENURE_URL", &url);
         let process = Process::start(name, command, &dir.path().join(name), &journal);
-        crate::stores::kubernetes::poll_condition("a port", || {
-            TcpStream::connect(&address).is_ok()
-        });
+        wait_until("a port", || TcpStream::connect(&address).is_ok());
         let web = HttpClient::at(&format!("http://{address}"));
         if name == "run" {
             web.wait_for_status("/leader", 200);

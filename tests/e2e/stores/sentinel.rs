@@ -3,6 +3,7 @@
 use std::{fs, path::Path, process::Command, sync::Arc};
 
 use rustix::process::Signal;
+use tenure_test_support::wait_until;
 use tenure_testkit::{
     assert_safe,
     servers::{Redis, Sentinels, Server, free_port},
@@ -86,7 +87,5 @@ fn missing_sentinel_permissions_are_named() {
     assert_refused(&format!("{url}=no-query"), query);
     let args = format!("--forever --url {url}=no-subscribe");
     let service = Wrapper::spawn(dir.path(), &Arc::default(), "a", DEMO, &args, SLEEPER);
-    super::kubernetes::poll_condition("a warning", || {
-        service.process.stderr().contains("+subscribe")
-    });
+    wait_until("a warning", || service.process.stderr().contains("+subscribe"));
 }

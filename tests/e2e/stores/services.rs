@@ -3,9 +3,9 @@
 use std::{fs, net::TcpStream, path::Path, sync::Arc};
 
 use rustix::process::Signal;
+use tenure_test_support::wait_until;
 use tenure_testkit::servers::{Etcd, Postgres, Redis, ZooKeeper, free_port};
 
-use super::kubernetes::poll_condition;
 use crate::support::{
     cluster::ClusterSpec,
     journal::Journal,
@@ -16,18 +16,18 @@ use crate::support::{
     wrapper::{SLEEPER, Wrapper},
 };
 
-fn start(url: &str, dir: &Path, name: &str, flags: &str, script: &str) -> Wrapper {
+pub(super) fn start(url: &str, dir: &Path, name: &str, flags: &str, script: &str) -> Wrapper {
     let args = format!("--forever --ttl 4s --url {url} {flags}");
     Wrapper::spawn(dir, &Arc::default(), name, name, &args, script)
 }
 
-fn stop(mut service: Wrapper) {
+pub(super) fn stop(mut service: Wrapper) {
     service.process.request_stop(Signal::TERM);
     service.process.wait();
 }
 
 pub(super) fn wait_for_verdict(url: &str, name: &str, state: &str, text: &str) {
-    poll_condition(&format!("{state} with {text:?}"), || {
+    wait_until(&format!("{state} with {text:?}"), || {
         let line = tenure("check").arg(name).url(url).run().out;
         line.starts_with(state) && line.contains(text)
     });
@@ -39,58 +39,13 @@ pub(super) fn start_agent(url: &str, dir: &Path) -> (Process, HttpClient) {
     command.args(["agent", "--http", &address, "--url", url]);
     let agent =
         Process::start("agent", command, &dir.join("agent.log"), &Arc::<Journal>::default());
-    poll_condition("the agent's port", || TcpStream::connect(&address).is_ok());
+    wait_until("the agent's port", || TcpStream::connect(&address).is_ok());
     (agent, HttpClient::at(&format!("http://{address}")))
 }
 
 pub(super) fn wait_for_store_up(agent: &HttpClient, value: u8) {
     let series = format!("tenure_store_up {value}");
-    poll_condition(&series, || agent.get("/metrics").text.contains(&series));
-}
-
-/// Each kind of problem turns `check --all` from OK to CRITICAL, and is named first.
-fn assert_one_verdict(url: &str, dir: &Path) {
-    let wait_for = |flags: &str, state: &str, text: &str| {
-        poll_condition(&format!("{flags}: {state} with {text:?}"), || {
-            let line = tenure(&format!("check {flags}")).url(url).run().out;
-            line.starts_with(state) && line.contains(text)
-        });
-    };
-    let run = |args: &str| tenure(args).url(url).env("TENURE_TTL", "4s").run();
-    run("lock app/lock -- true").expect(0);
-    run("run app/report --once-per v1 -- true").expect(0);
-    let web = start(url, dir, "web", "", SLEEPER);
-    let script = format!(
-        "while [ ! -e {}/crash$TENURE_PARTITION ]; do sleep 0.1; done; exit 3",
-        dir.display()
-    );
-    let _shards = start(url, dir, "shards", "--partitions 2 --settle 0s", &script);
-    wait_for("--all", "OK: 3 of 3 services and jobs are healthy", "'problems'=0");
-    wait_for("--prefix typo/", "UNKNOWN: no name starts with typo/", "");
-
-    run("run app/report --once-per v2 -- false").expect(1);
-    wait_for("--all", "CRITICAL: job app/report: failed with code 1", "1 problem among 3");
-    wait_for("--prefix web", "OK: 1 of 1", "");
-    stop(web);
-    fs::write(dir.join("crash1"), "").unwrap();
-    wait_for("--all", "CRITICAL", "1 of 2 partitions of shards are healthy");
-    wait_for("--all", "CRITICAL", "web has no leader");
-    wait_for("--all", "CRITICAL", "3 problems among 3");
-}
-
-#[test]
-fn check_all_gives_the_same_verdicts_on_nodes_redis_and_postgres() {
-    let cluster = ClusterSpec::new(1).without_candidates().start();
-    assert_one_verdict(&cluster.url(), cluster.path());
-    assert!(cluster.tenure("check").ok().out.contains("services and jobs were not checked"));
-    let postgres = Postgres::start(&[]).unwrap();
-    assert_one_verdict(&postgres.url(), tempfile::tempdir().unwrap().path());
-    let dir = tempfile::tempdir().unwrap();
-    let mut redis = Redis::start(dir.path(), &[]).unwrap();
-    let url = redis.url_for(std::time::Duration::from_secs(4));
-    assert_one_verdict(&url, dir.path());
-    redis.kill();
-    assert!(tenure("check --all").url(&url).run().expect(3).out.starts_with("UNKNOWN"));
+    wait_until(&series, || agent.get("/metrics").text.contains(&series));
 }
 
 pub(super) fn assert_verdicts(url: &str, dir: &Path) {
@@ -227,7 +182,7 @@ fn alerts_need_only_an_agent() {
     wait_for_store_up(&web, 1);
     server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]).unwrap();
     wait_for_store_up(&web, 0);
-    poll_condition("the cause", || agent.stderr().contains("min-replicas-to-write"));
+    wait_until("the cause", || agent.stderr().contains("min-replicas-to-write"));
     tenure("doctor").url(&url).run().expect(3).assert_error(&["min-replicas-to-write"]);
 }
 
@@ -251,7 +206,7 @@ fn refused_record_is_logged_and_stops_no_work() {
     fs::write(dir.path().join("web.svc"), r#"{"format":2}"#).unwrap();
     let service = start(&url, dir.path(), "web", "", SLEEPER);
     service.wait_for_output("runs");
-    poll_condition("a warning", || service.process.stderr().contains("newer version"));
+    wait_until("a warning", || service.process.stderr().contains("newer version"));
     tenure("check web").url(&url).ok();
     stop(service);
 }

@@ -10,16 +10,14 @@ use std::{
 };
 
 use rustix::process::Signal;
+use tenure_test_support::wait_until;
 use tenure_testkit::{
     assert_safe,
     proxy::Proxy,
     servers::{PgBouncer, Postgres, Server},
 };
 
-use super::{
-    kubernetes::poll_condition,
-    services::{start_agent, wait_for_store_up, wait_for_verdict},
-};
+use super::services::{start_agent, wait_for_store_up, wait_for_verdict};
 use crate::support::{
     journal::Journal,
     process::{Process, program},
@@ -178,7 +176,7 @@ fn reconnection_through_a_pooler_neither_listens_nor_pipelines() {
         let log = server_log(&server);
         log[start..].split_once("AS full_pages").unwrap_or_default().1.to_owned()
     };
-    poll_condition("renewals", || pooled_log().matches("AS hold").count() >= 2);
+    wait_until("renewals", || pooled_log().matches("AS hold").count() >= 2);
     let log = pooled_log();
     assert!(!log.contains("LISTEN") && !log.contains("SET LOCAL"), "{log}");
 }
@@ -226,9 +224,9 @@ fn cancelled_commit_does_not_count_when_warnings_are_off() {
         server.sql("SELECT pg_reload_conf()").unwrap();
         let cancel =
             "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
-        poll_condition("a waiting commit", || !server.sql(cancel).unwrap().is_empty());
+        wait_until("a waiting commit", || !server.sql(cancel).unwrap().is_empty());
         let position = journal.position();
-        poll_condition("the command to stop", || {
+        wait_until("the command to stop", || {
             server.sql(cancel).unwrap();
             leader.events().iter().any(|line| line.event == "child_exited")
         });

@@ -3,12 +3,10 @@
 use std::sync::Arc;
 
 use rustix::process::Signal;
+use tenure_test_support::wait_until;
 use tenure_testkit::servers::{Postgres, Redis, Sentinels};
 
-use super::{
-    kubernetes::poll_condition,
-    services::{start_agent, wait_for_store_up},
-};
+use super::services::{start_agent, wait_for_store_up};
 use crate::support::{
     journal::Journal,
     process::{Process, program},
@@ -19,7 +17,7 @@ use crate::support::{
 fn configure(server: &Postgres, name: &str, value: &str) {
     server.sql(&format!("ALTER SYSTEM SET {name} = '{value}'")).unwrap();
     server.sql("SELECT pg_reload_conf()").unwrap();
-    poll_condition(name, || server.sql(&format!("SHOW {name}")).unwrap() == value);
+    wait_until(name, || server.sql(&format!("SHOW {name}")).unwrap() == value);
 }
 
 /// Regression: readers stayed on the read-only server, and reported that nobody led. The leader's
@@ -47,7 +45,7 @@ fn readers_follow_a_postgres_switchover() {
         });
     };
     let wait_for_agent = |expected: &str| {
-        poll_condition(expected, || {
+        wait_until(expected, || {
             let (election, metrics) = (web.get("/v1/elections/web").text, web.get("/metrics").text);
             assert!(!election.contains("vacant"), "{election}");
             assert!(!metrics.contains("has_leader{election=\"web\"} 0"), "{metrics}");
@@ -57,9 +55,7 @@ fn readers_follow_a_postgres_switchover() {
     wait_for_view(0, "led", Some("first"));
     wait_for_agent("first");
 
-    poll_condition("replication", || {
-        new.sql("TABLE tenure_lease").is_ok_and(|row| !row.is_empty())
-    });
+    wait_until("replication", || new.sql("TABLE tenure_lease").is_ok_and(|row| !row.is_empty()));
     configure(&old, "default_transaction_read_only", "on");
     wait_for_view(0, "unknown", None);
     wait_for_agent("unknown");
@@ -76,10 +72,10 @@ fn readers_follow_a_postgres_switchover() {
     // Only the new primary knows of this.
     leader.process.request_stop(Signal::TERM);
     wait_for_view(position, "vacant", None);
-    poll_condition("the vacancy", || web.get("/v1/elections/web").text.contains("vacant"));
+    wait_until("the vacancy", || web.get("/v1/elections/web").text.contains("vacant"));
 
     let successor = start("second");
-    poll_condition("the cause", || successor.process.stderr().contains("PostgreSQL was promoted"));
+    wait_until("the cause", || successor.process.stderr().contains("PostgreSQL was promoted"));
     let log = agent.stderr();
     assert!(log.contains("read-only") && !log.contains("grace period"), "{log}");
 }
@@ -143,7 +139,7 @@ fn missing_synchronous_standby_is_named() {
     let args = format!("--forever --url {}", server.url());
     let service = Wrapper::spawn(dirs[0].path(), &Arc::default(), "w1", "web", &args, SLEEPER);
     wait_for_store_up(&agents[0].1, 0);
-    poll_condition("the cause", || service.process.stderr().contains("PostgreSQL cannot commit"));
+    wait_until("the cause", || service.process.stderr().contains("PostgreSQL cannot commit"));
     standby.thaw();
     wait_for_store_up(&agents[0].1, 1);
 }

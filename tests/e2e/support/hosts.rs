@@ -10,7 +10,7 @@ use std::{
     io::Read,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use tempfile::TempDir;
@@ -478,18 +478,11 @@ impl SimulatedHosts {
 
     #[track_caller]
     pub(crate) fn wait_until<T>(&self, description: &str, poll: impl Fn() -> Option<T>) -> T {
-        let start = Instant::now();
-        loop {
-            if let Some(found) = poll() {
-                return found;
-            }
-            assert!(
-                start.elapsed() < TIMEOUT,
-                "no {description} within {TIMEOUT:?}\n{}",
-                self.log_tails()
-            );
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let Some(found) = tenure_test_support::poll(TIMEOUT, Duration::from_millis(20), poll)
+        else {
+            panic!("no {description} within {TIMEOUT:?}\n{}", self.log_tails())
+        };
+        found
     }
 
     fn log_tails(&self) -> String {

@@ -29,15 +29,11 @@ pub(crate) fn start_server(program: &str, arguments: &[String], dir: &Path) -> P
 
 /// Polls until `poll` returns a value, for programs that emit no events.
 #[track_caller]
-pub(crate) fn poll_until<T>(description: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(found) = poll() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "timed out waiting for: {description}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+pub(crate) fn poll_until<T>(description: &str, poll: impl FnMut() -> Option<T>) -> T {
+    let Some(found) = tenure_test_support::poll(TIMEOUT, Duration::from_millis(20), poll) else {
+        panic!("timed out waiting for: {description}")
+    };
+    found
 }
 
 /// Shortens the durations (`for: 10m`) and ranges (`[15m]`) in these rules.

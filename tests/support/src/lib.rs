@@ -3,7 +3,13 @@
 pub mod ports;
 pub mod safety;
 
-use std::{fs, panic::Location, path::Path, thread, time::Duration};
+use std::{
+    fs,
+    panic::Location,
+    path::Path,
+    thread,
+    time::{Duration, Instant},
+};
 
 pub use self::ports::{free_address, free_port, free_ports};
 
@@ -21,6 +27,33 @@ pub fn with_timeout<T>(future: impl Future<Output = T>) -> impl Future<Output = 
         let result = tokio::time::timeout(TIMEOUT, future).await;
         result.unwrap_or_else(|_| panic!("timed out after {TIMEOUT:?} at {caller}"))
     }
+}
+
+/// Calls `check` every `interval` until it returns a value, for programs that emit no events.
+/// Returns `None` after `timeout`.
+pub fn poll<T>(
+    timeout: Duration,
+    interval: Duration,
+    mut check: impl FnMut() -> Option<T>,
+) -> Option<T> {
+    let deadline = Instant::now() + timeout;
+    loop {
+        let found = check();
+        if found.is_some() || Instant::now() >= deadline {
+            return found;
+        }
+        thread::sleep(interval);
+    }
+}
+
+/// Like [`poll`], for a condition.
+///
+/// # Panics
+/// After a minute, with the location of the call.
+#[track_caller]
+pub fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
+    let found = poll(TIMEOUT, Duration::from_millis(100), || condition().then_some(()));
+    assert!(found.is_some(), "timed out waiting for {description}");
 }
 
 /// Records that this host lacks a prerequisite of the test, for `cargo xtask test` to list. Plain

@@ -5,9 +5,9 @@ use std::{fs, path::Path, process::Command, sync::Arc};
 
 use rustix::process::Signal;
 use serde_json::Value;
+use tenure_test_support::wait_until;
 use tenure_testkit::servers::{Kubernetes, free_port};
 
-use super::poll_condition;
 use crate::support::{process::Process, skip_test, tenure, web::HttpClient};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
@@ -107,7 +107,7 @@ fn start_pod(server: &Kubernetes, spec: &Value, name: &str, address: &str) -> Pr
 fn start_ready_pod(server: &Kubernetes, spec: &Value, name: &str) -> Process {
     let address = format!("127.0.0.1:{}", free_port().unwrap());
     let process = start_pod(server, spec, name, &address);
-    poll_condition("the probe port", || std::net::TcpStream::connect(&address).is_ok());
+    wait_until("the probe port", || std::net::TcpStream::connect(&address).is_ok());
     for probe in ["livenessProbe", "readinessProbe"] {
         let path = spec["containers"][0][probe]["httpGet"]["path"].as_str().unwrap();
         HttpClient::at(&format!("http://{address}")).wait_for_status(path, 200);
@@ -124,11 +124,11 @@ fn one_pod_with_a_copied_entrypoint_works(server: &Kubernetes) {
     let spec = &objects["Deployment"]["spec"]["template"]["spec"];
     let start = |name| start_ready_pod(server, spec, name);
     let first = start("mailer-1");
-    poll_condition("work in the first pod", || stdout(server, "mailer-1").contains(" works"));
+    wait_until("work in the first pod", || stdout(server, "mailer-1").contains(" works"));
     let _second = start("mailer-2");
     assert_eq!(stdout(server, "mailer-2"), "");
     first.request_stop(Signal::TERM);
-    poll_condition("work in the second pod", || stdout(server, "mailer-2").contains(" works"));
+    wait_until("work in the second pod", || stdout(server, "mailer-2").contains(" works"));
 }
 
 fn two_pods_of_the_cronjob_run_it_once(server: &Kubernetes) {
@@ -158,7 +158,7 @@ fn two_pods_share_the_crontab(server: &Kubernetes) {
     let _pods = names.map(|name| start_ready_pod(server, spec, name));
     fs::write(&file, crontab.replace("* * * * *", "@every 2s").replace("written", "sent")).unwrap();
     let output = || names.map(|name| stdout(server, name)).concat();
-    poll_condition("three ticks", || output().matches("is sent").count() >= 3);
+    wait_until("three ticks", || output().matches("is sent").count() >= 3);
     let output = output();
     tenure_testkit::assert_safe!(
         output.lines().all(|line| output.matches(line).count() == 1),

@@ -4,10 +4,10 @@ use std::{fs, net::TcpListener, sync::Arc};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use tenure_test_support::wait_until;
 use tenure_testkit::assert_safe;
 use tenure_testkit::servers::{Kubernetes, free_port};
 
-use super::poll_condition;
 use crate::support::{
     journal::Journal,
     process::{Process, program},
@@ -101,7 +101,7 @@ fn missing_or_selector_service_is_reported(server: &Kubernetes) {
     for (name, warning) in [("absent", "does not exist"), ("selects", "has a selector")] {
         let service = format!("--service={name}:80");
         let (process, _journal) = sidecar(server, name, &[&service, "--check=true"], "10.1.0.9");
-        poll_condition(warning, || process.stderr().contains(warning));
+        wait_until(warning, || process.stderr().contains(warning));
     }
 }
 
@@ -111,7 +111,7 @@ fn doctor_finds_missing_rights(server: &Kubernetes) {
     let reader = json!({"token": Kubernetes::NOBODY});
     let reader = server.write_kubeconfig("reader", server.port(), &reader).unwrap();
     let report = |url: &str| tenure("doctor --election new --json").url(url).run().out;
-    poll_condition("missing rights", || {
+    wait_until("missing rights", || {
         report(&reader).contains("update on leases/new, create on leases")
     });
     let report: Value = serde_json::from_str(&report(&server.url())).unwrap();
@@ -133,8 +133,8 @@ fn run_records_survive_a_replace(server: &Kubernetes) {
     journal.wait(0, "the election", |line| line.event == "elected");
     let empty = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": "report"}});
     // kubectl reads the version first, and a renewal may come between.
-    poll_condition("the replace", || server.kubectl("replace -f -", &empty.to_string()).is_ok());
-    poll_condition("the run record", || runs() == before);
+    wait_until("the replace", || server.kubectl("replace -f -", &empty.to_string()).is_ok());
+    wait_until("the run record", || runs() == before);
 }
 
 fn a_terminating_namespace_is_not_blamed_on_the_role(server: &Kubernetes) {
@@ -144,8 +144,6 @@ fn a_terminating_namespace_is_not_blamed_on_the_role(server: &Kubernetes) {
     command.args(["campaign", "x", "--url", &server.url().replace("k8s://", "k8s://ending")]);
     let log = server.dir().join("ending.log");
     let _process = Process::start("ending", command, &log, &Arc::default());
-    poll_condition("the refusal", || {
-        fs::read_to_string(&log).unwrap().contains("being terminated")
-    });
+    wait_until("the refusal", || fs::read_to_string(&log).unwrap().contains("being terminated"));
     assert!(!fs::read_to_string(&log).unwrap().contains("a Role must"));
 }

@@ -7,7 +7,7 @@ use std::{
     io::Read,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use rustix::process::Signal;
@@ -173,14 +173,11 @@ impl Machines {
 
     #[track_caller]
     pub(super) fn wait_until<T>(&self, description: &str, poll: impl Fn() -> Option<T>) -> T {
-        let deadline = Instant::now() + 2 * TIMEOUT;
-        loop {
-            if let Some(found) = poll() {
-                return found;
-            }
-            assert!(Instant::now() < deadline, "no {description}\n{}", self.log_tail());
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        let Some(found) = tenure_test_support::poll(2 * TIMEOUT, Duration::from_millis(100), poll)
+        else {
+            panic!("no {description}\n{}", self.log_tail())
+        };
+        found
     }
 }
 

@@ -1,11 +1,6 @@
 //! A Redis primary and replica, monitored by three sentinels.
 
-use std::{
-    fs, io,
-    path::Path,
-    process::Command,
-    time::{Duration, Instant},
-};
+use std::{fs, io, path::Path, process::Command, time::Duration};
 
 use super::{
     Server, free_port,
@@ -183,17 +178,14 @@ impl Sentinels {
     }
 
     fn wait_until(&self, description: &str, ready: impl Fn() -> bool) -> io::Result<()> {
-        let started = Instant::now();
-        while !ready() {
-            if started.elapsed() > TEST_TIMEOUT + 2 * TILT_PERIOD {
+        let timeout = TEST_TIMEOUT + 2 * TILT_PERIOD;
+        tenure_test_support::poll(timeout, Duration::from_millis(20), || ready().then_some(()))
+            .ok_or_else(|| {
                 let logs = self.sentinels.iter().map(|(_, server)| server.log_tail());
                 let logs = logs.collect::<Vec<_>>().join("\n\n");
-                let message =
-                    format!("the sentinels do not see {description}; last lines first:\n{logs}");
-                return Err(io::Error::other(message));
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        Ok(())
+                io::Error::other(format!(
+                    "the sentinels do not see {description}; last lines first:\n{logs}"
+                ))
+            })
     }
 }

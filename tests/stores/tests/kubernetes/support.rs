@@ -1,12 +1,10 @@
 //! Helpers of these tests and of `benches/client_go.rs`.
 
-use std::{
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{path::Path, time::Duration};
 
 use serde_json::Value;
-use tenure_testkit::{TEST_TIMEOUT, candidate::Candidate, servers::Kubernetes, suite::StoreConfig};
+pub(crate) use tenure_test_support::wait_until;
+use tenure_testkit::{candidate::Candidate, servers::Kubernetes, suite::StoreConfig};
 
 pub(crate) const TTL: Duration = Duration::from_secs(3);
 
@@ -28,14 +26,6 @@ pub(crate) fn candidate(url: &str, election: &str, id: &str, ttl: Duration) -> C
 
 pub(crate) fn lease(server: &Kubernetes, name: &str) -> Value {
     server.get(&format!("/apis/coordination.k8s.io/v1/namespaces/default/leases/{name}")).unwrap()
-}
-
-pub(crate) fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < TEST_TIMEOUT, "timed out waiting for {description}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
 }
 
 /// Waits for two renewals, and asserts that the leader reported no event.

@@ -6,6 +6,7 @@ use std::{
 };
 
 use tempfile::TempDir;
+use tenure_test_support::wait_until;
 use tenure_testkit::{
     TEST_TIMEOUT,
     servers::{Redis, Server, free_port},
@@ -15,14 +16,6 @@ use tenure_testkit::{
 use crate::{IN_MEMORY, program, store};
 
 const TTL: u64 = 1500;
-
-fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < TEST_TIMEOUT, "timed out waiting for {description}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
-}
 
 fn cli(node: &Redis, command: &str) -> String {
     node.cli(&command.split(' ').collect::<Vec<_>>()).unwrap_or_default()
