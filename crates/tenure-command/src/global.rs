@@ -1,15 +1,12 @@
 //! The flags that every command has.
 
-use std::{path::PathBuf, time::Duration};
+use std::{io::IsTerminal, path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum};
 use tenure_core::backend::StoreUrl;
 use tenure_quorum::tls::Files;
 
-use crate::{
-    args,
-    output::{Color, Output},
-};
+use crate::args;
 
 /// Default request timeout.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -93,14 +90,32 @@ impl GlobalArgs {
         self.timeout.unwrap_or(DEFAULT_TIMEOUT)
     }
 
-    /// The output settings.
-    pub fn output(&self) -> Output {
-        Output { json: self.json, quiet: self.quiet, color: self.color }
-    }
-
     /// This process's certificates, if any.
     pub fn certificates(&self) -> Option<Files> {
         self.certs.as_deref().map(Files::within)
+    }
+}
+
+/// When to colour.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, serde::Serialize, serde::Deserialize)]
+pub enum Color {
+    /// On a terminal, unless NO_COLOR is set.
+    Auto,
+    /// Always.
+    Always,
+    /// Never.
+    Never,
+}
+
+impl Color {
+    /// Whether to colour what goes to this stream.
+    pub fn is_enabled_for(self, stream: &impl IsTerminal) -> bool {
+        let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+        match self {
+            Self::Always => true,
+            Self::Never => false,
+            Self::Auto => stream.is_terminal() && !no_color,
+        }
     }
 }
 

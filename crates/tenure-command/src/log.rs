@@ -14,8 +14,8 @@ use tracing_subscriber::{filter::Targets, prelude::*};
 
 use crate::{
     error::Failure,
-    global::{GlobalArgs, LogFormat},
-    output::{Color, json, queue},
+    global::{Color, GlobalArgs, LogFormat},
+    output::{json, queue},
 };
 
 /// For the line that a command logs when it starts.

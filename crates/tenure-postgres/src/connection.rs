@@ -32,7 +32,6 @@ use tokio_postgres::{
 use crate::{
     address::{ConnectionSettings, Endpoint, is_balanced},
     error::{self, DialError, QueryError},
-    guarantees::NotifySupport,
     sql::Statements,
     tls,
 };
@@ -42,6 +41,16 @@ const MIN_SERVER_VERSION: i32 = 120_000;
 
 /// Maximum additional parallel attempts to connect to an unresponsive server.
 const MAX_EXTRA_ATTEMPTS: usize = 3;
+
+/// Whether `NOTIFY` works, as probed at connection time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NotifySupport {
+    Working,
+    NotDelivered,
+    Disabled,
+    /// The probe could not be sent, usually because the server is full.
+    Unknown,
+}
 
 /// A parameter of a statement.
 pub(crate) type SqlParam<'a> = (&'a (dyn ToSql + Sync), Type);

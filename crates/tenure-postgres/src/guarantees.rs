@@ -4,20 +4,10 @@ use core::time::Duration;
 
 use tenure_core::backend::{Capabilities, Guarantee};
 
-use crate::connection::ServerInfo;
+use crate::connection::{NotifySupport, ServerInfo};
 
 /// A shorter lease would be lost on the first slow fsync.
 const MIN_TTL: Duration = Duration::from_millis(100);
-
-/// Whether `NOTIFY` works, as probed at connection time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NotifySupport {
-    Working,
-    NotDelivered,
-    Disabled,
-    /// The probe could not be sent, usually because the server is full.
-    Unknown,
-}
 
 pub(crate) fn capabilities(server: &ServerInfo, notify_support: NotifySupport) -> Capabilities {
     let unsafe_setting = match (server.fsync, server.full_page_writes) {

@@ -37,9 +37,8 @@ use tenure_core::{
 use tokio::runtime::Handle;
 
 use address::ConnectionSettings;
-use connection::Dialer;
+use connection::{Dialer, NotifySupport};
 use environment::Environment;
-use guarantees::NotifySupport;
 use reconnect::ReconnectingClient;
 use sql::Statements;
 use store::{Postgres, StoreState};

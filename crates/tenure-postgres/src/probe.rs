@@ -7,9 +7,8 @@ use tokio::time::timeout;
 use tokio_postgres::types::Type;
 
 use crate::{
-    connection::{Dialer, PgConnection},
+    connection::{Dialer, NotifySupport, PgConnection},
     error::QueryError,
-    guarantees::NotifySupport,
 };
 
 /// The pooler decides which session gets each `UNLISTEN`.

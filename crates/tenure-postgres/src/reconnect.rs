@@ -13,9 +13,8 @@ use tokio::sync::Mutex;
 use tokio_postgres::Row;
 
 use crate::{
-    connection::{Dialer, PgConnection, SqlParam},
+    connection::{Dialer, NotifySupport, PgConnection, SqlParam},
     error::QueryError,
-    guarantees::NotifySupport,
     probe, schema,
 };
 

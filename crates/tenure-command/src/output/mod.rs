@@ -7,43 +7,20 @@ pub mod queue;
 pub mod time;
 
 use std::{
-    io::{self, IsTerminal, Write},
+    io::{self, Write},
     sync::OnceLock,
 };
 
-use clap::ValueEnum;
-
 use self::queue::{Priority, STDERR};
+pub use crate::global::Color;
 use crate::{
     error::{CliResult, Failure},
+    global::GlobalArgs,
     log,
 };
 
 /// What this process's failures are about, if it shares its log with others.
 pub static SUBJECT: OnceLock<String> = OnceLock::new();
-
-/// When to colour.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, serde::Serialize, serde::Deserialize)]
-pub enum Color {
-    /// On a terminal, unless NO_COLOR is set.
-    Auto,
-    /// Always.
-    Always,
-    /// Never.
-    Never,
-}
-
-impl Color {
-    /// Whether to colour what goes to this stream.
-    pub fn is_enabled_for(self, stream: &impl IsTerminal) -> bool {
-        let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-        match self {
-            Self::Always => true,
-            Self::Never => false,
-            Self::Auto => stream.is_terminal() && !no_color,
-        }
-    }
-}
 
 /// Output settings.
 #[derive(Debug, Clone, Copy)]
@@ -54,6 +31,13 @@ pub struct Output {
     pub quiet: bool,
     /// When to colour.
     pub color: Color,
+}
+
+impl GlobalArgs {
+    /// The output settings.
+    pub fn output(&self) -> Output {
+        Output { json: self.json, quiet: self.quiet, color: self.color }
+    }
 }
 
 impl Output {

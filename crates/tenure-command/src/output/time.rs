@@ -7,6 +7,11 @@ use serde::Serialize;
 use tenure_core::{Span, WallTime};
 pub use tenure_serve::json::{millis, rfc3339};
 
+/// Rounds down to milliseconds.
+pub fn whole_millis(length: Duration) -> Duration {
+    Duration::from_millis(u64::try_from(length.as_millis()).unwrap_or(u64::MAX))
+}
+
 /// The timestamp of an output line: wall time, and a monotonic time that is comparable across
 /// processes on one host.
 #[derive(Debug, Serialize)]
