@@ -14,15 +14,15 @@ use clap::Args;
 use tenure_command::{
     args,
     error::{CliResult, Failure},
+    output::time::whole_millis,
 };
 use tenure_core::{
     Moment,
     timing::{Drift, RenewalMode, Ttl, adaptive::TtlRange, holder_deadline},
 };
 
-use crate::cpu_quota::CpuQuota;
+use crate::cpu_quota::{CpuQuota, DEFAULT_KILL_MARGIN};
 
-pub(super) const DEFAULT_KILL_MARGIN: Duration = Duration::from_millis(250);
 /// Default time from the soft stop to the hard kill.
 pub(crate) const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_millis(1500);
 /// From the stop signal to the kill in an orderly stop. Docker kills a container after 10 s.
@@ -428,11 +428,6 @@ fn find_min_ttl(accept: impl Fn(Ttl) -> bool) -> Option<Ttl> {
         if try_ttl(middle).is_some() { high = middle } else { low = middle + 1 }
     }
     try_ttl(low)
-}
-
-/// Rounds down to milliseconds for display.
-pub(super) fn whole_millis(length: Duration) -> Duration {
-    Duration::from_millis(u64::try_from(length.as_millis()).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

@@ -6,8 +6,10 @@
 
 use std::{cmp::Reverse, fmt, fs, path::Path, sync::OnceLock, time::Duration};
 
-use crate::budget::{DEFAULT_KILL_MARGIN, whole_millis};
+use tenure_command::output::time::whole_millis;
 
+/// The kill margin without a quota.
+pub(crate) const DEFAULT_KILL_MARGIN: Duration = Duration::from_millis(250);
 /// The kill margin is this CPU time divided by the quota.
 const CPU_TIME_TO_KILL: Duration = Duration::from_millis(500);
 const MAX_KILL_MARGIN: Duration = Duration::from_secs(5);

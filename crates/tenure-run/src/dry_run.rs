@@ -3,13 +3,10 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tenure_command::output::time::millis;
+use tenure_command::output::time::{millis, whole_millis};
 use tenure_core::Moment;
 
-use crate::{
-    budget::{Budget, whole_millis},
-    settings::Settings,
-};
+use crate::{budget::Budget, settings::Settings};
 
 /// Renders the budget as text or JSON.
 pub(super) fn render(settings: &Settings, as_json: bool) -> String {

@@ -1,9 +1,12 @@
 //! Records a job whose command cannot be executed as a failed run. Its slot stays free.
+//!
+//! Only a leader may write the record. So this process lets the other hosts go first, contends,
+//! records the failure and withdraws. Then it calls `--on-failure`, once for each slot.
 
 use std::{io, time::Duration};
 
 use nix::sys::signal::{SigSet, Signal};
-use tenure::job::driver::JobDriver;
+use tenure::{Leadership, job::driver::JobDriver};
 use tenure_command::{args, error::CliResult, log::NOTICE_TARGET, runtime, store};
 use tenure_core::{
     job::{Decision, JobMachine, JobSpec, Mode, RunEnd, StartError, scheduler::Progress},
@@ -50,8 +53,10 @@ pub(crate) fn report(settings: &Settings, code: u8, is_repeat: bool) {
     let outcome = runtime::block_on(contend_and_record(settings, code)).unwrap_or_else(|failure| {
         Outcome::NotRecorded(format!("{}: {}", failure.message, failure.reason))
     });
+    if is_repeat {
+        return;
+    }
     match outcome {
-        _ if is_repeat => return,
         Outcome::NothingNew => return,
         Outcome::Recorded => {}
         Outcome::NotRecorded(reason) => {
@@ -100,14 +105,18 @@ fn start_delay(settings: &Settings) -> Duration {
     START_DELAY.min(schedule.next(now).since(now).min(wait) / 3)
 }
 
-async fn contend_and_record(settings: &Settings, code: u8) -> CliResult<Outcome> {
-    let tick = settings.options.tick.as_ref();
-    tick.inspect(|tick| tick.report(io::stdin(), Progress::Waiting));
-    sleep(start_delay(settings)).await;
+/// Until this returns, `tenure cron` can cancel the start.
+async fn wait_for_other_hosts(settings: &Settings) {
+    let delay = sleep(start_delay(settings));
+    let Some(tick) = &settings.options.tick else { return delay.await };
+    tick.report(io::stdin(), Progress::Waiting);
+    delay.await;
     // The scheduler's cancellation must not end this process while it holds the lease.
-    if tick.is_some() {
-        let _ = SigSet::from(Signal::SIGUSR2).thread_block();
-    }
+    let _ = SigSet::from(Signal::SIGUSR2).thread_block();
+}
+
+async fn contend_and_record(settings: &Settings, code: u8) -> CliResult<Outcome> {
+    wait_for_other_hosts(settings).await;
     let limit = settings.options.timing.wait.unwrap_or(Duration::MAX);
     let limit = limit.min(settings.budget.ttl.get().max(settings.request_timeout));
     let builder = store::candidate_builder().adaptive_ttl(args::ttl_bounds(settings.ttl_range));
@@ -119,7 +128,7 @@ async fn contend_and_record(settings: &Settings, code: u8) -> CliResult<Outcome>
     let to_failure = |error| settings.store.to_failure(&error);
     // The scheduler tries again if the leader leaves the tick undone.
     let election = elector.election(settings.election.as_str());
-    if tick.is_some()
+    if settings.options.tick.is_some()
         && let Ok(Ok(sighting)) = timeout(limit, election.leader()).await
         && sighting.view.leader().is_some()
     {
@@ -137,23 +146,22 @@ async fn contend_and_record(settings: &Settings, code: u8) -> CliResult<Outcome>
         Err(_) => {
             Outcome::NotRecorded("another instance leads, or the store did not respond".into())
         }
-        Ok(elected) => {
-            let leadership = elected.map_err(to_failure)?;
-            match driver.begin(&leadership).await {
-                Decision::Wait(_) => Outcome::NotRecorded("the lease was lost".into()),
-                Decision::Failed(StartError::Read(error)) => {
-                    Outcome::NotRecorded(error.to_string())
-                }
-                _ => match driver.finish(&leadership, RunEnd::NOT_STARTED).await.run {
-                    Some(Err(error)) => Outcome::NotRecorded(error.to_string()),
-                    Some(Ok(())) if !is_known => Outcome::Recorded,
-                    _ => Outcome::NothingNew,
-                },
-            }
-        }
+        Ok(elected) => record(&mut driver, &elected.map_err(to_failure)?, is_known).await,
     };
     campaign.withdraw(settings.request_timeout).await;
     Ok(outcome)
+}
+
+async fn record(driver: &mut JobDriver, leadership: &Leadership, is_known: bool) -> Outcome {
+    match driver.begin(leadership).await {
+        Decision::Wait(_) => Outcome::NotRecorded("the lease was lost".into()),
+        Decision::Failed(StartError::Read(error)) => Outcome::NotRecorded(error.to_string()),
+        _ => match driver.finish(leadership, RunEnd::NOT_STARTED).await.run {
+            Some(Err(error)) => Outcome::NotRecorded(error.to_string()),
+            Some(Ok(())) if !is_known => Outcome::Recorded,
+            _ => Outcome::NothingNew,
+        },
+    }
 }
 
 /// Whether this host has recorded a failed start for the same slot.

@@ -5,7 +5,7 @@
 //! There are four processes: the `front` process that the user started, the `supervisor` that holds
 //! the lease, its child the command, and the `backstop`, which kills the command's process group if
 //! the others die. See `front` for why they are separate. `machine` is the pure state machine; the
-//! other modules do its I/O.
+//! other modules do its I/O. `cron` is a layer above them all, and none of them imports it.
 //!
 //! | failure | result |
 //! |---|---|
@@ -59,11 +59,13 @@ mod process_tree;
 mod program;
 mod recipients;
 mod report;
+mod scheduled_tick;
 mod settings;
 mod shared_deadline;
 mod sigint;
 mod signals;
 mod slots;
+mod startup;
 mod store;
 mod store_thread;
 mod supervisor;
@@ -72,16 +74,9 @@ mod systemd;
 mod terminal;
 mod unused_flags;
 
-use std::{os::unix::process::CommandExt, process::ExitCode};
+use std::process::ExitCode;
 
-use tenure_command::{
-    error::{CliResult, Exit, Failure},
-    global::GlobalArgs,
-    log, targets,
-};
-use tenure_core::ElectionName;
-
-use crate::{machine::FAILED, options::Options, settings::Settings};
+use tenure_command::{error::CliResult, global::GlobalArgs, log};
 
 pub use commands::{EXITS, Job};
 pub use cron::{CronArgs, cron};
@@ -108,7 +103,7 @@ pub fn dispatch_helper() -> Option<ExitCode> {
 /// Runs the job. Returns the command's exit code, or one of [`EXITS`].
 pub fn run(job: Job, global: &GlobalArgs) -> CliResult<u8> {
     let (election, options) = job.into_parts();
-    run_with_options(election, options, global)
+    startup::run_with_options(election, options, global)
 }
 
 /// Sets up the log for a [`Job`], or for [`cron()`].
@@ -125,131 +120,4 @@ pub fn init_log(global: &GlobalArgs, is_cron: bool) {
         duplicates,
         is_child.contains(&true),
     );
-}
-
-fn run_with_options(
-    election: ElectionName,
-    options: Options,
-    global: &GlobalArgs,
-) -> CliResult<u8> {
-    let output = global.output();
-    let is_supervisor = std::env::var_os(ipc::SUPERVISOR_VAR).is_some();
-
-    let fail = |(code, failure): (u8, Failure)| {
-        // Low exit codes are reserved for the command.
-        let exit = if failure.exit == Exit::Usage { Exit::Internal } else { failure.exit };
-        output.failure(&Failure { exit, ..failure });
-        Ok(code)
-    };
-    if !process_tree::proc_matches_namespace() {
-        return fail((FAILED, foreign_proc_error()));
-    }
-    let own_partition = match partitions::own_partition() {
-        Ok(own_partition) => own_partition.filter(|_| options.candidate.partitions.is_some()),
-        Err(failure) => return fail((FAILED, failure)),
-    };
-    if options.if_configured
-        && !is_supervisor
-        && options.member.peers.is_empty()
-        && !targets::is_explicit(global)
-    {
-        return match Settings::new(election, options, global) {
-            Ok(settings) => fail(exec_command(settings)),
-            Err(error) => fail(error),
-        };
-    }
-    let settings = match Settings::new(election, options, global) {
-        Ok(settings) => settings,
-        Err(error) => return fail(error),
-    };
-    let suffix = own_partition.map(|partition| format!("/{partition}")).unwrap_or_default();
-    log::set_context(&[("election", &format!("{}{suffix}", settings.election))]);
-    if let Some((code, failure)) = settings.start_error.clone() {
-        // The scheduler keeps trying a tick, because the script may appear.
-        let is_repeat = settings.options.tick.as_ref().is_some_and(|tick| tick.has_failed_to_start);
-        let exit = if is_repeat { Ok(code) } else { fail((code, failure)) };
-        if !is_supervisor {
-            failed_start::report(&settings, code, is_repeat);
-        }
-        return exit;
-    }
-    let settings = match own_partition {
-        Some(partition) => match settings.for_partition(partition) {
-            Ok(settings) => settings,
-            Err(failure) => return fail((FAILED, failure)),
-        },
-        None => settings,
-    };
-    if !is_supervisor && own_partition.is_none() {
-        global.warn_if_dir_ignored();
-        settings.warn_if_unknown_zone();
-        // The scheduler reports the quota once, for all its ticks.
-        let quota_notice = settings.quota_notice.as_ref().filter(|_| !settings.options.is_cron);
-        settings.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        match quota_notice {
-            Some(Ok(notice)) => tracing::info!("{notice}"),
-            Some(Err(warning)) => tracing::warn!("{warning}"),
-            None => {}
-        }
-    }
-    if settings.options.dry_run {
-        output.data(&dry_run::render(&settings, output.json))?;
-        return Ok(Exit::Success.code());
-    }
-    if !is_supervisor
-        && own_partition.is_none()
-        && settings.store.local_scope().is_some()
-        && let Some(warning) = targets::ambiguity_note(&settings.election, global)
-    {
-        tracing::warn!("{warning}");
-    }
-    let partition_count = settings.options.candidate.partitions.filter(|_| own_partition.is_none());
-    let result = if let Some(partitions) = partition_count {
-        partitions::run(settings, partitions, output)
-    } else if is_supervisor {
-        supervisor::run(settings, output)
-    } else {
-        let manager = ServiceManager::from_env(settings.options.monitoring.notify);
-        let result = manager.and_then(|manager| front::run(manager, &settings, output));
-        if own_partition.is_some() && partitions::own_partition().is_err() {
-            tracing::warn!("stopped the partition: the main tenure process died");
-        }
-        result.inspect(|code| systemd::exit_by_signal(*code))
-    };
-    match result {
-        Ok(code) => Ok(code),
-        Err(failure) => fail((FAILED, failure)),
-    }
-}
-
-/// With another PID namespace's `/proc`, descendants can be neither found nor confirmed dead.
-fn foreign_proc_error() -> Failure {
-    Failure::new(
-        Exit::Internal,
-        "/proc does not show the processes of this PID namespace",
-        "tenure could not find the command's children there, and would never see them exit",
-        "remount it: unshare --mount-proc, or mount -t proc proc /proc in the container",
-    )
-}
-
-/// Execs the command, so that one image works with and without an election.
-fn exec_command(settings: Settings) -> (u8, Failure) {
-    if let Some(error) = settings.start_error {
-        return error;
-    }
-    let Some(program) = settings.program else {
-        return (FAILED, Failure::usage("missing command", "", "give one after --"));
-    };
-    let mut command = std::process::Command::new(&program.file);
-    command.arg0(&program.name).args(&program.arguments);
-    let child_args = &settings.options.child;
-    if child_args.clear_env {
-        command.env_clear();
-    }
-    command.envs(child_args.env.iter().map(|(name, value)| (name, value)));
-    if let Some(dir) = &child_args.cwd {
-        command.current_dir(dir);
-    }
-    let error = command.exec();
-    (launch::exit_code_for(&error), launch::start_failure(&program.file, &error))
 }

@@ -15,11 +15,11 @@ use tenure_core::{CandidateId, Value, work::Deadline};
 use crate::{
     address::Address,
     budget::TimingArgs,
-    cron::ScheduledTick,
     member::MemberArgs,
     notify::Notify,
     parse::{self, CompatEnv, ListenAddress, SignalList},
     recipients::SignalScope,
+    scheduled_tick::ScheduledTick,
     slots::{self, OncePer},
 };
 

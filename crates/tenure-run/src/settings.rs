@@ -108,7 +108,7 @@ impl Settings {
         let (_, budget) = Budget::choose(timing, &defaults, accept).map_err(to_start_error)?;
         let realtime = realtime::hook_if_enabled(timing.realtime).map_err(to_start_error)?;
         check_conflicts(&election, &options, has_slot, global).map_err(to_start_error)?;
-        let job = slots::job_spec(&options, clock::wall_time()).map_err(to_start_error)?;
+        let job = slots::spec::job_spec(&options, clock::wall_time()).map_err(to_start_error)?;
         options.monitoring.web.check().map_err(to_start_error)?;
         let mut warnings = Vec::from_iter(budget.warning(&options.timing, &defaults));
         let quota = CpuQuota::current();

@@ -97,7 +97,7 @@ pub(crate) fn run(settings: Settings, output: Output) -> CliResult<u8> {
     let failure = workload.failure.as_ref();
     messages::print_exit_messages(code, machine.cause(), failure, candidacy, output);
     if settings.options.tick.is_some() {
-        crate::cron::ScheduledTick::flush_log(workload.children.stdin());
+        crate::scheduled_tick::ScheduledTick::flush_log(workload.children.stdin());
     }
     Ok(code)
 }

@@ -1,21 +1,15 @@
-//! A valid crontab, and how it is loaded.
+//! A valid crontab, and where it comes from.
 
 use std::{
-    fs::File,
-    io::Read,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use serde::{Deserialize, Serialize};
-use tenure_command::{
-    error::{CliResult, Failure},
-    global::GlobalArgs,
-    targets,
-};
+use tenure_command::global::GlobalArgs;
 use tenure_core::job::scheduler::CronJob;
 
-use super::{CronArgs, file_watch::Content, flags::SharedFlags, names, parser, tick_log::notice};
+use super::flags::SharedFlags;
 
 pub(super) const MAX_FILE_BYTES: u64 = 1 << 20;
 
@@ -90,51 +84,4 @@ pub(super) struct Source<'a> {
     /// `--dry-run` often runs on another host, so it only warns of users and unknown commands.
     pub(super) is_dry_run: bool,
     pub(super) shared: SharedFlags,
-}
-
-impl<'a> Source<'a> {
-    pub(super) fn new(args: &'a CronArgs, global: &'a GlobalArgs) -> Self {
-        let default_app =
-            (args.dry_run || !targets::is_explicit(global)).then(|| names::app_of(&args.file));
-        let app = args.name.as_ref().map(ToString::to_string).or(default_app);
-        Self {
-            path: &args.file,
-            global,
-            app,
-            is_dry_run: args.dry_run,
-            shared: args.shared.clone(),
-        }
-    }
-
-    pub(super) fn read(&self) -> Content {
-        let mut bytes = Vec::new();
-        let read = File::open(self.path)
-            .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
-        read.map(|_| bytes).map_err(|error| error.to_string())
-    }
-
-    /// Parses the content, and prints its warnings.
-    pub(super) fn load(&self, content: &Content) -> CliResult<Crontab> {
-        let name = self.path.display();
-        let bytes = content.as_ref().map_err(|error| {
-            Failure::usage(format!("cannot read {name}"), error, "give the path of a crontab")
-        })?;
-        let crontab = parser::parse(bytes, self).map_err(|errors| {
-            let advice = format!("correct it, and check it with: tenure cron {name} --dry-run");
-            Failure::usage(format!("invalid crontab: {name}"), errors.join("\n"), advice)
-        })?;
-        if self.app.is_none() && crontab.has_derived_names {
-            return Err(Failure::usage(
-                "--name is missing",
-                format!(
-                    "{name} has entries without names, and another application in this store may have the same lines"
-                ),
-                "add --name APP, with the same value on all replicas",
-            ));
-        }
-        for warning in &crontab.warnings {
-            notice(self.global.output(), Err(format!("{name}: {warning}")));
-        }
-        Ok(crontab)
-    }
 }

@@ -34,13 +34,13 @@ use tokio::{
 };
 
 use super::{
-    CronArgs,
+    args::CronArgs,
     boot::{BootProcesses, BootStop},
     command,
     crontab::{Crontab, Source},
+    file,
     file_watch::{self, Content, FileWatch},
     names,
-    progress::ProgressPipe,
     reader::Reader,
     start::{Reason, Start, Tick},
     tick_log::{TickLog, notice},
@@ -51,6 +51,7 @@ use crate::{
     machine::{End, FAILED, SIGNAL_DEBOUNCE, STOP_SIGNALS},
     preempt::AbortOnDrop,
     process_tree::{self, WaitResult},
+    scheduled_tick::ProgressPipe,
     signals::{CANCEL_SIGNAL, SignalReader},
     store::StoreTarget,
 };
@@ -101,8 +102,8 @@ pub(super) fn run(args: &CronArgs, source: &Source<'_>, store: &StoreTarget) -> 
     let signals = SignalReader::install().and_then(SignalReader::with_sighup).map_err(failure)?;
     queue::enable();
 
-    let content = source.read();
-    let crontab = source.load(&content)?;
+    let content = file::read(source);
+    let crontab = file::load(source, &content)?;
     let server = args.web.bind()?;
     report_store(store, output);
     for text in &crontab.quota_notices {
@@ -167,7 +168,7 @@ impl Daemon<'_> {
                 if STOP_SIGNALS.contains(&signal) {
                     return Ok(());
                 } else if signal == Signal::HUP.as_raw() {
-                    self.reload(self.source.read());
+                    self.reload(file::read(self.source));
                 }
             }
             self.reap();
@@ -189,7 +190,7 @@ impl Daemon<'_> {
                     }
                 }
                 _ = file_poll.tick(), if self.file_watch.is_some() => {
-                    let content = self.source.read();
+                    let content = file::read(self.source);
                     if self.file_watch.as_mut().is_some_and(|watch| watch.is_due(&content)) {
                         self.reload(content);
                     }
@@ -200,7 +201,7 @@ impl Daemon<'_> {
     }
 
     fn reload(&mut self, content: Content) {
-        let crontab = self.source.load(&content);
+        let crontab = file::load(self.source, &content);
         self.leads.set_reload_result(crontab.is_ok());
         match crontab {
             Ok(crontab) => {

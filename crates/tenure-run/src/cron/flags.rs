@@ -18,7 +18,7 @@ use crate::{
     store::StoreTarget,
 };
 
-/// The others are for services, or would conflict between two starts of one job.
+/// The flags that an entry may have. The test below lists the others, with the reasons.
 const JOB_FLAGS: &str = "time-limit attempts backoff expect-every wait no-wait drain-timeout stop-timeout \
     stop-signal signal-scope kill-margin ttl drift realtime delay priority value cwd env clear-env cgroup check \
     check-interval check-fail check-start-period ready-check eligible-check on-promote on-demote on-loss \
@@ -123,4 +123,40 @@ pub(super) fn needs_candidate(settings: &Settings) -> bool {
             .iter()
             .any(|it| it.is_some())
         || matches!(&settings.store, StoreTarget::Url(url, _) if StoreProfile::of(url) == StoreProfile::KUBERNETES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const EXCLUDED: [(&str, &str); 6] = [
+        ("the schedule decides", "once-per at-most-every again rerun"),
+        (
+            "only for a service or a lock",
+            "forever service preempt slots partitions weight max-partitions settle label address \
+             on-lost on-exit max-restarts on-standby on-change compat-env",
+        ),
+        (
+            "two starts of one job would conflict",
+            "id listen http http-probes http-token-file http-certs peers join node-id data-dir \
+             node-listen zone insecure-listen etcd etcd-advertise etcd-users etcd-certs",
+        ),
+        (
+            "the scheduler is the parent",
+            "stdin foreground forward events-fd notify conflict-exit-code lost-code",
+        ),
+        ("the scheduler chooses the store", "if-configured"),
+        ("the job would never run", "dry-run"),
+    ];
+
+    #[test]
+    fn each_flag_of_run_is_allowed_or_excluded_in_a_crontab() {
+        let parser = FlagParser::new();
+        let mut flags = Vec::from_iter(parser.0.get_arguments().filter_map(clap::Arg::get_long));
+        let lists = EXCLUDED.iter().map(|(_, flags)| *flags).chain([JOB_FLAGS]);
+        let mut listed = Vec::from_iter(lists.flat_map(str::split_whitespace));
+        flags.sort_unstable();
+        listed.sort_unstable();
+        assert_eq!(flags, listed, "put each flag into either JOB_FLAGS or EXCLUDED");
+    }
 }

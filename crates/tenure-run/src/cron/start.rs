@@ -19,13 +19,13 @@ use tenure_core::{ElectionName, WallTime, job::SlotRequest};
 use tenure_quorum::clock;
 
 use super::{
-    ScheduledTick, columns, command,
+    columns, command,
     crontab::{self, Crontab, Entry, EntryText},
     flags::{self, FlagParser},
 };
 use crate::{
     environment::TICK_VAR, ipc::SUPERVISOR_VAR, notify::NOTIFY_VARS, options::Options,
-    process_tree::is_shell, signals,
+    process_tree::is_shell, scheduled_tick::ScheduledTick, signals,
 };
 
 pub(crate) const START_VAR: &str = "TENURE_CRON_START";

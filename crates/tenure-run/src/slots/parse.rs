@@ -1,4 +1,16 @@
-//! Parses the value of `--once-per`.
+//! Parses the value of `--once-per`. The first form that fits wins:
+//!
+//! | form | grammar | examples |
+//! |---|---|---|
+//! | period | `[@]DURATION[@ZONE]` | `1h`, `@daily`, `1d@Europe/Berlin` |
+//! | name | what `name::check` accepts, unless it resembles a time | `v1.10.0`, `2026-11-21` |
+//! | schedule | `CRON[@ZONE]` | `0 3 * * *`, `@monthly@UTC` |
+//!
+//! A name runs once and never again, so a mistyped period must not become one. Most of this file
+//! therefore recognises text such as `60`, `03:00` or `täglich`, only to refuse it.
+//!
+//! Names are older than schedules, and keep their meaning. So a cron expression that has letters but
+//! no `*`, such as `5 3 1 jan mon`, is a name.
 
 use std::time::Duration;
 
@@ -16,26 +28,8 @@ const TRANSLATED_PERIODS: &str = "stündlich täglich taeglich wöchentlich mona
     ежечасно ежедневно ежедневный еженедельно ежемесячно щодня щоденно \
     毎時 毎日 日次 毎週 毎月 每小时 每天 每日 每周 每月 매일 매주 매월";
 /// Words for a recurring or relative time, which are not valid as names.
-const RECURRING_WORDS: [&str; 18] = [
-    "month",
-    "monthly",
-    "quarterly",
-    "year",
-    "yearly",
-    "annually",
-    "reboot",
-    "now",
-    "today",
-    "tonight",
-    "weekdays",
-    "monday",
-    "tuesday",
-    "wednesday",
-    "thursday",
-    "friday",
-    "saturday",
-    "sunday",
-];
+const RECURRING_WORDS: &str = "month monthly quarterly year yearly annually reboot now today tonight \
+    weekdays monday tuesday wednesday thursday friday saturday sunday";
 /// Words that start a frequency.
 const FREQUENCY_PREFIXES: [&str; 5] = ["every", "each", "per", "once", "twice"];
 
@@ -54,20 +48,19 @@ pub(crate) enum OncePer {
 pub(crate) fn once_per(text: &str) -> Result<OncePer, String> {
     let text = args::trimmed(text);
     period_or_name(text).or_else(|error| {
-        let parts = text.rsplit_once('@').filter(|(expression, _)| !expression.is_empty());
-        let (expression, zone) =
-            parts.map_or((text, None), |(expression, zone)| (expression, Some(zone)));
-        if expression.split_whitespace().count() < 5
-            && !["@monthly", "@yearly", "@annually"].contains(&expression)
-        {
-            return Err(error);
-        }
+        let (expression, zone) = split_schedule(text).ok_or(error)?;
         Schedule::cron(expression, Zone::for_schedule(zone)?).map(OncePer::Schedule)
     })
 }
 
-/// Parses a duration with an optional time zone, or a name. A schedule that is not a duration is
-/// rejected, because as a name it would run once and never again.
+/// The expression and the zone, if the text has the shape of a schedule.
+fn split_schedule(text: &str) -> Option<(&str, Option<&str>)> {
+    let parts = text.rsplit_once('@').filter(|(expression, _)| !expression.is_empty());
+    let (expression, zone) = parts.map_or((text, None), |(start, zone)| (start, Some(zone)));
+    let is_alias = ["@monthly", "@yearly", "@annually"].contains(&expression);
+    (is_alias || expression.split_whitespace().count() >= 5).then_some((expression, zone))
+}
+
 fn period_or_name(text: &str) -> Result<OncePer, String> {
     // Cron aliases start with `@`; a second `@` introduces the zone.
     let spec = text.strip_prefix('@').unwrap_or(text);
@@ -77,12 +70,22 @@ fn period_or_name(text: &str) -> Result<OncePer, String> {
         && let Some(length) = parse_period(length.trim())
     {
         let zone = zone.map_or_else(|| Ok(Zone::system()), |zone| Zone::named(zone.trim()))?;
-        return if length < Duration::from_secs(1) {
-            Err(format!("{text:?} is too short: a slot lasts at least a second"))
-        } else {
-            Ok(OncePer::Period(length, zone))
-        };
+        if length < Duration::from_secs(1) {
+            return Err(format!("{text:?} is too short: a slot lasts at least a second"));
+        }
+        return Ok(OncePer::Period(length, zone));
     }
+    refuse_mistyped_period(text, length)?;
+    name::check(text, |prefix| !is_time_of_day(prefix) && parse_period(prefix).is_some())?;
+    match Value::new(text) {
+        Ok(name) if !text.is_empty() => Ok(OncePer::Name(name)),
+        Ok(_) => Err(String::from("a slot needs a name, like 2026-11-21, or a length, like 1h")),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Fails with advice if the text resembles a time. `length` is the text without its zone.
+fn refuse_mistyped_period(text: &str, length: &str) -> Result<(), String> {
     if text.parse::<u32>().is_ok() && lacks_unit(text) {
         return Err(format!("{text:?} needs a unit, such as {text}h; as a name, write v{text}"));
     }
@@ -104,12 +107,7 @@ fn period_or_name(text: &str) -> Result<OncePer, String> {
             ),
         });
     }
-    name::check(text, |prefix| !is_time_of_day(prefix) && parse_period(prefix).is_some())?;
-    match Value::new(text) {
-        Ok(name) if !text.is_empty() => Ok(OncePer::Name(name)),
-        Ok(_) => Err(String::from("a slot needs a name, like 2026-11-21, or a length, like 1h")),
-        Err(error) => Err(error.to_string()),
-    }
+    Ok(())
 }
 
 /// A duration, or the night as a period. As a time limit, `midnight` would not mean 24 hours.
@@ -123,14 +121,13 @@ fn is_schedule(text: &str) -> bool {
     let lower = text.to_lowercase();
     let first = lower.split_whitespace().next().unwrap_or_default();
     // Also match three-letter weekdays.
-    let is_recurring =
-        |word: &&str| lower == **word || (word.ends_with("day") && lower == word[..3]);
+    let is_recurring = |word: &str| lower == word || (word.ends_with("day") && lower == word[..3]);
     let is_field = |field: &str| {
         field.chars().all(|character| character.is_ascii_digit() || "/,-".contains(character))
     };
     let is_cron = lower.split_whitespace().count() >= 5 && lower.split_whitespace().all(is_field);
     FREQUENCY_PREFIXES.contains(&first)
-        || RECURRING_WORDS.iter().any(is_recurring)
+        || RECURRING_WORDS.split(' ').any(is_recurring)
         || is_time_of_day(text)
         || is_cron
         // `*` appears in crontabs and systemd calendars, never in names.

@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use tenure_core::{
-    Moment, Token, Value,
+    Moment, Token, Value, WallTime,
     backend::Slot,
-    job::{Calendar, JobMachine, Machine, Now, Request, Response, SkipReason, Step},
+    job::{
+        Calendar, JobMachine, JobSpec, Machine, Now, Request, Response, SkipReason, SlotRequest,
+        Step,
+    },
     work::RunResult,
 };
 use tenure_fuzz::Fuzzer;

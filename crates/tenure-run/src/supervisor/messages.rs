@@ -13,7 +13,7 @@ use crate::{
     options::RestartArgs,
     report::Event,
     settings::Settings,
-    slots::{self, OncePer, rerun_flag},
+    slots::{self, OncePer, advice::rerun_flag},
 };
 
 /// Prints the final messages. `failure` is the error that prevented a start.
@@ -116,7 +116,7 @@ pub(super) fn slot_outcome(
             let later = slot;
             let slot = request.name().to_owned();
             let rerun = rerun_flag(settings, &slot);
-            let unblock = slots::unblock_advice(settings);
+            let unblock = slots::advice::unblock_advice(settings);
             (
                 Event::SlotPassed { slot, later, slot_token, reason: *reason, rerun, unblock },
                 Input::SlotSuperseded,

@@ -19,7 +19,7 @@ use crate::{
     ipc::Message,
     machine::{Input, Phase, StopCause},
     report::Event,
-    slots::rerun_flag,
+    slots::advice::rerun_flag,
     store_thread::StoreEvent,
 };
 

@@ -1,5 +1,5 @@
-//! The pipe through which each start reports to `tenure cron`. It is the start's standard input,
-//! which a job's command never gets.
+//! What `tenure run` knows of `tenure cron`: the tick that it was started for, and the pipe through
+//! which it reports back. The pipe is its standard input, which a job's command never gets.
 
 use std::{io, os::fd::AsFd, process::Stdio};
 
@@ -26,7 +26,7 @@ pub(crate) struct ScheduledTick {
     pub(crate) next: WallTime,
     /// An earlier start of this tick has failed on this replica, and has reported that.
     pub(crate) has_failed_to_start: bool,
-    pub(super) id: u64,
+    pub(crate) id: u64,
 }
 
 impl ScheduledTick {
@@ -44,30 +44,30 @@ impl ScheduledTick {
     }
 }
 
-pub(super) struct ProgressPipe {
+pub(crate) struct ProgressPipe {
     reader: Receiver,
     writer: io::PipeWriter,
 }
 
 impl ProgressPipe {
-    pub(super) fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> io::Result<Self> {
         let (reader, writer) = io::pipe()?;
         fcntl_setfl(&writer, OFlags::NONBLOCK)?;
         Ok(Self { reader: Receiver::from_owned_fd(reader.into())?, writer })
     }
 
-    pub(super) fn stdin(&self) -> io::Result<Stdio> {
+    pub(crate) fn stdin(&self) -> io::Result<Stdio> {
         self.writer.try_clone().map(Stdio::from)
     }
 
     /// Waits until there may be a report. Afterwards, call [`Self::next`] until it returns `None`.
-    pub(super) async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         let _ = self.reader.readable().await;
         let _ = self.reader.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into()));
     }
 
     /// Asks the kernel, so that it returns every report of a process that has exited.
-    pub(super) fn next(&self) -> Option<(u64, Progress)> {
+    pub(crate) fn next(&self) -> Option<(u64, Progress)> {
         let mut bytes = [0; 8];
         while rustix::io::read(&self.reader, &mut bytes).ok()? > 0 && bytes[0] == LOST_LINES {
             STDERR.add_dropped(u64::from_le_bytes(bytes) >> 8);
