@@ -23,7 +23,11 @@ fn quick_start_lines() -> Vec<String> {
 #[test]
 fn quick_start_commands_work() {
     let lines = quick_start_lines();
-    let [dev, test, install, job, cron, service] = &lines[..] else { panic!("{lines:?}") };
+    let [export, service, dev, test, install, job, cron] = &lines[..] else { panic!("{lines:?}") };
+    // The guide's test runs these two lines on PostgreSQL. Below, the service runs on files.
+    let guide = include_str!("../../../docs/postgres-or-redis.md");
+    assert!([export, service].iter().all(|line| guide.contains(&format!("\n{line}\n"))));
+    assert!(install.contains(" --features stores "), "the first example needs PostgreSQL");
     assert!(include_str!("../../../.ci/run").contains(&format!("\n{test}\n")));
     // The `cargo install` line must name this package.
     let package = install.rsplit(' ').next().unwrap();

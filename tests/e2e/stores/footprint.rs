@@ -7,12 +7,16 @@ use tenure_testkit::servers::{Etcd, Kubernetes, Postgres, Redis, ZooKeeper, othe
 use super::conformance::shell;
 use crate::support::tenure;
 
-/// The code in the section on removal of a store's page.
-fn removal_commands(store: &str) -> String {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../docs/stores/{store}.md"));
+/// The `index`th code block in the section on removal of a page.
+fn removal_block(page: &str, index: usize) -> String {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../docs/{page}.md"));
     let page = fs::read_to_string(page).unwrap();
-    let block = page.split_once("## Remove Tenure").unwrap().1.split("```").nth(1).unwrap();
-    block.split_once('\n').unwrap().1.to_owned()
+    let section = page.split_once("## Remove Tenure").unwrap().1;
+    section.split("```").nth(2 * index + 1).unwrap().split_once('\n').unwrap().1.to_owned()
+}
+
+fn removal_commands(store: &str) -> String {
+    removal_block(&format!("stores/{store}"), 0)
 }
 
 /// Regression: `doctor` created tables on PostgreSQL, and nodes on ZooKeeper.
@@ -41,7 +45,7 @@ fn on_postgres() {
                       FROM pg_tables WHERE schemaname = 'public' ORDER BY 1";
         server.sql(tables).unwrap()
     };
-    let remove = || drop(server.sql(&removal_commands("postgres")).unwrap());
+    let remove = || drop(server.sql(&removal_block("postgres-or-redis", 0)).unwrap());
     assert_no_trace(&server.url(), content, remove);
 
     server.sql("CREATE ROLE app LOGIN").unwrap();
@@ -53,8 +57,9 @@ fn on_postgres() {
 fn on_redis() {
     let dir = tempfile::tempdir().unwrap();
     let server = Redis::start(dir.path(), &["save", ""]).unwrap();
-    let cli = format!("redis-cli -p {}", server.port());
-    let remove = || shell(dir.path(), &removal_commands("redis").replace("redis-cli", &cli));
+    let port = format!("-p {}", server.port());
+    let commands = removal_block("postgres-or-redis", 1).replace("-h 10.0.0.9", &port);
+    let remove = || shell(dir.path(), &commands);
     let content = || server.cli(&["DBSIZE"]).unwrap();
     assert_no_trace(&format!("{}?longest=4s", server.url()), content, remove);
 }

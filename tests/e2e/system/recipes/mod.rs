@@ -6,6 +6,7 @@ mod machines;
 mod page;
 mod pasted;
 mod postgres;
+mod postgres_or_redis;
 mod sandbox;
 mod schedules;
 mod services;
