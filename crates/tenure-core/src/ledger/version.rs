@@ -8,7 +8,7 @@ use alloc::format;
 use serde::{Deserialize, Serialize};
 
 use super::{Command, MemberChange, Refusal};
-use crate::work::WorkReport;
+use crate::work::{Run, WorkReport};
 
 /// The range of cluster versions that a build supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ impl Versions {
     /// Assumed for a peer that advertises no range. Every new cluster starts at this version.
     pub const FIRST: Self = Self { least: 1, most: 1 };
     /// The versions that this build supports.
-    pub const SUPPORTED: Self = Self { least: 1, most: 6 };
+    pub const SUPPORTED: Self = Self { least: 1, most: 7 };
     /// From this version on, the ledger keeps the runs of jobs and the state of services.
     pub const WORK_REPORTS: u16 = 4;
     /// From this version on, runs have reasons and may be backfills, a job keeps its deadline, idle
@@ -33,6 +33,8 @@ impl Versions {
     pub const SCHEDULES: u16 = 6;
     /// From this version on, a gap includes the outage that caused it, and its cause is kept.
     pub(super) const END_CAUSES: u16 = 6;
+    /// From this version on, a job counts the failed runs that it drops from its record.
+    pub(super) const FAILED_RUNS: u16 = 7;
     /// From this version on, a campaign key may contain a negative lease id with a sign.
     pub(super) const SIGNED_LEASE_IDS: u16 = 3;
     /// From this version on, idle elections with a claimed slot are dropped last.
@@ -56,14 +58,34 @@ impl WorkReport {
     #[doc(hidden)]
     #[must_use]
     pub fn min_version(&self) -> u16 {
-        let has_new_fields = self.run().is_some_and(|run| run.reason.is_some() || run.is_backfill);
-        if matches!(self, Self::Gap(_)) || self.run().is_some_and(|run| run.schedule.is_some()) {
-            Versions::SCHEDULES
-        } else if has_new_fields || matches!(self, Self::JobRun { .. } | Self::ServiceFailure(_)) {
-            Versions::JOB_RUNS
-        } else {
-            Versions::WORK_REPORTS
+        match self {
+            Self::Service(_) | Self::Lock => Versions::WORK_REPORTS,
+            Self::Run { run, expect_every: _ } => min_version_of(run),
+            Self::JobRun { run, deadline: _ } => min_version_of(run).max(Versions::JOB_RUNS),
+            Self::ServiceFailure(_) => Versions::JOB_RUNS,
+            Self::Gap(_) => Versions::SCHEDULES,
         }
+    }
+}
+
+fn min_version_of(run: &Run) -> u16 {
+    // Without `..`, a new field does not compile until it has a version.
+    let Run {
+        slot: _,
+        attempt: _,
+        host: _,
+        token: _,
+        started: _,
+        ended: _,
+        result: _,
+        reason,
+        is_backfill,
+        schedule,
+    } = run;
+    match (schedule, reason, is_backfill) {
+        (Some(_), _, _) => Versions::SCHEDULES,
+        (None, None, false) => Versions::WORK_REPORTS,
+        (None, _, _) => Versions::JOB_RUNS,
     }
 }
 

@@ -5,7 +5,7 @@ use core::{fmt, time::Duration};
 use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 
 use super::{
-    ExitStatus, MergeRules,
+    ExitStatus, FailedRuns, MergeRules,
     gaps::{Gap, Gaps},
 };
 use crate::{Token, Value, WallTime};
@@ -264,6 +264,9 @@ pub struct Job {
     first_started: WallTime,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     gaps: Option<Box<Gaps>>,
+    /// The failures among the runs that were dropped from `runs`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    dropped: Option<Box<FailedRuns>>,
 }
 
 impl Job {
@@ -274,7 +277,8 @@ impl Job {
     pub const MIN_RUNS: usize = 2;
 
     pub(super) fn new(first_started: WallTime) -> Self {
-        Self { runs: Vec::new(), last_success: None, expect_every: None, first_started, gaps: None }
+        let (runs, gaps, dropped) = (Vec::new(), None, None);
+        Self { runs, last_success: None, expect_every: None, first_started, gaps, dropped }
     }
 
     /// The runs, oldest first.
@@ -293,6 +297,16 @@ impl Job {
     #[must_use]
     pub fn missed_ticks(&self) -> u64 {
         self.gaps.as_ref().map_or(0, |gaps| gaps.total)
+    }
+
+    /// All failed runs, including those that are no longer among [`Job::runs`].
+    #[must_use]
+    pub fn failed_runs(&self) -> FailedRuns {
+        self.runs.iter().fold(self.dropped_failures(), FailedRuns::with)
+    }
+
+    fn dropped_failures(&self) -> FailedRuns {
+        self.dropped.as_deref().copied().unwrap_or_default()
     }
 
     pub(super) fn record_gap(&mut self, gap: Gap) {
@@ -438,6 +452,8 @@ impl Job {
         }
         match position {
             Ok(index) => self.runs[index] = run,
+            // A repeated report of a dropped run must not count again.
+            Err(_) if self.dropped_failures().last.is_some_and(|(last, _)| run.token <= last) => {}
             Err(index) => self.runs = [&self.runs[..index], &[run], &self.runs[index..]].concat(),
         }
         // Tenures do not overlap, so only the latest run can be in progress.
@@ -454,35 +470,41 @@ impl Job {
         }
         let is_attempt = |run: &&Run| run.result != RunResult::Running && run.took_slot();
         let last_attempt = self.runs.iter().rfind(is_attempt);
-        self.runs = match rules {
-            MergeRules::Version4 => self.latest_runs(count, &[]),
-            MergeRules::Current => {
-                self.latest_runs(count, &[self.last_run(), self.last_finished(), last_attempt])
-            }
-        };
+        let protected = [self.last_run(), self.last_finished(), last_attempt];
+        let protected = if rules == MergeRules::Version4 { &[][..] } else { &protected };
+        let (runs, dropped) = self.latest_runs(count, protected);
+        self.runs = runs;
+        if rules == MergeRules::Current {
+            self.dropped = dropped;
+        }
     }
 
-    /// The protected runs, and as many of the latest others as make `count`.
-    fn latest_runs(&self, count: usize, protected: &[Option<&Run>]) -> Vec<Run> {
+    /// The protected runs and as many of the latest others as make `count`, and the failures among
+    /// the rest.
+    fn latest_runs(
+        &self,
+        count: usize,
+        protected: &[Option<&Run>],
+    ) -> (Vec<Run>, Option<Box<FailedRuns>>) {
         let mut excess = self.runs.len().saturating_sub(count);
         let mut kept = Vec::with_capacity(self.runs.len() - excess);
+        let mut dropped = self.dropped_failures();
         for run in &self.runs {
             if excess == 0 || protected.iter().flatten().any(|other| other.token == run.token) {
                 kept.push(run.clone());
             } else {
                 excess -= 1;
+                dropped = dropped.with(run);
             }
         }
-        kept
+        (kept, (dropped.count > 0).then(|| Box::new(dropped)))
     }
 
     pub(super) fn summary(&self) -> Self {
-        Self {
-            // Only the last run can be in progress, so one of these is the last regular run.
-            runs: self.latest_runs(Self::MIN_RUNS, &[self.last_run(), self.last_finished()]),
-            last_success: self.last_success.clone(),
-            gaps: self.gaps.clone(),
-            ..*self
-        }
+        // Only the last run can be in progress, so one of these is the last regular run.
+        let protected = [self.last_run(), self.last_finished()];
+        let (runs, dropped) = self.latest_runs(Self::MIN_RUNS, &protected);
+        let (last_success, gaps) = (self.last_success.clone(), self.gaps.clone());
+        Self { runs, last_success, gaps, dropped, ..*self }
     }
 }

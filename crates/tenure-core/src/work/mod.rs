@@ -7,6 +7,7 @@
 //! **Invariant:** merging is idempotent, and a late report never replaces a newer one.
 
 mod downtime;
+mod failed_runs;
 mod failures;
 mod gaps;
 mod job;
@@ -18,6 +19,7 @@ use core::{fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 
 pub use downtime::{Downtime, EndCause};
+pub use failed_runs::FailedRuns;
 pub use failures::{FailureHistory, FailureReason, ServiceFailure};
 pub use gaps::Gap;
 pub use job::{Deadline, Job, JobHealth, Run, RunReason, RunResult};
@@ -145,6 +147,8 @@ pub(crate) enum MergeRules {
     /// A run without a deadline removes the job's, trimming spares no run, and a name stays a lock
     /// until a service reports.
     Version4,
+    /// Trimming does not count the failed runs that it drops.
+    Version5,
     Current,
 }
 
@@ -190,7 +194,9 @@ impl Work {
             WorkReport::JobRun { run, deadline } => record(run, deadline),
             WorkReport::Run { run, expect_every } => match (expect_every, rules) {
                 (Some(period), _) => record(run, Deadline::Every(period)),
-                (None, MergeRules::Current) => record(run, Deadline::Unchanged),
+                (None, MergeRules::Version5 | MergeRules::Current) => {
+                    record(run, Deadline::Unchanged);
+                }
                 (None, MergeRules::Version4) => record(run, Deadline::Never),
             },
             WorkReport::Service(status) => {

@@ -54,6 +54,18 @@ fn last_success_outlives_the_runs_that_are_kept() {
 }
 
 #[test]
+fn failed_runs_are_counted_once_after_they_are_dropped() {
+    let result = |token| if token % 10 == 0 && token < 50 { FAILED } else { RunResult::Succeeded };
+    let reports = (1..100).chain([10, 40]).map(|token| report(token, result(token)));
+    let work = merged(reports);
+    let expected = FailedRuns { count: 4, last: Some((Token::new(40), hours(40))) };
+    assert_eq!(work.job.expect("a job").failed_runs(), expected);
+    let summary = merged((1..50).map(|token| report(token, result(token)))).summary();
+    assert_eq!(summary.job.expect("a job").failed_runs(), expected);
+    assert_eq!(job([report(1, RunResult::Succeeded)]).failed_runs(), FailedRuns::default());
+}
+
+#[test]
 fn run_without_a_result_is_lost_until_its_own_report_arrives() {
     let mut work = merged([report(1, RunResult::Running), report(2, RunResult::Running)]);
     let first = |work: &Work| work.job.as_ref().map(|job| job.runs()[0].result);

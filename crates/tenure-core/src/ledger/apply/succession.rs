@@ -252,7 +252,7 @@ impl ElectionMut<'_> {
         if let Some((cause, gap)) = downtime {
             self.election.work.get_or_insert_default().downtime.record_gap(cause, gap);
         }
-        if self.rules == MergeRules::Current
+        if self.rules != MergeRules::Version4
             && let Some(work) = self.election.work.as_mut().filter(|work| work.is_lock)
         {
             work.is_lock = false;

@@ -42,7 +42,7 @@ impl Applier<'_> {
             }
             let was_lock = work.is_lock;
             work.merge(report, Job::MAX_RUNS, rules);
-            if rules == MergeRules::Current && latest_token != Some(token) {
+            if rules != MergeRules::Version4 && latest_token != Some(token) {
                 work.is_lock = was_lock;
             }
             if let (Some(job), Some(ended_at)) = (&mut work.job, ended_at) {
@@ -56,10 +56,10 @@ impl Applier<'_> {
 
 impl Ledger {
     pub(super) fn merge_rules(&self) -> MergeRules {
-        if self.version() >= Versions::JOB_RUNS {
-            MergeRules::Current
-        } else {
-            MergeRules::Version4
+        match self.version() {
+            ..Versions::JOB_RUNS => MergeRules::Version4,
+            Versions::JOB_RUNS..Versions::FAILED_RUNS => MergeRules::Version5,
+            Versions::FAILED_RUNS.. => MergeRules::Current,
         }
     }
 
@@ -329,6 +329,19 @@ mod tests {
             assert_eq!(job(&ledger).expect_every().is_some(), survives);
             assert_eq!(job(&ledger).runs()[0].took_slot(), survives);
             assert_eq!(job(&ledger).runs().len(), Job::MAX_RUNS);
+        }
+    }
+
+    #[test]
+    fn dropped_runs_are_counted_from_version_7() {
+        for (version, expected) in [(6, Job::MAX_RUNS), (7, Job::MAX_RUNS + 3)] {
+            let mut ledger = ledger_at(version);
+            for _ in 0..Job::MAX_RUNS + 3 {
+                let (session, run) = elect(&mut ledger, "job");
+                report(&mut ledger, "job", run);
+                expire(&mut ledger, session);
+            }
+            assert_eq!(job(&ledger).failed_runs().count, expected as u64);
         }
     }
 
