@@ -4,12 +4,13 @@
 groups:
   - name: tenure-elections
     rules:
-      # Seats are free when fewer processes share partitions than before. Jobs and locks have no such series between runs.
+      # A service with partitions has one series for all of them, and seats may be free. Jobs and locks have none between runs.
       # A pause silences this and JobOverdue only if all nodes agree: one that is cut off may have missed its end.
       - alert: ElectionLeaderless
         expr: >-
           max by (job, election) (tenure_election_has_leader{election!~".*/seat/[0-9]+"}) == 0
           unless min by (job, election) (tenure_election_paused) == 1
+          unless on (job, election) tenure_election_part_of
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -79,6 +80,17 @@ groups:
         annotations:
           summary: "The last run of {{ $labels.election }} did not succeed: {{ $labels.result }}"
           description: "See where and when it ran, and read its log there: tenure jobs {{ $labels.election }}"
+      - alert: JobFailingOften
+        # JobFailed misses a job whose next run succeeds within a minute, and reports one whose last run failed.
+        # Unlike increase(), changes() is not misled when a lost run turns out to have succeeded.
+        expr: >-
+          max by (job, election) (changes(tenure_job_failed_runs_total[1h])) >= 3
+          unless on (job, election) ALERTS{alertname="JobFailed", alertstate="firing"}
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.election }} has failed {{ $value }} times in the last hour"
+          description: "Its last run may have succeeded. See where and when it failed, and read its log there: tenure jobs {{ $labels.election }}"
       - alert: JobOverdue
         expr: >-
           time() - max by (job, election) (tenure_job_overdue_timestamp_seconds) > 0

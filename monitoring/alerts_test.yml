@@ -47,6 +47,36 @@ tests:
           - {labels: '{alertname="ElectionLeaderless"}', value: 1}
           - {labels: '{alertname="JobOverdue"}', value: 1}
 
+  - name: a stopped service with partitions raises one alert
+    interval: 5s
+    input_series:
+      - {series: 'tenure_election_has_leader{job="t", election="orders"}', values: '0x20'}
+      - {series: 'tenure_election_has_leader{job="t", election="orders/0"}', values: '0x20'}
+      - {series: 'tenure_election_has_leader{job="t", election="orders/count"}', values: '0x20'}
+      - {series: 'tenure_election_part_of{job="t", election="orders/0", service="orders"}', values: '1x20'}
+      - {series: 'tenure_election_part_of{job="t", election="orders/count", service="orders"}', values: '1x20'}
+    promql_expr_test:
+      - expr: count by (alertname, election) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="ElectionLeaderless", election="orders"}', value: 1}
+
+  - name: a job that fails between successes alerts, and one late result or a job that stays failed does not
+    interval: 1m
+    input_series:
+      - {series: 'tenure_job_failed_runs_total{job="t", election="often"}', values: '0 1 1 2 2 3x10'}
+      - {series: 'tenure_job_failed_runs_total{job="t", election="late"}', values: '40 41 40x12'}
+      - {series: 'tenure_job_failed_runs_total{job="t", election="always"}', values: '1+1x15'}
+      - {series: 'tenure_job_last_result{job="t", election="always", result="failed"}', values: '1x15'}
+    promql_expr_test:
+      - expr: count by (alertname, election) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="JobFailingOften", election="often"}', value: 1}
+          - {labels: '{alertname="JobFailed", election="always"}', value: 1}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: JobFailingOften, exp_alerts: []}
+
   - name: two leaders
     interval: 5s
     input_series:

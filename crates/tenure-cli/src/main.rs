@@ -10,6 +10,7 @@ mod explain;
 mod lab;
 mod limits;
 mod proxy;
+mod reader;
 mod serve;
 mod theme;
 mod top;

@@ -1,7 +1,5 @@
 //! Text summaries of jobs and services.
 
-mod records;
-
 use std::time::Duration;
 
 use tenure_command::output::{
@@ -15,37 +13,42 @@ use tenure_core::{
         FailureHistory, FailureReason, Job, JobHealth, Run, RunResult, ServiceState, ServiceStatus,
     },
 };
-use tenure_serve::work::{WorkView, summary_run};
-
-pub(crate) use records::{Records, connect, list, read};
+use tenure_serve::{
+    health::{Assessment, Condition, Kind},
+    work::{WorkView, summary_run},
+};
 
 /// How long a service's last failure is shown.
 const FAILURE_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
 
-/// A job's record, or why it is unreadable.
-pub(crate) type JobRecord = Result<Job, String>;
-
-/// The state of an election's work in one phrase.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct WorkSummary {
-    pub(crate) text: String,
-    pub(crate) is_problem: bool,
+/// The state of an election's work in one phrase. `None` if nothing was reported.
+pub(crate) fn describe(entry: &Assessment, now: WallTime) -> Option<String> {
+    let label = entry.condition.label();
+    match (entry.kind, entry.condition) {
+        (Kind::Internal, _) | (Kind::Partitioned(_), Condition::Idle | Condition::Unknown) => None,
+        (Kind::Partitioned(coverage), _) => Some(format!(
+            "{label}, {} of {} partitions are healthy",
+            coverage.healthy, coverage.total
+        )),
+        (_, Condition::Unreadable | Condition::NeverRun) => Some(label.to_owned()),
+        (Kind::Service | Kind::Lock, Condition::Failed | Condition::Overdue) => {
+            entry.work(now).map(|work| format!("{label} as a job; {}", describe_work(work, now)))
+        }
+        _ => entry.work(now).map(|work| describe_work(work, now)),
+    }
 }
 
-impl WorkSummary {
-    pub(crate) fn new(work: WorkView<'_>, now: WallTime) -> Self {
-        let text = match work {
-            WorkView::Service(status, failures) => describe_service(status, failures, now),
-            WorkView::Stopped => String::from("stopped"),
-            WorkView::Job(record) => job(record, now),
-            WorkView::Lock => String::from("lock"),
-        };
-        Self { text, is_problem: work.is_problem(now) }
-    }
+/// Like [`describe`], coloured if it is a problem.
+pub(crate) fn styled(entry: &Assessment, now: WallTime, styler: Styler) -> Option<String> {
+    describe(entry, now).map(|text| if entry.is_problem() { styler.bad(text) } else { text })
+}
 
-    /// The text, coloured if it is a problem.
-    pub(crate) fn styled(&self, styled: Styler) -> String {
-        if self.is_problem { styled.bad(&self.text) } else { self.text.clone() }
+pub(crate) fn describe_work(work: WorkView<'_>, now: WallTime) -> String {
+    match work {
+        WorkView::Service(status, failures) => describe_service(status, failures, now),
+        WorkView::Stopped => String::from("stopped"),
+        WorkView::Job(job) => describe_job(job, now),
+        WorkView::Lock => String::from("lock"),
     }
 }
 
@@ -82,7 +85,7 @@ fn describe_service(status: &ServiceStatus, failures: &FailureHistory, now: Wall
     parts.join(", ")
 }
 
-fn job(job: &Job, now: WallTime) -> String {
+fn describe_job(job: &Job, now: WallTime) -> String {
     let Some(run) = summary_run(job) else { return String::from("no runs") };
     let is_overdue = job.health(now) == JobHealth::Overdue;
     let prefix = if is_overdue { "overdue, " } else { "" };
@@ -133,24 +136,21 @@ pub(crate) fn format_age(run: &Run, now: WallTime) -> String {
 }
 
 /// The lines about an election's work in `tenure status`.
-pub(crate) fn status_lines(
-    work: Option<WorkView<'_>>,
-    now: WallTime,
-    styler: Styler,
-) -> Vec<String> {
-    match work {
-        Some(WorkView::Job(job)) => job_lines(job, now, styler),
-        Some(WorkView::Lock) | None => Vec::new(),
-        Some(service) => {
-            vec![format!("  service   {}", WorkSummary::new(service, now).styled(styler))]
+pub(crate) fn status_lines(entry: &Assessment, now: WallTime, styler: Styler) -> Vec<String> {
+    let summary = styled(entry, now, styler).unwrap_or_default();
+    match entry.work(now) {
+        Some(WorkView::Job(job)) => job_lines(job, &summary, now),
+        Some(WorkView::Service(..) | WorkView::Stopped) if !summary.is_empty() => {
+            vec![format!("  service   {summary}")]
         }
+        None if entry.condition == Condition::NeverRun => vec![format!("  {summary}")],
+        _ => Vec::new(),
     }
 }
 
 /// The last run of a job, and its last success if that was another run.
-pub(crate) fn job_lines(job: &Job, now: WallTime, styler: Styler) -> Vec<String> {
-    let Some(run) = job.last_regular_run().or(job.last_run()) else { return Vec::new() };
-    let summary = WorkSummary::new(WorkView::Job(job), now).styled(styler);
+fn job_lines(job: &Job, summary: &str, now: WallTime) -> Vec<String> {
+    let Some(run) = summary_run(job) else { return Vec::new() };
     let duration_text =
         run.ended.map(|ended| format!("   took {}", time::span(ended.since(run.started))));
     let mut lines = vec![format!(

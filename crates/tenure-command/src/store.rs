@@ -51,17 +51,13 @@ pub async fn observe(
     election: &ElectionName,
     global: &GlobalArgs,
 ) -> CliResult<(Elector, Observer)> {
-    observe_with(elector_builder(global).only_looks(true), url, election).await
-}
-
-async fn observe_with(
-    builder: ElectorBuilder,
-    url: &StoreUrl,
-    election: &ElectionName,
-) -> CliResult<(Elector, Observer)> {
-    let elector = builder.connect(url.expose()).await.map_err(|error| to_failure(&error))?;
+    let elector = connect(elector_builder(global).only_looks(true), url).await?;
     let observer = elector.observe(election.as_str()).await.map_err(|error| to_failure(&error))?;
     Ok((elector, observer))
+}
+
+async fn connect(builder: ElectorBuilder, url: &StoreUrl) -> CliResult<Elector> {
+    builder.connect(url.expose()).await.map_err(|error| to_failure(&error))
 }
 
 /// Lists elections by prefix, with their state, if the store supports that.
@@ -70,8 +66,7 @@ pub async fn list(
     prefix: &str,
     global: &GlobalArgs,
 ) -> CliResult<Vec<(ElectionName, Sighting)>> {
-    let elector = elector_builder(global).one_shot().connect(url.expose()).await;
-    let elector = elector.map_err(|error| to_failure(&error))?;
+    let elector = connect(elector_builder(global).one_shot(), url).await?;
     let listing = tokio::time::timeout(global.request_timeout(), elector.elections(prefix));
     let listing = listing.await.map_err(|_| {
         let reason = "the request timed out";
@@ -91,16 +86,24 @@ pub async fn read_election(
 ) -> CliResult<Sighting> {
     let builder = elector_builder(global);
     let builder = if wait.is_some() { builder.only_looks(true) } else { builder.one_shot() };
-    let (elector, mut observer) = observe_with(builder, url, election).await?;
+    let limit = wait.unwrap_or(Some(global.request_timeout()));
+    read_leader(&connect(builder, url).await?, election, wait.is_some(), limit).await
+}
+
+/// Like [`read_election`], over a connection that is already open.
+pub async fn read_leader(
+    elector: &Elector,
+    election: &ElectionName,
+    waits: bool,
+    limit: Option<Duration>,
+) -> CliResult<Sighting> {
+    let mut observer =
+        elector.observe(election.as_str()).await.map_err(|error| to_failure(&error))?;
     let mut refusals = elector.refusals();
     let mut last_seen = None;
     let observed = async {
         while let Some(sighting) = observer.changed().await {
-            let is_done = match wait {
-                Some(_) => sighting.view.leader().is_some(),
-                None => true,
-            };
-            if is_done {
+            if !waits || sighting.view.leader().is_some() {
                 return Some(sighting);
             }
             last_seen = Some(sighting);
@@ -111,12 +114,8 @@ pub async fn read_election(
     let observed = async {
         tokio::select! {
             observed = observed => observed,
-            Some(_) = refusals.next(), if wait.is_none() => None,
+            Some(_) = refusals.next(), if !waits => None,
         }
-    };
-    let limit = match wait {
-        Some(limit) => limit,
-        None => Some(global.request_timeout()),
     };
     let observed = match limit {
         Some(limit) => tokio::time::timeout(limit, observed).await.unwrap_or_default(),

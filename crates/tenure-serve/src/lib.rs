@@ -10,6 +10,8 @@ pub mod accept;
 mod compat;
 pub mod etcd;
 #[doc(hidden)] // like `json`
+pub mod health;
+#[doc(hidden)] // like `json`
 pub mod history;
 pub mod http;
 #[doc(hidden)] // internal to the `tenure` binary; not a stable API

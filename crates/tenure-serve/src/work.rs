@@ -1,5 +1,7 @@
 //! The state of the job, service or lock that runs under an election, and its JSON.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 use tenure_core::{
     ElectionName, View, WallTime,
@@ -11,6 +13,9 @@ use tenure_core::{
 use tenure_quorum::wire::ElectionSummary;
 
 use crate::json::{millis, rfc3339, with};
+
+/// How long a new leader may take to report on its service.
+const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What is currently known about an election's work.
 #[derive(Debug, Clone, Copy)]
@@ -42,7 +47,10 @@ impl<'a> WorkView<'a> {
             status.state == ServiceState::Exited && status.last_exit == Some(ExitStatus::Code(0))
         };
         let is_stopped = leader.is_none() && !work.service.as_ref().is_none_or(is_finished);
+        // A crash loop must not look healthy between each grant and its first report.
+        let is_new = view.leader().is_some_and(|it| now.since(it.since) < FIRST_REPORT_TIMEOUT);
         work.current_service(leader, now)
+            .or_else(|| work.current_service(None, now).filter(|_| is_new))
             .map(|status| Self::Service(status, &work.failures))
             .or(is_stopped.then_some(Self::Stopped))
     }
@@ -128,11 +136,12 @@ pub type JobEntry = (ElectionName, Result<Job, String>);
 
 /// Sorts problems first, and then by name.
 pub fn sort_jobs(jobs: &mut [JobEntry], now: WallTime) {
-    jobs.sort_by_cached_key(|(name, job)| {
-        let health = job.as_ref().ok().map(|job| job.health(now));
-        // A healthy job keeps its position while it runs.
-        (health.map(|health| health.min(JobHealth::Running)), name.clone())
-    });
+    jobs.sort_by_cached_key(|(name, job)| (job_rank(job.as_ref().ok(), now), name.clone()));
+}
+
+/// The position in a list of jobs. A healthy job keeps it while it runs.
+pub fn job_rank(job: Option<&Job>, now: WallTime) -> Option<JobHealth> {
+    job.map(|job| job.health(now).min(JobHealth::Running))
 }
 
 fn service(status: &ServiceStatus, failures: &FailureHistory, now: WallTime) -> Value {
@@ -168,6 +177,8 @@ fn job_summary(job: &Job, now: WallTime) -> Value {
         "backfill": job.last_run().filter(|last| last.is_backfill).map(|last| run(last, now)),
         "last_success": job.last_success().map(|last| run(last, now)),
         "expect_every_ms": job.expect_every().map(millis),
+        "failed_runs": job.failed_runs().count,
+        "last_failure_at": job.failed_runs().last.map(|(_, at)| rfc3339(at)),
         "missed_ticks": job.missed_ticks(),
         "gaps": gaps.collect::<Value>(),
         "overdue_at": job.overdue_at().map(rfc3339),

@@ -198,7 +198,7 @@ fn three_problems_come_first_among_twenty_healthy_elections() {
     browser.wait_until("document.querySelectorAll('#main tbody tr').length === 24");
     browser.wait_until(&format!("{HIGHLIGHTED_ROWS_JS} === '0 invoices, 1 reports, 2 web'"));
     for text in
-        ["failed with code 3", "overdue by", "restarting, last exit with code 7", "✓ succeeded"]
+        ["failed with code 3", "overdue by", "restarting last exit with code 7", "✓ succeeded"]
     {
         browser.wait_for_text(text);
     }

@@ -75,7 +75,7 @@ pub(super) fn assert_verdicts(url: &str, dir: &Path) {
     silent.request_stop(Signal::TERM);
     silent.wait();
     tenure("forget web").url(url).ok();
-    assert!(!tenure("ls web --json").url(url).ok().out.contains("service"));
+    assert!(!tenure("ls web --json").url(url).ok().out.contains(r#""kind":"service""#));
 
     let mut lost = start(url, dir, "web", "", SLEEPER);
     wait_for_verdict(url, "web", "OK", "'web restarts'=0");

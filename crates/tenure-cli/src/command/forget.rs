@@ -19,9 +19,11 @@ use tenure_command::{
 };
 use tenure_core::{ElectionName, View, backend::StoreError, ledger::Command};
 use tenure_quorum::wire::ElectionSummary;
+use tenure_serve::health;
+
+use crate::reader;
 
 use super::evict::prompt_confirm;
-use crate::work::Records;
 
 /// Remove idle elections and their history
 ///
@@ -58,7 +60,7 @@ pub(crate) struct ForgetArgs {
 }
 
 /// Whether an election is vacant, has no candidates and is not paused.
-pub(super) fn is_unused(summary: &ElectionSummary) -> bool {
+fn is_unused(summary: &ElectionSummary) -> bool {
     summary.sighting.view == View::Vacant && summary.candidates == 0 && !summary.paused
 }
 
@@ -90,7 +92,12 @@ impl Connection {
                 let summaries = client.list(prefix).await?.into_iter();
                 Ok(summaries.filter(is_unused).map(|summary| summary.election).collect())
             }
-            Self::Store(elector) => Ok(Records::list(elector, prefix).await?.into_keys().collect()),
+            Self::Store(elector) => {
+                let list = health::store::list(elector, prefix).await;
+                let list = list.map_err(|error| reader::to_failure(&error))?.into_iter();
+                let recorded = list.filter(|it| it.summary.work.is_some() || it.job().is_some());
+                Ok(recorded.map(|entry| entry.summary.election).collect())
+            }
         }
     }
 

@@ -13,13 +13,14 @@ use tenure_command::{
         human::{self, Styler},
         json, time,
     },
+    store,
     targets::Target,
 };
-use tenure_core::{ElectionName, WallTime, partitions::partition_name};
+use tenure_core::{ElectionName, WallTime, backend::StoreUrl, partitions::partition_name};
 use tenure_quorum::{clock, wire::ElectionDetail};
 use tenure_serve::history::{downtime_before, endings};
 
-use super::external_store;
+use crate::reader;
 
 /// List an election's former leaders, and why each one ended
 ///
@@ -52,9 +53,9 @@ pub(crate) struct HistoryArgs {
 
 /// Runs the command.
 pub(crate) async fn run(args: &HistoryArgs, global: &GlobalArgs, output: Output) -> CliResult {
-    let cluster = match super::status::resolve(&args.election, global).await? {
+    let cluster = match reader::resolve(&args.election, global).await? {
         Target::Store(url) => {
-            return Err(external_store::no_history(&url, &args.election, global).await);
+            return Err(no_history(&url, &args.election, global).await);
         }
         Target::Cluster(cluster) => cluster,
     };
@@ -80,7 +81,7 @@ pub(crate) async fn run(args: &HistoryArgs, global: &GlobalArgs, output: Output)
     }
     let detail = detail?;
     if output.json {
-        for past in to_json(&detail) {
+        for past in json::history(&detail) {
             output.data(&json::text(&past))?;
         }
     } else if detail.history.is_empty() {
@@ -89,11 +90,6 @@ pub(crate) async fn run(args: &HistoryArgs, global: &GlobalArgs, output: Output)
         output.data(&table(&detail, clock::wall_time(), output.styler()))?;
     }
     Ok(Exit::Success)
-}
-
-/// Past tenures as JSON, oldest first.
-pub(super) fn to_json(detail: &ElectionDetail) -> Vec<serde_json::Value> {
-    json::history(detail).collect()
 }
 
 fn table(detail: &ElectionDetail, now: WallTime, styler: Styler) -> String {
@@ -120,6 +116,26 @@ fn table(detail: &ElectionDetail, now: WallTime, styler: Styler) -> String {
         })
         .collect();
     human::table(&["token", "leader", "from", "for", "gap before", "ended"], &rows, styler)
+}
+
+/// Builds the error for `tenure history` on an external store. The error names the current leader,
+/// if known.
+async fn no_history(url: &StoreUrl, election: &ElectionName, global: &GlobalArgs) -> Failure {
+    let current = match store::read_election(url, election, None, global).await {
+        Ok(sighting) => {
+            let sighting = human::sighting(&sighting, clock::wall_time(), Styler::default());
+            format!("; now {election} is {sighting}")
+        }
+        Err(_) => String::new(),
+    };
+    Failure::usage(
+        "this store keeps no history",
+        format!("it reports only the current leader{current}"),
+        format!(
+            "tenure watch {election} --json prints each change from now on; a quorum of Tenure nodes \
+             remembers the last 32"
+        ),
+    )
 }
 
 #[cfg(test)]
@@ -182,7 +198,7 @@ mod tests {
         42     b       00:00:15Z  5 s  2 s         died
         41     a       00:00:10Z  3 s  -           expired
         ");
-        assert_eq!(to_json(&detail)[0]["led_until"], "1970-01-01T00:00:13.000Z");
+        assert_eq!(json::history(&detail).next().unwrap()["led_until"], "1970-01-01T00:00:13.000Z");
 
         let second = |count: u64| WallTime::from_micros(count * 1_000_000);
         // Regression: a tenure that ended during an outage hid it.

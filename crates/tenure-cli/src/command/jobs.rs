@@ -1,11 +1,8 @@
 //! `tenure jobs`: the last result of every job, or the runs of one.
 
-use std::collections::BTreeSet;
-
 use clap::Args;
 use tenure_command::{
-    cluster::Cluster,
-    cluster_client::{self, ClusterClient},
+    cluster_client::no_quorum_failure,
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     help::{client_exits, epilogue},
@@ -16,20 +13,20 @@ use tenure_command::{
         plain::escape_invisible,
         time,
     },
-    targets::{self, Target},
+    targets,
 };
 use tenure_core::{
-    ElectionName, WallTime,
+    ElectionName, View, WallTime,
     ledger::Versions,
-    work::{Job, JobHealth, Run, RunResult},
+    work::{FailedRuns, Job, JobHealth, Run, RunResult},
 };
-use tenure_quorum::{
-    clock,
-    wire::{ElectionSummary, JobQuery},
+use tenure_quorum::clock;
+use tenure_serve::{
+    health::{self, Assessment},
+    work::{WorkView, summary_run},
 };
-use tenure_serve::work::{self as shared, JobEntry, WorkView};
 
-use crate::work::{self, JobRecord, WorkSummary};
+use crate::{reader::Reader, work};
 
 const NOT_UPGRADED: &str = "the cluster keeps no run records until all its nodes are upgraded and \
                             running; see tenure cluster status";
@@ -70,23 +67,20 @@ pub(crate) async fn run(args: &JobsArgs, global: &GlobalArgs, output: Output) ->
 async fn show_all(prefix: &str, global: &GlobalArgs, output: Output) -> CliResult<()> {
     let mut objects = Vec::new();
     for target in targets::all(global)? {
-        let mut paused = BTreeSet::new();
-        let mut jobs = match &target {
-            Target::Store(url) => work::list(url, prefix, global).await?.into_iter().collect(),
-            Target::Cluster(cluster) => {
-                let Some(jobs) = list(cluster, prefix, &mut paused, global).await? else {
-                    output.info(NOT_UPGRADED);
-                    continue;
-                };
-                jobs
-            }
-        };
+        let reader = Reader::open(&target, false, global).await?;
+        let mut jobs = reader.list(prefix).await?;
+        jobs.iter().try_for_each(ensure_current)?;
         let now = clock::wall_time();
-        shared::sort_jobs(&mut jobs, now);
+        health::retain_jobs(&mut jobs, now);
+        if let Some(client) = reader.client().filter(|_| jobs.is_empty())
+            && client.cluster().await?.status.version < Versions::WORK_REPORTS
+        {
+            output.info(NOT_UPGRADED);
+            continue;
+        }
         if output.json {
-            objects.extend(jobs.iter().map(|(name, record)| {
-                let record = record.as_ref().map_err(String::as_str);
-                let mut job = shared::job(name, record, paused.contains(name), false, now);
+            objects.extend(jobs.iter().map(|job| {
+                let mut job = job.job_json(false, now);
                 json::insert_target(&mut job, target.json_label(global).as_deref());
                 job
             }));
@@ -96,11 +90,11 @@ async fn show_all(prefix: &str, global: &GlobalArgs, output: Output) -> CliResul
         if jobs.is_empty() {
             output.info("no jobs yet; run one with: tenure run NAME --once-per 1d -- COMMAND");
         } else {
-            output.data(&jobs_table(&jobs, &paused, now, output.styler()))?;
+            output.data(&jobs_table(&jobs, now, output.styler()))?;
         }
-        for error in jobs.iter().filter_map(|(_, record)| record.as_ref().err()) {
-            output.info(error);
-        }
+        jobs.iter()
+            .filter_map(|job| job.record_error.as_ref())
+            .for_each(|error| output.info(error));
     }
     if output.json {
         output.data(&json::text(&objects))?;
@@ -108,79 +102,37 @@ async fn show_all(prefix: &str, global: &GlobalArgs, output: Output) -> CliResul
     Ok(())
 }
 
-/// None if the cluster is too old to keep run records. Adds the paused jobs to `paused`.
-async fn list(
-    cluster: &Cluster,
-    prefix: &str,
-    paused: &mut BTreeSet<ElectionName>,
-    global: &GlobalArgs,
-) -> CliResult<Option<Vec<JobEntry>>> {
-    let client = ClusterClient::connect(cluster, global.request_timeout()).await?;
-    client.confirm_with_quorum().await?;
-    let mut query = JobQuery { prefix: prefix.to_owned(), ..JobQuery::default() };
-    let mut jobs = Vec::new();
-    loop {
-        let page = client.client().jobs(query.clone()).await;
-        let (summaries, has_more) = page.map_err(|error| cluster_client::client_failure(&error))?;
-        query.after = summaries.last().map(|summary| summary.election.clone());
-        for summary in summaries {
-            paused.extend(summary.paused.then(|| summary.election.clone()));
-            jobs.extend(record_of(&summary)?.map(|record| (summary.election, record)));
-        }
-        if !has_more || query.after.is_none() {
-            let keeps_records = !jobs.is_empty()
-                || client.cluster().await?.status.version >= Versions::WORK_REPORTS;
-            return Ok(keeps_records.then_some(jobs));
-        }
-    }
-}
-
-fn record_of(summary: &ElectionSummary) -> CliResult<Option<JobRecord>> {
-    if summary.sighting.view == tenure_core::View::Unknown {
-        return Err(cluster_client::no_quorum_failure(
-            summary.sighting.reason.as_deref().unwrap_or("no quorum"),
-        ));
-    }
-    Ok(shared::job_of(summary).cloned().map(Ok))
+/// A node without a quorum may have missed runs.
+fn ensure_current(entry: &Assessment) -> CliResult<()> {
+    let reason = entry.summary.sighting.reason.as_deref().unwrap_or("no quorum");
+    if *entry.view() == View::Unknown { Err(no_quorum_failure(reason)) } else { Ok(()) }
 }
 
 async fn show_one(name: &ElectionName, global: &GlobalArgs, output: Output) -> CliResult<()> {
     let target = targets::resolve(name, global).await?;
-    let (record, is_paused) = match &target {
-        Target::Store(url) => (work::read(url, name, global).await?, false),
-        Target::Cluster(cluster) => {
-            let client = ClusterClient::connect(cluster, global.request_timeout()).await?;
-            client.confirm_with_quorum().await?;
-            let summary = client.summary(name).await?.line;
-            (record_of(&summary)?, summary.paused)
-        }
-    };
-    let record = record.ok_or_else(|| {
+    let (entry, _) = Reader::open(&target, false, global).await?.read_own(name).await?;
+    ensure_current(&entry)?;
+    let record = entry.job().ok_or_else(|| {
         let reason =
             "no run was recorded under this name; hosts and nodes before 0.1.3 record none";
         Failure::new(Exit::NotFound, format!("job {name} not found"), reason, "tenure jobs")
     })?;
     let now = clock::wall_time();
     if output.json {
-        let mut job =
-            shared::job(name, record.as_ref().map_err(String::as_str), is_paused, true, now);
+        let mut job = entry.job_json(true, now);
         json::insert_target(&mut job, target.json_label(global).as_deref());
         return output.data(&json::text(&job));
     }
-    match &record {
-        Ok(job) => output.data(&runs_table(name, job, is_paused, now, output.styler())),
+    match record {
+        Ok(job) => output.data(&runs_table(&entry, job, now, output.styler())),
         Err(error) => output.data(&escape_invisible(error)),
     }
 }
 
-fn jobs_table(
-    jobs: &[JobEntry],
-    paused: &BTreeSet<ElectionName>,
-    now: WallTime,
-    styler: Styler,
-) -> String {
-    let row = |(name, record): &JobEntry| {
-        let last = record.as_ref().ok().and_then(|job| Some((job, shared::summary_run(job)?)));
+fn jobs_table(jobs: &[Assessment], now: WallTime, styler: Styler) -> String {
+    let row = |entry: &Assessment| {
+        let name = entry.name();
+        let last = entry.job().and_then(Result::ok).and_then(|job| Some((job, summary_run(job)?)));
         let Some((job, run)) = last else {
             return [name.as_str(), "-", "-", "-", "-", &styler.bad("unreadable")]
                 .map(String::from)
@@ -207,22 +159,20 @@ fn jobs_table(
             time::format_utc(run.started, now),
             duration(run, now),
             last_success(job, now),
-            result + &work::missed_note(job, now) + &paused_note(paused.contains(name), styler),
+            result
+                + &failed_note(job, now)
+                + &work::missed_note(job, now)
+                + &paused_note(entry, styler),
         ]
     };
     let rows: Vec<_> = jobs.iter().map(row).collect();
     human::table(&["job", "host", "started", "took", "last success", "result"], &rows, styler)
 }
 
-fn runs_table(
-    name: &ElectionName,
-    job: &Job,
-    is_paused: bool,
-    now: WallTime,
-    styler: Styler,
-) -> String {
-    let state =
-        WorkSummary::new(WorkView::Job(job), now).styled(styler) + &paused_note(is_paused, styler);
+fn runs_table(entry: &Assessment, job: &Job, now: WallTime, styler: Styler) -> String {
+    let state = work::describe_work(WorkView::Job(job), now);
+    let state = if entry.is_problem() { styler.bad(state) } else { state };
+    let state = state + &failed_note(job, now) + &paused_note(entry, styler);
     let expected =
         job.expect_every().map(|every| format!("   expected every {}", time::span(every)));
     let row = |run: &Run| {
@@ -246,15 +196,24 @@ fn runs_table(
     let gaps: String = gaps.collect();
     format!(
         "{}   {state}   last success {}{}{gaps}\n{}",
-        styler.strong(name),
+        styler.strong(entry.name()),
         last_success(job, now),
         expected.unwrap_or_default(),
         human::table(&head, &rows, styler)
     )
 }
 
-fn paused_note(is_paused: bool, styler: Styler) -> String {
-    if is_paused { format!(", {}", styler.warning("paused")) } else { String::new() }
+/// A suffix for earlier failures, which the last result would hide.
+fn failed_note(job: &Job, now: WallTime) -> String {
+    let FailedRuns { count, last, .. } = job.failed_runs();
+    let is_shown = |token| count == 1 && summary_run(job).is_some_and(|run| run.token == token);
+    let last = last.filter(|(token, _)| !is_shown(*token));
+    last.map(|(_, at)| format!(", {count} failed (last {} ago)", time::span(now.since(at))))
+        .unwrap_or_default()
+}
+
+fn paused_note(entry: &Assessment, styler: Styler) -> String {
+    if entry.summary.paused { format!(", {}", styler.warning("paused")) } else { String::new() }
 }
 
 fn format_result(run: &Run, styler: Styler) -> String {
@@ -293,7 +252,7 @@ mod tests {
     }
 
     /// A job that runs every ten minutes, for one minute.
-    fn job(results: &[RunResult], expect_every: Option<Duration>) -> Job {
+    fn job(results: &[RunResult], expect_every: Option<Duration>) -> Work {
         let mut work = Work::default();
         for (index, result) in (1..).zip(results) {
             let run =
@@ -301,28 +260,31 @@ mod tests {
             let run = run.finish(*result, minute(10 * index + 1));
             work.apply(WorkReport::Run { run, expect_every }, Job::MAX_RUNS);
         }
-        work.job.unwrap()
+        work
     }
 
     #[test]
     fn problems_come_first() {
         let failed = [RunResult::Succeeded, RunResult::Failed(Some(ExitStatus::Code(3)))];
-        let mut jobs: Vec<JobEntry> = [
-            ("a-good", Ok(job(&[RunResult::Succeeded], None))),
+        let mut jobs: Vec<_> = [
+            ("a-good", Ok(job(&[failed[1], RunResult::Succeeded], None))),
             ("b-late", Ok(job(&[RunResult::Succeeded], Some(Duration::from_secs(60))))),
             ("c-failed", Ok(job(&failed, None))),
             ("d-foreign", Err(String::from("not JSON"))),
         ]
-        .map(|(name, record)| (name.parse().unwrap(), record))
+        .map(|(name, record)| {
+            let mut summary = Assessment::vacant(name.parse().unwrap()).summary;
+            (summary.paused, summary.work) = (name == "b-late", record.clone().ok().map(Box::new));
+            Assessment::new(summary, record.err(), minute(30))
+        })
         .into();
-        shared::sort_jobs(&mut jobs, minute(30));
-        let paused = BTreeSet::from(["b-late".parse().unwrap()]);
-        insta::assert_snapshot!(jobs_table(&jobs, &paused, minute(30), Styler::default()), @r"
+        health::retain_jobs(&mut jobs, minute(30));
+        insta::assert_snapshot!(jobs_table(&jobs, minute(30), Styler::default()), @r"
         job        host  started    took   last success  result
         d-foreign  -     -          -      -             unreadable
         c-failed   db1   00:20:00Z  1m 0s  19m 0s ago    failed with code 3
         b-late     db1   00:10:00Z  1m 0s  19m 0s ago    overdue, paused
-        a-good     db1   00:10:00Z  1m 0s  19m 0s ago    succeeded
+        a-good     db1   00:20:00Z  1m 0s  9m 0s ago     succeeded, 1 failed (last 19m 0s ago)
         ");
     }
 }

@@ -12,7 +12,6 @@ pub(crate) mod doctor;
 mod each_node;
 pub(crate) mod evict;
 pub(crate) mod explain;
-mod external_store;
 pub(crate) mod fence;
 pub(crate) mod forget;
 pub(crate) mod history;

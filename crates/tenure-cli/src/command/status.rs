@@ -1,12 +1,11 @@
 //! `tenure status`: details of one election, or a summary of all.
 
-mod external;
 mod holders;
 
 use clap::Args;
 use serde_json::json;
 use tenure_command::{
-    cluster_client::ClusterClient,
+    cluster_client::no_election_failure,
     error::{CliResult, Exit},
     global::GlobalArgs,
     help::{client_exits, epilogue},
@@ -15,23 +14,27 @@ use tenure_command::{
         human::{self, Styler},
         json, time,
     },
-    targets::{self, Target},
 };
-use tenure_core::{
-    CandidateId, ElectionName, View, WallTime, ledger::Ban, partitions::partition_name,
-};
+use tenure_core::{CandidateId, ElectionName, Revision, View, WallTime, ledger::Ban};
 use tenure_quorum::{clock, wire::ElectionDetail};
 use tenure_serve::{
+    health::Assessment,
     history::{Ending, endings},
-    work::WorkView,
 };
 
-use super::{history, ls};
-use crate::work::status_lines;
+use super::ls;
+use crate::{
+    reader::{self, Named, Reader},
+    work::status_lines,
+};
 use holders::Holders;
 
 /// The number of past tenures that fit on one line.
 const MAX_RECENT_TENURES: usize = 3;
+
+/// The JSON keys that only Tenure's nodes can fill.
+const DETAIL_KEYS: [&str; 8] =
+    ["handover", "waiting", "banned", "bans", "gap_ms", "gap_cause", "idle_ms", "history"];
 
 /// Show an election's leader, waiting candidates and latest tenures
 ///
@@ -62,67 +65,57 @@ pub(crate) async fn run(args: &StatusArgs, global: &GlobalArgs, output: Output) 
     let Some(election) = &args.election else {
         return ls::list_all_targets("", false, args.local, global, output).await;
     };
-    let target = resolve(election, global).await?;
-    let cluster = match &target {
-        Target::Store(url) => return external::status(url, election, global).await,
-        Target::Cluster(cluster) => cluster,
-    };
-    let client = ClusterClient::connect(cluster, global.request_timeout()).await?;
-    if !args.local {
-        client.confirm_with_quorum().await?;
+    let target = reader::resolve(election, global).await?;
+    let reader = Reader::open(&target, args.local, global).await?;
+    let Named { entry, detail, numbered, list_failure } = reader.read(election).await?;
+    if let Some(failure) = list_failure {
+        output.info(&format!("slots and partitions are not shown: {}", failure.reason));
     }
-    let detail = client.detail(election).await;
-    let is_vacant = match &detail {
-        Ok(detail) => detail.line.sighting.view == View::Vacant,
-        Err(failure) => failure.exit == Exit::NotFound,
-    };
-    let listed = if is_vacant { client.list(&format!("{election}/")).await? } else { Vec::new() };
-    let listed = listed.into_iter().chain(detail.iter().map(|detail| detail.line.clone()));
-    let holders = Holders::find(election, listed.map(|line| (line.election, line.sighting)));
-    if let Some(holders) = holders.as_ref().filter(|holders| !holders.has_own_election) {
-        return holders.print(election, &target, global);
+    let holders = Holders::find(&entry, numbered);
+    let standalone = holders.as_ref().filter(|holders| holders.replace_own_election);
+    // Some stores report a store-wide revision for an election of which they know nothing.
+    let is_unknown_name = *entry.view() == View::Vacant
+        && entry.summary.sighting.revision == Revision::default()
+        && (detail.is_none() && entry.summary.work.is_none() && entry.job().is_none());
+    if standalone.is_none() && is_unknown_name {
+        return Err(no_election_failure(election));
     }
-    let detail = detail?;
-    let text = if output.json {
-        let mut line = to_json(&detail);
-        if let Some(holders) = &holders {
-            line = holders.add_to_json(line);
-        }
+    let (now, styler) = (clock::wall_time(), output.styler());
+    if output.json {
+        let mut line = to_json(&entry, detail.as_ref());
+        line = json::with(line, holders.as_ref().map(Holders::to_json).unwrap_or_default());
         json::insert_target(&mut line, target.json_label(global).as_deref());
-        json::text(&line)
+        output.data(&json::text(&line))?;
     } else {
-        to_text(&detail, clock::wall_time(), output.styler())
-    };
-    output.data(&text)?;
-    if let Some(holders) = holders.filter(|_| !output.json) {
-        output.data(&holders.to_text(election, output.styler()))?;
+        let own = standalone.is_none().then(|| to_text(&entry, detail.as_ref(), now, styler));
+        let holders = holders.as_ref().map(|holders| holders.to_text(now, styler));
+        own.into_iter().chain(holders).try_for_each(|text| output.data(&text))?;
     }
-    Ok(match detail.line.sighting.view {
+    Ok(match standalone.map_or(entry.view(), Holders::view) {
         View::Led(_) => Exit::Success,
         View::Vacant => Exit::Negative,
         View::Unknown => Exit::Unavailable,
     })
 }
 
-/// Finds the target that has the election, or else its first slot or partition.
-pub(super) async fn resolve(election: &ElectionName, global: &GlobalArgs) -> CliResult<Target> {
-    if targets::find(election, global).await?.is_none()
-        && let Ok(first) = partition_name(election.as_str(), 0)
-        && targets::find(&first, global).await?.is_some()
-    {
-        return targets::resolve(&first, global).await;
+fn to_json(entry: &Assessment, detail: Option<&ElectionDetail>) -> serde_json::Value {
+    let mut line = json::with(ls::to_json(entry), json!({ "revoked": false }));
+    for key in DETAIL_KEYS {
+        line[key] = serde_json::Value::Null;
     }
-    targets::resolve(election, global).await
+    let Some(detail) = detail else { return line };
+    let history = json!({ "history": json::history(detail).collect::<Vec<_>>() });
+    json::with(json::with(line, json::succession(detail)), history)
 }
 
-fn to_json(detail: &ElectionDetail) -> serde_json::Value {
-    let history = json!({ "history": history::to_json(detail) });
-    json::with(json::with(ls::to_json(&detail.line), json::succession(detail)), history)
-}
-
-/// One election as text.
-pub(crate) fn to_text(detail: &ElectionDetail, now: WallTime, styler: Styler) -> String {
-    let election = &detail.line;
+/// One election as text. An external store has no `detail`.
+pub(crate) fn to_text(
+    entry: &Assessment,
+    detail: Option<&ElectionDetail>,
+    now: WallTime,
+    styler: Styler,
+) -> String {
+    let election = &entry.summary;
     let mut headline = format!(
         "{}   {}",
         styler.strong(&election.election),
@@ -132,7 +125,14 @@ pub(crate) fn to_text(detail: &ElectionDetail, now: WallTime, styler: Styler) ->
         headline.push_str(&format!("   lease {}", time::span(leader.ttl.get())));
     }
     let mut lines = vec![headline];
-    lines.extend(status_lines(WorkView::of(election, now), now, styler));
+    lines.extend(status_lines(entry, now, styler));
+    let Some(detail) = detail else {
+        lines.extend(match entry.job() {
+            Some(job) => job.err().map(|error| format!("  {}", styler.bad(error))),
+            None => Some(format!("  {}", styler.dim("this store reports no standbys or history"))),
+        });
+        return lines.join("\n");
+    };
     if election.paused {
         lines.push(format!("  {}", styler.warning("paused: no new leader will be elected")));
     }
@@ -263,7 +263,12 @@ mod tests {
     #[test]
     fn an_election_fits_on_a_few_lines() {
         let now = WallTime::from_micros(NOW);
-        insta::assert_snapshot!(to_text(&detail(), now, Styler::default()), @r"
+        let entry = Assessment::new(detail().line, None, now);
+        insta::assert_snapshot!(to_text(&entry, None, now, Styler::default()), @r"
+        billing   led by b (10.0.0.2:8080)   token 42   for 3 s   lease 5 s
+          this store reports no standbys or history
+        ");
+        insta::assert_snapshot!(to_text(&entry, Some(&detail()), now, Styler::default()), @r"
         billing   led by b (10.0.0.2:8080)   token 42   for 3 s   lease 5 s
           waiting   c   priority 0   rank 0
           banned    d for 1h 0m since 06:03:05Z
@@ -273,9 +278,10 @@ mod tests {
 
     #[test]
     fn json_has_all_fields() {
-        let value = to_json(&detail());
+        let entry = Assessment::new(detail().line, None, WallTime::from_micros(NOW));
+        let (value, without_detail) = (to_json(&entry, Some(&detail())), to_json(&entry, None));
         for key in ["election", "view", "leader", "waiting", "history", "handover", "gap_ms"] {
-            assert!(value.get(key).is_some(), "{key}");
+            assert!(value.get(key).and(without_detail.get(key)).is_some(), "{key}");
         }
         assert_eq!(value["history"][0]["token"], 41);
     }

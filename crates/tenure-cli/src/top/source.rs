@@ -1,8 +1,7 @@
 //! Fetches the data for `tenure top` from the cluster and from the user's store.
 
-use std::{sync::Arc, time::Duration};
+use std::{cmp::Reverse, sync::Arc, time::Duration};
 
-use tenure::Elector;
 use tenure_command::{
     cluster_client::ClusterClient,
     error::CliResult,
@@ -10,19 +9,16 @@ use tenure_command::{
     store,
     targets::{self, Target},
 };
-use tenure_core::{ElectionName, Leader, Sighting, View, ledger::Command};
+use tenure_core::{ElectionName, Sighting, ledger::Command};
 use tenure_quorum::{
     client::LeaderConnector,
     clock,
     wire::{ClusterView, ElectionDetail, ElectionSummary},
 };
-use tenure_serve::work::WorkView;
+use tenure_serve::health::{self, Assessment, Condition, Kind};
 
 use super::action::Action;
-use crate::{
-    command::succession,
-    work::{Records, WorkSummary},
-};
+use crate::{command::succession, reader::Reader, work};
 
 /// With more elections than this, do not query the quorum leader every second.
 const MAX_LEADER_QUERY_ELECTIONS: u64 = 500;
@@ -39,7 +35,10 @@ pub(super) struct Row {
     pub(super) lease_remaining: Option<Duration>,
     /// Whether operator actions are available for this election.
     pub(super) is_controllable: bool,
-    pub(super) work: Option<WorkSummary>,
+    pub(super) work: Option<String>,
+    pub(super) condition: Condition,
+    /// It stands for all partitions of a service, which have rows of their own.
+    pub(super) is_partitioned: bool,
 }
 
 /// Identifies a row. The name alone is not enough, because a store and a cluster may both have it.
@@ -49,39 +48,25 @@ pub(super) struct RowKey {
     pub(super) is_controllable: bool,
 }
 
-/// The health of an election, in sort order: problems first, idle elections last.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Health {
-    /// Candidates wait, and none leads.
-    Leaderless,
-    /// A service is restarting or stopped, or a job has failed or is overdue.
-    Failing,
-    /// The leader has not renewed in time.
-    RenewalLate,
-    Paused,
-    Unknown,
-    Led,
-    /// The store reports no candidates.
-    Idle,
-}
-
 impl Row {
-    pub(super) fn health(&self) -> Health {
-        // Leaders renew before a third of the TTL has elapsed.
-        let is_late = |leader: &Leader| {
-            self.lease_remaining
-                .is_some_and(|lease_remaining| lease_remaining < leader.ttl.get() / 3)
-        };
-        match &self.sighting.view {
-            _ if self.work.as_ref().is_some_and(|work| work.is_problem) => Health::Failing,
-            View::Led(leader) if is_late(leader) => Health::RenewalLate,
-            View::Unknown if self.candidates == Some(0) => Health::Idle,
-            View::Unknown => Health::Unknown,
-            _ if self.paused => Health::Paused,
-            View::Led(_) => Health::Led,
-            View::Vacant if self.candidates.unwrap_or(0) > 0 => Health::Leaderless,
-            View::Vacant => Health::Idle,
+    fn new(entry: Assessment) -> Self {
+        Self {
+            work: work::describe(&entry, clock::wall_time()),
+            candidates: entry.candidates(),
+            is_controllable: entry.candidates().is_some(),
+            is_partitioned: entry.kind.coverage().is_some(),
+            condition: entry.condition,
+            paused: entry.summary.paused,
+            lease_remaining: entry.summary.left,
+            election: entry.summary.election,
+            sighting: entry.summary.sighting,
         }
+    }
+
+    /// Leaders renew before a third of the TTL has elapsed.
+    pub(super) fn is_renewal_late(&self) -> bool {
+        let lease = self.sighting.view.leader().zip(self.lease_remaining);
+        lease.is_some_and(|(leader, remaining)| remaining < leader.ttl.get() / 3)
     }
 
     pub(super) fn key(&self) -> RowKey {
@@ -117,9 +102,8 @@ pub(super) struct DataSource {
     prefix: String,
     global: GlobalArgs,
     targets: Vec<String>,
-    client: Option<Arc<ClusterClient>>,
+    readers: Vec<Arc<Reader>>,
     leader_connector: Arc<LeaderConnector>,
-    store: Option<Elector>,
 }
 
 impl DataSource {
@@ -131,27 +115,22 @@ impl DataSource {
             // Log lines would corrupt the full-screen view.
             global: GlobalArgs { quiet: true, ..global.clone() },
             targets: targets.iter().filter_map(|target| target.describe(global)).collect(),
-            client: None,
+            readers: Vec::new(),
             leader_connector: Arc::default(),
-            store: None,
         };
         for target in targets {
-            match target {
-                Target::Store(url) => {
-                    let elector =
-                        store::elector_builder(global).only_looks(true).connect(url.expose()).await;
-                    source.store = Some(elector.map_err(|error| store::to_failure(&error))?);
-                }
-                Target::Cluster(cluster) => {
-                    let timeout = global.request_timeout();
-                    let client = ClusterClient::connect(&cluster, timeout).await?;
-                    source.leader_connector =
-                        Arc::new(LeaderConnector::new(cluster.certificates.clone()));
-                    source.client = Some(Arc::new(client));
-                }
+            if let Target::Cluster(cluster) = &target {
+                source.leader_connector =
+                    Arc::new(LeaderConnector::new(cluster.certificates.clone()));
             }
+            let builder = store::elector_builder(global).only_looks(true);
+            source.readers.push(Arc::new(Reader::connect(&target, builder, global).await?));
         }
         Ok(source)
+    }
+
+    fn client(&self) -> Option<&ClusterClient> {
+        self.readers.iter().find_map(|reader| reader.client())
     }
 
     pub(super) async fn fetch(&self) -> CliResult<Snapshot> {
@@ -165,35 +144,28 @@ impl DataSource {
             (None, Some(dir)) => format!(" --dir '{}'", dir.display()),
             (None, None) => String::new(),
         };
-        if let Some(store) = &self.store {
-            let elections = store.elections(&self.prefix).await;
-            let elections = elections.map_err(|error| store::to_failure(&error))?;
-            let records = Records::list(store, &self.prefix).await?;
-            snapshot.rows.extend(elections.into_iter().map(|(election, sighting)| {
-                Row {
-                    work: records
-                        .get(&election)
-                        .and_then(|record| record.summary(&sighting.view, snapshot.fetched_at)),
-                    election,
-                    sighting,
-                    candidates: None,
-                    paused: false,
-                    lease_remaining: None,
-                    is_controllable: false,
-                }
-            }));
-        }
-        if let Some(client) = &self.client {
+        let mut list = Vec::new();
+        for reader in &self.readers {
+            let Some(client) = reader.client() else {
+                list.extend(reader.list(&self.prefix).await?);
+                continue;
+            };
+            // One page is enough to refresh every second.
             let cluster = client.cluster().await?;
             let (summaries, is_truncated) = match self.fetch_from_leader(client, &cluster).await {
                 Some(page) => page,
                 None => client.page(&self.prefix, None).await?,
             };
             snapshot.is_truncated = is_truncated;
-            snapshot.rows.extend(summaries.into_iter().map(Row::from));
+            list.extend(health::assess(summaries, !is_truncated, snapshot.fetched_at));
             snapshot.cluster = Some(Box::new(cluster));
         }
-        snapshot.rows.sort_by_key(|row| (row.health(), row.election.clone()));
+        snapshot.rows.extend(list.into_iter().filter(|it| it.kind != Kind::Internal).map(Row::new));
+        snapshot.rows.sort_by_key(|row| {
+            let urgency =
+                (row.condition.severity(), row.is_renewal_late(), row.condition.is_in_use());
+            (Reverse(urgency), row.election.clone())
+        });
         Ok(snapshot)
     }
 
@@ -215,7 +187,7 @@ impl DataSource {
         &self,
         election: Option<&ElectionName>,
     ) -> Option<Box<ElectionDetail>> {
-        let client = self.client.as_ref()?;
+        let client = self.client()?;
         let election = election?;
         client.summary(election).await.ok().map(Box::new)
     }
@@ -233,28 +205,9 @@ impl DataSource {
     }
 
     async fn command(&self, command: Command, success_message: &str) -> CliResult<String> {
-        if let Some(client) = &self.client {
+        if let Some(client) = self.client() {
             client.command(command).await?;
         }
         Ok(success_message.to_owned())
-    }
-}
-
-impl From<ElectionSummary> for Row {
-    fn from(summary: ElectionSummary) -> Self {
-        let now = clock::wall_time();
-        let work = WorkView::of(&summary, now).map(|work| WorkSummary::new(work, now));
-        let ElectionSummary {
-            election, sighting, candidates, paused, left: lease_remaining, ..
-        } = summary;
-        Self {
-            election,
-            sighting,
-            candidates: Some(candidates),
-            paused,
-            lease_remaining,
-            is_controllable: true,
-            work,
-        }
     }
 }

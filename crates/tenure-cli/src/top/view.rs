@@ -16,9 +16,10 @@ use tenure_command::{
 };
 use tenure_core::{View, ledger::Role};
 use tenure_quorum::wire::ClusterView;
+use tenure_serve::health::{Assessment, Severity};
 
 use super::{
-    source::{Health, Row, RowKey, Snapshot},
+    source::{Row, RowKey, Snapshot},
     state::UiState,
 };
 use crate::{command::status, theme::Theme};
@@ -122,7 +123,7 @@ fn quorum_lines(snapshot: &Snapshot, theme: Theme) -> Vec<Line<'static>> {
             let leader_text = format!("quorum leader {}, {voter_counts}", leader.name);
             let spare_text = match health.failure_tolerance() {
                 ..0 => String::from("cannot commit in time"),
-                0 => String::from("one failure from losing the quorum"),
+                0 if voters > 1 => String::from("one failure from losing the quorum"),
                 spare_voters => format!("failure tolerance {spare_voters}"),
             };
             let faults = health.faults();
@@ -161,7 +162,7 @@ fn draw_elections(
     // A truncated token would look like a different number.
     let token_width = widest(|row| Some(row.sighting.view.leader()?.token.to_string().len()));
     let token_width = token_width.unwrap_or(0).max(5);
-    let work_width = widest(|row| Some(row.work.as_ref()?.text.chars().count()));
+    let work_width = widest(|row| Some(row.work.as_ref()?.chars().count()));
     let work_width = work_width.map(|work_width| work_width.clamp(4, (area.width * 2 / 5).max(4)));
     let has_paused = visible.iter().any(|row| row.paused);
     // The last number is the minimum terminal width for the column. The work column takes priority
@@ -191,12 +192,13 @@ fn draw_elections(
         let cells =
             cells(row, snapshot, [widths[0].width, widths[1].width, work_width.unwrap_or(0)]);
         let cells = cells.into_iter().enumerate().filter(|(index, _)| fits(index));
-        TableRow::new(cells.map(|(_, cell)| cell)).style(match row.health() {
-            Health::Leaderless | Health::Failing | Health::RenewalLate => theme.bad(),
-            Health::Paused => theme.warning(),
-            Health::Led => Style::new(),
-            // The quorum line already gives the reason.
-            Health::Unknown | Health::Idle => Theme::dim(),
+        TableRow::new(cells.map(|(_, cell)| cell)).style(match row.condition.severity() {
+            _ if row.is_renewal_late() => theme.bad(),
+            Severity::Critical => theme.bad(),
+            Severity::Warning => theme.warning(),
+            Severity::Ok if row.condition.is_in_use() => Style::new(),
+            // The quorum line already says why a leader is unknown.
+            Severity::Ok | Severity::Unknown => Theme::dim(),
         })
     });
     let header = TableRow::new(visible_columns().map(|(header, ..)| header)).style(Theme::dim());
@@ -211,6 +213,7 @@ fn cells(row: &Row, snapshot: &Snapshot, widths: [u16; 3]) -> [Cell<'static>; 8]
     let dash = || String::from("-");
     let leader_text = match &row.sighting.view {
         View::Led(leader) => human::leader_name(leader),
+        View::Vacant if row.is_partitioned => String::from("(partitions)"),
         View::Vacant if row.candidates.is_some_and(|count| count > 0) => {
             String::from("(no leader)")
         }
@@ -219,7 +222,7 @@ fn cells(row: &Row, snapshot: &Snapshot, widths: [u16; 3]) -> [Cell<'static>; 8]
         View::Unknown => String::from("(unknown)"),
     };
     let lease = match row.lease_remaining.filter(|_| leader.is_some()) {
-        Some(remaining) if row.health() == Health::RenewalLate => {
+        Some(remaining) if row.is_renewal_late() => {
             Cell::from(format!("late: {}", time::span(remaining)))
         }
         Some(_) => Cell::from("renewed in time").style(Theme::dim()),
@@ -228,9 +231,7 @@ fn cells(row: &Row, snapshot: &Snapshot, widths: [u16; 3]) -> [Cell<'static>; 8]
     [
         Cell::from(elide_middle(row.election.as_str(), widths[0])),
         Cell::from(elide_middle(&leader_text, widths[1])),
-        Cell::from(
-            row.work.as_ref().map(|work| truncate(&work.text, widths[2])).unwrap_or_default(),
-        ),
+        Cell::from(row.work.as_ref().map(|work| truncate(work, widths[2])).unwrap_or_default()),
         Cell::from(leader.map_or_else(dash, |leader| leader.token.to_string())),
         Cell::from(
             leader.map_or_else(dash, |leader| time::span(snapshot.fetched_at.since(leader.since))),
@@ -265,15 +266,15 @@ fn truncate(text: &str, width: u16) -> String {
 fn details(state: &UiState) -> String {
     match (&state.detail, &state.open_row) {
         (Some(detail), _) => {
-            status::to_text(detail, tenure_quorum::clock::wall_time(), Styler::default())
+            let now = tenure_quorum::clock::wall_time();
+            let entry = Assessment::new(detail.line.clone(), None, now);
+            status::to_text(&entry, Some(detail), now, Styler::default())
         }
         (None, Some(RowKey { election, is_controllable: true })) => {
             format!("{election}\n  not known yet")
         }
         (None, Some(RowKey { election, .. })) => {
-            format!(
-                "{election}\n  its store keeps no history; a job's runs: tenure jobs {election}"
-            )
+            format!("{election}\n  has no history here; see tenure status {election}")
         }
         (None, None) => String::new(),
     }
@@ -357,8 +358,9 @@ pub(super) mod tests {
         CandidateId, ElectionName, Leader, Revision, Sighting, Token, Value, WallTime, timing::Ttl,
     };
 
+    use tenure_serve::health::Condition;
+
     use super::*;
-    use crate::work::WorkSummary;
 
     pub(in super::super) fn name(name: &str) -> ElectionName {
         ElectionName::new(name).unwrap()
@@ -366,7 +368,14 @@ pub(super) mod tests {
 
     fn row(election: &str, view: View, candidates: Option<u32>) -> Row {
         let revision = Revision::new(7);
+        let condition = match (&view, candidates) {
+            (View::Led(_), _) => Condition::Led,
+            (_, Some(1..)) => Condition::Leaderless,
+            _ => Condition::Idle,
+        };
         Row {
+            condition,
+            is_partitioned: false,
             election: name(election),
             sighting: Sighting { view, revision, age: Duration::ZERO, reason: None },
             candidates,
@@ -440,9 +449,8 @@ pub(super) mod tests {
         let View::Led(leader) = &mut snapshot.rows[2].sighting.view else { panic!() };
         leader.token = Token::new(1_798_264_217_125_865);
         snapshot.rows.push(row("done", View::Vacant, None));
-        let work = WorkSummary { text: String::from("timed out, 3 s ago"), is_problem: true };
+        let work = String::from("timed out, 3 s ago");
         snapshot.rows.push(Row { work: Some(work), ..row("backup", View::Vacant, None) });
-        assert_eq!(snapshot.rows[4].health(), Health::Failing);
         for width in [40, 80, 140] {
             let text = render(&snapshot, &UiState::default(), width, 12);
             assert!(words(&text, "nightly").contains(&"1798264217125865"), "{text}");

@@ -180,7 +180,7 @@ impl Port {
     /// Renders the Prometheus metrics.
     pub(super) async fn render_metrics(&self) -> Result<String, Status> {
         let (view, usage) = tokio::try_join!(self.cluster_view(), self.storage_usage())?;
-        Ok(self.metrics.render(*view, usage))
+        Ok(self.metrics.render(&view, usage))
     }
 
     pub(super) async fn status(&self) -> Result<StatusResponse, Status> {

@@ -96,7 +96,7 @@ impl Port {
             node_name,
             urls,
             restarts_node,
-            metrics: EtcdMetrics::new(),
+            metrics: EtcdMetrics::default(),
             cluster,
             boot_id: this_host().boot,
             latest_reported_revision: AtomicU64::new(0),

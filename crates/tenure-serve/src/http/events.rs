@@ -35,9 +35,9 @@ use tokio::{
 
 use super::{
     render,
-    source::{self, ElectionSource, SharedSource},
+    source::{ElectionSource, SharedSource},
 };
-use crate::{json, metrics::Metrics};
+use crate::{health::lease_only_summary, json, metrics::Metrics};
 use throttle::ListThrottle;
 
 /// Capacity of the event log. An event's value can be up to 4 KB.
@@ -293,9 +293,7 @@ impl EventHub {
     async fn observe(self: Arc<Self>, elector: Elector, election: ElectionName) {
         let Ok(mut observer) = elector.observe(election.as_str()).await else { return };
         while let Some(sighting) = observer.changed().await {
-            self.on_push(
-                &summary_to_push(source::lease_only_summary(election.clone(), sighting)).into(),
-            );
+            self.on_push(&summary_to_push(lease_only_summary(election.clone(), sighting)).into());
         }
     }
 
@@ -338,7 +336,7 @@ impl EventHub {
                 None => self.summary_of(&election).await.sighting,
             };
             let revision = revision.max(sighting.revision);
-            summaries.push(source::lease_only_summary(election, Sighting { revision, ..sighting }));
+            summaries.push(lease_only_summary(election, Sighting { revision, ..sighting }));
         }
         summaries
     }
@@ -534,7 +532,7 @@ impl EventHub {
         }
         let sighting =
             self.source.view(election).await.unwrap_or_else(|problem| unknown(problem.detail));
-        source::lease_only_summary(election.clone(), sighting)
+        lease_only_summary(election.clone(), sighting)
     }
 }
 

@@ -1,10 +1,8 @@
 //! `/v1/jobs` and `/v1/services`: the state of the jobs and services that run under elections.
 
-use std::collections::BTreeSet;
-
 use hyper::StatusCode;
 use serde_json::{Value, json};
-use tenure_core::{ElectionName, View, work::Job};
+use tenure_core::{ElectionName, View};
 use tenure_quorum::{
     clock,
     wire::{ElectionSummary, JobQuery},
@@ -16,7 +14,7 @@ use super::{
     source::{self, ElectionSource, with_timeout},
     target::RequestTarget,
 };
-use crate::work::{self, JobEntry, WorkView};
+use crate::health::{self, Assessment, Kind};
 
 /// Maximum number of services in a response.
 const MAX_SERVICES: u32 = 1000;
@@ -35,34 +33,20 @@ pub(super) async fn list(
         now: clock::wall_time(),
         with_runs: target.non_empty_value("runs")?.unwrap_or(false),
     };
-    let JobList { jobs, paused, has_more } = find(source, &query, 1).await?;
+    let (jobs, has_more) = find(source, &query, 1).await?;
     let next_cursor =
-        jobs.iter().map(|(name, _)| name).max().filter(|_| has_more && query.limit.is_none());
-    let jobs = jobs.iter().map(|(name, job)| {
-        let job = job.as_ref().map_err(String::as_str);
-        work::job(name, job, paused.contains(name), query.with_runs, query.now)
-    });
-    Ok(json!({ "jobs": jobs.collect::<Vec<_>>(), "more": has_more, "after": next_cursor }))
+        jobs.iter().map(Assessment::name).max().filter(|_| has_more && query.limit.is_none());
+    let jobs: Vec<_> = jobs.iter().map(|job| job.job_json(query.with_runs, query.now)).collect();
+    Ok(json!({ "jobs": jobs, "more": has_more, "after": next_cursor }))
 }
 
-/// The result of [`find`].
-pub(super) struct JobList {
-    /// Problems first.
-    pub(super) jobs: Vec<JobEntry>,
-    paused: BTreeSet<ElectionName>,
-    pub(super) has_more: bool,
-}
-
-/// The jobs that match. Those that may raise an alert can fill up to `max_pages` pages of the
-/// query's limit.
+/// The jobs that match, as [`select`] chooses them, and whether there are more.
 pub(super) async fn find(
     source: &ElectionSource,
     query: &JobQuery,
     max_pages: usize,
-) -> Result<JobList, Problem> {
-    let is_optional = |(_, job): &JobEntry| job.as_ref().is_ok_and(|job| !job.may_alert(query.now));
+) -> Result<(Vec<Assessment>, bool), Problem> {
     let mut jobs = Vec::new();
-    let mut paused = BTreeSet::new();
     let mut has_more = false;
     match source {
         ElectionSource::Quorum(client) => {
@@ -72,37 +56,43 @@ pub(super) async fn find(
                 // A later page does not know about the healthy jobs that earlier ones skipped.
                 has_more |= is_truncated;
                 query.after = summaries.last().map(|summary| summary.election.clone());
-                for summary in summaries {
-                    ensure_current(&summary)?;
-                    paused.extend(summary.paused.then(|| summary.election.clone()));
-                    let job = work::job_of(&summary).cloned();
-                    jobs.extend(job.map(|job| (summary.election, Ok(job))));
-                }
-                if !is_truncated || jobs.iter().any(is_optional) {
+                summaries.iter().try_for_each(ensure_current)?;
+                jobs.extend(summaries.into_iter().map(|it| Assessment::new(it, None, query.now)));
+                if !is_truncated || jobs.iter().any(|job| is_optional(job, &query)) {
                     break;
                 }
             }
         }
         ElectionSource::External(elector, _) => {
-            let records =
-                with_timeout(elector.jobs(&query.prefix)).await?.map_err(Problem::no_quorum)?;
-            let records = records.into_iter().filter(|(name, _)| Some(name) > query.after.as_ref());
-            jobs.extend(records.map(|(name, job)| (name, job.map_err(|error| error.to_string()))));
+            let list = with_timeout(health::store::list(elector, &query.prefix)).await?;
+            jobs = list.map_err(Problem::no_quorum)?;
+            jobs.retain(|job| Some(job.name()) > query.after.as_ref());
         }
     }
+    has_more |= select(&mut jobs, query, max_pages);
+    Ok((jobs, has_more))
+}
+
+/// Keeps the query's limit of jobs, problems first. Those that may raise an alert can fill up to
+/// `max_pages` times as much. Returns whether it dropped a job.
+pub(super) fn select(jobs: &mut Vec<Assessment>, query: &JobQuery, max_pages: usize) -> bool {
     let page_len = query.limit.map_or(usize::MAX, |limit| limit as usize);
-    work::sort_jobs(&mut jobs, query.now);
-    jobs.sort_by_key(is_optional);
-    let alerting = jobs.partition_point(|job| !is_optional(job));
+    health::retain_jobs(jobs, query.now);
+    jobs.sort_by_key(|job| is_optional(job, query));
+    let alerting = jobs.partition_point(|job| !is_optional(job, query));
     let limit = alerting.min(page_len.saturating_mul(max_pages)).max(page_len);
-    has_more |= jobs.len() > limit;
+    let has_more = jobs.len() > limit;
     jobs.truncate(limit);
-    Ok(JobList { jobs, paused, has_more })
+    has_more
+}
+
+fn is_optional(entry: &Assessment, query: &JobQuery) -> bool {
+    matches!(entry.job(), Some(Ok(job)) if !job.may_alert(query.now))
 }
 
 /// One job with all its runs.
 pub(super) async fn get(source: &ElectionSource, name: &ElectionName) -> Result<Value, Problem> {
-    let (job, is_paused) = read(source, name).await?.ok_or_else(|| {
+    let job = read(source, name).await?.ok_or_else(|| {
         Problem::new(
             StatusCode::NOT_FOUND,
             "no_job",
@@ -111,47 +101,43 @@ pub(super) async fn get(source: &ElectionSource, name: &ElectionName) -> Result<
             "GET /v1/jobs lists the jobs",
         )
     })?;
-    Ok(work::job(name, job.as_ref().map_err(String::as_str), is_paused, true, clock::wall_time()))
+    Ok(job.job_json(true, clock::wall_time()))
 }
 
-/// The record of one job or why it is unreadable, and whether the job is paused. None if the
-/// election is not a job.
+/// None if the election is not a job.
 pub(super) async fn read(
     source: &ElectionSource,
     name: &ElectionName,
-) -> Result<Option<(Result<Job, String>, bool)>, Problem> {
+) -> Result<Option<Assessment>, Problem> {
+    let now = clock::wall_time();
     match source {
         ElectionSource::Quorum(client) => {
             let Some(detail) = client.brief(name).await? else { return Ok(None) };
             ensure_current(&detail.line)?;
-            Ok(work::job_of(&detail.line).map(|job| (Ok(job.clone()), detail.line.paused)))
+            Ok(Some(Assessment::new(detail.line, None, now)).filter(|it| it.job().is_some()))
         }
         ElectionSource::External(elector, _) => {
-            match with_timeout(elector.job(name.as_str())).await? {
-                Ok(job) => Ok(job.map(|job| (Ok(job), false))),
-                Err(tenure::Error::Work(
-                    error @ tenure_core::backend::StoreError::Refused { .. },
-                )) => Ok(Some((Err(error.to_string()), false))),
-                Err(error) => Err(Problem::no_quorum(error)),
-            }
+            let job = with_timeout(health::store::job(elector, name)).await?;
+            let job = job.map_err(Problem::no_quorum)?;
+            Ok(job.map(|job| Assessment::of_job(name.clone(), job, now)))
         }
     }
 }
 
-/// The elections whose leaders report a service.
+/// The elections whose leaders report a service, problems first.
 pub(super) async fn services(source: &ElectionSource) -> Result<Value, Problem> {
-    let (summaries, has_more) = match source {
-        ElectionSource::Quorum(client) => client.watched(MAX_SERVICES).await?,
-        ElectionSource::External(elector, _) => {
-            source::services(elector, MAX_SERVICES as usize).await?
+    let (mut list, has_more) = match source {
+        ElectionSource::Quorum(client) => {
+            let (summaries, has_more) = client.watched(MAX_SERVICES).await?;
+            summaries.iter().try_for_each(ensure_current)?;
+            (health::assess(summaries, !has_more, clock::wall_time()), has_more)
         }
+        ElectionSource::External(elector, _) => (source::list_store(elector).await?, false),
     };
-    summaries.iter().try_for_each(ensure_current)?;
-    let now = clock::wall_time();
-    let is_service = |summary: &&ElectionSummary| {
-        WorkView::of(summary, now).is_some_and(|work| !work.is_intermittent())
-    };
-    let services: Vec<_> = summaries.iter().filter(is_service).map(render::summary).collect();
+    list.retain(|entry| entry.kind == Kind::Service);
+    list.sort_by_key(|entry| !entry.is_problem());
+    let has_more = has_more || list.len() > MAX_SERVICES as usize;
+    let services: Vec<_> = list.iter().take(MAX_SERVICES as usize).map(render::summary).collect();
     Ok(json!({ "services": services, "more": has_more }))
 }
 

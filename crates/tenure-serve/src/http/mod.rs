@@ -9,6 +9,7 @@ mod candidate;
 mod candidate_request;
 mod candidate_start;
 mod candidates;
+mod conditions;
 mod connection;
 mod connection_limit;
 mod dashboard;
@@ -36,7 +37,6 @@ mod user;
 
 pub use leads::Leads;
 pub(crate) use leads::OwnTenure;
-pub(crate) use render::UNKNOWN_CANDIDATES;
 pub use server::{BindError, BoundServer, ListenConfig, ShutdownHandle};
 pub use standalone::StandalonePage;
 pub use state::{ServerSetup, StoreAccess};

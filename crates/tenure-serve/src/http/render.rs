@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tenure_core::{NodeId, NodeName, WallTime, ledger::EventKind};
-use tenure_quorum::wire::{ClusterView, ElectionDetail, ElectionSummary, FailoverTiming, Push};
+use tenure_quorum::{
+    clock,
+    wire::{ClusterView, ElectionDetail, FailoverTiming, Push},
+};
 use tenure_replica::RaftRole;
 
 use super::OwnTenure;
 use crate::{
+    health::{Assessment, UNKNOWN_CANDIDATES},
     json::{self, age, leader, millis, rfc3339, with},
-    work::{self, WorkView},
 };
-
-/// Sentinel for the candidate count of a store that does not report one.
-pub(crate) const UNKNOWN_CANDIDATES: u32 = u32::MAX;
 
 /// A leader in this process, described only from its local lease.
 pub(super) fn held(held: &OwnTenure) -> Value {
@@ -27,15 +27,15 @@ pub(super) fn held(held: &OwnTenure) -> Value {
     })
 }
 
-pub(super) fn summary(summary: &ElectionSummary) -> Value {
+pub(super) fn summary(entry: &Assessment) -> Value {
+    let summary = &entry.summary;
     let extra = json!({
         "age_ms": age(&summary.sighting),
         "candidates": known_candidate_count(summary.candidates),
         "paused": known_candidate_count(summary.candidates).map(|_| summary.paused),
         "lease_ms": summary.left.map(millis),
     });
-    let now = tenure_quorum::clock::wall_time();
-    let extra = with(extra, work::field(WorkView::of(summary, now), now));
+    let extra = with(extra, entry.fields(clock::wall_time()));
     with(json::election(&summary.election, &summary.sighting), extra)
 }
 
@@ -49,7 +49,8 @@ pub(super) fn detail(detail: &ElectionDetail) -> Value {
         "history": json::history(detail).collect::<Vec<_>>(),
         "timings": detail.timings().iter().map(timing).collect::<Vec<_>>(),
     });
-    with(with(summary(&detail.line), json::succession(detail)), extra)
+    let entry = Assessment::new(detail.line.clone(), None, clock::wall_time());
+    with(with(summary(&entry), json::succession(detail)), extra)
 }
 
 /// The phases of a leader change, as this node measured them.

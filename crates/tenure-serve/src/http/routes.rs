@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use tenure_core::{CandidateId, ElectionName, View};
 use tenure_quorum::{
     client::Client,
+    clock,
     transport::descriptors::has_room_for,
     wire::{ClientRequest, ElectionDetail, Reply},
 };
@@ -25,7 +26,7 @@ use super::{
     candidate,
     candidate_request::{self, CandidateRequest},
     candidate_start::{DESCRIPTORS_PER_CANDIDATE, reserve_descriptors},
-    candidates, dashboard,
+    candidates, conditions, dashboard,
     events::EventFilter,
     jobs, operate,
     problem::Problem,
@@ -37,6 +38,7 @@ use super::{
 };
 use crate::{
     etcd::Certificates,
+    health::{self, Assessment},
     json,
     local_node::{self, PROBE_TIMEOUT},
 };
@@ -317,6 +319,10 @@ async fn route_read(
             target.allow_only(&[])?;
             Ok(json_response(&jobs::services(state.source.source()?).await?))
         }
+        ["conditions"] => {
+            target.allow_only(&[])?;
+            Ok(json_response(&conditions::list(&state.source).await?))
+        }
         ["cluster"] => {
             target.allow_only(&[])?;
             Ok(json_response(&render::cluster(&state.source.quorum()?.cluster().await?)))
@@ -369,7 +375,7 @@ fn allowed_methods(segments: &[&str]) -> Option<&'static str> {
     match segments {
         [] | [_] | ["v1", "elections" | "cluster" | "events" | "operators"] => Some("GET, HEAD"),
         ["v1", "elections", _] | ["v1", "elections", _, "history" | "events"] => Some("GET, HEAD"),
-        ["v1", "jobs" | "services"] | ["v1", "jobs", _] => Some("GET, HEAD"),
+        ["v1", "jobs" | "services" | "conditions"] | ["v1", "jobs", _] => Some("GET, HEAD"),
         ["v1", "elections", _, "candidates", _] => Some("PUT, DELETE"),
         ["v1", "elections", _, action] if operate::ACTIONS.contains(action) => Some("POST"),
         ["v1", "elections", _, "candidates", _, "result"] => Some("PUT, POST"),
@@ -419,14 +425,17 @@ async fn list_elections(state: &ServerState, target: &RequestTarget) -> HttpResu
         target.non_empty_value::<usize>("limit")?.unwrap_or(MAX_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE);
     let after = target.non_empty_value("after")?;
     let (mut summaries, has_more) = if reads_from_leader(target)? {
-        state.leader_reader.page(state.source.quorum()?, prefix, after).await?
+        let (page, has_more) =
+            state.leader_reader.page(state.source.quorum()?, prefix, after).await?;
+        (health::assess(page, false, clock::wall_time()), has_more)
     } else {
-        state.source.page(prefix, after).await?
+        state.source.assess_page(prefix, after).await?
     };
+    summaries.retain(|entry| entry.is_listed);
     let has_more = has_more || summaries.len() > limit;
     summaries.truncate(limit);
     // The cursor for the next page.
-    let next_cursor = summaries.last().filter(|_| has_more).map(|summary| &summary.election);
+    let next_cursor = summaries.last().filter(|_| has_more).map(Assessment::name);
     let entries: Vec<_> = summaries.iter().map(render::summary).collect();
     Ok(json_response(&json!({ "elections": entries, "after": next_cursor })))
 }
@@ -443,7 +452,7 @@ async fn get_election(
         }
         ElectionSource::Quorum(client) => client.clone(),
         ElectionSource::External(..) => {
-            return Ok(json_response(&render::summary(&state.source.summary(election).await?)));
+            return Ok(json_response(&render::summary(&state.source.assess(election).await?)));
         }
     };
     if target.text("confirm").is_some() {

@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use hyper::{Response, StatusCode, header::HeaderMap};
+use tenure::Elector;
 use tenure_core::{
     ElectionName, View,
     work::{ServiceState, ServiceStatus},
 };
-use tenure_quorum::{
-    clock,
-    wire::{ElectionSummary, JobQuery},
-};
+use tenure_quorum::{clock, wire::JobQuery};
 use tokio::time::timeout;
 
 use super::{
@@ -22,7 +20,10 @@ use super::{
     state::ServerState,
     target::{RequestTarget, parse},
 };
-use crate::metrics::{MAX_LABELED_ELECTIONS, ScrapeSnapshot, negotiate_format};
+use crate::{
+    health::{self, Assessment, Condition, Kind},
+    metrics::{MAX_LABELED_ELECTIONS, ScrapeSnapshot, negotiate_format},
+};
 
 /// Time limit for reading elections. Prometheus gives up after ten seconds, and should get the
 /// other metrics before that.
@@ -70,28 +71,28 @@ pub(super) async fn handle(
         now: clock::wall_time(),
         ..ScrapeSnapshot::default()
     };
+    let whole_store = store_of_agent(state).filter(|_| requested_elections.is_empty());
     // Local metrics are reported even if the store does not respond.
     let read = async {
-        if read_elections(state, &requested_elections, &mut snapshot).await.is_some() {
-            read_jobs(state, &requested_elections, &mut snapshot).await;
+        if let Some(elector) = whole_store {
+            return read_store(state, elector, &mut snapshot).await;
         }
+        read_elections(state, &requested_elections, &mut snapshot).await?;
+        read_jobs(state, &requested_elections, &mut snapshot).await;
+        Some(())
     };
-    let (_, can_commit, services) = tokio::join!(
+    let (read, can_commit) = tokio::join!(
         timeout(SCRAPE_TIMEOUT, read),
         timeout(SCRAPE_TIMEOUT, can_commit(state, &requested_elections)),
-        timeout(SCRAPE_TIMEOUT, list_services(state, &requested_elections)),
     );
     let has_slow_majority = snapshot.failure_tolerance.is_some_and(i64::is_negative)
         && snapshot.cluster.as_ref().is_some_and(|view| !view.health().slow_disks.is_empty());
     snapshot.is_store_up = matches!(can_commit, Ok(Ok(true))) && !has_slow_majority;
-    // Services must never vanish unnoticed.
-    let (services, has_more) =
-        services.ok().and_then(Result::ok).unwrap_or((Vec::new(), snapshot.is_store_up));
-    for service in &services {
-        state.event_hub.infer_leader_change(&service.election, &service.sighting);
+    // Services and jobs must never vanish unnoticed.
+    if whole_store.is_some() && !matches!(read, Ok(Some(()))) {
+        snapshot.omits_elections = snapshot.is_store_up;
+        snapshot.omits_jobs = snapshot.is_store_up;
     }
-    snapshot.elections.extend(services);
-    snapshot.omits_elections |= has_more;
     snapshot.own_service = own_service(state, &snapshot);
     let (content_type, text) = negotiate_format(headers, state.metrics.render(&snapshot));
     Ok(full_response(StatusCode::OK, content_type, text))
@@ -116,18 +117,42 @@ async fn can_commit(
     }
 }
 
-/// All services of an external store, for a process without work of its own: an agent.
-async fn list_services(
+/// The external store of a process that has no work of its own.
+fn store_of_agent(state: &ServerState) -> Option<&Elector> {
+    let ElectionSource::External(elector, own) = state.source.source().ok()? else { return None };
+    (own.is_empty() && state.leads.jobs().is_none()).then_some(elector)
+}
+
+/// Adds all services and jobs of an external store. Returns `None` if it does not respond.
+async fn read_store(
     state: &ServerState,
-    requested_elections: &[ElectionName],
-) -> Result<(Vec<ElectionSummary>, bool), Problem> {
-    let lists_all = requested_elections.is_empty() && state.leads.jobs().is_none();
-    match state.source.source()? {
-        ElectionSource::External(elector, own) if lists_all && own.is_empty() => {
-            source::services(elector, MAX_LABELED_ELECTIONS).await
+    elector: &Elector,
+    snapshot: &mut ScrapeSnapshot,
+) -> Option<()> {
+    snapshot.jobs = source::list_store(elector).await.ok()?;
+    let is_service = |entry: &&Assessment| match entry.kind {
+        Kind::Service => true,
+        Kind::Partitioned(_) => entry.condition != Condition::Idle,
+        // A service's leader may be too old to report its state.
+        Kind::Election => {
+            entry.summary.work.is_some() || entry.service.is_some() && entry.is_problem()
         }
-        _ => Ok((Vec::new(), false)),
+        Kind::Job | Kind::Lock | Kind::Internal => false,
+    };
+    snapshot.elections = snapshot.jobs.iter().filter(is_service).cloned().collect();
+    snapshot.elections.sort_by_key(|entry| !entry.is_problem());
+    snapshot.omits_elections = snapshot.elections.len() > MAX_LABELED_ELECTIONS;
+    snapshot.elections.truncate(MAX_LABELED_ELECTIONS);
+    for entry in snapshot.elections.iter().filter(|entry| entry.is_listed) {
+        state.event_hub.infer_leader_change(entry.name(), &entry.summary.sighting);
     }
+    let query = job_query(snapshot);
+    snapshot.omits_jobs = jobs::select(&mut snapshot.jobs, &query, MAX_JOB_PAGES);
+    Some(())
+}
+
+fn job_query(snapshot: &ScrapeSnapshot) -> JobQuery {
+    JobQuery { limit: Some(MAX_JOBS), now: snapshot.now, ..JobQuery::default() }
 }
 
 /// Limits the counts of led, vacant and unknown elections to the cluster's total. The cluster sends
@@ -149,9 +174,9 @@ fn own_service(
         return Some((held.election.clone(), status));
     }
     let (name, _) = state.own_candidates.first()?;
-    let summary = snapshot.elections.iter().find(|summary| summary.election == *name)?;
+    let entry = snapshot.elections.iter().find(|entry| entry.name() == name)?;
     let is_backing_off = status.state == ServiceState::Restarting;
-    (is_backing_off && summary.sighting.view == View::Vacant).then(|| (name.clone(), status))
+    (is_backing_off && *entry.view() == View::Vacant).then(|| (name.clone(), status))
 }
 
 /// Adds the requested jobs, or else a crontab's, or else all jobs.
@@ -174,19 +199,17 @@ async fn read_jobs(
     // This stays set if a read fails or times out, so that jobs never vanish unnoticed.
     snapshot.omits_jobs = true;
     if names.is_empty() && own_jobs.is_none() {
-        let query = JobQuery { limit: Some(MAX_JOBS), now: snapshot.now, ..JobQuery::default() };
-        if let Ok(list) = jobs::find(source, &query, MAX_JOB_PAGES).await {
-            snapshot.jobs = list.jobs;
-            snapshot.omits_jobs = list.has_more;
+        if let Ok(found) = jobs::find(source, &job_query(snapshot), MAX_JOB_PAGES).await {
+            (snapshot.jobs, snapshot.omits_jobs) = found;
         }
         return;
     }
     for name in names {
-        let Ok(record) = jobs::read(source, name).await else { return };
-        let record = record.map(|(record, _)| record);
+        let Ok(job) = jobs::read(source, name).await else { return };
         // The user of a service may have no right to read run records.
-        let record = record.filter(|record| record.is_ok() || requested_elections.contains(name));
-        snapshot.jobs.extend(record.map(|record| (name.clone(), record)));
+        let is_shown =
+            |job: &Assessment| job.record_error.is_none() || requested_elections.contains(name);
+        snapshot.jobs.extend(job.filter(is_shown));
     }
     snapshot.omits_jobs = false;
 }
@@ -210,22 +233,28 @@ async fn read_elections(
                 let (mut summaries, has_more) = client.watched(limit).await.ok()?;
                 // An older node ignores the limit.
                 summaries.truncate(MAX_LABELED_ELECTIONS);
-                (snapshot.elections, snapshot.omits_elections) = (summaries, has_more);
+                snapshot.elections = health::assess(summaries, !has_more, snapshot.now);
+                snapshot.omits_elections = has_more;
             }
             for name in requested_elections {
-                match client.brief(name).await {
-                    Ok(Some(detail)) => snapshot.elections.push(detail.line),
-                    Ok(None) => {
-                        let snapshot_result = state.source.view(name).await;
-                        // A partitioned node may just not know the election yet.
-                        if snapshot_result
-                            .is_ok_and(|snapshot_result| snapshot_result.view == View::Vacant)
-                        {
-                            snapshot.absent_elections.push(name.clone());
+                let entry = match client.brief(name).await {
+                    Ok(Some(detail)) => Assessment::new(detail.line, None, snapshot.now),
+                    // It must raise the no-leader alert, unless a partitioned node just lacks it.
+                    Ok(None)
+                        if state
+                            .source
+                            .view(name)
+                            .await
+                            .is_ok_and(|it| it.view == View::Vacant) =>
+                    {
+                        Assessment {
+                            condition: Condition::NeverRun,
+                            ..Assessment::vacant(name.clone())
                         }
                     }
-                    Err(_) => {}
-                }
+                    Ok(None) | Err(_) => continue,
+                };
+                snapshot.elections.push(entry);
             }
         }
         // Do not list all elections: that may scan the whole store.
@@ -236,11 +265,11 @@ async fn read_elections(
                 requested_elections
             };
             for name in names {
-                snapshot.elections.push(state.source.summary(name.clone()).await.ok()?);
+                snapshot.elections.push(state.source.assess(name.clone()).await.ok()?);
             }
-            // An agent has no election of its own. A read of any name shows whether the store is up.
+            // A crontab has no election of its own. A read of any name shows whether the store is up.
             let mut views: Vec<_> =
-                snapshot.elections.iter().map(|summary| summary.sighting.view.clone()).collect();
+                snapshot.elections.iter().map(|entry| entry.view().clone()).collect();
             if let (true, Ok(placeholder)) = (views.is_empty(), ElectionName::new("any")) {
                 views.extend(state.source.view(&placeholder).await.map(|sighting| sighting.view));
             }

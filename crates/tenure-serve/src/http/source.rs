@@ -14,12 +14,12 @@ use tenure_quorum::{
     wire::{ClientRequest, ElectionSummary, Reply},
 };
 
-use super::{problem::Problem, render::UNKNOWN_CANDIDATES};
-use crate::work::WorkView;
+use super::problem::Problem;
+use crate::health::{self, Assessment, lease_only_summary};
 
 /// Timeout of a request to an external store.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for the record of one service.
+/// Timeout for the records of one election.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A Tenure quorum or an external store.
@@ -84,18 +84,36 @@ impl SharedSource {
         }
     }
 
-    /// One election of an external store, with the state of its service.
-    pub(super) async fn summary(&self, election: ElectionName) -> Result<ElectionSummary, Problem> {
+    /// One election of an external store, with its work.
+    pub(super) async fn assess(&self, election: ElectionName) -> Result<Assessment, Problem> {
         let sighting = self.view(&election).await?;
-        let work = match self.source()? {
-            ElectionSource::External(elector, _) if sighting.view != View::Unknown => {
-                // Who leads is still worth a response.
-                let read = tokio::time::timeout(RECORD_TIMEOUT, elector.service(&election)).await;
-                read.ok().and_then(Result::ok).flatten()
-            }
-            _ => None,
-        };
-        Ok(ElectionSummary { work: work.map(Into::into), ..lease_only_summary(election, sighting) })
+        if let ElectionSource::External(elector, _) = self.source()?
+            && sighting.view != View::Unknown
+            && let read = health::store::read(elector, &election, sighting.clone())
+            && let Ok(Ok(entry)) = tokio::time::timeout(RECORD_TIMEOUT, read).await
+        {
+            return Ok(entry);
+        }
+        // Who leads is still worth a response.
+        Ok(Assessment::new(lease_only_summary(election, sighting), None, clock::wall_time()))
+    }
+
+    /// Like [`Self::page`], with the work of each election.
+    pub(super) async fn assess_page(
+        &self,
+        prefix: &str,
+        after: Option<ElectionName>,
+    ) -> Result<(Vec<Assessment>, bool), Problem> {
+        if let ElectionSource::External(elector, _) = self.source()?
+            && let Ok(list) = with_timeout(health::store::list(elector, prefix)).await?
+        {
+            let mut list = health::group(list, true);
+            list.retain(|entry| Some(entry.name()) > after.as_ref());
+            return Ok((list, false));
+        }
+        let is_first = after.is_none();
+        let (page, has_more) = self.page(prefix, after).await?;
+        Ok((health::assess(page, is_first && !has_more, clock::wall_time()), has_more))
     }
 
     /// Elections with this prefix, starting after `after`, and whether more follow.
@@ -131,33 +149,10 @@ impl SharedSource {
     }
 }
 
-/// Up to `limit` services of an external store, problems first, and whether there are more.
-pub(super) async fn services(
-    elector: &Elector,
-    limit: usize,
-) -> Result<(Vec<ElectionSummary>, bool), Problem> {
-    let services =
-        with_timeout(elector.services("")).await?.map_err(|error| store_error(&error))?;
-    let has_more = services.len() > limit;
-    let mut summaries = Vec::from_iter(services.into_iter().map(|(name, (sighting, work))| {
-        ElectionSummary { work: Some(work.into()), ..lease_only_summary(name, sighting) }
-    }));
-    let now = clock::wall_time();
-    summaries.sort_by_key(|it| WorkView::of(it, now).is_some_and(|work| !work.is_problem(now)));
-    summaries.truncate(limit);
-    Ok((summaries, has_more))
-}
-
-/// The summary of an election on a store that does not report waiting candidates.
-pub(super) fn lease_only_summary(election: ElectionName, sighting: Sighting) -> ElectionSummary {
-    ElectionSummary {
-        election,
-        sighting,
-        candidates: UNKNOWN_CANDIDATES,
-        paused: false,
-        left: None,
-        work: None,
-    }
+/// All elections of an external store, with their work.
+pub(super) async fn list_store(elector: &Elector) -> Result<Vec<Assessment>, Problem> {
+    let list = with_timeout(health::store::list(elector, "")).await?;
+    Ok(health::group(list.map_err(|error| store_error(&error))?, true))
 }
 
 pub(super) async fn with_timeout<T>(request: impl Future<Output = T>) -> Result<T, Problem> {

@@ -111,7 +111,7 @@ impl ServerState {
     pub(super) fn start(setup: ServerSetup) -> Arc<Self> {
         let ServerSetup { reach: store_access, drift, leads, contends: own_candidates } = setup;
         let source = SharedSource::default();
-        let metrics = Arc::new(Metrics::new());
+        let metrics = Arc::new(Metrics::default());
         let hub = EventHub::new(source.clone(), Arc::clone(&metrics));
         let own_elections = own_candidates.iter().map(|(election, _)| election.clone()).collect();
         let is_node = matches!(store_access, StoreAccess::Node { is_kept: false, .. });

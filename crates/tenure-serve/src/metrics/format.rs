@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn legacy_format_declares_counters_with_total_suffix() {
-        let text = Metrics::new().render(&ScrapeSnapshot::default());
+        let text = Metrics::default().render(&ScrapeSnapshot::default());
         let negotiate = |accept: Option<&str>| {
             let accept = accept.map(|accept| (ACCEPT, accept.parse().unwrap()));
             negotiate_format(&accept.into_iter().collect(), text.clone())

@@ -1,184 +1,125 @@
 //! The metrics of one node: its role in the quorum, its disk and its connections.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
-};
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::{Mutex, MutexGuard};
-use prometheus_client::{
-    encoding::{EncodeMetric, MetricEncoder},
-    metrics::{MetricType, counter::Counter, family::Family, gauge::Gauge},
-};
+use prometheus_client::metrics::{counter::Counter, family::Family};
+use tenure_core::WallTime;
+use tenure_quorum::wire::ClusterView;
 use tenure_replica::RaftRole;
 
 use super::{
-    FloatGauge, Labels, MetricGroup, ScrapeSnapshot, label, times::SharedHistogram, to_i64,
+    ScrapeSnapshot,
+    registry::{Gauges, Labels, Scrape, label, to_i64},
+    times::Latencies,
 };
 
-/// Name and help text of the renewal latency metric. A node reports the renewals that it serves;
-/// other processes report their own renewals.
-pub(super) const RENEWAL_METRIC: (&str, &str) = (
-    "tenure_renewal_seconds",
-    "Time until a quorum, or another store, acknowledged a lease renewal",
-);
-
-/// A gauge that is omitted while it has no value. Clones share it.
-#[derive(Debug, Clone, Default)]
-pub(super) struct OptionalGauge(Arc<Mutex<Option<i64>>>);
-
-impl OptionalGauge {
-    fn lock(&self) -> MutexGuard<'_, Option<i64>> {
-        self.0.lock()
-    }
-
-    pub(super) fn set(&self, number: Option<i64>) {
-        *self.lock() = number;
-    }
-}
-
-impl EncodeMetric for OptionalGauge {
-    fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let value = *self.lock();
-        value.map_or(Ok(()), |number| encoder.encode_gauge(&number))
-    }
-
-    fn metric_type(&self) -> MetricType {
-        MetricType::Gauge
-    }
-
-    fn is_empty(&self) -> bool {
-        self.lock().is_none()
-    }
-}
-
-/// The metrics of a node.
+/// Counts the changes of the quorum leader between scrapes.
 #[derive(Debug, Default)]
-pub(super) struct NodeMetrics {
-    pub(super) group: MetricGroup,
-    up: Gauge,
-    pub(super) raft_has_leader: OptionalGauge,
-    pub(super) raft_is_leader: OptionalGauge,
-    raft_term: OptionalGauge,
-    pub(super) raft_leader_changes: Counter,
-    pub(super) raft_applied: OptionalGauge,
-    pub(super) raft_committed: OptionalGauge,
-    last_contact_seconds: Family<Labels, FloatGauge>,
-    voters: OptionalGauge,
-    failure_tolerance: OptionalGauge,
-    disk_slow: OptionalGauge,
-    sessions: OptionalGauge,
-    refused_connections: Family<Labels, Counter>,
-    cert_expiry: OptionalGauge,
-    cert_expires_soon: OptionalGauge,
-    client_cert_expiry: Family<Labels, Gauge>,
-    pub(super) fsyncs: SharedHistogram,
-    renewals: SharedHistogram,
+pub(super) struct LeaderChanges {
+    count: Counter,
     /// The id of the last known quorum leader.
     last_leader: AtomicU64,
 }
 
-impl NodeMetrics {
-    pub(super) fn register(&mut self) {
-        let group = &mut self.group;
-        group.add("tenure_node_up", "Whether the node responds", self.up.clone());
-        let help = "Whether this node knows who leads the quorum";
-        group.add("tenure_raft_has_leader", help, self.raft_has_leader.clone());
-        let help = "Whether this node leads the quorum";
-        group.add("tenure_raft_is_leader", help, self.raft_is_leader.clone());
-        let help = "Term of the quorum leader: increases with each Raft election";
-        group.add("tenure_raft_term", help, self.raft_term.clone());
-        let help = "Changes of the quorum leader that this node saw";
-        group.add("tenure_raft_leader_changes", help, self.raft_leader_changes.clone());
-        let help = "Log entries that this node has applied";
-        group.add("tenure_raft_applied_index", help, self.raft_applied.clone());
-        let help = "Time since a quorum last confirmed this node's view";
-        group.add("tenure_raft_last_contact_seconds", help, self.last_contact_seconds.clone());
-        group.add("tenure_quorum_voters", "Number of voters", self.voters.clone());
-        let help = "How many more voters may fail before the quorum is lost, as seen by this node";
-        group.add("tenure_quorum_failure_tolerance", help, self.failure_tolerance.clone());
-        group.add(
-            "tenure_sessions",
-            "Processes that contend in any election",
-            self.sessions.clone(),
-        );
-        let help = "Connections that this node refused, by reason";
-        group.add("tenure_refused_connections", help, self.refused_connections.clone());
-        let help = "When the certificate of this node expires";
-        group.add("tenure_cert_expiry_timestamp_seconds", help, self.cert_expiry.clone());
-        let help =
-            "Whether the certificate has less than a month, or a fifth of its lifetime, left";
-        group.add("tenure_cert_ends_soon", help, self.cert_expires_soon.clone());
-        let help = "When the certificate of a client of this node expires, if that is soon";
-        group.add(
-            "tenure_client_cert_expiry_timestamp_seconds",
-            help,
-            self.client_cert_expiry.clone(),
-        );
-        let help = "How long this node waited for its disk";
-        group.add("tenure_wal_fsync_seconds", help, self.fsyncs.clone());
-        let help = "Whether this node's disk hangs, or took over a second for its last write";
-        group.add("tenure_disk_slow", help, self.disk_slow.clone());
-        group.add(RENEWAL_METRIC.0, RENEWAL_METRIC.1, self.renewals.clone());
+impl LeaderChanges {
+    pub(super) fn count(&self, view: Option<&ClusterView>) -> Counter {
+        if let Some(leader) = view.and_then(|view| view.status.leader) {
+            let previous = self.last_leader.swap(leader.get(), Ordering::Relaxed);
+            self.count.inc_by(u64::from(previous != 0 && previous != leader.get()));
+        }
+        self.count.clone()
     }
+}
 
-    pub(super) fn set(&self, snapshot: &ScrapeSnapshot) {
-        let view = snapshot.cluster.as_ref();
-        self.up.set(i64::from(view.is_some()));
+/// The values that are also exported under etcd's names. `None` if the node did not respond.
+pub(super) struct RaftGauges {
+    pub(super) has_leader: Option<i64>,
+    pub(super) is_leader: Option<i64>,
+    pub(super) applied: Option<i64>,
+    pub(super) committed: Option<i64>,
+    term: Option<i64>,
+    is_disk_slow: Option<i64>,
+}
+
+impl RaftGauges {
+    pub(super) fn of(view: Option<&ClusterView>) -> Self {
         let status = view.map(|view| &view.status);
-        self.raft_has_leader.set(status.map(|status| i64::from(status.leader.is_some())));
-        self.raft_is_leader.set(status.map(|status| i64::from(status.role == RaftRole::Leader)));
         // A relay has no log: its status describes another node's.
         let log = status.filter(|status| status.role != RaftRole::Relay);
-        self.raft_term.set(log.map(|status| to_i64(status.term)));
-        self.raft_applied.set(log.map(|status| to_i64(status.applied)));
-        self.raft_committed.set(log.map(|status| to_i64(status.committed)));
-        self.disk_slow.set(log.map(|status| {
-            i64::from(status.peers.iter().any(|peer| peer.id == status.id && peer.is_disk_slow()))
-        }));
-        self.voters.set(view.and_then(|_| i64::try_from(snapshot.voters).ok()));
-        self.failure_tolerance.set(view.and(snapshot.failure_tolerance));
-        self.sessions.set(view.map(|view| to_i64(view.sessions)));
-        let certificate = view.and_then(|view| view.certificate);
-        self.cert_expiry.set(certificate.map(|cert| to_i64(cert.until.as_micros() / 1_000_000)));
-        self.cert_expires_soon.set(certificate.map(|cert| i64::from(cert.ends_soon)));
-        self.last_contact_seconds.clear();
-        self.client_cert_expiry.clear();
-        let Some(view) = view else { return };
-        for (client, expires_at) in &view.ending_clients {
-            let expiry_gauge =
-                self.client_cert_expiry.get_or_create_owned(&vec![label("client", client)]);
-            expiry_gauge.set(to_i64(expires_at.as_micros() / 1_000_000));
+        Self {
+            has_leader: status.map(|status| status.leader.is_some().into()),
+            is_leader: status.map(|status| (status.role == RaftRole::Leader).into()),
+            applied: log.map(|status| to_i64(status.applied)),
+            committed: log.map(|status| to_i64(status.committed)),
+            term: log.map(|status| to_i64(status.term)),
+            is_disk_slow: log.map(|status| {
+                status.peers.iter().any(|peer| peer.id == status.id && peer.is_disk_slow()).into()
+            }),
         }
-        let status = &view.status;
-        if let Some(leader) = status.leader {
-            let previous_leader = self.last_leader.swap(leader.get(), Ordering::Relaxed);
-            if previous_leader != 0 && previous_leader != leader.get() {
-                self.raft_leader_changes.inc();
-            }
-        }
-        if let Some(age) = status.contact_age {
-            self.last_contact_seconds.get_or_create_owned(&Vec::new()).set(age.as_secs_f64());
-        }
-        self.fsyncs.set(&view.flushes);
-        self.renewals.set(&view.renewals);
-        // If this process restarted its node, the counters reset, as after any restart.
-        self.refused_connections.clear();
-        for (reason, count) in &view.refused {
-            self.refused_connections
-                .get_or_create_owned(&vec![label("reason", reason)])
-                .inc_by(*count);
-        }
+    }
+}
+
+/// Adds the metrics of the node.
+pub(super) fn add(scrape: &mut Scrape, snapshot: &ScrapeSnapshot, leader_changes: &LeaderChanges) {
+    let view = snapshot.cluster.as_ref();
+    let raft = RaftGauges::of(view);
+    scrape.gauge("tenure_node_up", "Whether the node responds", Some(i64::from(view.is_some())));
+    let help = "Whether this node knows who leads the quorum";
+    scrape.gauge("tenure_raft_has_leader", help, raft.has_leader);
+    scrape.gauge("tenure_raft_is_leader", "Whether this node leads the quorum", raft.is_leader);
+    let help = "Term of the quorum leader: increases with each Raft election";
+    scrape.gauge("tenure_raft_term", help, raft.term);
+    let help = "Changes of the quorum leader that this node saw";
+    scrape.add("tenure_raft_leader_changes", help, Some(leader_changes.count(view)));
+    let help = "Log entries that this node has applied";
+    scrape.gauge("tenure_raft_applied_index", help, raft.applied);
+    let help = "Time since a quorum last confirmed this node's view";
+    let age = view.and_then(|view| view.status.contact_age);
+    scrape.gauge("tenure_raft_last_contact_seconds", help, age.map(|age| age.as_secs_f64()));
+    let voters = view.map(|_| to_i64(snapshot.voters as u64));
+    scrape.gauge("tenure_quorum_voters", "Number of voters", voters);
+    let help = "How many more voters may fail before the quorum is lost, as seen by this node";
+    scrape.gauge("tenure_quorum_failure_tolerance", help, view.and(snapshot.failure_tolerance));
+    let sessions = view.map(|view| to_i64(view.sessions));
+    scrape.gauge("tenure_sessions", "Processes that contend in any election", sessions);
+    let help = "Connections that this node refused, by reason";
+    let refused: Family<Labels, Counter> = scrape.family("tenure_refused_connections", help);
+    for (reason, count) in view.iter().flat_map(|view| &view.refused) {
+        refused.get_or_create(&vec![label("reason", reason)]).inc_by(*count);
+    }
+    let help = "How long this node waited for its disk";
+    scrape.add("tenure_wal_fsync_seconds", help, view.map(|view| Latencies(view.flushes.clone())));
+    let help = "Whether this node's disk hangs, or took over a second for its last write";
+    scrape.gauge("tenure_disk_slow", help, raft.is_disk_slow);
+    add_certificates(scrape, view);
+}
+
+fn add_certificates(scrape: &mut Scrape, view: Option<&ClusterView>) {
+    let seconds = |at: WallTime| to_i64(at.as_micros() / 1_000_000);
+    let own = view.and_then(|view| view.certificate);
+    let help = "When the certificate of this node expires";
+    scrape.gauge("tenure_cert_expiry_timestamp_seconds", help, own.map(|own| seconds(own.until)));
+    let help = "Whether the certificate has less than a month, or a fifth of its lifetime, left";
+    scrape.gauge("tenure_cert_ends_soon", help, own.map(|own| i64::from(own.ends_soon)));
+    let help = "When the certificate of a client of this node expires, if that is soon";
+    let clients: Gauges = scrape.family("tenure_client_cert_expiry_timestamp_seconds", help);
+    for (client, expires_at) in view.iter().flat_map(|view| &view.ending_clients) {
+        clients.get_or_create(&vec![label("client", client)]).set(seconds(*expires_at));
     }
 }
 
 #[cfg(test)]
 pub(super) mod tests {
-    use prometheus_client::encoding::text::encode;
     use serde_json::json;
-    use tenure_quorum::wire::ClusterView;
 
     use super::*;
+
+    fn render(cluster: Option<ClusterView>) -> String {
+        let mut scrape = Scrape::default();
+        let snapshot = ScrapeSnapshot { cluster, ..ScrapeSnapshot::default() };
+        add(&mut scrape, &snapshot, &LeaderChanges::default());
+        scrape.encode()
+    }
 
     /// The view of a node that has refused this many connections.
     pub(in crate::metrics) fn view(role: &str, refused: u64) -> ClusterView {
@@ -195,15 +136,7 @@ pub(super) mod tests {
 
     #[test]
     fn unresponsive_node_drops_gauges_and_counters_reset_on_restart() {
-        let mut node = NodeMetrics::default();
-        node.register();
-        let text = |refused: Option<u64>| {
-            let cluster = refused.map(|refused| view("leader", refused));
-            node.set(&ScrapeSnapshot { cluster, ..ScrapeSnapshot::default() });
-            let mut text = String::new();
-            encode(&mut text, &node.group.registry).unwrap();
-            text
-        };
+        let text = |refused: Option<u64>| render(refused.map(|refused| view("leader", refused)));
         let refused =
             |count| format!("tenure_refused_connections_total{{reason=\"silent\"}} {count}\n");
         let before = text(Some(7));
@@ -217,14 +150,7 @@ pub(super) mod tests {
 
     #[test]
     fn relay_exports_no_log_metrics() {
-        let mut node = NodeMetrics::default();
-        node.register();
-        let text = |role| {
-            node.set(&ScrapeSnapshot { cluster: Some(view(role, 0)), ..ScrapeSnapshot::default() });
-            let mut text = String::new();
-            encode(&mut text, &node.group.registry).unwrap();
-            text
-        };
+        let text = |role| render(Some(view(role, 0)));
         let voter = text("follower");
         let relay = text("member");
         for log_metric in ["\ntenure_raft_term ", "\ntenure_raft_applied_index "] {

@@ -1,58 +1,35 @@
 //! The standard Prometheus process metrics.
 
-use std::{
-    fs,
-    sync::{OnceLock, atomic::AtomicU64},
-};
+use std::{fs, sync::OnceLock};
 
-use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::counter::ConstCounter;
 use rustix::process::{Resource, getrlimit};
 
-use super::{FloatGauge, MetricGroup};
+use super::registry::Scrape;
 
 /// Clock ticks per second in `/proc`, the same on every host.
 const USER_HZ: f64 = 100.0;
 
-/// The metrics of this process.
-#[derive(Debug, Default)]
-pub(super) struct ProcessMetrics {
-    pub(super) group: MetricGroup,
-    cpu_seconds: Counter<f64, AtomicU64>,
-    memory: FloatGauge,
-    open_fds: FloatGauge,
-    max_fds: FloatGauge,
-    start_time: FloatGauge,
-}
-
-impl ProcessMetrics {
-    pub(super) fn register(&mut self) {
-        let group = &mut self.group;
-        let help = "Processor time that this process has used";
-        group.add("process_cpu_seconds", help, self.cpu_seconds.clone());
-        let help = "Memory of this process that is in use";
-        group.add("process_resident_memory_bytes", help, self.memory.clone());
-        group.add("process_open_fds", "Files and connections that are open", self.open_fds.clone());
-        group.add("process_max_fds", "Limit of open files and connections", self.max_fds.clone());
-        let help = "When this process was started, by the clock of its machine";
-        group.add("process_start_time_seconds", help, self.start_time.clone());
-    }
-
-    pub(super) fn set(&self) {
-        if let Some((cpu_time, start_since_boot)) = cpu_and_start_time() {
-            self.cpu_seconds.inc_by((cpu_time - self.cpu_seconds.get()).max(0.0));
-            self.start_time.set(boot_time().unwrap_or_default() + start_since_boot);
-        }
-        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let kilobytes = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        let kilobytes = kilobytes.and_then(|text| text.trim().trim_end_matches(" kB").parse().ok());
-        self.memory.set(kilobytes.unwrap_or(0.0) * 1024.0);
-        #[allow(clippy::cast_precision_loss)] // descriptor counts are small
-        let count = |fds: u64| fds as f64;
-        // Exclude the descriptor of the directory itself.
-        let open_count = fs::read_dir("/proc/self/fd").map_or(1, Iterator::count) - 1;
-        self.open_fds.set(count(open_count as u64));
-        self.max_fds.set(getrlimit(Resource::Nofile).current.map_or(f64::INFINITY, count));
-    }
+/// Adds the metrics of this process.
+pub(super) fn add(scrape: &mut Scrape) {
+    let (cpu_time, start_since_boot) = cpu_and_start_time().unwrap_or_default();
+    let help = "Processor time that this process has used";
+    scrape.add("process_cpu_seconds", help, Some(ConstCounter::new(cpu_time)));
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let kilobytes = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let kilobytes = kilobytes.and_then(|text| text.trim().trim_end_matches(" kB").parse().ok());
+    let help = "Memory of this process that is in use";
+    scrape.gauge("process_resident_memory_bytes", help, Some(kilobytes.unwrap_or(0.0) * 1024.0));
+    #[allow(clippy::cast_precision_loss)] // descriptor counts are small
+    let count = |fds: u64| fds as f64;
+    // Exclude the descriptor of the directory itself.
+    let open = count(fs::read_dir("/proc/self/fd").map_or(1, Iterator::count) as u64 - 1);
+    scrape.gauge("process_open_fds", "Files and connections that are open", Some(open));
+    let limit = getrlimit(Resource::Nofile).current.map_or(f64::INFINITY, count);
+    scrape.gauge("process_max_fds", "Limit of open files and connections", Some(limit));
+    let help = "When this process was started, by the clock of its machine";
+    let started = boot_time().unwrap_or_default() + start_since_boot;
+    scrape.gauge("process_start_time_seconds", help, Some(started));
 }
 
 /// The CPU time used, and the start time since boot, in seconds.

@@ -1,27 +1,18 @@
 //! Exports latency histograms that were recorded elsewhere.
 
-use std::sync::Arc;
-
-use parking_lot::Mutex;
 use prometheus_client::{
     encoding::{EncodeMetric, MetricEncoder, NoLabelSet},
     metrics::MetricType,
 };
 use tenure_quorum::wire::LatencyHistogram;
 
-/// A histogram whose contents are replaced as a whole. Clones share it.
-#[derive(Debug, Clone, Default)]
-pub(super) struct SharedHistogram(Arc<Mutex<LatencyHistogram>>);
+/// A histogram with the buckets of [`LatencyHistogram`].
+#[derive(Debug)]
+pub(super) struct Latencies(pub(super) LatencyHistogram);
 
-impl SharedHistogram {
-    pub(super) fn set(&self, histogram: &LatencyHistogram) {
-        histogram.clone_into(&mut self.0.lock());
-    }
-}
-
-impl EncodeMetric for SharedHistogram {
+impl EncodeMetric for Latencies {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let histogram = self.0.lock().clone();
+        let histogram = &self.0;
         let bounds = LatencyHistogram::BOUNDS.iter().map(|micros| f64::from(*micros) / 1e6);
         let counts = histogram.counts.iter().copied().chain(std::iter::repeat(0));
         let buckets: Vec<_> = bounds.chain([f64::MAX]).zip(counts).collect();

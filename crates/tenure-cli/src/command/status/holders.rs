@@ -1,118 +1,81 @@
 //! The holders of a semaphore or of partitions. They lead `NAME/0`, `NAME/1`, ..., and not `NAME`.
 
-use std::{collections::BTreeMap, time::Duration};
-
 use serde_json::json;
-use tenure_command::{
-    error::{CliResult, Exit},
-    global::GlobalArgs,
-    output::{
-        human::{self, Styler},
-        json,
-    },
-    targets::Target,
+use tenure_command::output::{
+    human::{self, Styler},
+    json,
 };
-use tenure_core::{ElectionName, Revision, Sighting, View, partitions::MAX_PARTITIONS};
-use tenure_quorum::clock;
+use tenure_core::{View, WallTime};
+use tenure_serve::health::{Assessment, Kind};
 
-use crate::command::external_store;
+use crate::work;
 
 /// The numbered elections under a name.
-pub(crate) struct Holders {
-    /// The name is also an election of its own.
-    pub(crate) has_own_election: bool,
-    /// The published partition count.
-    partitions: Option<u32>,
-    /// The elections that are not vacant, by number.
-    held: BTreeMap<u32, (ElectionName, Sighting)>,
+pub(super) struct Holders<'a> {
+    own: &'a Assessment,
+    /// All partitions, or the slots that are not vacant.
+    shown: Vec<Assessment>,
+    /// The name's own election does not exist, or is left over from a time without partitions.
+    pub(super) replace_own_election: bool,
 }
 
-impl Holders {
-    /// Picks them from a list of elections. `None` if there is nothing to show.
-    pub(crate) fn find(
-        name: &ElectionName,
-        listed: impl IntoIterator<Item = (ElectionName, Sighting)>,
-    ) -> Option<Self> {
-        let mut has_own_election = false;
-        let mut partitions = None;
-        let mut held = BTreeMap::new();
-        let prefix = format!("{name}/");
-        for (election, sighting) in listed {
-            has_own_election |= election == *name;
-            let Some(suffix) = election.as_str().strip_prefix(&prefix) else { continue };
-            if suffix == "count" {
-                partitions =
-                    sighting.view.leader().and_then(|leader| leader.value.as_str().parse().ok());
-            } else if let Ok(number @ ..MAX_PARTITIONS) = suffix.parse::<u32>()
-                && number.to_string() == suffix
-            {
-                held.insert(number, (election, sighting));
-            }
-        }
-        let was_used = !has_own_election && held.contains_key(&0);
-        held.retain(|_, (_, sighting)| sighting.view != View::Vacant);
-        (was_used || partitions.is_some() || !held.is_empty()).then_some(Self {
-            has_own_election,
-            partitions,
-            held,
+impl<'a> Holders<'a> {
+    /// `None` if there is nothing to show.
+    pub(super) fn find(own: &'a Assessment, mut numbered: Vec<Assessment>) -> Option<Self> {
+        let is_partitioned = own.kind.coverage().is_some();
+        let replace_own_election = *own.view() == View::Vacant
+            && (is_partitioned || !own.is_listed && !numbered.is_empty());
+        numbered
+            .retain(|it| *it.view() != View::Vacant || is_partitioned && it.kind != Kind::Internal);
+        // A semaphore whose slots are all free still has a status.
+        (replace_own_election || !numbered.is_empty()).then_some(Self {
+            own,
+            shown: numbered,
+            replace_own_election,
         })
     }
 
-    /// Prints the status of a name that is no election of its own.
-    pub(crate) fn print(
-        &self,
-        name: &ElectionName,
-        target: &Target,
-        global: &GlobalArgs,
-    ) -> CliResult {
-        let output = global.output();
-        if output.json {
-            let vacant = Sighting {
-                view: View::Vacant,
-                revision: Revision::default(),
-                age: Duration::ZERO,
-                reason: None,
-            };
-            let mut line = self.add_to_json(external_store::status_json(name, &vacant, None));
-            json::insert_target(&mut line, target.json_label(global).as_deref());
-            output.data(&json::text(&line))?;
-        } else {
-            output.data(&self.to_text(name, output.styler()))?;
-        }
-        Ok(match self.led_count() {
-            0 if self.held.is_empty() => Exit::Negative,
-            0 => Exit::Unavailable,
-            _ => Exit::Success,
-        })
+    /// That of any leader. Without one, it is vacant only if all are known to be.
+    pub(super) fn view(&self) -> &View {
+        let views = self.held().map(Assessment::view);
+        views.max_by_key(|view| view.leader().is_some()).unwrap_or(&View::Vacant)
     }
 
-    pub(crate) fn add_to_json(&self, status: serde_json::Value) -> serde_json::Value {
-        let holders: Vec<_> =
-            self.held.values().map(|(name, sighting)| json::election(name, sighting)).collect();
-        json::with(status, json!({ "partitions": self.partitions, "holders": holders }))
+    fn held(&self) -> impl Iterator<Item = &Assessment> {
+        self.shown.iter().filter(|entry| *entry.view() != View::Vacant)
     }
 
-    pub(crate) fn to_text(&self, name: &ElectionName, styler: Styler) -> String {
-        let summary = match (self.led_count(), self.partitions) {
-            (led, _) if led < self.held.len() => String::from("cannot list all holders"),
-            (led, Some(count)) => format!("{led} of {count} partitions have a leader"),
+    pub(super) fn to_json(&self) -> serde_json::Value {
+        let holders = self.held().map(|it| {
+            json::with(
+                json::election(it.name(), &it.summary.sighting),
+                json!({ "health": it.to_json() }),
+            )
+        });
+        let published = self.own.kind.coverage().and_then(|coverage| coverage.published);
+        json!({ "partitions": published, "holders": holders.collect::<Vec<_>>() })
+    }
+
+    pub(super) fn to_text(&self, now: WallTime, styler: Styler) -> String {
+        let name = self.own.name();
+        let led = self.held().filter(|entry| entry.view().leader().is_some()).count();
+        let mut summary = match (led, self.own.kind.coverage()) {
+            _ if led < self.held().count() => String::from("cannot list all holders"),
+            (_, Some(coverage)) => format!("{led} of {} partitions have a leader", coverage.total),
             (0, None) => String::from("no holders"),
-            (1, None) => String::from("1 holder"),
-            (led, None) => format!("{led} holders"),
+            (_, None) => human::count(led, "holder"),
         };
-        let now = clock::wall_time();
-        let mut lines = vec![format!("{}   {summary}", styler.strong(name))];
-        for (election, sighting) in self.held.values() {
-            lines.push(format!("  {election}   {}", human::sighting(sighting, now, styler)));
+        if self.own.kind.coverage().is_some() && self.own.is_problem() {
+            summary += &format!("   {}", styler.bad(self.own.condition.label()));
         }
-        let vacant =
-            (0..self.partitions.unwrap_or(0)).filter(|number| !self.held.contains_key(number));
-        lines.extend(vacant.map(|number| format!("  {name}/{number}   {}", styler.bad("vacant"))));
+        let mut lines = vec![format!("{}   {summary}", styler.strong(name))];
+        for entry in &self.shown {
+            let problem = work::styled(entry, now, styler).filter(|_| entry.is_problem());
+            let problem = problem.map(|text| format!("   {text}")).unwrap_or_default();
+            let sighting = human::sighting(&entry.summary.sighting, now, styler);
+            lines.push(format!("  {}   {sighting}{problem}", entry.name()));
+        }
         lines.push(format!("for details: tenure ls {name}/"));
         lines.join("\n")
-    }
-
-    fn led_count(&self) -> usize {
-        self.held.values().filter(|(_, sighting)| sighting.view.leader().is_some()).count()
     }
 }

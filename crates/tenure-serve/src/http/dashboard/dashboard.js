@@ -1,7 +1,7 @@
 // @ts-check
 // Subscribes to the server's events and renders the page that the URL selects.
 
-import { commandLine, model, recordLeases, shellQuote } from './model.js';
+import { commandLine, isProblem, model, recordLeases, shellQuote } from './model.js';
 import { OPERATOR_EVENT_LABELS, banner, electionPage, electionsPage, nodesPage, operatorsPage } from './pages.js';
 import { el, formatDuration } from './pictures.js';
 import { jobsPage } from './work.js';
@@ -170,9 +170,9 @@ let isLoadingWork = false;
 async function loadWork() {
   if (isLoadingWork) return;
   isLoadingWork = true;
-  const snapshot = () => JSON.stringify([[...model.jobs], [...model.services], model.jobsError, model.hasMoreJobs]);
+  const snapshot = () => JSON.stringify([[...model.jobs], [...model.conditions], model.jobsError, model.hasMoreJobs]);
   const [, page, name] = location.hash.split('/');
-  const [jobs, services] = await Promise.all([get(`v1/jobs?limit=${MAX_JOBS}`), get('v1/services')]);
+  const [jobs, conditions] = await Promise.all([get(`v1/jobs?limit=${MAX_JOBS}`), get('v1/conditions')]);
   /** @type {import('./model.js').Job[]} */
   const list = jobs?.ok ? jobs.data.jobs : [];
   if (page === 'election' && jobs?.data.more) list.push(...(await get(`v1/jobs?prefix=${name}`))?.data.jobs ?? []);
@@ -183,7 +183,7 @@ async function loadWork() {
   model.jobs = new Map(list.map((job) => [job.election, job]));
   model.hasMoreJobs = Boolean(jobs.data.more);
   model.jobsError = jobs.ok ? null : `The state of the jobs is unknown: ${jobs.data.detail}`;
-  model.services = new Map(services?.ok ? services.data.services.map((/** @type {any} */ service) => [service.election, service.work]) : []);
+  model.conditions = new Map(conditions?.ok ? conditions.data.elections.map((/** @type {any} */ entry) => [entry.election, entry]) : []);
   for (const election of model.runs.keys()) if (!model.jobs.has(election)) model.runs.delete(election);
   if (snapshot() !== before) draw();
 }
@@ -292,7 +292,7 @@ function draw() {
 function drawFrame(election) {
   const [cluster, problem, warning] = [model.cluster, banner(), byId('warning')];
   byId('cluster').textContent = cluster ? `cluster ${cluster.cluster}, node ${cluster.node}` : location.host;
-  const isFailing = [...model.jobs.values(), ...model.services.values()].some((work) => work.problem);
+  const isFailing = [...model.conditions.values()].some(({ health }) => isProblem(health));
   const symbol = problem ? `${problem.headline[0]} ` : isFailing ? '▲ ' : '';
   document.title = `${symbol}${election ? `${election} – ` : ''}Tenure ${cluster?.cluster.slice(0, SHORT_ID_LEN) ?? location.host}`;
   main.classList.toggle('old', model.disconnectedAt != null || model.isClusterStale && location.hash === '#/nodes');

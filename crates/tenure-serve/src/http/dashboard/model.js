@@ -35,12 +35,19 @@
  */
 /**
  * @typedef {{
- *   election: string, state: 'failed' | 'overdue' | 'running' | 'succeeded' | 'unreadable', problem: boolean, paused?: boolean, error?: string,
+ *   election: string, state: 'failed' | 'overdue' | 'running' | 'succeeded' | 'unreadable', health: Health, paused?: boolean, error?: string,
  *   last_run?: Run | null, backfill?: Run | null, last_success?: Run | null, expect_every_ms?: number | null, overdue_at?: string | null, has_future_run?: boolean,
- *   missed_ticks?: number, gaps?: { first: string, last: string, count: number }[],
+ *   failed_runs?: number, last_failure_at?: string | null, missed_ticks?: number, gaps?: { first: string, last: string, count: number }[],
  * }} Job
  */
-/** @typedef {{state: string, problem: boolean, restarts?: number, restarting?: boolean, failing?: boolean, last_failure?: {id: string, at: string, reason: string} | null, exit_code?: number | null, signal?: number | null}} Service */
+/** @typedef {{state: string, restarts?: number, last_failure?: {id: string, at: string, reason: string} | null, exit_code?: number | null, signal?: number | null}} Service */
+/**
+ * The server's verdict on an election. The page only shows it.
+ * @typedef {{
+ *   kind: string, condition: string, label: string, severity: 'ok' | 'warning' | 'unknown' | 'critical', service: string | null,
+ *   partitions: {total: number, led: number, healthy: number} | null,
+ * }} Health
+ */
 
 export const model = {
   /** The latest state of each election, by name. @type {Map<string, Election>} */
@@ -58,8 +65,8 @@ export const model = {
   jobsError: 'Loading …',
   /** The runs of the displayed jobs. `version` identifies the last run at load time. @type {Map<string, {version: string, runs: Run[]}>} */
   runs: new Map(),
-  /** @type {Map<string, Service>} */
-  services: new Map(),
+  /** The verdict on each election, the worst first, with the state of its service. @type {Map<string, {health: Health, work?: Service}>} */
+  conditions: new Map(),
   /** Operator actions, newest first, and the time at which the log starts. @type {{since: string | null, done: Election[]}} */
   operators: { since: null, done: [] },
   /** @type {Cluster | null} */
@@ -97,21 +104,11 @@ export function leaseOf(election) {
   return lease && lease.token === election.leader?.token ? lease : null;
 }
 
-/** Election conditions in sort order: problems first, idle elections last. */
-export const CONDITIONS = /** @type {const} */ (['failing', 'leaderless', 'late', 'paused', 'unknown', 'led', 'idle']);
+/** Undefined until the next poll, for a new election. @param {string} name */
+export const healthOf = (name) => model.conditions.get(name)?.health;
 
-/** @param {Election} election @returns {typeof CONDITIONS[number]} */
-export function condition(election) {
-  if (election.view === 'unknown') return election.candidates === 0 ? 'idle' : 'unknown';
-  if (model.jobs.get(election.election)?.problem || model.services.get(election.election)?.problem) return 'failing';
-  if (leaseOf(election)?.low) return 'late';
-  if (election.paused) return 'paused';
-  if (election.leader) return 'led';
-  return election.candidates ? 'leaderless' : 'idle';
-}
-
-/** @param {Election} election */
-export const hasProblem = (election) => !['led', 'idle'].includes(condition(election));
+/** An unknown leader does not count: the banner reports that once. @param {Health | undefined} health */
+export const isProblem = (health) => health?.severity === 'critical' || health?.severity === 'warning';
 
 /** The voters that the responding node cannot reach. Empty on a non-voter, which cannot tell. @param {Cluster} cluster */
 export const unreachableVoters = (cluster) => (cluster.voters_heard == null ? [] : cluster.members.filter((node) => node.role === 'voter' && !node.reachable));

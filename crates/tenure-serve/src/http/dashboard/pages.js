@@ -1,7 +1,7 @@
 // @ts-check
 // The elections, nodes and operators pages.
 
-import { CONDITIONS, commandLine, condition, hasProblem, unreachableVoters, model } from './model.js';
+import { commandLine, healthOf, isProblem, leaseOf, unreachableVoters, model } from './model.js';
 import { timestamp, stat, gantt, ending, gapBefore, leaseStatus, electionUrl, longestGap, el, connectivityMatrix, historyTimeline, elapsed, formatDuration, failoverSteps, table, windowFor } from './pictures.js';
 import { jobStats, runCells, runsSection, workState } from './work.js';
 
@@ -15,8 +15,11 @@ const MAX_TIMELINES = 60;
 /** Number of runs per job in the list. */
 const RUNS_IN_LIST = 12;
 
+/** The order of the list. A late renewal may be `ok`. @type {(string | undefined)[]} */
+const SEVERITIES = ['critical', 'unknown', 'warning', 'ok'];
+
 /** A job's tenures include instances that only found the slot taken, and its gaps are no failovers. @param {string} name */
-const isJob = (name) => model.jobs.has(name) && !model.services.has(name);
+const isJob = (name) => model.jobs.has(name) && healthOf(name)?.kind !== 'service';
 
 /** How the last tenure of an idle election ended. Only failures are coloured. @param {Election} election */
 function lastEnd(election) {
@@ -34,7 +37,7 @@ function leaderOf(election) {
   if (!leader && candidates) return el('span', { class: 'bad' }, `✕ no leader, ${candidates} waiting`);
   const lastRun = model.jobs.get(election.election)?.last_run;
   if (!leader && lastRun && isJob(election.election)) return el('span', { class: 'quiet', title: `ran on ${lastRun.host}` }, '○ ', elapsed(lastRun.started), ` ago on ${lastRun.host}`);
-  if (!leader) return el('span', { class: 'quiet' }, model.services.has(election.election) ? '○ no leader' : ['○ idle', lastEnd(election)].flat());
+  if (!leader) return el('span', { class: 'quiet' }, healthOf(election.election)?.kind === 'service' ? '○ no leader' : ['○ idle', lastEnd(election)].flat());
   const value = leader.value && leader.value !== leader.id ? leader.value : null;
   return el('span', { title: value ? `${leader.id}: ${value}` : leader.id }, el('span', { class: 'dot' }, '●'), ` ${leader.id}`, value && el('span', { class: 'value' }, ` ${value}`));
 }
@@ -78,46 +81,35 @@ export function banner() {
   return risk && cluster?.voters === 2 ? { kind: 'warning', headline: `▲ ${risk}`, next: ['Add a third node: ', el('code', {}, 'tenure cluster add --help')] } : null;
 }
 
-/** Summary statistics. @param {Election[]} all */
-function summary(all) {
-  const count = (/** @type {(election: Election) => any} */ predicate) => all.filter(predicate).length;
-  const [leaderless, idle] = [count((election) => election.view === 'vacant' && election.candidates), count((election) => condition(election) === 'idle')];
+/** The partitions of a service. @param {string} name */
+const partitionsOf = (name) => [...model.elections.values()].filter(({ election }) => healthOf(election)?.service === name && healthOf(election)?.kind !== 'internal');
+
+/** Whether the election, or one of its partitions, has a leader. @param {string} name */
+const isLed = (name) => Boolean(healthOf(name)?.partitions?.led || model.elections.get(name)?.leader);
+
+/** @param {string} name */
+function needsAttention(name) {
+  const election = model.elections.get(name);
+  return isProblem(healthOf(name)) || Boolean(election && leaseOf(election)?.low);
+}
+
+/** Summary statistics. @param {string[]} names */
+function summary(names) {
+  const count = (/** @type {(name: string) => any} */ predicate) => names.filter(predicate).length;
+  const leaderless = count((name) => healthOf(name)?.condition === 'leaderless');
+  const failing = count((name) => healthOf(name)?.severity === 'critical') - leaderless;
+  const warnings = count((name) => healthOf(name)?.severity === 'warning');
+  const idle = count((name) => healthOf(name)?.severity === 'ok' && !isLed(name));
   const cluster = model.cluster;
-  const failing = count((election) => condition(election) === 'failing');
-  const isKnown = all.length ? all.every((election) => election.view !== 'unknown') : model.isEmpty;
+  const isKnown = names.length ? [...model.elections.values()].every((election) => election.view !== 'unknown') : model.isEmpty;
   return el('dl', {},
     failing > 0 && stat('Work failing', el('span', { class: 'bad' }, failing)),
     leaderless > 0 && stat('Waiting for a leader', el('span', { class: 'bad' }, leaderless)),
-    stat('With a leader', isKnown ? count((election) => election.leader) : el('span', { class: 'quiet' }, 'unknown')),
+    warnings > 0 && stat('Warnings', el('span', { class: 'bad' }, warnings)),
+    stat('With a leader', isKnown ? count(isLed) : el('span', { class: 'quiet' }, 'unknown')),
     idle > 0 && stat('Idle', el('span', { class: 'quiet' }, idle)),
     cluster && quorumStats(cluster),
     cluster && stat('Processes', clusterValue(cluster.sessions, false)));
-}
-
-/**
- * The partitions, seats and count of one `tenure run --partitions`.
- *
- * @typedef {{name: string, partitions: Election[], count: Election | undefined}} Family
- */
-
-/** Replaces the healthy members of each family with one entry. @param {Election[]} elections @returns {(Election | Family)[]} */
-function groupFamilies(elections) {
-  /** @type {Map<string, Family>} */
-  const families = new Map();
-  for (const { election } of elections) {
-    const name = election.match(/^(.+)\/seat\/\d+$/)?.[1];
-    if (name) families.set(name, { name, partitions: [], count: model.elections.get(`${name}/count`) });
-  }
-  const listed = new Set();
-  return elections.flatMap((/** @type {Election} */ election) => {
-    const [, name, member] = election.election.match(/^(.+?)\/(seat\/\d+|count|\d+)$/) ?? [];
-    const family = families.get(name);
-    if (family && /^\d/.test(member)) family.partitions.push(election);
-    if (!family || hasProblem(election)) return /** @type {(Election | Family)[]} */ ([election]);
-    if (listed.has(family)) return [];
-    listed.add(family);
-    return [family];
-  });
 }
 
 /** @param {Election[]} elections */
@@ -126,28 +118,20 @@ const detailsOf = (elections) => elections.flatMap((election) => {
   return detail?.history ? [detail] : [];
 });
 
-/** Counts a family's partitions and those with a leader. A running family is unhealthy if any lack one. @param {Family} family */
-function coverage({ partitions, count }) {
-  const total = Number.parseInt(count?.leader?.value ?? '', 10) || partitions.length;
-  const led = partitions.filter((partition) => partition.leader).length;
-  return { total, led, isUnhealthy: Boolean(count?.leader) && led < total };
-}
-
-/** @param {Family} family @param {number} begin @param {() => void} draw */
-function familyRow(family, begin, draw) {
-  const { total, led, isUnhealthy } = coverage(family);
-  const leaders = [...new Set(family.partitions.flatMap((partition) => partition.leader?.id ?? []))].sort();
+/** One row for all partitions of a service. @param {string} name @param {number} begin @param {() => void} draw */
+function partitionsRow(name, begin, draw) {
+  const partitions = partitionsOf(name);
+  const leaders = [...new Set(partitions.flatMap((partition) => partition.leader?.id ?? []))].sort();
   const expand = (/** @type {Event} */ event) => {
     event.preventDefault();
-    model.filter = `${family.name}/`;
+    model.filter = `${name}/`;
     /** @type {HTMLInputElement} */ (document.getElementById('filter')).value = model.filter;
     draw();
   };
-  return { kind: isUnhealthy ? 'ill' : led ? undefined : 'quiet', cells: [
-    el('a', { href: '#/', title: 'Show each partition', onclick: expand }, `${family.name}/…`),
-    led ? el('span', { title: leaders.join(', ') }, el('span', { class: 'dot' }, '●'), ` ${leaders.join(', ')}`) : el('span', { class: 'quiet' }, '○ idle'),
-    el('span', { class: isUnhealthy ? 'bad' : 'quiet' }, `${led} of ${total} partitions have a leader`),
-    '–', '–', '–', '–', null, longestGap(detailsOf(family.partitions), begin),
+  return { kind: needsAttention(name) ? 'ill' : leaders.length ? undefined : 'quiet', cells: [
+    el('a', { href: '#/', title: 'Show each partition', onclick: expand }, `${name}/…`),
+    leaders.length ? el('span', { title: leaders.join(', ') }, el('span', { class: 'dot' }, '●'), ` ${leaders.join(', ')}`) : el('span', { class: 'quiet' }, '○ no leader'),
+    workState(name), '–', '–', '–', '–', null, longestGap(detailsOf(partitions), begin),
   ] };
 }
 
@@ -155,11 +139,10 @@ function familyRow(family, begin, draw) {
 function electionRow(election, window) {
   const name = election.election;
   const details = detailsOf([election]);
-  const state = condition(election);
-  const isQuiet = state === 'idle' || state === 'unknown';
+  const isQuiet = election.view === 'unknown' || !election.leader && !election.candidates && !needsAttention(name);
   const isFresh = Date.now() - (election.changedAt ?? 0) < 1000;
   const isKnown = election.view !== 'unknown';
-  return { kind: isQuiet ? 'quiet' : state !== 'led' ? 'ill' : isFresh ? 'fresh' : undefined, cells: [
+  return { kind: isQuiet ? 'quiet' : needsAttention(name) ? 'ill' : isFresh ? 'fresh' : undefined, cells: [
     el('a', { href: electionUrl(name), title: name }, name),
     el('span', {}, election.paused && [paused(), ' '], leaderOf(election)),
     isKnown && workState(name) || '–',
@@ -174,20 +157,25 @@ function electionRow(election, window) {
 
 /** @param {PageCallbacks} callbacks */
 export function electionsPage({ loadDetail, loadRuns, draw }) {
-  const sortKey = (/** @type {Election} */ election) => CONDITIONS.indexOf(condition(election));
-  const all = [...model.elections.values()].sort((a, b) => sortKey(a) - sortKey(b) || (a.election < b.election ? -1 : 1));
-  const matching = all.filter((election) => election.election.includes(model.filter));
-  const isUnhealthy = (/** @type {Election | Family} */ entry) => ('partitions' in entry ? coverage(entry).isUnhealthy : hasProblem(entry));
-  const entries = model.filter ? matching : groupFamilies(matching);
-  const found = [...entries.filter(isUnhealthy), ...entries.filter((entry) => !model.onlyProblems && !isUnhealthy(entry))];
+  const sortKey = (/** @type {string} */ name) => (needsAttention(name) ? SEVERITIES.indexOf(healthOf(name)?.severity) : SEVERITIES.length + Number(!isLed(name)));
+  const names = [...new Set([...model.elections.keys(), ...[...model.conditions.keys()].filter((name) => healthOf(name)?.partitions)])];
+  names.sort((a, b) => sortKey(a) - sortKey(b) || (a < b ? -1 : 1));
+  const all = names.filter((name) => !healthOf(name)?.service);
+  // A filter also finds single partitions.
+  const matching = model.filter ? names.filter((name) => name.includes(model.filter) && healthOf(name)?.kind !== 'internal') : all;
+  const found = matching.filter((name) => !model.onlyProblems || needsAttention(name));
   const shown = found.slice(0, model.rows);
-  const withTimeline = shown.flatMap((entry) => ('partitions' in entry ? entry.partitions : [entry])).slice(0, MAX_TIMELINES);
+  const ownElection = (/** @type {string} */ name) => (healthOf(name)?.partitions ? undefined : model.elections.get(name));
+  const withTimeline = shown.flatMap((name) => ownElection(name) ?? partitionsOf(name)).slice(0, MAX_TIMELINES);
   for (const { election } of withTimeline) {
     loadDetail(election);
     loadRuns(election);
   }
   const window = windowFor(detailsOf(withTimeline.filter(({ election }) => !model.jobs.has(election))));
-  const rows = shown.map((entry) => ('partitions' in entry ? familyRow(entry, window.begin, draw) : electionRow(entry, window)));
+  const rows = shown.map((name) => {
+    const election = ownElection(name);
+    return election ? electionRow(election, window) : partitionsRow(name, window.begin, draw);
+  });
   const search = el('input', { type: 'search', id: 'filter', placeholder: 'Filter by name ( / )', 'aria-label': 'Filter by name', 'aria-keyshortcuts': '/', value: model.filter,
     oninput: (/** @type {any} */ event) => { model.filter = event.target.value; draw(); } });
   const problemsCheckbox = el('input', { type: 'checkbox', checked: model.onlyProblems, onchange: (/** @type {any} */ event) => { model.onlyProblems = event.target.checked; draw(); } });
@@ -197,7 +185,7 @@ export function electionsPage({ loadDetail, loadRuns, draw }) {
   const emptyMessage = all.length ? 'No election matches.' : !model.isEmpty ? 'Loading …' : ['No elections yet. Start one with: ', el('code', {}, commandLine('tenure campaign NAME'))];
   return [el('h1', {}, 'Elections'), summary(all),
     el('div', { class: 'tools' }, search, el('label', {}, problemsCheckbox, ' unhealthy only'),
-      el('span', { class: 'quiet' }, (model.filter || model.onlyProblems) && `${found.length} of ${all.length}`)),
+      el('span', { class: 'quiet' }, (model.filter || model.onlyProblems) && `${found.length} found`)),
     rows.length ? table(headers, rows, 'elections') : el('p', { class: 'quiet' }, emptyMessage), more];
 }
 

@@ -1,7 +1,7 @@
 // @ts-check
 // Jobs and services: status text, run history charts, and the jobs page.
 
-import { commandLine, model } from './model.js';
+import { commandLine, isProblem, model } from './model.js';
 import { timestamp, stat, electionUrl, el, elapsed, formatDuration, table } from './pictures.js';
 
 /** @typedef {import('./model.js').Run} Run */
@@ -16,6 +16,9 @@ const MAX_RUNS = 32;
 const FAILURE_SHOWN_MS = 86_400_000;
 /** A symbol for each result, so that colour is never the only cue. @type {Record<Run['result'], string>} */
 const RESULT_SYMBOLS = { succeeded: '', running: '▸', failed: '✕', timed_out: 'T', lost: '?' };
+
+/** The same for conditions. Other problems get a triangle. @type {Record<string, string>} */
+const CONDITION_SYMBOLS = { succeeded: '✓', restarting: '↻', restarted: '↻', failed: '✕', stopped: '✕', leaderless: '✕', unreadable: '✕' };
 
 /** @param {{exit_code?: number | null, signal?: number | null}} exit */
 const exitStatus = ({ exit_code: code, signal }) => (signal != null ? `signal ${signal}` : code != null ? `code ${code}` : null);
@@ -39,34 +42,40 @@ const ago = (run) => (run ? el('span', {}, elapsed(run.ended ?? run.started), ' 
 /** @param {Job} job */
 const lastSuccess = (job) => (job.has_future_run && job.last_success ? new Date(job.last_success.started).toLocaleString() : ago(job.last_success));
 
+/** The condition in a few words, and the details quietly beside it. @param {import('./model.js').Health} health @param {any[]} details */
+function state(health, details) {
+  const symbol = CONDITION_SYMBOLS[health.condition] ?? (isProblem(health) ? '▲' : '');
+  const quiet = el('span', { class: 'value' }, details.filter(Boolean).flatMap((detail, index) => [index ? ', ' : ' ', detail]).flat());
+  return el('span', { title: `${health.label}${quiet.textContent}` }, el('span', { class: isProblem(health) ? 'bad' : 'quiet' }, `${symbol} ${health.label}`.trim()), quiet);
+}
+
 /** @param {Job} job */
-function jobState(job) {
+function jobDetails(job) {
   const run = job.last_run;
-  if (!run) return el('span', { class: 'bad', title: job.error }, '✕ unreadable run record');
-  if (job.has_future_run) return el('span', { class: 'bad', title: 'A clock is or was wrong: see tenure explain slot' }, `▲ ${job.state}, ran in the future`);
-  if (job.state === 'overdue') return el('span', { class: 'bad' }, '▲ overdue by ', elapsed(job.overdue_at ?? ''), run.result === 'running' && ', still running');
-  if (job.state === 'failed') return el('span', { class: 'bad' }, run.result === 'running' ? '✕ failed, running again' : `✕ ${resultText(run)}`);
-  return job.state === 'running' ? el('span', {}, '▸ running for ', elapsed(run.started)) : el('span', { class: 'quiet' }, run.result === 'succeeded' && '✓ ', resultText(run));
+  if (!run) return [job.error];
+  if (job.has_future_run) return ['ran in the future: see tenure explain slot'];
+  if (job.health.condition === 'overdue') return [['by ', elapsed(job.overdue_at ?? '')], run.result === 'running' && 'still running'];
+  if (run.result === 'running') return [job.health.condition === 'running' ? ['for ', elapsed(run.started)] : 'running again'];
+  return [resultText(run).replace(job.health.label, '').trim()];
 }
 
-/** @param {Service} service */
-function serviceState(service) {
-  if (service.state === 'stopped') return el('span', { class: 'bad' }, '✕ stopped');
-  const showsExit = service.problem || service.state === 'exited';
-  const details = [showsExit && exitStatus(service) && `last exit with ${exitStatus(service)}`, service.restarts && `${service.restarts} ${service.restarts === 1 ? 'restart' : 'restarts'}`].filter(Boolean);
+/** @param {Service} service @param {import('./model.js').Health} health */
+function serviceDetails(service, health) {
   const failure = service.last_failure;
-  if (service.failing) details.push('repeated failures');
-  if (failure && Date.now() - Date.parse(failure.at) < FAILURE_SHOWN_MS) details.push(`${failure.reason.replace('_', ' ')} on ${failure.id}`);
-  const text = [service.restarting ? `↻ ${service.state === 'running' ? 'running again' : 'restarting'}` : service.state, ...details].join(', ');
-  return el('span', { class: service.problem ? 'bad' : 'quiet', title: text }, text);
+  return [health.condition === 'led' && service.state, health.condition === 'restarting' && service.state === 'running' && 'running again',
+    (isProblem(health) || service.state === 'exited') && exitStatus(service) && `last exit with ${exitStatus(service)}`,
+    service.restarts && `${service.restarts} ${service.restarts === 1 ? 'restart' : 'restarts'}`,
+    failure && Date.now() - Date.parse(failure.at) < FAILURE_SHOWN_MS && `${failure.reason.replace('_', ' ')} on ${failure.id}`];
 }
 
-/** The state of an election's work, or null if its leaders report none. @param {string} name */
+/** The state of an election's work, or null if there is nothing to say beyond who leads. @param {string} name */
 export function workState(name) {
+  const { health, work } = model.conditions.get(name) ?? {};
   const job = model.jobs.get(name);
-  const service = model.services.get(name);
-  if (job && (job.problem || !service)) return jobState(job);
-  return service ? serviceState(service) : null;
+  if (!health || !isProblem(health) && ['election', 'internal'].includes(health.kind)) return null;
+  const { led, healthy, total } = health.partitions ?? {};
+  if (health.partitions) return state(health, [isProblem(health) ? `(${healthy} of ${total} partitions are healthy)` : `(${led} of ${total} partitions have a leader)`]);
+  return state(health, work ? serviceDetails(work, health) : job ? jobDetails(job) : []);
 }
 
 /** One cell per run, the latest on the right. @param {string} name @param {number} [count] */
@@ -104,8 +113,8 @@ export function jobsPage(loadRuns) {
   const rows = jobs.map((job) => {
     const run = job.last_run;
     const runs = model.runs.get(job.election)?.runs ?? [];
-    return { kind: job.problem ? 'ill' : undefined, cells: [
-      el('a', { href: electionUrl(job.election), title: job.election }, job.election), el('span', {}, jobState(job), !!job.missed_ticks && `, ${job.missed_ticks} missed`, job.paused && ', paused'),
+    return { kind: isProblem(job.health) ? 'ill' : undefined, cells: [
+      el('a', { href: electionUrl(job.election), title: job.election }, job.election), state(job.health, [...jobDetails(job), job.missed_ticks && `${job.missed_ticks} missed`, job.paused && job.health.condition !== 'paused' && 'paused']),
       runs.length > 0 && el('div', { class: 'history' }, durationBars(runs).chart, runCells(job.election)),
       run?.host ?? '–', run ? timestamp(run.started) : '–', formatDuration(run?.duration_ms), run ? lastSuccess(job) : '–',
     ] };
@@ -113,12 +122,13 @@ export function jobsPage(loadRuns) {
   return [title,
     el('dl', {}, alertStat('Failed', count('failed')), alertStat('Overdue', count('overdue')), stat('Running', atLeast, count('running')), stat('Succeeded', atLeast, count('succeeded'))),
     model.hasMoreJobs && el('p', { class: 'quiet' }, `Only ${jobs.length} jobs are shown, failed and overdue ones first. To list all: `, el('code', {}, commandLine('tenure jobs'))),
-    table([['Job', 'name'], ['Result', 'short'], ['Recent runs', 'wide'], ['Host', 'name'], ['Started', 'short'], ['Took', 'short'], ['Last success', 'short']], rows, 'jobs'),
+    table([['Job', 'name'], ['Result', 'work'], ['Recent runs', 'wide'], ['Host', 'name'], ['Started', 'short'], ['Took', 'short'], ['Last success', 'short']], rows, 'jobs'),
     legend()];
 }
 
 /** @param {Job} job */
 export const jobStats = (job) => [stat('Last success', lastSuccess(job)), job.expect_every_ms != null && stat('Expected every', formatDuration(job.expect_every_ms)),
+  !!job.failed_runs && stat('Failed runs', job.failed_runs, el('span', { class: 'value' }, ' last ', elapsed(job.last_failure_at ?? ''), ' ago')),
   !!job.missed_ticks && stat('Missed ticks', job.missed_ticks)];
 
 /** The part of an election's page that shows its runs. @param {string} name */

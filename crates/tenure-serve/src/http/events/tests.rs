@@ -9,13 +9,12 @@ fn vacant_push(election: &str, revision: u64) -> Arc<Push> {
     let view = View::Vacant;
     let revision = Revision::new(revision);
     let sighting = Sighting { view, revision, age: Duration::ZERO, reason: None };
-    summary_to_push(source::lease_only_summary(ElectionName::new(election).unwrap(), sighting))
-        .into()
+    summary_to_push(lease_only_summary(ElectionName::new(election).unwrap(), sighting)).into()
 }
 
 /// Subscribes to one election, on a hub with this heartbeat interval.
 fn subscribe(election: &str, heartbeat: Duration) -> (Arc<EventHub>, mpsc::Receiver<Bytes>) {
-    let mut hub = EventHub::new(SharedSource::default(), Arc::new(Metrics::new()));
+    let mut hub = EventHub::new(SharedSource::default(), Arc::new(Metrics::default()));
     Arc::get_mut(&mut hub).unwrap().heartbeat_interval = heartbeat;
     let (sender, receiver) = mpsc::channel(1);
     let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
@@ -60,7 +59,7 @@ fn new_election_on_a_lease_only_store_is_reported_once() {
     let mut log = EventLog::default();
     // This election was already sent to a reader.
     let Push { election, sighting, .. } = Arc::unwrap_or_clone(vacant_push("old", 1));
-    log.mark_sent(&source::lease_only_summary(election, sighting));
+    log.mark_sent(&lease_only_summary(election, sighting));
     for _ in 0..2 {
         log.apply(&vacant_push("old", 1));
         log.apply(&vacant_push("new", 2));

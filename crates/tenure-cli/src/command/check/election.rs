@@ -1,0 +1,182 @@
+//! The finding on one election, or on a service with all its partitions.
+
+use std::cmp::Reverse;
+
+use tenure_command::{
+    error::CliResult,
+    output::{human, time},
+};
+use tenure_core::{ElectionName, View, WallTime, work::ServiceState};
+use tenure_quorum::{clock, wire::ElectionDetail};
+use tenure_serve::{
+    health::{Assessment, Condition, Coverage, Kind, Severity},
+    work::{WorkView, summary_run},
+};
+
+use super::{CheckArgs, Finding};
+use crate::{
+    reader::{Named, Reader},
+    work,
+};
+
+/// Maximum number of unhealthy partitions to describe.
+const MAX_DESCRIBED: usize = 3;
+
+/// Checks a name that the user gave.
+pub(super) async fn check(
+    reader: &Reader,
+    name: &ElectionName,
+    args: &CheckArgs,
+) -> CliResult<Finding> {
+    let Named { entry, detail, numbered, .. } = reader.read(name).await?;
+    let has_limits = args.standbys.or(args.changes).is_some();
+    let mut finding = if let Kind::Partitioned(coverage) = entry.kind {
+        let mut partitions = Vec::new();
+        for partition in numbered.iter().filter(|partition| partition.kind != Kind::Internal) {
+            let detail = match reader.client().filter(|_| has_limits && partition.is_listed) {
+                Some(client) => Some(client.detail(partition.name()).await?),
+                None => None,
+            };
+            partitions.push(describe(partition, detail.as_ref(), args));
+        }
+        combine(&entry, coverage, partitions, args)
+    } else {
+        describe(&entry, detail.as_ref(), args)
+    };
+    // Whoever names an election expects a leader, even if no record does. Released monitors also
+    // rely on that for a name that the nodes do not know.
+    let is_missing = entry.condition == Condition::NeverRun && reader.client().is_some();
+    if entry.condition == Condition::Idle || is_missing {
+        finding.state = Severity::Critical;
+    }
+    if entry.kind == Kind::Election && !entry.is_listed && !numbered.is_empty() {
+        finding.text += &format!("; slots are checked by number, as in {name}/0");
+    }
+    if has_limits && reader.client().is_none() {
+        finding.text += " (--standbys and --changes have no effect on this store)";
+    }
+    Ok(finding)
+}
+
+/// The finding on a service, given those on its partitions.
+pub(super) fn combine(
+    service: &Assessment,
+    Coverage { published, total, led, .. }: Coverage,
+    mut partitions: Vec<Finding>,
+    args: &CheckArgs,
+) -> Finding {
+    let name = service.name();
+    let own = describe(service, None, args);
+    if published.is_none() && led == 0 && service.condition != Condition::Restarting {
+        return own;
+    }
+    partitions.retain(|partition| partition.state != Severity::Ok);
+    partitions.sort_by_key(|partition| Reverse(partition.state));
+    let state = partitions.first().map_or(own.state, |worst| worst.state.max(own.state));
+    let healthy = total - partitions.len();
+    let mut texts = vec![format!("{healthy} of {total} partitions of {name} are healthy")];
+    if service.view().leader().is_some() {
+        texts.push(format!("it also runs without partitions: {}", own.text));
+    } else if service.job().is_some() {
+        texts.extend(describe_job(service, clock::wall_time()));
+    }
+    texts.extend(partitions.into_iter().take(MAX_DESCRIBED).map(|partition| partition.text));
+    let perf_data = [("partitions", total), ("healthy", healthy)];
+    let perf_data = perf_data.map(|(label, count)| (format!("{name} {label}"), count as u64));
+    Finding { state, text: texts.join("; "), perf_data: perf_data.into() }
+}
+
+/// The finding on one election. With its `detail`, `--standbys` and `--changes` may add a warning.
+pub(super) fn describe(
+    entry: &Assessment,
+    detail: Option<&ElectionDetail>,
+    args: &CheckArgs,
+) -> Finding {
+    let (name, now) = (entry.name(), clock::wall_time());
+    let leader = entry.view().leader();
+    let standbys = detail.map(|it| it.waiting.iter().filter(|it| it.eligible).count() as u64);
+    let changes = detail.map(|detail| {
+        detail.history.iter().filter(|past| now.since(past.ended) < args.within).count() as u64
+    });
+    let mut warnings = Vec::new();
+    if leader.is_some() {
+        let too_few = standbys.filter(|count| Some(*count) < args.standbys.map(u64::from));
+        warnings.extend(too_few.map(|count| match count {
+            0 => String::from("no standby"),
+            _ => format!("too few standbys: {count}"),
+        }));
+        let too_many = changes.filter(|count| args.changes.is_some_and(|max| *count > max.into()));
+        let within = time::span(args.within);
+        warnings.extend(too_many.map(|count| format!("{count} leader changes within {within}")));
+    }
+    let mut state = entry.condition.severity();
+    if !warnings.is_empty() {
+        state = state.max(Severity::Warning);
+    }
+    // It is normal for a job to have a leader, or to have none.
+    let omits_leader = entry.kind == Kind::Job
+        && !entry.summary.paused
+        && warnings.is_empty()
+        && (leader.is_some() || entry.candidates().unwrap_or(0) == 0);
+    let mut phrases = [vec![describe_leader(entry, now)], warnings].concat();
+    let mut restarts = None;
+    if let Some(service @ WorkView::Service(status, _)) = entry.work(now) {
+        restarts = Some(status.restarts.into());
+        if status.state != ServiceState::Running || service.is_problem(now) {
+            phrases.push(work::describe_work(service, now));
+        }
+    }
+    let text =
+        (!omits_leader).then(|| phrases.join(", ")).into_iter().chain(describe_job(entry, now));
+    let last_success = entry.job().and_then(Result::ok).and_then(|job| job.last_success()?.ended);
+    let perf_data = [
+        ("leaders", Some(leader.is_some().into())),
+        ("token", leader.map(|leader| leader.token.get())),
+        ("standbys", standbys),
+        ("changes", changes),
+        ("restarts", restarts),
+        ("seconds since success", last_success.map(|ended| now.since(ended).as_secs())),
+    ];
+    let perf_data =
+        perf_data.into_iter().filter_map(|(label, it)| Some((format!("{name} {label}"), it?)));
+    Finding { state, text: text.collect::<Vec<_>>().join("; "), perf_data: perf_data.collect() }
+}
+
+fn describe_leader(entry: &Assessment, now: WallTime) -> String {
+    let name = entry.name();
+    match (entry.view(), entry.condition) {
+        (View::Unknown, _) => {
+            let reason = entry.summary.sighting.reason.as_deref();
+            format!(
+                "leader of {name} is unknown: {}",
+                reason.unwrap_or("no response from a quorum")
+            )
+        }
+        (View::Led(leader), _) => format!(
+            "{name} is led by {}, token {}, for {}{}",
+            human::leader_name(leader),
+            leader.token,
+            time::span(now.since(leader.since)),
+            if entry.summary.paused { ", it is paused" } else { "" }
+        ),
+        (View::Vacant, Condition::Free) => format!("lock {name} is free"),
+        (View::Vacant, Condition::NeverRun) => {
+            format!("{name}: it has never run, or was forgotten")
+        }
+        (View::Vacant, Condition::PausedWithoutLeader) => {
+            format!("{name} is paused and has lost its leader: run tenure resume {name}")
+        }
+        (View::Vacant, _) if entry.summary.paused => format!("{name} has no leader, and is paused"),
+        (View::Vacant, _) => format!("{name} has no leader"),
+    }
+}
+
+fn describe_job(entry: &Assessment, now: WallTime) -> Option<String> {
+    Some(match entry.job()? {
+        Ok(job) => {
+            let host = summary_run(job).map(|run| format!(", on {}", run.host)).unwrap_or_default();
+            format!("job {}: {}{host}", entry.name(), work::describe_work(WorkView::Job(job), now))
+        }
+        Err(error) => error.replace('\n', "; "),
+    })
+}

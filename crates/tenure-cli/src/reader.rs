@@ -1,0 +1,200 @@
+//! Reads elections and their work for the views, from Tenure's nodes or from another store.
+
+use std::time::Duration;
+
+use tenure::{Elector, ElectorBuilder, Error};
+use tenure_command::{
+    cluster_client::ClusterClient,
+    error::{CliResult, Exit, Failure},
+    global::GlobalArgs,
+    store,
+    targets::{self, Target},
+};
+use tenure_core::{
+    ElectionName, View,
+    backend::StoreProfile,
+    partitions::{count_name, partition_name},
+};
+use tenure_quorum::{clock, wire::ElectionDetail};
+use tenure_serve::health::{self, Assessment, Condition};
+
+/// A list takes a request for the leases, one for the jobs, and one for the services.
+const REQUESTS_PER_LIST: u32 = 3;
+
+/// One connection.
+#[derive(Debug)]
+pub(crate) enum Reader {
+    Nodes(ClusterClient),
+    Store { elector: Elector, profile: StoreProfile, timeout: Duration },
+}
+
+/// What is known under one name.
+#[derive(Debug)]
+pub(crate) struct Named {
+    pub(crate) entry: Assessment,
+    /// Only nodes report it, and only if the name is an election of its own.
+    pub(crate) detail: Option<ElectionDetail>,
+    /// Its partitions or a semaphore's slots, by number.
+    pub(crate) numbered: Vec<Assessment>,
+    /// Why those could not be listed. A reader may have permission for its own election only.
+    pub(crate) list_failure: Option<Failure>,
+}
+
+/// Finds the target that has the election, or else its first slot or partition.
+pub(crate) async fn resolve(election: &ElectionName, global: &GlobalArgs) -> CliResult<Target> {
+    if targets::find(election, global).await?.is_none()
+        && let Ok(first) = partition_name(election.as_str(), 0)
+        && targets::find(&first, global).await?.is_some()
+    {
+        return targets::resolve(&first, global).await;
+    }
+    targets::resolve(election, global).await
+}
+
+impl Reader {
+    /// Connects for a single look. Unless `is_local`, a quorum confirms that the node is current.
+    pub(crate) async fn open(
+        target: &Target,
+        is_local: bool,
+        global: &GlobalArgs,
+    ) -> CliResult<Self> {
+        let reader =
+            Self::connect(target, store::elector_builder(global).one_shot(), global).await?;
+        if let Some(client) = reader.client().filter(|_| !is_local) {
+            client.confirm_with_quorum().await?;
+        }
+        Ok(reader)
+    }
+
+    pub(crate) async fn connect(
+        target: &Target,
+        builder: ElectorBuilder,
+        global: &GlobalArgs,
+    ) -> CliResult<Self> {
+        let timeout = global.request_timeout();
+        match target {
+            Target::Cluster(cluster) => {
+                ClusterClient::connect(cluster, timeout).await.map(Self::Nodes)
+            }
+            Target::Store(url) => {
+                let elector = target.clone().connect(builder).await?;
+                Ok(Self::Store { elector, profile: StoreProfile::of(url), timeout })
+            }
+        }
+    }
+
+    pub(crate) fn client(&self) -> Option<&ClusterClient> {
+        if let Self::Nodes(client) = self { Some(client) } else { None }
+    }
+
+    /// All elections with this prefix, by name.
+    pub(crate) async fn list(&self, prefix: &str) -> CliResult<Vec<Assessment>> {
+        match self {
+            Self::Nodes(client) => {
+                Ok(health::assess(client.list(prefix).await?, true, clock::wall_time()))
+            }
+            Self::Store { elector, timeout, .. } => {
+                let list = health::store::list(elector, prefix);
+                let list = tokio::time::timeout(*timeout * REQUESTS_PER_LIST, list).await.map_err(
+                    |_| {
+                        let reason = "the request timed out";
+                        Failure::new(
+                            Exit::Unavailable,
+                            "cannot list elections",
+                            reason,
+                            "try again",
+                        )
+                    },
+                )?;
+                Ok(health::group(list.map_err(|error| to_failure(&error))?, true))
+            }
+        }
+    }
+
+    /// One name, with its partitions or slots.
+    pub(crate) async fn read(&self, name: &ElectionName) -> CliResult<Named> {
+        let (entry, detail) = self.read_own(name).await?;
+        let mut named = Named { entry, detail, numbered: Vec::new(), list_failure: None };
+        // A list may scan the whole store, so a job or a plain leader does without.
+        let is_vacant = *named.entry.view() == View::Vacant && named.entry.job().is_none();
+        if !is_vacant && !self.has_partitions(name).await {
+            return Ok(named);
+        }
+        let list = match self.list(name.as_str()).await {
+            Ok(list) => list,
+            Err(failure) if self.client().is_some() || self.has_partitions(name).await => {
+                return Err(failure);
+            }
+            Err(failure) => return Ok(Named { list_failure: Some(failure), ..named }),
+        };
+        named.entry.is_listed = list.iter().any(|entry| entry.name() == name && entry.is_listed);
+        for entry in list {
+            if entry.name() == name {
+                (named.entry.kind, named.entry.condition) = (entry.kind, entry.condition);
+            } else if entry.number_in(name).is_some() {
+                named.numbered.push(entry);
+            }
+        }
+        named.numbered.sort_by_key(|entry| entry.number_in(name));
+        let forgets =
+            matches!(self, Self::Store { profile, .. } if profile.forgets_vacant_elections);
+        if !named.entry.is_listed && named.numbered.is_empty() && !forgets {
+            named.entry.condition = named.entry.condition.max(Condition::NeverRun);
+        }
+        Ok(named)
+    }
+
+    /// The election of exactly this name.
+    pub(crate) async fn read_own(
+        &self,
+        name: &ElectionName,
+    ) -> CliResult<(Assessment, Option<ElectionDetail>)> {
+        match self {
+            Self::Nodes(client) => match client.detail(name).await {
+                Ok(it) => {
+                    Ok((Assessment::new(it.line.clone(), None, clock::wall_time()), Some(it)))
+                }
+                Err(Failure { exit: Exit::NotFound, .. }) => {
+                    Ok((Assessment::vacant(name.clone()), None))
+                }
+                Err(failure) => Err(failure),
+            },
+            Self::Store { elector, timeout, .. } => {
+                let sighting = store::read_leader(elector, name, false, Some(*timeout)).await?;
+                let entry = health::store::read(elector, name, sighting).await;
+                Ok((entry.map_err(|error| to_failure(&error))?, None))
+            }
+        }
+    }
+
+    /// Whether instances publish a partition count that this user may read.
+    async fn has_partitions(&self, name: &ElectionName) -> bool {
+        let Ok(count) = count_name(name.as_str()) else { return false };
+        match self {
+            Self::Nodes(client) => {
+                client.view(&count).await.is_ok_and(|it| it.view.leader().is_some())
+            }
+            Self::Store { elector, timeout, .. } => {
+                let read =
+                    elector.with_backend(|store| async move { store.look(vec![count]).await });
+                let read = tokio::time::timeout(*timeout, read).await;
+                matches!(read, Ok(Ok(states)) if states.iter().any(|state| state.holder.is_some()))
+            }
+        }
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        if let Self::Store { elector, .. } = self {
+            elector.close();
+        }
+    }
+}
+
+pub(crate) fn to_failure(error: &Error) -> Failure {
+    let Error::Work(_) = error else { return store::to_failure(error) };
+    let advice =
+        "check that the store is running; if it cannot list its jobs, name one: tenure jobs NAME";
+    Failure::new(Exit::Unavailable, "cannot read the run records", error, advice)
+}

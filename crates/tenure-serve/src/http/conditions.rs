@@ -1,0 +1,37 @@
+//! `/v1/conditions`: the verdict on every election, the worst first. The dashboard shows it.
+
+use std::cmp::Reverse;
+
+use serde_json::{Value, json};
+use tenure_quorum::{clock, wire::JobQuery};
+
+use super::{
+    problem::Problem,
+    source::{ElectionSource, SharedSource},
+};
+use crate::{
+    health::{self, Assessment, Kind},
+    json::with,
+};
+
+/// Maximum number of elections in a response.
+const MAX_ELECTIONS: u32 = 4096;
+
+pub(super) async fn list(source: &SharedSource) -> Result<Value, Problem> {
+    let now = clock::wall_time();
+    let (mut list, has_more) = source.assess_page("", None).await?;
+    if has_more && let ElectionSource::Quorum(client) = source.source()? {
+        // The first page by name may lack the problems.
+        let query = JobQuery { limit: Some(MAX_ELECTIONS), now, ..JobQuery::default() };
+        let (services, jobs) = tokio::try_join!(client.watched(MAX_ELECTIONS), client.jobs(query))?;
+        list = health::assess([services.0, jobs.0].concat(), false, now);
+    }
+    list.sort_by_key(|entry| Reverse(entry.condition));
+    let has_more = has_more || list.len() > MAX_ELECTIONS as usize;
+    let to_json = |entry: &Assessment| match entry.kind {
+        Kind::Service => with(json!({ "election": entry.name() }), entry.fields(now)),
+        _ => json!({ "election": entry.name(), "health": entry.to_json() }),
+    };
+    let elections: Vec<_> = list.iter().take(MAX_ELECTIONS as usize).map(to_json).collect();
+    Ok(json!({ "elections": elections, "more": has_more }))
+}
