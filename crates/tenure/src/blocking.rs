@@ -197,6 +197,11 @@ impl Candidate {
         Self(self.0.stall_after(limit))
     }
 
+    /// See [`crate::Candidate::service`]. Default false.
+    pub fn service(self, is_service: bool) -> Self {
+        Self(self.0.service(is_service))
+    }
+
     /// [`crate::Candidate::on_lost`]. If the work returns an error after a handover request, the
     /// hook receives that error too, with [`Loss::Resigned`](crate::Loss::Resigned).
     pub fn on_lost<E, H>(self, hook: H) -> Runner<H>

@@ -1,6 +1,7 @@
 //! This process's campaign for one election.
 
 mod run;
+mod service;
 
 use core::time::Duration;
 use tenure_core::{ElectionName, candidate::Notice};
@@ -14,6 +15,7 @@ use crate::{
 };
 pub use run::Runner;
 pub(crate) use run::partition_result;
+pub use service::{ServiceEnd, ServiceRecorder};
 
 /// How long to wait for the store to confirm a withdrawal.
 pub(crate) const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);

@@ -46,6 +46,7 @@ impl Election {
             standing: Standing::default(),
             grace: Duration::ZERO,
             stall_after: None,
+            is_service: None,
         }
     }
 
@@ -229,6 +230,7 @@ pub struct Candidate {
     standing: Standing,
     pub(crate) grace: Duration,
     stall_after: Option<Duration>,
+    pub(crate) is_service: Option<bool>,
 }
 
 impl Candidate {
@@ -270,6 +272,19 @@ impl Candidate {
     /// contends again when the work returns; a [`Campaign`] ends with [`Error::Left`].
     pub fn stall_after(mut self, limit: Duration) -> Self {
         self.stall_after = Some(limit);
+        self
+    }
+
+    /// Sets whether the work is recorded as a service, which should always run somewhere. `tenure
+    /// check`, `tenure ls` and the metrics then report it as stopped when no instance leads, and as
+    /// restarting after it returns an error or panics while leading. Work that returns `Ok` without
+    /// a request to stop has finished, which is no problem.
+    ///
+    /// The default is true for [`Candidate::run_until`], and false for [`Candidate::run`], which
+    /// also serves as a lock and for jobs. Turn it off for elections that come and go, such as one
+    /// for each customer. [`Candidate::start`] and [`Candidate::job`] ignore it.
+    pub fn service(mut self, is_service: bool) -> Self {
+        self.is_service = Some(is_service);
         self
     }
 

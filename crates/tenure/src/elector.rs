@@ -25,7 +25,7 @@ use tenure_quorum::client::Client;
 use tokio::{
     runtime::Handle,
     sync::{mpsc::UnboundedSender, watch},
-    task::JoinSet,
+    task::{JoinHandle, JoinSet},
 };
 
 use crate::{
@@ -256,6 +256,14 @@ impl Elector {
 
     pub(crate) fn shared(&self) -> &ElectorState {
         &self.shared
+    }
+
+    /// Starts a task that ends with the lease worker at the latest.
+    pub(crate) fn spawn_on_worker(
+        &self,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> JoinHandle<()> {
+        self.runtime.spawn(task)
     }
 
     /// Runs a future on the lease worker's runtime, which has the I/O and time drivers that stores

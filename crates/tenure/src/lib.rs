@@ -37,6 +37,9 @@
 //! }
 //! ```
 //!
+//! [`Candidate::run_until`] records the work as a [service](Candidate::service), so `tenure check`
+//! and the metrics report when it is stopped or keeps failing.
+//!
 //! # Every instance serves, and one writes
 //! A request handler calls [`Elector::lead_of`] to find out whether this instance leads, and
 //! [`Observer::latest`] to find the leader. Neither contacts the store.
@@ -168,6 +171,8 @@ pub use partitions::{Family, Participant, ShareAction, Shares};
 pub use settings::{Setting, SettingObserver};
 pub use system::shutdown_signal;
 
+#[doc(hidden)]
+pub use campaign::{ServiceEnd, ServiceRecorder};
 #[doc(hidden)]
 pub use tenure_core::candidate::Ticket;
 pub use tenure_core::{

@@ -30,7 +30,7 @@ const PATH: &str = "/v1/elections/jobs/candidates";
 const LONG_LEASE: &str = "checks=true&ttl_ms=600000";
 
 /// The capabilities that a port has with every store.
-const CAPABILITIES: [&str; 11] = [
+const CAPABILITIES: [&str; 12] = [
     "candidates",
     "pid",
     "hang_ms",
@@ -42,6 +42,7 @@ const CAPABILITIES: [&str; 11] = [
     "result",
     "slot_since",
     "jobs",
+    "service",
 ];
 
 /// A candidate whose connection belongs to this process.

@@ -7,6 +7,7 @@ mod footprint;
 pub(crate) mod kubernetes;
 mod maintenance;
 pub(crate) mod outages;
+mod programs;
 mod sentinel;
 mod services;
 mod shared_database;

@@ -19,7 +19,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use hyper::Response;
 use serde_json::json;
-use tenure::{Campaign, Elector, Error, Leadership, Loss};
+use tenure::{Campaign, Elector, Error, Leadership, Loss, ServiceEnd, ServiceRecorder};
 use tenure_core::{CandidateId, ElectionName, Moment, Token, View};
 use tenure_quorum::{
     clock,
@@ -35,6 +35,7 @@ use super::{
     lines::JsonLinesWriter,
     problem::Problem,
     run_recorder::RunRecorder,
+    runs::ReportedResult,
     state::ServerState,
 };
 use crate::{json::millis, local_node::PROBE_TIMEOUT};
@@ -222,6 +223,8 @@ impl CandidateTask {
     /// Runs one tenure, from the election until the release.
     async fn lead(&mut self, leadership: Leadership, elector: &Elector) -> NextStep {
         let recorder = RunRecorder::start(leadership.lead(), &self.request, elector);
+        let is_service = self.request.is_service;
+        let mut service = ServiceRecorder::start(elector, leadership.lead(), is_service);
         let token = leadership.token();
         self.registration.lock().lead = Some(leadership.lead());
         let mut renewals =
@@ -265,7 +268,8 @@ impl CandidateTask {
         };
         if !matches!(next_step, NextStep::Abandon) {
             let result = self.registration.lock().result.take();
-            recorder.finish(result, elector).await;
+            recorder.finish(result.filter(|_| !is_service), elector).await;
+            service.finish(result.map_or(ServiceEnd::Stopped, ReportedResult::service_end)).await;
             leadership.resign();
         }
         next_step

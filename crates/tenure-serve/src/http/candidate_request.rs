@@ -26,7 +26,7 @@ const MAX_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a request waits for the store, unless it has `timeout_ms`.
 pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
-const PARAMETERS: [&str; 23] = [
+const PARAMETERS: [&str; 24] = [
     "ttl_ms",
     "value",
     "priority",
@@ -50,6 +50,7 @@ const PARAMETERS: [&str; 23] = [
     "expect_every_ms",
     "next_run_ms",
     "create_job",
+    "service",
 ];
 
 /// One client's request to lead.
@@ -89,6 +90,8 @@ pub(super) struct CandidateRequest {
     pub(super) validity_start: Option<Moment>,
     /// The client will report the result of its work.
     pub(super) reports_run: bool,
+    /// The work is a service. A release with a result says that it has finished or failed.
+    pub(super) is_service: bool,
     /// The client sent `timeout_ms`, so it tries other ports when this port has no quorum.
     pub(super) fails_over: bool,
     /// The request fails unless the store has responded by this time.
@@ -113,7 +116,7 @@ pub(super) fn capabilities(state: &ServerState) -> Json {
     let mut features = Vec::new();
     if state.ensure_candidates_supported().is_ok() {
         features.extend(["candidates", "pid", "hang_ms", "wait_ms", "slot"]);
-        features.extend(["grant", "port", "timeout_ms", "result", "slot_since", "jobs"]);
+        features.extend(["grant", "port", "timeout_ms", "result", "slot_since", "jobs", "service"]);
     }
     if state.uses_quorum() {
         features.extend(["resume", "late_result", "release"]);
@@ -184,6 +187,7 @@ impl CandidateRequest {
             validity_start: wants_grant.then_some(received_at),
             reports_run: target.value("run")?.unwrap_or(false)
                 && (is_single_attempt || ticket.is_some()),
+            is_service: target.value("service")?.unwrap_or(false) && !is_single_attempt,
             fails_over: timeout.is_some(),
             store_deadline,
         })

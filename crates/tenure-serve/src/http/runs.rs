@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tenure::ServiceEnd;
 use tenure_core::{
     ElectionName, Token, WallTime,
     work::{Deadline, Job, Run, RunReason, RunResult, WorkReport},
@@ -17,6 +18,15 @@ pub(super) enum ReportedResult {
     Failed,
     /// The work took place, which meets the deadline. Its outcome is hidden from the client.
     Unknown,
+}
+
+impl ReportedResult {
+    pub(super) fn service_end(self) -> ServiceEnd {
+        match self {
+            Self::Ok | Self::Unknown => ServiceEnd::Finished,
+            Self::Failed => ServiceEnd::Failed,
+        }
+    }
 }
 
 /// Parses the `result` parameter. The record has no room for `error`, so that is logged.

@@ -3,7 +3,7 @@
 use core::{any::type_name, convert::Infallible, future::pending, pin::pin, time::Duration};
 use tenure_core::ledger::Refusal;
 
-use super::WITHDRAW_TIMEOUT;
+use super::{ServiceEnd, ServiceRecorder, WITHDRAW_TIMEOUT};
 use crate::{Campaign, Candidate, Error, Event, EventKind, Lead, Leadership, Loss, Lost, system};
 
 /// Delay before retrying a campaign whose candidate id is in use.
@@ -40,6 +40,8 @@ impl Candidate {
     ///
     /// An elector has one campaign per election. A second `run` on the same elector, or on a clone,
     /// ends the first with [`Error::Left`].
+    ///
+    /// If the work should never end, set [`Candidate::service`], so that monitoring knows.
     ///
     /// # The work's error type
     /// A closure cannot name its error type, so end it with `Ok::<_, Error>(())`, or pass an
@@ -93,6 +95,7 @@ impl Candidate {
     /// Returns the work's value, or `None` if the work was dropped or never started.
     ///
     /// The value of `stop` is ignored: a `stop` that fails ends the run like one that succeeds.
+    /// By default the work is recorded as a [service](Candidate::service).
     ///
     /// ```
     /// # use std::time::Duration;
@@ -201,6 +204,10 @@ impl Candidate {
         }
     }
 
+    fn record_service(&self, lead: &Lead) -> ServiceRecorder {
+        ServiceRecorder::start(&self.elector, lead.clone(), self.is_service == Some(true))
+    }
+
     /// Returns the campaign for the next tenure. After a stalled tenure the candidate has left the
     /// election, so it needs a new campaign.
     async fn next_campaign(&self, campaign: Campaign, previous: &Lead) -> Result<Campaign, Error> {
@@ -238,13 +245,14 @@ impl<H> Runner<H> {
     ///
     /// # Cancel safety
     /// As [`Candidate::run`].
-    pub async fn run_until<T, E, F, W>(self, stop: impl Future, work: F) -> Result<Option<T>, E>
+    pub async fn run_until<T, E, F, W>(mut self, stop: impl Future, work: F) -> Result<Option<T>, E>
     where
         H: FnMut(Lost, Option<E>) -> Result<(), E>,
         F: FnMut(Lead) -> W,
         W: Future<Output = Result<T, E>>,
         E: From<Error>,
     {
+        self.candidate.is_service.get_or_insert(true);
         Ok(self.lead_until(stop, work).await?.ok())
     }
 
@@ -273,6 +281,7 @@ impl<H> Runner<H> {
                 elected = candidate.wait_until_elected(&mut campaign) => elected?,
             };
             let lead = leadership.lead();
+            let mut recorder = candidate.record_service(&lead);
             let outcome = {
                 let mut shutdown_value = None;
                 let handover = async {
@@ -296,6 +305,11 @@ impl<H> Runner<H> {
                     () = stop_requested => None,
                 };
                 let lost = lead.validate().err();
+                let end = match shutdown_value {
+                    Some(_) => ServiceEnd::Stopped,
+                    None => service_end(&lead, work_result.as_ref(), lost.is_some()),
+                };
+                recorder.finish(end).await;
                 drop(leadership);
                 let work_result = final_result(
                     &lead,
@@ -330,6 +344,7 @@ impl<H> Runner<H> {
         loop {
             let leadership = wait(candidate.wait_until_elected(&mut campaign))?;
             let lead = leadership.lead();
+            let mut recorder = candidate.record_service(&lead);
             let work_result = work(&lead);
             // Blocking work may respond to a handover request by returning an error.
             let is_handover_error = work_result.is_err() && lead.is_handover_asked();
@@ -337,6 +352,7 @@ impl<H> Runner<H> {
                 .validate()
                 .err()
                 .or(is_handover_error.then(|| lead.lost_error(Loss::Resigned)));
+            wait(recorder.finish(service_end(&lead, Some(&work_result), lost.is_some())));
             drop(leadership);
             if let Some(outcome) =
                 final_result(&lead, Some(work_result), lost, false, on_lost.as_mut())
@@ -346,6 +362,15 @@ impl<H> Runner<H> {
             }
             campaign = wait(candidate.next_campaign(campaign, &lead))?;
         }
+    }
+}
+
+/// `work_result` is `None` if the work was dropped.
+fn service_end<T, E>(lead: &Lead, work_result: Option<&Result<T, E>>, is_lost: bool) -> ServiceEnd {
+    match work_result {
+        Some(Ok(_)) if !lead.tenure.is_stop_observed() => ServiceEnd::Finished,
+        Some(Err(_)) if !is_lost => ServiceEnd::Failed,
+        _ => ServiceEnd::Stopped,
     }
 }
 

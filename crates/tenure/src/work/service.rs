@@ -6,14 +6,14 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tenure_core::{
-    ElectionName, Sighting,
+    ElectionName, Sighting, Token,
     backend::{Backend, RecordKind, StoreError},
     work::{Work, WorkReport},
 };
 use tokio::task::JoinSet;
 
 use super::store::{self, document::restore_unknown, keep_refusal};
-use crate::{Elector, Error, listing::read_views};
+use crate::{Elector, Error, lease_worker::StoreHandle, listing::read_views};
 
 const FORMAT_VERSION: u64 = 1;
 
@@ -48,6 +48,34 @@ impl Elector {
     ) -> Result<BTreeMap<ElectionName, (Sighting, Work)>, Error> {
         let prefix = prefix.to_owned();
         self.with_backend(|backend| list(backend, prefix)).await
+    }
+}
+
+impl StoreHandle {
+    /// The record with an election's service, if it has one and the store responds.
+    pub(crate) async fn read_work(&self, election: &ElectionName) -> Option<Work> {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(client) => Some(*client.brief(election).await.ok()??.line.work?),
+            Self::Store(backend, ..) => {
+                let read = backend.read_record(RecordKind::Service, election.clone());
+                Some(decode(&store::with_timeout(read).await.ok()??))
+            }
+        }
+    }
+
+    /// Removes the record of this tenure from an external store, where it would keep the name in
+    /// lists and metrics forever. Returns whether it did.
+    #[cfg_attr(not(has = "client"), allow(irrefutable_let_patterns))]
+    pub(crate) async fn remove_service(&self, election: &ElectionName, token: Token) -> bool {
+        let Self::Store(backend, ..) = self else { return false };
+        let removed = store::with_timeout(async {
+            let stored = backend.read_record(RecordKind::Service, election.clone()).await?;
+            let status = stored.as_deref().and_then(|stored| decode(stored).service);
+            Ok(status.is_some_and(|status| status.token == token)
+                && backend.swap_record(RecordKind::Service, election.clone(), stored, None).await?)
+        });
+        removed.await == Ok(true)
     }
 }
 

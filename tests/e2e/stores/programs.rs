@@ -1,0 +1,133 @@
+//! Services in programs: the Rust library and the clients of the HTTP port record their state.
+
+use std::{
+    future::pending,
+    io::{BufRead, BufReader},
+    panic::{AssertUnwindSafe, catch_unwind},
+    path::Path,
+    time::Duration,
+};
+
+use serde_json::Value;
+use tenure::{Elector, Error, blocking::wait};
+use tenure_testkit::servers::{Postgres, Redis};
+
+use super::services::start_agent;
+use crate::support::{cluster::ClusterSpec, prometheus::poll_until, tenure, web::HttpClient};
+
+/// The `work` of an election, as `tenure status` shows it.
+fn work(url: &str, name: &str) -> Value {
+    tenure("status --json").arg(name).url(url).run().json()["work"].take()
+}
+
+/// Waits until the tenure that follows this many failures is recorded.
+fn assert_runs_in_crash_loop(url: &str, name: &str, restarts: i32) {
+    let running = poll_until("a running service", || {
+        Some(work(url, name)).filter(|work| work["state"] == "running")
+    });
+    assert_eq!(running["restarts"], restarts, "{running}");
+    assert_eq!(running["restarting"], restarts > 0, "{running}");
+    assert_eq!(running["failing"], restarts >= 3, "{running}");
+    // One crash is a warning, and more are critical.
+    tenure("check").arg(name).url(url).run().expect(restarts.min(2));
+}
+
+fn assert_library_records_services(url: &str) {
+    let elector = wait(Elector::builder().ttl(Duration::from_secs(4)).connect(url)).unwrap();
+    let run_until_stopped = |candidate: tenure::Candidate, name| {
+        let stop = async {
+            while elector.lead_of(name).is_none() {
+                tokio::task::yield_now().await;
+            }
+        };
+        wait(candidate.run_until(stop, |_| pending::<Result<(), Error>>())).unwrap();
+    };
+    run_until_stopped(elector.candidate("stopped", "a"), "stopped");
+    assert_eq!(work(url, "stopped")["state"], "stopped");
+    run_until_stopped(elector.candidate("entity", "a").service(false), "entity");
+    assert_eq!(work(url, "entity"), Value::Null);
+    wait(elector.candidate("once", "a").run(|_| async { Err::<(), _>(Error::Left) })).unwrap_err();
+    assert_eq!(work(url, "once"), Value::Null);
+
+    let blocking = tenure::blocking::Elector::from(elector.clone());
+    for restarts in 0..4 {
+        let body = || {
+            assert_runs_in_crash_loop(url, "crashes", restarts);
+            // Unlike a failed assertion, this panic has no message.
+            if restarts < 2 { Err::<(), _>(Error::Left) } else { std::panic::panic_any(()) }
+        };
+        let result = catch_unwind(AssertUnwindSafe(|| match restarts % 2 {
+            0 => blocking.candidate("crashes", "a").service(true).run(|_| body()),
+            _ => wait(elector.candidate("crashes", "a").service(true).run(|_| async { body() })),
+        }));
+        assert!(result.map_or_else(|panic| panic.is::<()>(), |result| result.is_err()));
+        assert_eq!(work(url, "crashes")["state"], "restarting");
+    }
+    blocking.candidate("crashes", "a").service(true).run(|_| Ok::<_, Error>(())).unwrap();
+    assert_eq!(work(url, "crashes"), Value::Null, "finished work is no problem");
+}
+
+fn assert_port_records_services(url: &str, dir: &Path) {
+    let (_agent, web) = start_agent(url, dir);
+    web.wait_for_status("/readyz", 200);
+    let series = |name: &str| {
+        let metrics = web.get("/metrics").text;
+        metrics.lines().find_map(|line| Some(line.strip_prefix(name)?.trim().to_owned()))
+    };
+    for restarts in 0..4 {
+        lead(&web, "raises", "", "&result=failed&error=boom", || {
+            assert_runs_in_crash_loop(url, "raises", restarts);
+        });
+        assert_eq!(work(url, "raises")["state"], "restarting");
+        tenure("check raises").url(url).run().expect(2);
+        assert_eq!(series("tenure_service_restarting{election=\"raises\"}").unwrap(), "1");
+    }
+    assert_eq!(series("tenure_service_failing{election=\"raises\"}").unwrap(), "1");
+    assert!(!tenure("jobs").url(url).run().out.contains("raises"));
+
+    lead(&web, "down", "", "", || {});
+    assert_eq!(work(url, "down")["state"], "stopped");
+    assert_eq!(series("tenure_election_has_leader{election=\"down\"}").unwrap(), "0");
+    lead(&web, "done", "", "&result=ok", || {});
+    assert_eq!(work(url, "done"), Value::Null);
+    if !url.starts_with("tenure:") {
+        assert_eq!(series("tenure_election_has_leader{election=\"done\"}"), None);
+    }
+    lead(&web, "attempt", "&wait_ms=30000", "", || {});
+    assert_ne!(work(url, "attempt")["kind"], "service");
+}
+
+/// Leads one tenure as a service, and returns after its release.
+fn lead(web: &HttpClient, name: &str, options: &str, result: &str, body: impl FnOnce()) {
+    let path = format!("/v1/elections/{name}/candidates/a");
+    let stream = web.send(&format!("PUT {path}?service=true&ttl_ms=4000{options}"), "", "");
+    let lines = BufReader::new(stream).lines().map(Result::unwrap);
+    let mut events = lines.filter_map(|line| serde_json::from_str::<Value>(&line).ok());
+    let token = events.find(|event| event["event"] == "elected").unwrap()["token"].take();
+    body();
+    web.request(&format!("DELETE {path}?token={token}{result}"), "", "").ok();
+    events.find(|event| event["event"] == "left").unwrap();
+}
+
+#[test]
+fn on_nodes() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    assert_library_records_services(&cluster.url());
+    assert_port_records_services(&cluster.url(), cluster.path());
+}
+
+#[test]
+fn on_postgres() {
+    let server = Postgres::start(&[]).unwrap();
+    assert_library_records_services(&server.url());
+    assert_port_records_services(&server.url(), tempfile::tempdir().unwrap().path());
+}
+
+#[test]
+fn on_redis() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Redis::start(dir.path(), &["save", ""]).unwrap();
+    let url = server.url_for(Duration::from_secs(4));
+    assert_library_records_services(&url);
+    assert_port_records_services(&url, dir.path());
+}
