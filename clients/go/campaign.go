@@ -217,6 +217,10 @@ func (c *campaign) reportsRun(reg *registration) bool {
 	return c.single && !c.withoutResult && reg.supports("result") && (!c.unknownResult || reg.supports("jobs"))
 }
 
+func (c *campaign) reportsService(reg *registration) bool {
+	return !c.single && !c.withoutService && reg.supports("service")
+}
+
 // pinned encodes a query so that any port but this registration's rejects the request.
 func (r *registration) pinned(query url.Values) string {
 	if r.portID != "" {
@@ -253,6 +257,9 @@ func (c *campaign) query(reg *registration, required url.Values, storeTimeout ti
 	}
 	if c.reportsRun(reg) {
 		query.Set("run", "true")
+	}
+	if c.reportsService(reg) {
+		query.Set("service", "true")
 	}
 	if reg.supports("resume") {
 		query.Set("resumable", "true")

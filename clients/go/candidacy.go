@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -16,7 +17,8 @@ import (
 // port to port. The caller's goroutine runs the body, and another one runs renew.
 type candidacy struct {
 	*campaign
-	changed chan struct{} // wakes the caller's goroutine
+	changed  chan struct{} // wakes the caller's goroutine
+	finished bool          // the body has panicked, or returned without having been told to stop
 
 	mu        sync.Mutex
 	reg       *registration // the latest
@@ -77,11 +79,13 @@ func (c *candidacy) runBodies(ctx context.Context, body Body) (retry bool, err e
 		if l == nil {
 			continue
 		}
+		c.finished = true
 		cause, err := c.runBody(bodyCtx, l, body)
 		// A body that never saw the stop has done all its work. It has finished if the lease held.
 		if cause == ErrExpiring && !bodyCtx.noticed.Load() && !l.checkFailed() && c.awaitLease(ctx) == nil {
 			cause = nil
 		}
+		c.finished = cause == nil
 		failed := err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, ErrLost) && !errors.Is(err, cause)
 		switch {
 		case cause == nil, failed && ctx.Err() != nil:
@@ -261,6 +265,12 @@ func (c *candidacy) release(ctx context.Context, result error) {
 		c.addResult(query, result)
 	}
 	first := reg.pinned(query)
+	if c.finished && c.reportsService(reg) {
+		// Not in a retry: another port would record a job.
+		withResult := maps.Clone(query)
+		c.addResult(withResult, result)
+		first = reg.pinned(withResult)
+	}
 	if key != "" && reg.supports("release") {
 		query.Set("resume", key)
 		query.Set("slot", c.slot)

@@ -129,7 +129,7 @@ func TestOptionsReachThePort(t *testing.T) {
 		node.ServeHTTP(w, r)
 	})
 	err := Lead(context.Background(), "e", idle, port, WithoutPID(), WithPriority(-2), WithRank(3), WithTTL(time.Minute))
-	if got := testnode.Next(t, queries); err != nil || got != "checks=true&grant=true&hang_ms=60000&priority=-2&rank=3&resumable=true&timeout_ms=1500&ttl_ms=60000" {
+	if got := testnode.Next(t, queries); err != nil || got != "checks=true&grant=true&hang_ms=60000&priority=-2&rank=3&resumable=true&service=true&timeout_ms=1500&ttl_ms=60000" {
 		t.Error(got, err)
 	}
 }

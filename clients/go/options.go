@@ -24,6 +24,7 @@ type config struct {
 	rank                      uint64
 	kill, withoutPID          bool
 	withoutResult             bool
+	withoutService            bool
 	withResult, unknownResult bool
 	tickAfter                 time.Time
 	wait                      time.Duration
@@ -123,6 +124,10 @@ func WithUnknownResult() Option { return func(c *config) { c.unknownResult = tru
 
 // WithoutResult keeps a [Try] or [Once] out of `tenure jobs` in any case.
 func WithoutResult() Option { return func(c *config) { c.withoutResult = true } }
+
+// WithoutService keeps [Lead] from recording a service, which is reported when it is stopped or its body
+// fails. Use it for elections that come and go.
+func WithoutService() Option { return func(c *config) { c.withoutService = true } }
 
 // WithoutPID makes the successor wait for the lease when this process dies. Use it if the work can
 // outlive the process, as child processes do.

@@ -27,6 +27,8 @@ type Body func(ctx context.Context, l *Leadership) error
 // When ctx ends, Lead waits for the body, releases, and returns the error of ctx, or that of a body
 // which failed while it stopped.
 //
+// Lead records a service, so monitoring reports when it is stopped or its body fails: see [WithoutService].
+//
 // Lead retries unreachable ports forever. It returns a permanent error, such as a token that no port has
 // ever accepted, as a [*Problem].
 func Lead(ctx context.Context, election string, body Body, options ...Option) error {

@@ -235,3 +235,31 @@ func TestOccupyKeepsOthersOut(t *testing.T) {
 	leave()
 	s.is(tenure.Try(s.ctx, "e", noop, port.Options()...), nil)
 }
+
+func TestLeadRecordsAService(t *testing.T) {
+	node := testnode.StartNode(t)
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	lead := func(ctx context.Context, election string, body func() error, options ...tenure.Option) {
+		defer func() { recover() }()
+		options = append(options, tenure.WithURLs(node.URL), tenure.WithTTL(testnode.LongTTL))
+		tenure.Lead(ctx, election, func(context.Context, *tenure.Leadership) error { return body() }, options...)
+	}
+	expect := func(election string, want testnode.Work) {
+		t.Helper()
+		if got := node.Work(t, election); got != want {
+			t.Fatalf("%s has the work %+v, want %+v", election, got, want)
+		}
+	}
+	fail := func() error { return errors.New("broken") }
+	lead(ctx, "off", fail, tenure.WithoutService())
+	expect("off", testnode.Work{})
+	lead(ctx, "web", fail)
+	lead(ctx, "web", fail)
+	lead(ctx, "web", func() error { panic("broken") })
+	expect("web", testnode.Work{State: "restarting", Restarts: 2, Failing: true})
+	lead(ctx, "web", func() error { return nil })
+	expect("web", testnode.Work{})
+	lead(ctx, "web", func() error { stop(); return nil })
+	expect("web", testnode.Work{State: "stopped"})
+}

@@ -350,3 +350,35 @@ def test_single_attempts_appear_as_jobs(harness: Harness) -> None:
 
     rows = {row.split()[0]: row for row in until("both results", jobs).splitlines() if row}
     assert "succeeded" in rows["good"] and "failed" in rows["bad"] and "lock" not in rows
+
+
+def test_lead_and_start_record_a_service(node: tenure.LocalNode, election: str) -> None:
+    def work(name: str = election) -> dict[str, object]:
+        return request_json(f"{node.url}/v1/elections/{name}")["work"] or {}
+
+    def fail(_: Leadership) -> None:
+        raise RuntimeError("broken")
+
+    async def afail(leadership: Leadership) -> None:
+        fail(leadership)
+
+    campaign = tenure.campaign(election, at=node, ttl=LONG_TTL)
+    body = Body()
+    with campaign.copy().start(body):
+        body.next()
+    assert work().get("state") == "stopped"
+    for _ in range(2):
+        with pytest.raises(RuntimeError):
+            campaign.lead(fail)
+    with pytest.raises(RuntimeError):
+        asyncio.run(campaign.alead(afail))
+    assert (work()["state"], work()["restarts"], work()["failing"]) == ("restarting", 2, True)
+    campaign.lead(lambda _: None)
+    assert not work(), "a body that has finished is no problem"
+
+    with pytest.raises(RuntimeError):
+        tenure.campaign(f"{election}-off", at=node, service=False).lead(fail)
+    with tenure.campaign(f"{election}-block", at=node).leadership():
+        pass
+    assert not work(f"{election}-off")
+    assert not work(f"{election}-block")

@@ -37,6 +37,8 @@ class Campaign<T> {
   readonly #request: CandidateRequest;
   readonly #signal: AbortSignal | undefined;
   #result = failedRun('the body did not start');
+  /** Whether the body has ended without having been told to stop. Only then does a service have a result. */
+  #hasFinished = false;
   /** Whether a failed `PUT` of this campaign may still be registered, or may have taken the slot. */
   #registeredUntil = 0;
   #mayHaveSlot = false;
@@ -80,7 +82,8 @@ class Campaign<T> {
       if (outcome) return outcome;
     } finally {
       cancel();
-      await candidacy.close(this.#request.isJob ? this.#result : {});
+      const { isJob, isService } = this.#request;
+      await candidacy.close(isJob ? this.#result : {}, isService && this.#hasFinished ? this.#result : {});
     }
     const { failure, ttlMs } = candidacy;
     this.#registeredUntil = now() + 2 * ttlMs;
@@ -173,14 +176,14 @@ class Campaign<T> {
     const stopSeen = monitor.end();
     if (stopSeen) this.#result = failedRun(`stopped: ${monitor.latest.reason}`);
     else this.#result = 'error' in settled ? failedRun(settled.error) : { result: 'ok' };
-    const hasFinished = !stopSeen && (await this.#isTenureUnbroken(candidacy));
+    this.#hasFinished = !stopSeen && (await this.#isTenureUnbroken(candidacy));
     if ('value' in settled) {
-      if (hasFinished) return { status: 'finished', value: settled.value };
+      if (this.#hasFinished) return { status: 'finished', value: settled.value };
       if (!stopSeen && !this.#signal?.aborted) this.#selector.log(`${subject} returned after its tenure had ended`);
       return undefined;
     }
     const { error } = settled;
-    if (hasFinished) throw error;
+    if (this.#hasFinished) throw error;
     if (error instanceof Error && error.name === 'AbortError') return undefined;
     if (this.#request.isSingleAttempt || this.#signal?.aborted) throw error;
     // Such as a fence that rejected the token, which is no reason to stop contending.

@@ -83,8 +83,8 @@ export class Candidacy {
     this.#keepAlive().catch((error) => this.#finish('disconnected', error));
   }
 
-  /** Releases, once no body runs. */
-  async close(result: Query): Promise<void> {
+  /** Releases, once no body runs. A retry omits `serviceResult`, which another port would record as a job's. */
+  async close(result: Query, serviceResult: Query): Promise<void> {
     // Only a port that holds the tenure can release it.
     await this.changes.until(() => !this.#isMoving, Math.min(this.#requestTimeoutMs, this.deadline - now()));
     this.#closed.abort();
@@ -101,8 +101,8 @@ export class Candidacy {
     };
     const release = (token: bigint | undefined) => {
       // Only a single attempt waits for the store to confirm.
-      const isOwn = this.#request.isSingleAttempt && token !== undefined && token === this.token;
-      const query = { token, port: portId, ...(isOwn && ownQuery) };
+      const own = this.#request.isSingleAttempt ? ownQuery : features.includes('service') && serviceResult;
+      const query = { token, port: portId, ...(token !== undefined && token === this.token && own) };
       return this.#send(this.#requestTimeoutMs, undefined, (signal) => port.release(this.#request, query, signal));
     };
     const token = this.#latestToken;

@@ -49,6 +49,7 @@ export class CandidateRequest implements Candidate {
   readonly isSingleAttempt: boolean;
   /** Whether the attempt is a run of a job, whose result appears in `tenure jobs`. */
   readonly isJob: boolean;
+  readonly isService: boolean;
   readonly jobQuery: Query;
   /** When a single attempt stops waiting for its turn, by `now`. */
   readonly waitUntil: number;
@@ -67,6 +68,7 @@ export class CandidateRequest implements Candidate {
     this.#hangMs = millis('hangMs', hangMs, 1);
     this.isSingleAttempt = waitMs !== undefined;
     this.isJob = this.isSingleAttempt && record !== false;
+    this.isService = !this.isSingleAttempt && options.service !== false;
     const createsJob = record ?? Boolean(slot || options.expectEveryMs || options.nextRunMs);
     this.jobQuery = this.isJob ? { create_job: createsJob, ...deadlineQuery(options) } : {};
     this.waitUntil = now() + millis('waitMs', waitMs ?? 0, 0);
@@ -107,6 +109,7 @@ export class CandidateRequest implements Candidate {
       ...ifSupported('grant', { grant: true }),
       ...ifSupported('timeout_ms', { timeout_ms: Math.ceil(storeTimeoutMs) }),
       ...(this.isJob && ifSupported('result', { run: true })),
+      ...(this.isService && ifSupported('service', { service: true })),
       ...ifSupported('jobs', { ...this.jobQuery, skip_if_taken: this.options.skipIfTaken }),
       ...(resumeKey === undefined && ifSupported('resume', { resumable: true })),
       ...required,

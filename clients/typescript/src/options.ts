@@ -38,6 +38,11 @@ export interface LeadOptions extends ConnectOptions {
   hangMs?: number | undefined;
   /** Whether the next one may lead as soon as this process is dead. Set it to false if its children can outlive it. */
   pid?: boolean | undefined;
+  /**
+   * Whether `lead` records a service, which is reported when it is stopped or its body throws. Default: true. Turn it
+   * off for elections that come and go.
+   */
+  service?: boolean | undefined;
 }
 
 export interface DeadlineOptions {

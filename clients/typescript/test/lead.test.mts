@@ -138,3 +138,24 @@ it('an error after the stop is logged, and the campaign goes on', async () => {
   assert.equal(await lead(E, body, { store, log: (line) => logged.push(line) }), 'again');
   assert.match(logged.join(), /failed after it was told to stop: fenced off/);
 });
+
+it('lead records a service', async (t) => {
+  const { url } = await node(t);
+  const at = { url, ttlMs: LONG_TTL_MS };
+  const work = async (name: string) => {
+    const response = await fetch(`${url}/v1/elections/${name}`);
+    return ((await response.json()) as { work: { state: string; restarts: number; failing: boolean } | null }).work;
+  };
+  const fail = () => assert.fail('broken');
+  const stopped = candidate(t, 'web', at);
+  await stopped.run(0);
+  await stopped.leave();
+  assert.equal((await work('web'))?.state, 'stopped');
+  for (let count = 0; count < 3; count += 1) await assert.rejects(lead('web', fail, at), /broken/);
+  const crashing = await work('web');
+  assert.deepEqual([crashing?.state, crashing?.restarts, crashing?.failing], ['restarting', 2, true]);
+  await lead('web', () => {}, at);
+  assert.equal(await work('web'), null, 'a body that has finished is no problem');
+  await assert.rejects(lead('off', fail, { ...at, service: false }), /broken/);
+  assert.equal(await work('off'), null);
+});

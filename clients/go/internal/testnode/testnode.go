@@ -163,6 +163,24 @@ func (n *Node) LastResult(t *testing.T, election string) string {
 	return ""
 }
 
+// Work is the state of a service. It is zero if none is shown.
+type Work struct {
+	State    string
+	Restarts int
+	Failing  bool
+}
+
+// Work returns the state of an election's service.
+func (n *Node) Work(t *testing.T, election string) Work {
+	t.Helper()
+	output, _ := exec.Command(n.Path, "status", election, "--json", "--url", "tenure://"+n.address).Output()
+	var status struct{ Work Work }
+	if err := json.Unmarshal(output, &status); err != nil {
+		t.Fatalf("tenure status: %v: %s", err, output)
+	}
+	return status.Work
+}
+
 // Proxy forwards requests to the node.
 func (n *Node) Proxy() http.Handler {
 	target, _ := url.Parse(n.URL)

@@ -83,9 +83,11 @@ class Call:
         return lease.stop_seen or is_over or lease.remaining() > 0
 
     def report(self) -> None:
-        """Sets the result that a single attempt reports when it releases."""
+        """Sets the result for the release. A service that was told to stop has none."""
+        config = self._runner.config
         stop = f"stopped: {self._leadership._stop_reason()}" if self._lease.stop_seen else None
-        self._runner.result = run_result(stop if self.error is None else self.error)
+        if config.is_job or (config.is_service and self._started and self.finished):
+            self._runner.result = run_result(stop if self.error is None else self.error)
 
     def is_last(self) -> bool:
         """Whether `lead` should return. If not, gives the lease back so that it contends again."""

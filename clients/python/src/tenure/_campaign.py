@@ -58,6 +58,8 @@ class Campaign:
         record: Whether runs appear in `tenure jobs`. By default a `try_lead` does if it has a slot
             or `expect_every`, or if the election is a job already.
         expect_every: The job is overdue after so many seconds without a success; 0 for never.
+        service: Whether `lead` and `start` record a service, which is reported when it is stopped
+            or its body raises. Turn it off for elections that come and go.
     """
 
     def __init__(
@@ -75,6 +77,7 @@ class Campaign:
         on_overrun: Literal["kill"] | None = None,
         record: bool | None = None,
         expect_every: float | None = None,
+        service: bool = True,
     ) -> None:
         if not 0 <= (expect_every or 0) < math.inf:
             raise ValueError(f"expect_every is {expect_every}; give seconds, or 0 for never")
@@ -97,6 +100,7 @@ class Campaign:
             kill,
             record,
             expect_every,
+            service,
         )
         self._at = None if at is None else resolve_ports(at)
         self._runners: set[Runner] = set()
@@ -127,12 +131,12 @@ class Campaign:
         """
         if self._needs_task(body, "alead"):
             return self.alead(body)
-        attempt = self._lead_in_thread(self._runner(), body)
+        attempt = self._lead_in_thread(Runner(self._config, resolve_ports(self._at)), body)
         return attempt.result if attempt.finished else None
 
     async def alead(self, body: Callable[[Leadership], Awaitable[T]]) -> T | None:
         """`lead` for asyncio. The body runs as a task, and is cancelled when it should stop."""
-        attempt = await self._lead_in_task(self._runner(), body)
+        attempt = await self._lead_in_task(Runner(self._config, resolve_ports(self._at)), body)
         return attempt.result if attempt.finished else None
 
     @overload
@@ -268,12 +272,14 @@ class Campaign:
     def _attempt(self, wait: float, timeout: float, **options: Any) -> Runner:
         return self._runner(wait, timeout, is_job=self._config.record is not False, **options)
 
-    def _runner(self, wait: float | None = None, timeout: float = 0, **options: Any) -> Runner:
+    def _runner(self, wait: float | None, timeout: float = 0, **options: Any) -> Runner:
+        """A runner for work that runs once."""
+        config = dataclasses.replace(self._config, is_service=False)
         if wait is None:
-            return Runner(self._config, resolve_ports(self._at))
+            return Runner(config, resolve_ports(self._at))
         if not 0 <= wait < math.inf:
             raise ValueError(f"wait is {wait}; give 0 or more seconds")
-        config = dataclasses.replace(self._config, wait_until=clock() + wait, **options)
+        config = dataclasses.replace(config, wait_until=clock() + wait, **options)
         return Runner(config, resolve_ports(self._at), timeout)
 
     def _start(self, runner: Runner) -> None:

@@ -42,6 +42,8 @@ class Config:
     kill_on_overrun: bool
     record: bool | None = None
     expect_every: float | None = None
+    #: Whether the work is recorded as a service.
+    is_service: bool = False
     #: For a single attempt: when it stops waiting for its turn, by `clock`.
     wait_until: float | None = None
     slot: str | None = None
@@ -129,6 +131,8 @@ class Candidacy:
             failure = error
         finally:
             await cancel_all(self._task)
+        if self._config.is_service:
+            result = {}  # A retry may reach another port, which would record a job.
         is_held = not self.lost and clock() < self.deadline
         if failure and self.token is not None and (is_held or result):
             await self._retry_release(failure, self._release_query(result))
@@ -161,8 +165,10 @@ class Candidacy:
         token = self._latest_token
         try:
             # Only a single attempt waits for the store to confirm.
-            is_own = self._config.single_attempt and token is not None and token == self.token
-            fields = self._release_query(result) if is_own else {}
+            is_own = token is not None and token == self.token
+            fields = self._release_query(result) if is_own and self._config.single_attempt else {}
+            if is_own and self._config.is_service and "service" in self._features:
+                fields = result
             await self._call(port, "DELETE", "", {"token": token, **fields})
         except Refused as refused:
             if refused.code != "token_changed":
@@ -274,6 +280,7 @@ class Candidacy:
             "hang_ms": round(max(config.hang, config.ttl) * 1000),
             "timeout_ms": round(store_timeout * 1000),
             "grant": "true",
+            "service": "true" if config.is_service else None,
         }
         query.update({name: value for name, value in optional.items() if name in features})
         if "resume" in features and not self._resume_key:

@@ -35,8 +35,10 @@ class Runner:
         self.thread = threading.get_ident()
         self.notifier = Notifier()
         self.stopped = self.has_left = False
-        #: What a single attempt reports to the port.
-        self.result = {"result": "failed", "error": "the body did not start"}
+        #: What a job or a service reports to the port.
+        self.result: dict[str, str] = {}
+        if config.is_job:
+            self.result = {"result": "failed", "error": "the body did not start"}
         self._selector = PortSelector(ports, sticky=config.single_attempt)
         self._give_up = (config.wait_until or clock()) + timeout
         self._pid = os.getpid()
@@ -146,7 +148,7 @@ class Runner:
             failure = candidacy.failure
             stranded = candidacy.is_stranded
         finally:
-            await candidacy.leave(self.result if config.is_job else {})
+            await candidacy.leave(self.result)
         if self.stopped:
             return False
         self._contested |= candidacy.accepted

@@ -178,6 +178,9 @@ final class Candidacy implements Registration.Listener {
         running = null;
         thread = null;
         if (finished || thrown instanceof Error) {
+            if (began && !spec.singleAttempt()) {
+                result = RunResult.of(thrown);
+            }
             outcome = Outcome.FINISHED;
             error = thrown;
         } else if (thrown != null && !(thrown instanceof InterruptedException)) {
@@ -195,7 +198,7 @@ final class Candidacy implements Registration.Listener {
         Registration last = registration;
         Registration holder = grant == null || last != null && last.holds(grant.token) ? null : grant.registration;
         inDoubt |= grant != null;
-        boolean retries = grant != null && (grant.deadline.left() > 0 || result != null);
+        boolean retries = grant != null && (grant.deadline.left() > 0 || result != null && spec.singleAttempt());
         registration = null;
         grant = null;
         release(last, retries, () -> release(holder, retries, this::onReleased));

@@ -21,6 +21,12 @@ record CandidateSpec(String election, String id, Options options, boolean single
         return singleAttempt ? Long.parseLong(options.parameters().get("wait_ms")) : 0;
     }
 
+    boolean isService(List<?> capabilities) {
+        return !singleAttempt
+                && capabilities.contains("service")
+                && !"false".equals(options.parameters().get("service"));
+    }
+
     /** The capabilities that a port needs for this; {@code key} is a resume key, or null. */
     List<String> requiredCapabilities(String key) {
         if (key != null) {
@@ -36,6 +42,10 @@ record CandidateSpec(String election, String id, Options options, boolean single
         query.keySet().removeAll(JOB_PARAMETERS);
         if (capabilities.contains("jobs")) {
             query.putAll(jobParameters());
+        }
+        query.remove("service");
+        if (isService(capabilities)) {
+            query.put("service", "true");
         }
         if (capabilities.contains("grant")) {
             query.put("grant", "true");

@@ -98,6 +98,14 @@ public final class Options {
         return reportsResult;
     }
 
+    /**
+     * Whether {@link Campaign#lead} and {@link Campaign#start} record a service, which is the default. It is reported
+     * when it is stopped or its body throws. Turn it off for elections that come and go.
+     */
+    public Options service(boolean isService) {
+        return with("service", isService);
+    }
+
     private Options with(String name, Object value) {
         var changed = new HashMap<>(parameters);
         changed.put(name, value.toString());

@@ -310,8 +310,10 @@ final class Registration {
             return;
         }
         Long namedToken = token;
-        RunResult reported = capabilities.contains(result == RunResult.UNKNOWN ? "jobs" : "result") ? result : null;
-        delete(reported, end, cause -> {
+        boolean isRun = spec.singleAttempt() && capabilities.contains(result == RunResult.UNKNOWN ? "jobs" : "result");
+        // A retry omits the result of a service, which another port would record as a job's.
+        RunResult reported = isRun ? result : null;
+        delete(spec.isService(capabilities) ? result : reported, end, cause -> {
             // It was elected meanwhile. Only its own lines count: another process may have the same id.
             if (cause.is("token_changed") && !closed && token != null && !token.equals(namedToken)) {
                 delete(null, end, again -> end.run());

@@ -3,7 +3,7 @@ package tenure;
 import java.util.Map;
 
 /**
- * How a single attempt ended, for {@code tenure jobs}.
+ * How a single attempt ended, for {@code tenure jobs}, or that a service has finished or failed.
  *
  * @param error null unless it failed
  */

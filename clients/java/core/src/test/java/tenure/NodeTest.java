@@ -60,6 +60,36 @@ class NodeTest extends CampaignCases {
     }
 
     @Test
+    void leadRecordsAService() throws Exception {
+        Body<IOException> broken = leadership -> {
+            throw new IOException("broken");
+        };
+        try (var campaign = client.campaign(election, Node.LONG.service(false))) {
+            assertThrows(IOException.class, () -> campaign.lead(broken));
+            assertStatus("\"work\":null");
+        }
+        try (var campaign = client.campaign(election, Node.LONG)) {
+            for (int n = 0; n < 3; n++) {
+                assertThrows(IOException.class, () -> campaign.lead(broken));
+            }
+            assertStatus("\"state\":\"restarting\"");
+            assertStatus("\"failing\":true");
+            campaign.lead(leadership -> {});
+            assertStatus("\"work\":null");
+            campaign.lead(leadership -> {
+                campaign.close();
+                Thread.sleep(Long.MAX_VALUE);
+            });
+            assertStatus("\"state\":\"stopped\"");
+        }
+    }
+
+    private void assertStatus(String part) throws Exception {
+        String status = node.status(election);
+        assertTrue(status.contains(part), status);
+    }
+
+    @Test
     void checksShareTheirConnectionsAndCampaignsTheirThreads() throws Exception {
         int count = 100;
         var lead = new CountDownLatch(count);

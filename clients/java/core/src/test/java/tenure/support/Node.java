@@ -66,6 +66,11 @@ public final class Node implements AutoCloseable {
         }
     }
 
+    /** The state of an election, as JSON. */
+    public String status(String election) throws IOException, InterruptedException {
+        return send(HttpRequest.newBuilder(path(election, ""))).body();
+    }
+
     /** The record of a job, as JSON. */
     public String job(String election) throws IOException, InterruptedException {
         return send(HttpRequest.newBuilder(URI.create(url + "/v1/jobs/" + election.replace("/", "%2F"))))
