@@ -50,6 +50,7 @@ use crate::{
     report::{Event, EventLog},
     settings::Settings,
     signals::is_read_by,
+    store_thread::warn_if_both_forms_run,
 };
 use checks::FailingChecks;
 use probes::Probes;
@@ -399,6 +400,7 @@ impl Coordinator {
         let Some(holder) = current_holder else { return };
         match event {
             HolderEvent::Elected => {
+                warn_if_both_forms_run(&self.elector, &self.base_election, true);
                 // A holder that is already stopping exits by itself.
                 if !self.shares.granted(partition) {
                     self.stop_holder(partition);

@@ -476,3 +476,32 @@ fn probes_report_the_partitions_and_an_outage() {
         assert_eq!(port.get("/livez").status, 200);
     }
 }
+
+#[test]
+fn name_that_runs_with_and_without_partitions_causes_one_warning() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let files = format!("file://{}/elections", cluster.path().display());
+    for (url, store) in [(cluster.url(), "nodes"), (files, "files")] {
+        for (old, new) in [("", "--partitions 2"), ("--partitions 2", "")] {
+            let name = format!("{store}{}", old.len());
+            let start = |id: &str, flags: &str| {
+                let args = format!("--forever --url {url} {flags}");
+                let id = format!("{name}-{id}");
+                let instance =
+                    Wrapper::spawn(cluster.path(), &cluster.journal, &id, &name, &args, SLEEPER);
+                wait_for_starts(&cluster.journal, &instance, if flags.is_empty() { 1 } else { 2 });
+                instance
+            };
+            let warnings = |instance: &Wrapper| {
+                instance.process.stderr().matches("with and without --partitions").count()
+            };
+            let old = start("old", old);
+            assert_eq!(warnings(&old), 0);
+            let mut new = start("new", new);
+            poll_until("the warning", || (warnings(&new) > 0).then_some(()));
+            new.process.request_stop(Signal::TERM);
+            new.process.wait();
+            assert_eq!(warnings(&new), 1);
+        }
+    }
+}

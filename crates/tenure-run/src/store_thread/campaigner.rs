@@ -28,7 +28,7 @@ use super::{
     lease::SharedLease,
     pause::report_pauses,
     reports::{Reporter, ServiceUpdates},
-    siblings::{is_count_published, observe_slots},
+    siblings::{is_count_published, observe_slots, warn_if_both_forms_run},
 };
 use crate::{
     claim::{SocketLock, lock_election},
@@ -289,6 +289,9 @@ impl Campaigner {
             && (self.settings.options.restart.forever || self.settings.partition.is_some());
         let reporter = (is_quorum || is_permanent)
             .then(|| Reporter::start(leadership.lead(), self.job.kind, self.updates.clone()));
+        if self.job.kind == WorkKind::Service && self.settings.partition.is_none() {
+            warn_if_both_forms_run(&self.elector, &self.settings.election, false);
+        }
         // A signal or `--wait` ends the retries of a job's start.
         let (started, mut early_command) = tokio::select! {
             biased;

@@ -1,7 +1,9 @@
 //! Observes the elections beside this instance's own: a semaphore's slots, and the partition count.
 
+use std::sync::Once;
+
 use tenure::Elector;
-use tenure_core::{ElectionName, partitions::count_name};
+use tenure_core::{CandidateId, ElectionName, partitions::count_name};
 use tokio::task::JoinSet;
 
 use super::channel::{EventSender, StoreEvent};
@@ -37,6 +39,31 @@ pub(super) fn observe_slots(
 pub(crate) fn observed_slot_count(settings: &Settings) -> usize {
     let slots = usize::from(settings.options.candidate.slots);
     if slots > 1 && settings.options.timing.no_wait { slots } else { 0 }
+}
+
+/// Warns if the service also runs in the other form: without partitions if this process has them,
+/// and vice versa. Only the first call reads the store, in the background. Call it after a grant, so
+/// that of two forms that start together, at least one sees the other.
+pub(crate) fn warn_if_both_forms_run(elector: &Elector, name: &ElectionName, has_partitions: bool) {
+    static CHECKED: Once = Once::new();
+    let other_form = if has_partitions { Ok(name.clone()) } else { count_name(name.as_str()) };
+    let Ok(other_form) = other_form else { return };
+    let (elector, election) = (elector.clone(), name.clone());
+    let check = async move {
+        if let Some(other) = read_leader(&elector, other_form).await {
+            tracing::warn!(%election, %other, "running both with and without --partitions, so the work is done twice; stop one form, see docs/partitions.md");
+        }
+    };
+    CHECKED.call_once(|| drop(tokio::spawn(check)));
+}
+
+/// One read. [`Elector::leader`] would cost an external store a connection or a watch.
+async fn read_leader(elector: &Elector, election: ElectionName) -> Option<CandidateId> {
+    if let Some(client) = elector.client() {
+        return Some(client.brief(&election).await.ok()??.line.sighting.view.leader()?.id.clone());
+    }
+    let read = elector.with_backend(|backend| async move { backend.look(vec![election]).await });
+    Some(read.await.ok()?.pop()?.holder?.1.id)
 }
 
 /// Whether a partition that was just won may work: its count must be the published one. After an
