@@ -12,4 +12,5 @@ mod sentinel;
 mod services;
 mod shared_database;
 mod switchover;
+mod verdicts;
 mod wrong_clock;
