@@ -81,11 +81,11 @@ groups:
           summary: "The last run of {{ $labels.election }} did not succeed: {{ $labels.result }}"
           description: "See where and when it ran, and read its log there: tenure jobs {{ $labels.election }}"
       - alert: JobFailingOften
-        # JobFailed misses a job whose next run succeeds within a minute, and reports one whose last run failed.
+        # JobFailed misses a job whose next run succeeds within a minute. A job that it reported needs no second alert.
         # Unlike increase(), changes() is not misled when a lost run turns out to have succeeded.
         expr: >-
           max by (job, election) (changes(tenure_job_failed_runs_total[1h])) >= 3
-          unless on (job, election) ALERTS{alertname="JobFailed", alertstate="firing"}
+          unless on (job, election) max_over_time(ALERTS{alertname="JobFailed", alertstate="firing"}[1h])
         for: 1m
         labels: {severity: warning}
         annotations:

@@ -61,13 +61,15 @@ tests:
         exp_samples:
           - {labels: '{alertname="ElectionLeaderless", election="orders"}', value: 1}
 
-  - name: a job that fails between successes alerts, and one late result or a job that stays failed does not
+  - name: a job that fails between successes alerts, and one late result or a job that JobFailed reports does not
     interval: 1m
     input_series:
       - {series: 'tenure_job_failed_runs_total{job="t", election="often"}', values: '0 1 1 2 2 3x10'}
       - {series: 'tenure_job_failed_runs_total{job="t", election="late"}', values: '40 41 40x12'}
       - {series: 'tenure_job_failed_runs_total{job="t", election="always"}', values: '1+1x15'}
       - {series: 'tenure_job_last_result{job="t", election="always", result="failed"}', values: '1x15'}
+      - {series: 'tenure_job_failed_runs_total{job="t", election="repaired"}', values: '1+1x4 5x10'}
+      - {series: 'tenure_job_last_result{job="t", election="repaired", result="failed"}', values: '1x4 stale'}
     promql_expr_test:
       - expr: count by (alertname, election) (ALERTS{alertstate="firing"})
         eval_time: 10m
