@@ -150,7 +150,7 @@ impl NodeEvent {
             Self::Elected { election, token } => {
                 info!(target: TARGET, %election, token = token.get(), "acquired leadership");
             }
-            Self::Lost { election, token, reason } if reason == "resigned" => {
+            Self::Lost { election, token, reason } if reason == tenure::Loss::Resigned.as_str() => {
                 info!(target: TARGET, %election, token = token.get(), "resigned leadership");
             }
             Self::Lost { election, token, reason } => {

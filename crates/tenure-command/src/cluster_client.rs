@@ -310,13 +310,6 @@ pub fn client_failure(error: &ClientError) -> Failure {
             error,
             "give --url tenure://HOST:PORT[,HOST:PORT...] with the addresses of some nodes",
         ),
-        // The released error type has no variant for this.
-        ClientError::Unreachable { why, .. } if why.starts_with("the DNS lookup") => Failure::new(
-            Exit::Unavailable,
-            "timed out resolving the nodes' host names",
-            why,
-            "wait longer with --timeout, or give IP addresses in --url",
-        ),
         ClientError::Unreachable { .. } => Failure::new(
             Exit::Unavailable,
             "cannot connect to the cluster",

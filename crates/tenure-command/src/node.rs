@@ -160,10 +160,7 @@ fn storage_failure(error: &StorageError) -> Failure {
         }
         _ => Exit::Internal,
     };
-    // The message of a storage error ends with advice, so split the advice off.
-    let text = error.to_string();
-    let parts = text.split_once(". ").or_else(|| text.split_once(": "));
-    let (reason, advice) = parts.unwrap_or((&text, "check --data-dir"));
+    let (reason, advice) = error.reason_and_advice();
     Failure::new(exit, "cannot use the data directory", reason, advice)
 }
 

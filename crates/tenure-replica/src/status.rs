@@ -32,6 +32,10 @@ pub const REJOIN_ADVICE: &str = "If the other nodes have a quorum, move this nod
     aside and start it again with its --peers or --join. If not, keep the directory and see \
     docs/recovery.md";
 
+/// How advice names the command that brings a node back. `tenure run` substitutes its own.
+#[doc(hidden)]
+pub const JOIN_COMMAND: &str = "`tenure node --join`";
+
 /// The message with which a node stops if the quorum lacks entries that it has committed.
 #[must_use]
 pub fn divergence_message(name: &str, index: u64) -> String {
@@ -49,7 +53,7 @@ pub fn divergence_message(name: &str, index: u64) -> String {
 pub fn removal_message(name: &NodeName) -> String {
     format!(
         "{name} was removed from the cluster; its data directory can no longer be used. To bring \
-         this host back, move the directory aside and use `tenure node --join`"
+         this host back, move the directory aside and use {JOIN_COMMAND}"
     )
 }
 

@@ -58,7 +58,7 @@ pub(super) async fn supervise(
 
 /// Rewrites a node's advice, which assumes `tenure node`, for `tenure run`.
 pub(super) fn adapt_advice(error: &str) -> String {
-    error.replace("`tenure node --join`", "the same `tenure run` line and `--join`, once,")
+    error.replace(tenure_replica::JOIN_COMMAND, "the same `tenure run` line and `--join`, once,")
 }
 
 /// The restart delay after this uptime. The backoff grows only if the node stops again soon.

@@ -207,7 +207,7 @@ pub(crate) enum Event {
     /// Renewals are not acknowledged, and the lease is about to expire.
     AtRisk { token: Token, remaining_ms: u64 },
     /// The stop signal is being sent to all children.
-    Demoting { token: Option<Token>, reason: &'static str },
+    Demoting { token: Option<Token>, reason: StopCause },
     /// Processes were killed.
     ChildKilled {
         token: Option<Token>,
@@ -217,7 +217,7 @@ pub(crate) enum Event {
     /// The kernel does not permit signals to these processes.
     KillRefused { token: Option<Token>, processes: Vec<String> },
     /// The work failed here. This instance resigns, backs off, and contends again.
-    SteppingAside { token: Token, reason: &'static str, code: Option<u8>, pause_ms: u64 },
+    SteppingAside { token: Token, reason: StopCause, code: Option<u8>, pause_ms: u64 },
     /// An earlier run of the slot did not succeed, and this instance runs it again.
     Retrying { attempt: u16, max_attempts: u16 },
     /// The start or the result of a run is missing from the job's record.
@@ -253,11 +253,17 @@ pub(crate) enum Event {
     /// This instance is exiting.
     Exiting {
         code: u8,
-        reason: &'static str,
-        /// The message for an exit that was not requested.
+        reason: StopCause,
+        /// The message for an exit that was not requested, and what to do next.
         #[serde(skip)]
-        exit_message: Option<String>,
+        exit_message: Option<(String, Option<String>)>,
     },
+}
+
+impl Serialize for StopCause {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.as_str())
+    }
 }
 
 /// The fields that every event has.

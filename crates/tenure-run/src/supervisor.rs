@@ -292,7 +292,7 @@ impl Supervisor {
                 let timed_out =
                     matches!(cause, Some(StopCause::TimedOut | StopCause::LeaderUnknown));
                 let code = if timed_out && self.candidacy.fail_if_denied() { FAILED } else { code };
-                let reason = cause.map_or("failed", StopCause::as_str);
+                let reason = cause.unwrap_or(StopCause::Failed);
                 let exit_message =
                     self.machine.effective_cause().filter(|_| !self.machine.has_service_failed());
                 let exit_message = exit_message.and_then(|cause| {
@@ -360,7 +360,7 @@ impl Supervisor {
                 self.workload.failure = None;
                 self.event_log.emit(&Event::SteppingAside {
                     token,
-                    reason: cause.map_or("exited", StopCause::as_str),
+                    reason: cause.unwrap_or(StopCause::Exited),
                     code: self.machine.exit_status().map(End::code),
                     pause_ms: time::millis(self.machine.step_aside_delay()),
                 });

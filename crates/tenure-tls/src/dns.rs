@@ -167,7 +167,8 @@ pub async fn prefetch(addresses: Vec<String>, connect_timeout: Duration) -> Resu
     let limit = connect_timeout.saturating_mul(2);
     timeout(limit, first_success).await.map_err(|_| {
         format!(
-            "the DNS lookup of {names} did not finish within {}; check the name servers",
+            "the DNS lookup of {names} did not finish within {}; check the name servers, or give \
+             IP addresses",
             Span(limit)
         )
     })

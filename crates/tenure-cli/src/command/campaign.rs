@@ -3,14 +3,14 @@
 mod health;
 
 use std::{
-    cell::Cell,
+    cell::RefCell,
     time::{Duration, Instant},
 };
 
 use clap::{Args, ValueEnum};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::Serialize;
-use tenure::{Campaign, Elector, Error, EventKind, Leadership};
+use tenure::{Campaign, Elector, ElectorBuilder, Error, EventKind, Leadership};
 use tenure_command::{
     args,
     error::{CliResult, Exit, Failure},
@@ -33,6 +33,7 @@ use tenure_core::{
 };
 use tenure_quorum::wire::{ClientRequest, Reply};
 use tenure_serve::http::{Leads, StoreAccess};
+use tokio::time::timeout;
 use tracing::{info, warn};
 
 use self::health::HealthArgs;
@@ -126,7 +127,7 @@ enum Event {
         position: u32,
         /// Whether another leader was observed. If not, the store may be delaying all grants.
         #[serde(skip)]
-        rival: bool,
+        has_other_leader: bool,
     },
     /// The candidate leads.
     Elected { token: Token },
@@ -162,82 +163,72 @@ enum NextStep {
 /// Runs the command.
 pub(crate) async fn run(mut args: CampaignArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let global = &args.service.apply_to(global)?;
-    let url = global.url.as_ref().filter(|url| store::is_kubernetes(url));
-    args.health.default_to(url.and_then(service::endpoint));
+    let kubernetes_url = global.url.as_ref().filter(|url| store::is_kubernetes(url));
+    args.health.default_to(kubernetes_url.and_then(service::endpoint));
     let mut signals = StopSignals::listen()?;
     queue::enable();
-    let id = match args.id.clone() {
-        Some(id) => id,
-        None => random_id(std::process::id())?,
-    };
+    let id = args.id.clone().map_or_else(|| random_id(std::process::id()), Ok)?;
     log::set_context(&[("election", args.election.as_str()), ("id", id.as_str())]);
-    let mut elector =
+    let mut builder =
         store::candidate_builder().drift(args.drift).timeout(global.request_timeout());
     if let Some(lease) = args.ttl {
-        elector = elector.adaptive_ttl(args::ttl_bounds(lease));
+        builder = builder.adaptive_ttl(args::ttl_bounds(lease));
     }
-    let elector = realtime::with_hook(elector, realtime::hook_if_enabled(args.realtime)?);
+    let builder = realtime::with_hook(builder, realtime::hook_if_enabled(args.realtime)?);
     let target = targets::for_campaign(global)?;
     let held_tenures = Leads::default();
     let http_server = args.web.bind()?;
-    let is_sidecar =
-        url.is_some_and(|url| http_server.is_open() || service::strip_params(url) != *url);
+    let is_sidecar = kubernetes_url
+        .is_some_and(|url| http_server.is_open() || service::strip_params(url) != *url);
     if http_server.is_open() {
-        let store_access = http_store_access(&target);
-        let candidacies = vec![(args.election.clone(), id.to_string())];
-        web::serve(
-            http_server,
-            web::ServerSetup {
-                reach: store_access,
-                drift: args.drift,
-                leads: held_tenures.clone(),
-                contends: candidacies,
-            },
-        )?;
+        let setup = web::ServerSetup {
+            reach: http_store_access(&target),
+            drift: args.drift,
+            leads: held_tenures.clone(),
+            contends: vec![(args.election.clone(), id.to_string())],
+        };
+        web::serve(http_server, setup)?;
     }
-    let elector = async {
-        loop {
-            match target.clone().connect(elector.clone()).await {
-                // A sidecar that exits is restarted with a backoff of up to five minutes.
-                Err(failure) if is_sidecar && failure.exit == Exit::Unavailable => {
-                    outage::begin(Some(&failure.reason));
-                    tokio::time::sleep(CONNECT_RETRY_DELAY).await;
-                }
-                result => return result.inspect(|_| outage::end()),
-            }
-        }
-    };
     let elector = tokio::select! {
-        elector = elector => elector?,
+        connected = connect(target, builder, is_sidecar) => connected?,
         signal = signals.recv() => return Ok(Exit::from_signal(signal)),
     };
     held_tenures.count_renewals(&elector);
     if !output.json {
         tokio::spawn(log_outages(elector.clone(), args.election.to_string()));
     }
-    let has_queue = elector.capabilities().queue;
-    let ttl = args.ttl.map_or_else(|| elector.ttl(), |lease| lease.first().get());
-    let blackout_reason =
-        targets::store_url(global).and_then(|url| StoreProfile::of(url).waiting_note());
     let runner = CampaignRunner {
+        blackout_reason: targets::store_url(global)
+            .and_then(|url| StoreProfile::of(url).waiting_note()),
+        ttl: args.ttl.map_or_else(|| elector.ttl(), |lease| lease.first().get()),
+        last_event: RefCell::new(Event::Campaigning),
+        elector,
         args,
         id,
         output,
-        has_queue,
-        blackout_reason,
-        ttl,
         held_tenures,
-        is_refusal_reported: Cell::new(false),
-        token: Cell::new(None),
-        has_handed_over: Cell::new(false),
     };
-    let exit = runner.contend(&elector, &mut signals).await;
-    elector.close();
+    let exit = runner.contend(&mut signals).await;
+    runner.elector.close();
     exit
 }
 
-/// An observer would cost an external store a connection or a watch, so there only a request that
-/// fails shows an outage.
+/// A sidecar waits for its store: if it exited, it would be restarted only after up to five minutes.
+async fn connect(target: Target, builder: ElectorBuilder, is_sidecar: bool) -> CliResult<Elector> {
+    loop {
+        match target.clone().connect(builder.clone()).await {
+            Err(failure) if is_sidecar && failure.exit == Exit::Unavailable => {
+                outage::begin(Some(&failure.reason));
+                tokio::time::sleep(CONNECT_RETRY_DELAY).await;
+            }
+            result => return result.inspect(|_| outage::end()),
+        }
+    }
+}
+
+/// Logs outages in any state of the candidate, while [`Event::Unanswered`] is only for one that
+/// waits. [`outage`] logs each once, whichever of the two sees it first. An observer would cost an
+/// external store a connection or a watch, so there only a request that fails shows an outage.
 async fn log_outages(elector: Elector, election: String) -> Option<()> {
     if elector.client().is_some() {
         return outage::observe(elector, election).await;
@@ -264,62 +255,53 @@ struct CampaignRunner {
     args: CampaignArgs,
     id: CandidateId,
     output: Output,
-    /// Whether the store queues candidates.
-    has_queue: bool,
+    elector: Elector,
     /// Describes when the store temporarily grants no leases, if it ever does.
     blackout_reason: Option<&'static str>,
     /// The initial lease TTL.
     ttl: Duration,
     /// The tenures that the HTTP port checks to report whether this process leads.
     held_tenures: Leads,
-    /// Ensures that a persistent refusal is reported only once.
-    is_refusal_reported: Cell<bool>,
-    /// The token of the current tenure.
-    token: Cell<Option<Token>>,
-    /// The previous event was a handover.
-    has_handed_over: Cell<bool>,
+    /// The candidate's state, as last printed. The campaign and the health check run concurrently.
+    last_event: RefCell<Event>,
 }
 
 impl CampaignRunner {
     fn emit(&self, event: &Event) -> CliResult<()> {
-        self.is_refusal_reported.set(matches!(event, Event::Refused { .. }));
-        match event {
-            Event::Elected { token } => self.token.set(Some(*token)),
-            Event::Handover { .. } | Event::Lost { .. } | Event::Resigned { .. } => {
-                self.token.set(None);
-            }
-            _ => {}
+        let previous = self.last_event.replace(event.clone());
+        // A refusal repeats at every retry.
+        if matches!((&previous, event), (Event::Refused { .. }, Event::Refused { .. })) {
+            return Ok(());
         }
         if self.output.json {
             let when = time::LineTimestamp::now();
             let common = CommonFields { when, election: &self.args.election, id: &self.id };
             return self.output.data(&json::line(event, &common));
         }
-        self.log(event);
+        self.log(event, &previous);
         // The log ignores a closed pipe, but `tenure campaign | head` must end.
         let stdout = std::io::stdout();
         let errors = poll(&mut [PollFd::new(&stdout, PollFlags::ERR)], Some(&Timespec::default()));
         if errors == Ok(1) { Err(Failure::broken_pipe()) } else { Ok(()) }
     }
 
-    fn log(&self, event: &Event) {
-        let has_handed_over = self.has_handed_over.replace(matches!(event, Event::Handover { .. }));
-        if matches!(event, Event::Elected { .. }) {
-            outage::end();
-        }
+    fn log(&self, event: &Event, previous: &Event) {
         match event {
             Event::Campaigning => info!(target: TARGET, version = VERSION, "joining election"),
             Event::Unanswered { reason } if outage::record(true) => {
                 warn!(target: TARGET, reason, "store is unavailable, retrying");
             }
             Event::Unanswered { .. } => {}
-            Event::Waiting { position, rival } => {
-                let position = self.has_queue.then_some(position);
+            Event::Waiting { position, has_other_leader } => {
+                let has_queue = self.elector.capabilities().queue;
+                let has_handed_over = matches!(previous, Event::Handover { .. });
+                let position = has_queue.then_some(position);
                 let note = has_handed_over.then_some(store::HANDOVER_NOTE).or(self.blackout_reason);
-                let note = note.filter(|_| !self.has_queue && !rival);
+                let note = note.filter(|_| !has_queue && !has_other_leader);
                 info!(target: TARGET, position, note, "waiting for leadership");
             }
             Event::Elected { token } => {
+                outage::end();
                 info!(target: TARGET, token = token.get(), "acquired leadership");
             }
             Event::Retimed { ttl_ms, .. } => info!(target: TARGET, ttl_ms, "lease TTL changed"),
@@ -341,52 +323,46 @@ impl CampaignRunner {
         }
     }
 
-    async fn contend(&self, elector: &Elector, signals: &mut StopSignals) -> CliResult {
+    async fn contend(&self, signals: &mut StopSignals) -> CliResult {
         let value = self.args.value.as_ref().map_or(self.id.as_str(), Value::as_str);
+        let candidate = self.elector.candidate(self.args.election.as_str(), self.id.as_str());
+        let candidate = candidate.value(value).priority(self.args.priority);
         self.emit(&Event::Campaigning)?;
-        let mut is_failure_reported = false;
+        let mut is_unhealthy = false;
         loop {
             let on_failure = |reason| {
-                let is_new = !std::mem::replace(&mut is_failure_reported, true);
+                let is_new = !std::mem::replace(&mut is_unhealthy, true);
                 if is_new { self.emit(&Event::CheckFailed { failures: 1, reason }) } else { Ok(()) }
             };
             tokio::select! {
                 passed = self.args.health.wait_until_healthy(on_failure) => passed?,
                 signal = signals.recv() => return Ok(Exit::from_signal(signal)),
             }
-            if std::mem::take(&mut is_failure_reported) {
+            if std::mem::take(&mut is_unhealthy) {
                 info!("health check passed, rejoining the election");
             }
-            let campaign = elector
-                .campaign(self.args.election.as_str(), self.id.as_str())
-                .value(value)
-                .priority(self.args.priority)
-                .start()
-                .map_err(|error| to_failure(&error))?;
+            let campaign = candidate.clone().start().map_err(|error| to_failure(&error))?;
             let next_step = {
                 // Dropping this future resigns, so emit the event first.
-                let mut campaign_future =
-                    std::pin::pin!(self.run_campaign(elector, campaign, signals));
+                let mut campaign_future = std::pin::pin!(self.run_campaign(campaign, signals));
                 tokio::select! {
                     next_step = &mut campaign_future => next_step?,
                     (failures, reason) = self.args.health.wait_until_unhealthy() => {
-                        is_failure_reported = true;
+                        is_unhealthy = true;
+                        let previous = self.last_event.borrow().clone();
                         self.emit(&Event::CheckFailed { failures, reason })?;
-                        if let Some(token) = self.token.get() {
+                        if let Event::Elected { token } | Event::Retimed { token, .. } = previous {
                             self.emit(&Event::Resigned { token })?;
                         }
                         NextStep::Retry
                     }
                 }
             };
-            match next_step {
-                NextStep::Exit(exit) => return Ok(exit),
-                NextStep::Retry => {
-                    tokio::select! {
-                        () = tokio::time::sleep(RETRY_DELAY) => {}
-                        signal = signals.recv() => return Ok(Exit::from_signal(signal)),
-                    }
-                }
+            if let NextStep::Exit(exit) = next_step {
+                return Ok(exit);
+            }
+            if let Ok(signal) = timeout(RETRY_DELAY, signals.recv()).await {
+                return Ok(Exit::from_signal(signal));
             }
         }
     }
@@ -394,13 +370,12 @@ impl CampaignRunner {
     /// Runs one campaign, which may span several tenures.
     async fn run_campaign(
         &self,
-        elector: &Elector,
         mut campaign: Campaign,
         signals: &mut StopSignals,
     ) -> CliResult<NextStep> {
         loop {
             let elected = tokio::select! {
-                elected = self.wait_until_elected(elector, &mut campaign) => elected?,
+                elected = self.wait_until_elected(&mut campaign) => elected?,
                 signal = signals.recv() => {
                     info!(reason = signal, "shutting down");
                     // A second signal skips the wait for a store that may be unresponsive.
@@ -424,7 +399,7 @@ impl CampaignRunner {
                 Some(exit) => {
                     // The release is in flight. It is complete when the campaign ends.
                     tokio::select! {
-                        _ = tokio::time::timeout(RESIGN_TIMEOUT, campaign.elected()) => {}
+                        _ = timeout(RESIGN_TIMEOUT, campaign.elected()) => {}
                         _ = signals.recv() => {}
                     }
                     self.emit(&Event::Resigned { token })?;
@@ -438,50 +413,50 @@ impl CampaignRunner {
     /// busy or unreachable store may take longer than that delay to report it.
     async fn wait_until_elected(
         &self,
-        elector: &Elector,
         campaign: &mut Campaign,
     ) -> CliResult<Result<Leadership, Error>> {
         let started_at = Instant::now();
         let mut is_reported = false;
         loop {
-            if let Ok(elected) = tokio::time::timeout(WAIT_NOTICE_DELAY, campaign.elected()).await {
+            if let Ok(elected) = timeout(WAIT_NOTICE_DELAY, campaign.elected()).await {
                 return Ok(elected);
             }
             if let Some(position) = campaign.position() {
                 if is_reported {
                     outage::end();
                 }
-                let has_other_leader =
-                    !self.has_queue && has_leader(elector, &self.args.election).await;
-                self.emit(&Event::Waiting { position, rival: has_other_leader })?;
+                self.emit_waiting(position).await?;
                 return tokio::select! {
                     elected = campaign.elected() => Ok(elected),
-                    Err(failure) = self.report_outages(elector, position) => Err(failure),
+                    Err(failure) = self.report_outages(position) => Err(failure),
                 };
             }
             if !is_reported && started_at.elapsed() >= NO_RESPONSE_NOTICE_DELAY {
                 is_reported = true;
-                let reason = no_response_reason(elector, &self.args.election).await;
+                let reason = no_response_reason(&self.elector, &self.args.election).await;
                 self.emit(&Event::Unanswered { reason })?;
             }
         }
     }
 
+    async fn emit_waiting(&self, position: u32) -> CliResult<()> {
+        let leader = timeout(WAIT_NOTICE_DELAY, self.elector.leader(self.args.election.as_str()));
+        let has_other_leader = !self.elector.capabilities().queue
+            && matches!(leader.await, Ok(Ok(sighting)) if sighting.view.leader().is_some());
+        self.emit(&Event::Waiting { position, has_other_leader })
+    }
+
     /// Reports when an external store stops responding to a waiting candidate, and when the store
     /// responds again.
-    async fn report_outages(&self, elector: &Elector, position: u32) -> CliResult<()> {
-        if elector.client().is_some() {
+    async fn report_outages(&self, position: u32) -> CliResult<()> {
+        if self.elector.client().is_some() {
             return Ok(());
         }
-        let mut events = elector.events();
+        let mut events = self.elector.events();
         while let Some(event) = events.next().await {
             match event.kind {
                 EventKind::Unanswered { why } => self.emit(&Event::Unanswered { reason: why })?,
-                EventKind::Answered => {
-                    let has_other_leader =
-                        !self.has_queue && has_leader(elector, &self.args.election).await;
-                    self.emit(&Event::Waiting { position, rival: has_other_leader })?;
-                }
+                EventKind::Answered => self.emit_waiting(position).await?,
                 _ => {}
             }
         }
@@ -528,21 +503,12 @@ impl CampaignRunner {
             Error::Refused(Refusal::Banned { .. } | Refusal::Limit { .. })
                 if self.args.on_lost == OnLost::Standby =>
             {
-                if !self.is_refusal_reported.replace(true) {
-                    self.emit(&Event::Refused { reason: store::refusal_reason(error) })?;
-                }
+                self.emit(&Event::Refused { reason: store::refusal_reason(error) })?;
                 Ok(NextStep::Retry)
             }
             other => Err(to_failure(other)),
         }
     }
-}
-
-/// Whether the election is observed to have a leader.
-async fn has_leader(elector: &Elector, election: &ElectionName) -> bool {
-    let election = elector.election(election.as_str());
-    let observed = tokio::time::timeout(WAIT_NOTICE_DELAY, election.leader()).await;
-    observed.is_ok_and(|observed| observed.is_ok_and(|observed| observed.view.leader().is_some()))
 }
 
 /// Finds out why the store has not responded to a campaign.
@@ -559,7 +525,7 @@ async fn no_response_reason(elector: &Elector, election: &ElectionName) -> Strin
             None => elector.refusals().next().await,
         }
     };
-    let reason = tokio::time::timeout(NO_RESPONSE_NOTICE_DELAY, reason).await.ok().flatten();
+    let reason = timeout(NO_RESPONSE_NOTICE_DELAY, reason).await.ok().flatten();
     reason.unwrap_or_else(|| String::from("the store has not reported a leader"))
 }
 

@@ -44,7 +44,8 @@ pub(super) fn replaced_message(name: &NodeName, successor: ClusterId) -> String 
         "the cluster of {name} lost its quorum and now runs as cluster {successor}. That cluster \
          may lack settings and slots that this node has: all of them, if it began with \
          --founders-missing. To bring this host back, move its data directory aside, keep it, and \
-         use `tenure node --join`"
+         use {}",
+        tenure_replica::JOIN_COMMAND
     )
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure_command::log::{NOTICE_TARGET as NOTICE, outage};
-use tenure_core::{Token, job::SkipReason};
+use tenure_core::{Token, backend::StoreError, job::SkipReason};
 use tracing::{debug, error, info, warn};
 
 use super::{Event, EventLog};
@@ -13,51 +13,36 @@ const LEFT_BEHIND: &str =
     "command exited, stopping its leftover processes; --wait-children lets them finish";
 
 impl Event {
+    /// Under `tenure cron`, most starts only find that another replica runs the tick. So a tick logs
+    /// only its job and its problems.
+    // One match, so that the compiler finds a forgotten event.
+    #[allow(clippy::too_many_lines, clippy::match_same_arms, clippy::enum_glob_use)]
     pub(super) fn log(&self, log: &EventLog) {
         if matches!(self, Self::Elected { .. }) {
             outage::end();
         }
-        let EventLog { election, tick, entry, attempt, .. } = log;
+        let EventLog { election, tick, entry, attempt, id, scope, .. } = log;
         let _span = tracing::error_span!("event", %election, tick, entry, attempt).entered();
-        if tick.is_some() { self.log_tick() } else { self.log_election(log) }
-    }
-
-    /// Under `tenure cron`, most starts only find that another replica runs the tick.
-    fn log_tick(&self) {
+        let is_tick = tick.is_some();
         match self {
-            Self::ChildStarted { token, .. } => info!(token = token.get(), "job started"),
-            Self::ChildExited { code, signal, was_stopped: true, .. } => {
-                warn!(code, signal, "job was stopped");
+            // The store and the election.
+            Self::Unanswered { store, reason } if outage::record(reason.is_some()) => {
+                let prefix = StoreError::Unavailable { why: String::new() }.to_string();
+                let reason = reason.as_ref().map(|text| text.replace(&prefix, ""));
+                warn!(store, reason, "store is unavailable, retrying");
             }
-            Self::ChildExited { code: Some(0), .. } => info!(code = 0, "job finished"),
-            Self::SlotMismatch { previous, .. } => {
-                warn!(target: NOTICE, previous, "schedule differs from the previous run; unless you edited it, give all replicas the same file and CRON_TZ");
+            Self::Refused { reason } => {
+                warn!(target: NOTICE, reason, "cannot join the election yet");
             }
-            Self::SlotTaken { slot, rerun, .. } if slot.is_empty() => {
-                info!(rerun, "skipping catch-up run: the job is new");
-            }
-            Self::TickSkipped { description, .. } => {
-                warn!(target: NOTICE, reason = description, "skipping tick on this replica");
-            }
-            _ => self.log_problem(),
-        }
-    }
-
-    fn log_election(&self, EventLog { id, scope, .. }: &EventLog) {
-        match self {
-            Self::Standby {
-                will_wait: true,
-                position,
-                has_queue,
-                saw_other_leader,
-                idle_reason,
-            } => {
+            Self::Standby { will_wait, position, has_queue, saw_other_leader, idle_reason }
+                if *will_wait && !is_tick =>
+            {
                 let note = idle_reason.filter(|_| !has_queue && !saw_other_leader);
                 let position = has_queue.then_some(position);
                 info!(%id, position, scope, note, "waiting for leadership");
             }
             // Name the leader: two teams may have chosen the same election name.
-            Self::Changed { leader: Some(leader), leader_token, is_awaited: true } => {
+            Self::Changed { leader: Some(leader), leader_token, is_awaited: true } if !is_tick => {
                 info!(%leader, token = leader_token.map(Token::get), "new leader observed");
             }
             Self::Ineligible { partitions } if partitions.is_empty() => {
@@ -66,6 +51,17 @@ impl Event {
             Self::Ineligible { partitions } => {
                 warn!(partitions = format_ranges(partitions), "--eligible-check failed");
             }
+            Self::VoteMissing { .. }
+            | Self::VoteBack
+            | Self::Elected { .. }
+            | Self::ClockJump { .. }
+            | Self::HandoverAsked { .. }
+            | Self::Handover { .. }
+            | Self::Resigned { .. }
+            | Self::Demoting { .. }
+            | Self::Retrying { .. }
+            | Self::SlotAgain { .. }
+                if is_tick => {}
             Self::VoteMissing { reason } => warn!(reason, "embedded node stopped voting, retrying"),
             Self::VoteBack => info!("embedded node is voting again"),
             Self::Elected { token } => {
@@ -77,6 +73,16 @@ impl Event {
             Self::ClockJump { suspended_ms, wall_ms } => {
                 warn!(suspended_ms, wall_ms, "host was suspended, or its clock was stepped");
             }
+            Self::RenewFailed { remaining_ms, .. } => {
+                warn!(expires_in = ?Duration::from_millis(*remaining_ms), "lease renewal is overdue");
+            }
+            Self::AtRisk { remaining_ms, .. } => {
+                error!(expires_in = ?Duration::from_millis(*remaining_ms), "failed to renew the lease, stopping command");
+            }
+            Self::Lost { token, reason } => error!(token = token.get(), reason, "lost leadership"),
+            Self::SafetyAlarm { .. } => {
+                error!("SAFETY ALARM: the lease expired, and the command may still be running");
+            }
             Self::HandoverAsked { .. } => info!("handover requested, stopping command"),
             Self::Handover { token } => info!(token = token.get(), "handing over leadership"),
             Self::Resigned { token, cause, exit } => {
@@ -85,35 +91,35 @@ impl Event {
                 let reason = cause.map(StopCause::as_str);
                 info!(token = token.get(), reason, exit_code, "releasing leadership");
             }
-            _ => self.log_work(),
-        }
-    }
+            Self::SteppingAside { reason, code, pause_ms, .. } => {
+                use StopCause::*;
+                let (message, code) = match reason {
+                    CrashLoop => ("command is in a crash loop, stepping down", *code),
+                    CheckFailed => ("health check failed, stepping down", None),
+                    PromoteFailed => ("--on-promote failed, stepping down", None),
+                    Exited => ("job failed, will retry", *code),
+                    TimeLimit => ("job exceeded --time-limit, will retry", None),
+                    Lost | AtRisk | StartFailed(_) | Signal(_) | FrontGone | Handover
+                    | AddressLost | Ineligible | Failed | TimedOut | LeaderUnknown | SlotDone
+                    | SlotLost | SlotSuperseded => ("job lost its lease, will retry", None),
+                };
+                error!(code, backoff = ?Duration::from_millis(*pause_ms), "{message}");
+            }
 
-    /// The events of a job's slot and the command.
-    fn log_work(&self) {
-        match self {
+            // The command and its hooks.
+            Self::ChildStarted { token, .. } if is_tick => {
+                info!(token = token.get(), "job started");
+            }
             Self::ChildStarted { child, .. } => debug!(pid = child, "command started"),
-            Self::Demoting { reason, .. } => debug!(reason, "stopping command"),
-            Self::Retrying { max_attempts, .. } => info!(max_attempts, "retrying failed job"),
-            Self::Exiting { code: code @ 1.., reason: "exited", exit_message: None } => {
-                warn!(code, "command failed");
+            Self::ChildExited { code, signal, was_stopped: true, .. } if is_tick => {
+                warn!(code, signal, "job was stopped");
             }
-            Self::SlotTaken { description, taken_by_self: false, is_constant: false, .. } => {
-                info!("skipping run: {description}");
+            Self::ChildExited { code: Some(0), .. } if is_tick => info!(code = 0, "job finished"),
+            Self::Demoting { reason, .. } => debug!(reason = reason.as_str(), "stopping command"),
+            Self::LeftBehind { processes, is_job: true, .. } => {
+                warn!(target: NOTICE, processes = processes.join(", "), "{LEFT_BEHIND}");
             }
-            Self::SlotAgain { slot, requested_slot, .. } => {
-                info!(slot = requested_slot, latest = slot, "running slot again (--again)");
-            }
-            Self::Rerun { slot, backfill, warning: None } => {
-                info!(slot, backfill, "rerunning slot");
-            }
-            Self::AttemptDelayed { pause_ms, will_wait: true } => {
-                info!(delay = ?Duration::from_millis(*pause_ms), "last attempt failed, waiting to retry");
-            }
-            Self::SlotGivenBack { slot, reason: None, .. } => {
-                info!(slot, "released slot: the command was not started");
-            }
-            Self::LeftBehind { processes, is_job: false, .. } => {
+            Self::LeftBehind { processes, .. } => {
                 warn!(processes = processes.join(", "), "{LEFT_BEHIND}");
             }
             // Report quick restarts at exponentially growing intervals.
@@ -124,28 +130,6 @@ impl Event {
                 let condition = if *needs_check { " if --eligible-check passes" } else { "" };
                 warn!(code, ?delay, restarts, "command exited, restarting{condition}");
             }
-            _ => self.log_problem(),
-        }
-    }
-
-    /// The events that `tenure cron` logs too.
-    fn log_problem(&self) {
-        match self {
-            Self::Unanswered { store, reason } if outage::record(reason.is_some()) => {
-                let reason =
-                    reason.as_ref().map(|text| text.replace("the store is unavailable: ", ""));
-                warn!(store, reason, "store is unavailable, retrying");
-            }
-            Self::Refused { reason } => {
-                warn!(target: NOTICE, reason, "cannot join the election yet");
-            }
-            Self::RenewFailed { remaining_ms, .. } => {
-                warn!(expires_in = ?Duration::from_millis(*remaining_ms), "lease renewal is overdue");
-            }
-            Self::AtRisk { remaining_ms, .. } => {
-                error!(expires_in = ?Duration::from_millis(*remaining_ms), "failed to renew the lease, stopping command");
-            }
-            Self::Lost { token, reason } => error!(token = token.get(), reason, "lost leadership"),
             Self::ChildKilled { cause, .. } => {
                 let reason = match cause {
                     Some(StopCause::FrontGone) => "the main tenure process died",
@@ -153,48 +137,30 @@ impl Event {
                     Some(cause) if cause.is_orderly() => {
                         "it did not stop in time; see --drain-timeout"
                     }
-                    _ => "it did not stop in time",
+                    Some(_) | None => "it did not stop in time",
                 };
                 warn!("killed the command: {reason}");
-            }
-            Self::HookSkipped { hook, reason } => warn!(hook, reason, "skipped hook"),
-            Self::HookEnded { hook, code, signal } if *code != Some(0) => {
-                warn!(hook, code, signal, "hook failed");
-            }
-            Self::CheckFailed { failures, error } => warn!(failures, "health check {error}"),
-            Self::SafetyAlarm { .. } => {
-                error!("SAFETY ALARM: the lease expired, and the command may still be running");
-            }
-            Self::Exiting { code, exit_message: Some(message), .. } => {
-                let (summary, next) = message.split_once("; ").unzip();
-                error!(code, next, "{}", summary.unwrap_or(message));
-            }
-            Self::RunNotRecorded { reason } => error!(reason, "could not record this run"),
-            Self::LeftBehind { processes, is_job: true, .. } => {
-                warn!(target: NOTICE, processes = processes.join(", "), "{LEFT_BEHIND}");
             }
             Self::KillRefused { processes, .. } => error!(
                 processes = processes.join(", "),
                 "not permitted to signal another user's process, keeping the lease until it exits; put sudo before tenure run"
             ),
-            Self::SteppingAside { reason, code, pause_ms, .. } => {
-                let message = match *reason {
-                    "crash_loop" => "command is in a crash loop, stepping down",
-                    "check_failed" => "health check failed, stepping down",
-                    "promote_failed" => "--on-promote failed, stepping down",
-                    "exited" => "job failed, will retry",
-                    "time_limit" => "job exceeded --time-limit, will retry",
-                    _ => "job lost its lease, will retry",
-                };
-                let code = code.filter(|_| matches!(*reason, "crash_loop" | "exited"));
-                error!(code, backoff = ?Duration::from_millis(*pause_ms), "{message}");
+            Self::HookSkipped { hook, reason } => warn!(hook, reason, "skipped hook"),
+            Self::HookEnded { hook, code, signal } if *code != Some(0) => {
+                warn!(hook, code, signal, "hook failed");
             }
-            _ => self.log_slot_problem(),
-        }
-    }
+            Self::CheckFailed { failures, error } => warn!(failures, "health check {error}"),
+            Self::Exiting { code, exit_message: Some((summary, next)), .. } => {
+                error!(code, next, "{summary}");
+            }
+            Self::Exiting { code: code @ 1.., reason: StopCause::Exited, .. } if !is_tick => {
+                warn!(code, "command failed");
+            }
 
-    fn log_slot_problem(&self) {
-        match self {
+            // A job's slot.
+            Self::SlotTaken { slot, rerun, .. } if is_tick && slot.is_empty() => {
+                info!(rerun, "skipping catch-up run: the job is new");
+            }
             Self::SlotTaken { slot, rerun, taken_by_self: true, .. } => {
                 error!(
                     slot,
@@ -204,20 +170,21 @@ impl Event {
             Self::SlotTaken { description, is_constant: true, .. } => {
                 warn!(target: NOTICE, "skipping run: {description}; this name never changes, so give --once-per a duration such as 1d, or a name that increases");
             }
+            Self::SlotTaken { description, .. } if !is_tick => info!("skipping run: {description}"),
             Self::SlotUndone { description, rerun, .. } => {
                 warn!(target: NOTICE, rerun, detail = description, "skipping run: an earlier run did not succeed");
+            }
+            Self::SlotAgain { slot, requested_slot, .. } => {
+                info!(slot = requested_slot, latest = slot, "running slot again (--again)");
             }
             Self::SlotAdvanced { slot, failed, rerun } => {
                 warn!(target: NOTICE, slot, failed, rerun, "--again claimed a new slot, so its scheduled run will be skipped; the failed slot stays failed");
             }
+            Self::SlotMismatch { previous, .. } if is_tick => {
+                warn!(target: NOTICE, previous, "schedule differs from the previous run; unless you edited it, give all replicas the same file and CRON_TZ");
+            }
             Self::SlotMismatch { slot, previous } => {
                 warn!(target: NOTICE, slot, previous, "previous run had another period or time zone, so the job can run twice; give all hosts one zone, as in 1d@UTC");
-            }
-            Self::Rerun { slot, warning: Some(warning), .. } => {
-                warn!(target: NOTICE, slot, "running slot although {warning}");
-            }
-            Self::AttemptDelayed { pause_ms, will_wait: false } => {
-                warn!(target: NOTICE, due_in = ?Duration::from_millis(*pause_ms), "skipping run: the next attempt is not due yet");
             }
             Self::SlotPassed { slot, later, rerun, unblock, reason, .. } => {
                 let (reason, next) = match reason {
@@ -230,7 +197,9 @@ impl Event {
                         "blocked by a slot in the future, or of another kind",
                         Some(format!("when all clocks are right, {unblock}")),
                     ),
-                    _ => ("a later slot was already claimed", None),
+                    SkipReason::Done | SkipReason::Unfinished | SkipReason::Superseded => {
+                        ("a later slot was already claimed", None)
+                    }
                 };
                 let latest = Some(later).filter(|slot| !slot.is_empty());
                 error!(slot, latest, rerun, next, "skipping run: {reason}");
@@ -241,7 +210,36 @@ impl Event {
                     reason, rerun, "could not release a slot whose command was not started"
                 );
             }
-            _ => {}
+            Self::SlotGivenBack { slot, .. } if !is_tick => {
+                info!(slot, "released slot: the command was not started");
+            }
+            Self::Rerun { slot, warning: Some(warning), .. } => {
+                warn!(target: NOTICE, slot, "running slot although {warning}");
+            }
+            Self::Rerun { slot, backfill, .. } if !is_tick => {
+                info!(slot, backfill, "rerunning slot");
+            }
+            Self::Retrying { max_attempts, .. } => info!(max_attempts, "retrying failed job"),
+            Self::AttemptDelayed { pause_ms, will_wait: false } => {
+                warn!(target: NOTICE, due_in = ?Duration::from_millis(*pause_ms), "skipping run: the next attempt is not due yet");
+            }
+            Self::AttemptDelayed { pause_ms, .. } if !is_tick => {
+                info!(delay = ?Duration::from_millis(*pause_ms), "last attempt failed, waiting to retry");
+            }
+            Self::TickSkipped { description, .. } => {
+                warn!(target: NOTICE, reason = description, "skipping tick on this replica");
+            }
+            Self::RunNotRecorded { reason } => error!(reason, "could not record this run"),
+
+            // These have a line only in the cases above, if at all.
+            Self::Campaigning
+            | Self::Renewed { .. }
+            | Self::Promoted { .. }
+            | Self::Demoted { .. } => {}
+            Self::Unanswered { .. } | Self::Standby { .. } | Self::Changed { .. } => {}
+            Self::ChildExited { .. } | Self::Restarts { .. } | Self::HookEnded { .. } => {}
+            Self::Exiting { .. } | Self::SlotTaken { .. } | Self::SlotGivenBack { .. } => {}
+            Self::Rerun { .. } | Self::AttemptDelayed { .. } | Self::Notice { .. } => {}
         }
     }
 }

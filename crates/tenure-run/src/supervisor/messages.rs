@@ -48,14 +48,14 @@ pub(super) fn early_exit_message(
     cause: StopCause,
     code: u8,
     is_retry_cancelled: bool,
-) -> Option<String> {
+) -> Option<(String, Option<String>)> {
     let run = tenure.run.as_ref().filter(|run| !run.slot.is_empty());
     let has_failed = run.is_some() && tenure.has_started && code != 0;
     let summary = match cause {
         StopCause::Exited if has_failed => "job failed",
         StopCause::Signal(_) if has_failed && is_retry_cancelled => "job failed",
         StopCause::Exited if settings.options.restart.restarts() => {
-            return Some("exiting: command reached --max-restarts".into());
+            return Some(("exiting: command reached --max-restarts".into(), None));
         }
         StopCause::Signal(_) if has_failed && tenure.result.is_some() => {
             "stopped by a signal after the job had finished"
@@ -78,16 +78,16 @@ pub(super) fn early_exit_message(
             ""
         }
         // The rollback of the slot has its own message.
-        Some(_) if !tenure.has_started => "; start it again",
-        Some(run) if run.has_attempts_left && !is_overtaken => "; the next instance will retry it",
-        Some(run) => &format!("; to repeat it, add {}", rerun_flag(settings, &run.slot)),
+        Some(_) if !tenure.has_started => "start it again",
+        Some(run) if run.has_attempts_left && !is_overtaken => "the next instance will retry it",
+        Some(run) => &format!("to repeat it, add {}", rerun_flag(settings, &run.slot)),
         // The user configured this behaviour.
         None if tenure.run.is_some() || on_lost.is_some() || lost_code.is_some() => "",
         // The parent process starts another holder.
         None if settings.partition.is_some() => "",
-        None => "; use --forever to rejoin the election",
+        None => "use --forever to rejoin the election",
     };
-    Some(format!("{summary}{advice}"))
+    Some((summary.to_owned(), (!advice.is_empty()).then(|| advice.to_owned())))
 }
 
 /// The event and the state machine input for a slot that is not due.

@@ -93,8 +93,7 @@ impl Supervisor {
             let remaining_ms = time::millis(remaining.unwrap_or_default());
             self.event_log.emit(&Event::AtRisk { token, remaining_ms });
         }
-        let reason = cause.map_or("exited", StopCause::as_str);
-        self.event_log.emit(&Event::Demoting { token, reason });
+        self.event_log.emit(&Event::Demoting { token, reason: cause.unwrap_or(StopCause::Exited) });
         let deadline = self.next_step_at();
         let children = &mut self.workload.children;
         let (to, signal) = match to {

@@ -14,7 +14,7 @@ use tenure_command::{
         json, time,
     },
 };
-use tenure_core::{ElectionName, NodeName, Token, work::EndCause};
+use tenure_core::{ElectionName, NodeName, Token, ledger::EndReason, work::EndCause};
 use tenure_quorum::wire::{ElectionDetail, FailoverTiming};
 use tenure_serve::history::downtime_before;
 
@@ -149,7 +149,8 @@ fn format_change(change: &LeaderChange<'_>, styler: Styler) -> String {
         change;
     let first_timing = by_node.values().flatten().next();
     let mut gap = first_timing.map(|timing| time::span(timing.gap)).unwrap_or_default();
-    if *reason == "expired" && by_node.values().flatten().any(|timing| timing.quorum_led.is_some())
+    if *reason == EndReason::Expired.as_str()
+        && by_node.values().flatten().any(|timing| timing.quorum_led.is_some())
     {
         // A new quorum leader cannot know how long the former leader had already been silent.
         gap = format!("at least {gap}");
@@ -184,8 +185,7 @@ fn format_change(change: &LeaderChange<'_>, styler: Styler) -> String {
 #[cfg(test)]
 mod tests {
     use tenure_core::{
-        CandidateId, Leader, Revision, Sighting, Value, View, WallTime,
-        ledger::{EndReason, PastTenure},
+        CandidateId, Leader, Revision, Sighting, Value, View, WallTime, ledger::PastTenure,
         timing::Ttl,
     };
     use tenure_quorum::wire::{ElectionSummary, FailoverTrace};
