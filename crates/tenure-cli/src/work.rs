@@ -74,7 +74,8 @@ fn describe_service(status: &ServiceStatus, failures: &FailureHistory, now: Wall
             (FailureReason::CheckFailed, _) => String::from("health check failed"),
             (FailureReason::PromoteFailed, _) => String::from("--on-promote failed"),
             (_, Some(exit)) if last.exit != status.last_exit => format!("exited with {exit}"),
-            _ => String::from("exited"),
+            (_, Some(_)) => String::from("exited"),
+            (_, None) => String::from("failed"),
         };
         let age = time::span(now.since(last.at));
         parts.push(format!(
