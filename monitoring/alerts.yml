@@ -85,6 +85,7 @@ groups:
         # Unlike increase(), changes() is not misled when a lost run turns out to have succeeded.
         expr: >-
           max by (job, election) (changes(tenure_job_failed_runs_total[1h])) >= 3
+          and on (job, election) tenure_job_failed_runs_total
           unless on (job, election) max_over_time(ALERTS{alertname="JobFailed", alertstate="firing"}[1h])
         for: 1m
         labels: {severity: warning}
@@ -115,6 +116,15 @@ groups:
         annotations:
           summary: "{{ $labels.election }} has failed repeatedly"
           description: "It may be running now. See where and why it last failed, and read the log there: tenure status {{ $labels.election }}"
+      - alert: ServiceRunsTwice
+        # Only the name's own election has a token. The condition alone would hide this behind a crashing partition.
+        expr: >-
+          count by (job, election) (tenure_election_token and on (job, instance, election) tenure_election_condition{kind="partitioned"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.election }} runs both with and without --partitions"
+          description: "The two forms do not exclude each other, so the work is done twice. Stop all instances of one: tenure status {{ $labels.election }}"
       - alert: JobsNotWatched
         expr: max by (job) (tenure_jobs_left_out or tenure_job_last_result{result="unreadable"}) == 1
         for: 10m

@@ -65,6 +65,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'tenure_job_failed_runs_total{job="t", election="often"}', values: '0 1 1 2 2 3x10'}
+      - {series: 'tenure_job_failed_runs_total{job="t", election="forgotten"}', values: '0 1 1 2 2 3 3 stale'}
       - {series: 'tenure_job_failed_runs_total{job="t", election="late"}', values: '40 41 40x12'}
       - {series: 'tenure_job_failed_runs_total{job="t", election="always"}', values: '1+1x15'}
       - {series: 'tenure_job_last_result{job="t", election="always", result="failed"}', values: '1x15'}
@@ -78,6 +79,21 @@ tests:
           - {labels: '{alertname="JobFailed", election="always"}', value: 1}
     alert_rule_test:
       - {eval_time: 4m, alertname: JobFailingOften, exp_alerts: []}
+
+  - name: a name that runs both with and without partitions
+    interval: 5s
+    input_series:
+      - {series: 'tenure_election_condition{job="t", election="orders", kind="partitioned"}', values: '1x40'}
+      - {series: 'tenure_election_token{job="t", election="orders"}', values: '7x20 stale'}
+      - {series: 'tenure_election_condition{job="t", election="web", kind="service"}', values: '1x40'}
+      - {series: 'tenure_election_token{job="t", election="web"}', values: '8x40'}
+    promql_expr_test:
+      - expr: count by (alertname, election) (ALERTS{alertstate="firing"})
+        eval_time: 90s
+        exp_samples:
+          - {labels: '{alertname="ServiceRunsTwice", election="orders"}', value: 1}
+    alert_rule_test:
+      - {eval_time: 150s, alertname: ServiceRunsTwice, exp_alerts: []}
 
   - name: two leaders
     interval: 5s

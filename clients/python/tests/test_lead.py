@@ -382,3 +382,8 @@ def test_lead_and_start_record_a_service(node: tenure.LocalNode, election: str) 
         pass
     assert not work(f"{election}-off")
     assert not work(f"{election}-block")
+
+
+def test_a_background_body_that_returns_is_logged(caplog: pytest.LogCaptureFixture) -> None:
+    with Store(), tenure.campaign("billing").start(lambda _: None):
+        until("a warning", lambda: "this process stops contending" in caplog.text)

@@ -109,8 +109,8 @@ export class PortSelector {
       // The first failure may only be a closed connection, so it does not count.
       if (this.#failures > this.#all.length && !this.#logged.has(this.#names)) {
         this.#logged.set(this.#names, now());
-        const next = 'Is `tenure node --http` or `tenure agent` running there?';
-        this.log(`no port is reachable at ${this.#names}, retrying: ${messageOf(error)}. ${next}`);
+        const next = hasCode(error, 'no_quorum') ? '' : '. Is `tenure node --http` or `tenure agent` running there?';
+        this.log(`no port is reachable at ${this.#names}, retrying: ${messageOf(error)}${next}`);
       }
     }
     const rounds = Math.floor(this.#failures / this.#all.length);

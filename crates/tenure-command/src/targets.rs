@@ -138,6 +138,7 @@ fn no_cluster(global: &GlobalArgs) -> Failure {
     });
     let advice = "tenure dev                 start a cluster of processes on this machine, for trying it out\n\
          --url tenure://HOST:PORT   (or TENURE_URL) ask a running cluster\n\
+         --url postgres://...       or redis://...: use your database\n\
          --dir DIR                  (or TENURE_DIR) use the local cluster in that directory";
     let dir = dev::dev_dir(global);
     Failure::new(

@@ -111,6 +111,10 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
             advice,
         ));
     };
+    if store.local_scope().is_some() {
+        let warning = "without --url or TENURE_URL, other machines do not know of this run";
+        tick_log::notice(global.output(), Err(warning.into()));
+    }
     let error = Start::new(&crontab, entry, reason).command().exec();
     Err(Failure::out_of_resources("cannot start the job", error))
 }

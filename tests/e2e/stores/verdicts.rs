@@ -9,12 +9,14 @@ use tenure_testkit::servers::{Postgres, Redis};
 use super::services::{start, start_agent, stop, wait_for_verdict};
 use crate::cli::work_views::wait_for_work_reports;
 use crate::support::{
-    browser::Browser, cluster::ClusterSpec, process::Process, prometheus::poll_until, tenure,
-    web::HttpClient, wrapper::SLEEPER,
+    TIMEOUT, browser::Browser, cluster::ClusterSpec, process::Process, tenure, web::HttpClient,
+    wrapper::SLEEPER,
 };
 
 /// Name, kind, condition, and whether it is critical. A table shows the condition as it is written.
-const SITUATIONS: [(&str, &str, &str, bool); 9] = [
+type Situation = (&'static str, &'static str, &'static str, bool);
+
+const SITUATIONS: [Situation; 9] = [
     ("healthy", "service", "running", false),
     ("good-job", "job", "succeeded", false),
     ("down", "service", "stopped", true),
@@ -51,65 +53,60 @@ fn row<'a>(table: &'a str, name: &str) -> &'a str {
     table.lines().find(|row| row.split_whitespace().next() == Some(name)).unwrap_or_default()
 }
 
-/// The views that disagree with the table of situations.
-fn disagreements(url: &str, web: &HttpClient, browser: &mut Browser) -> Vec<String> {
-    let run = |args: &str| tenure(args).url(url).run();
-    let [all, ls, top] = ["check --all --json", "ls", "top --once"].map(|args| run(args).out);
-    let all: Value = serde_json::from_str(&all).unwrap();
-    let metrics = web.get("/metrics").text;
-    let page = browser.eval(
-        "[...document.querySelectorAll('#main tbody tr')].map((row) =>
-           `${row.cells[0].innerText.replace('/…', '')} ${row.cells[2].innerText} ${row.className}`)
-         .join('\\n')",
-    );
-    let mut wrong = Vec::new();
-    let mut expect = |view: &str, agrees: bool, output: &dyn std::fmt::Display| {
-        wrong.extend((!agrees).then(|| format!("{view}: {output}")));
+/// The dashboard's rows, each with its name, its work and its class.
+const ROWS_JS: &str = "[...document.querySelectorAll('#main tbody tr')].map((row) =>
+  `${row.cells[0].innerText.replace('/…', '')} ${row.cells[2].innerText} ${row.className}`)
+  .join('\\n')";
+
+/// Waits until a view's output passes the test.
+#[track_caller]
+fn expect(view: &str, mut read: impl FnMut() -> String, agrees: impl Fn(&str) -> bool) {
+    let mut output = String::new();
+    let agreed = tenure_test_support::poll(TIMEOUT, Duration::from_millis(100), || {
+        output = read();
+        agrees(&output).then_some(())
+    });
+    assert!(agreed.is_some(), "{view} disagrees:\n{output}");
+}
+
+fn assert_situation(situation: Situation, url: &str, web: &HttpClient, browser: &mut Browser) {
+    let (name, kind, condition, is_critical) = situation;
+    println!("{situation:?}");
+    let command = |args: &str, agrees: &dyn Fn(&str) -> bool| {
+        expect(args, || tenure(args).url(url).run().out, agrees);
     };
-    for (name, kind, condition, is_critical) in SITUATIONS {
-        let severity = if is_critical { "critical" } else { "ok" };
-        let check = run(&format!("check {name}"));
-        expect("check", check.code == Some(if is_critical { 2 } else { 0 }), &check.out);
+    let severity = if is_critical { "critical" } else { "ok" };
+    command(&format!("status {name} --json"), &|json| {
+        let health = serde_json::from_str::<Value>(json).unwrap_or_default()["health"].take();
+        [&health["kind"], &health["condition"], &health["severity"]] == [kind, condition, severity]
+    });
+    command(&format!("status {name}"), &|text| text.contains(condition));
+    command(&format!("check {name}"), &|line| line.starts_with(&severity.to_uppercase()));
+    command("check --all --json", &|json| {
+        let all: Value = serde_json::from_str(json).unwrap();
         let is_named = all["findings"].as_array().unwrap().iter().any(|finding| {
             let mut words = finding["text"].as_str().unwrap().split([' ', ':']);
             finding["state"] == "CRITICAL" && words.any(|word| word == name)
         });
-        expect("check --all", is_named == is_critical, &all);
-        expect("ls", row(&ls, name).contains(condition), &ls);
-        expect("top", row(&top, name).contains(condition), &top);
-        let status = run(&format!("status {name}")).out;
-        expect("status", status.contains(condition), &status);
-        let health = run(&format!("status {name} --json")).json()["health"].take();
-        let verdict = [&health["kind"], &health["condition"], &health["severity"]];
-        expect("status --json", verdict == [kind, condition, severity], &health);
-        let shown = row(page.as_str().unwrap(), name);
-        expect(
-            "dashboard",
-            shown.contains(condition) && shown.ends_with(" ill") == is_critical,
-            &page,
-        );
-        let series = format!(
-            r#"tenure_election_condition{{election="{name}",kind="{kind}",condition="{condition}",severity="{severity}"}} 1"#
-        );
-        expect("metrics", metrics.contains(&series), &series);
+        is_named == is_critical
+    });
+    for table in ["ls", "top --once"] {
+        command(table, &|table| row(table, name).contains(condition) && !table.contains("/seat/"));
     }
-    // A free lock is no problem, and seats are not shown.
-    expect("check --all", all.to_string().contains("7 problems among 9 "), &all);
-    expect("ls", row(&ls, "lock").is_empty() && !ls.contains("/seat/"), &ls);
-    expect("top", !row(&top, "lock").is_empty() && !top.contains("/seat/"), &top);
-    let page_text = page.as_str().unwrap();
-    expect(
-        "dashboard",
-        row(page_text, "lock").ends_with(" quiet") && !page_text.contains('/'),
-        &page,
-    );
-    expect("metrics", !metrics.contains(r#"has_leader{election="lock"}"#), &"a lock is leaderless");
-    wrong
+    let page = || browser.eval(ROWS_JS).as_str().unwrap().to_owned();
+    expect("the dashboard", page, |page| {
+        let row = row(page, name);
+        row.contains(condition) && row.ends_with(" ill") == is_critical && !page.contains('/')
+    });
+    let labels = format!(r#"kind="{kind}",condition="{condition}",severity="{severity}""#);
+    let series = format!(r#"tenure_election_condition{{election="{name}",{labels}}} 1"#);
+    expect("/metrics", || web.get("/metrics").text, |metrics| metrics.contains(&series));
 }
 
 fn assert_views_agree(url: &str, dir: &Path) {
     let run = |args: &str| tenure(args).url(url).env("TENURE_TTL", "4s").run();
     run("lock lock -- true").expect(0);
+    assert!(run("check --all").expect(3).out.contains("no service or job is known"));
     run("run good-job --once-per v1 -- false").expect(1);
     run("run good-job --once-per v2 -- true").expect(0);
     let _healthy = start(url, dir, "healthy", "", SLEEPER);
@@ -124,11 +121,15 @@ fn assert_views_agree(url: &str, dir: &Path) {
     let (_agent, web) = start_agent(url, dir);
     let python = start_python(&web, dir);
     let mut browser = Browser::open(&web.url("/"));
-    poll_until("all views agree", || {
-        let wrong = disagreements(url, &web, &mut browser);
-        println!("{wrong:#?}");
-        wrong.is_empty().then_some(())
-    });
+    for situation in SITUATIONS {
+        assert_situation(situation, url, &web, &mut browser);
+    }
+    // A free lock is no problem.
+    wait_for_verdict(url, "--all", "CRITICAL", "7 problems among 9 ");
+    assert_eq!(row(&run("ls").out, "lock"), "");
+    assert_eq!(run("status lock --json").json()["health"]["severity"], "ok");
+    assert!(row(browser.eval(ROWS_JS).as_str().unwrap(), "lock").ends_with(" quiet"));
+    assert!(!web.get("/metrics").text.contains(r#"has_leader{election="lock"}"#));
     python.request_stop(Signal::TERM);
     assert!(browser.errors().iter().all(|error| error.contains("501")), "{:?}", browser.errors());
 
@@ -136,7 +137,7 @@ fn assert_views_agree(url: &str, dir: &Path) {
     assert!(run("check --prefix typo/").expect(3).out.contains("no name starts with typo/"));
     let never_run = run("check typo").expect(if url.starts_with("tenure:") { 2 } else { 3 });
     assert!(never_run.out.contains("typo: it has never run"), "{never_run:?}");
-    assert!(run("status shards").expect(0).out.contains("last exit with code 3"));
+    expect("status", || run("status shards").expect(0).out, |text| text.contains("with code 3"));
     // A failure before the last success has left a trace.
     assert!(row(&run("jobs").out, "good-job").contains("succeeded, 1 failed (last "));
     let metrics = web.get("/metrics").text;
@@ -152,6 +153,9 @@ fn assert_views_agree(url: &str, dir: &Path) {
     });
     let is_part = |rest: &&str| metrics.contains(&format!(r#"part_of{{election="shards{rest}","#));
     assert_eq!(leaderless.filter(|rest| !is_part(rest)).collect::<Vec<_>>(), [""], "{metrics}");
+    // The name that `check` prints retires it.
+    run("forget shards").expect(0);
+    assert!(!run("check --all").out.contains("shards"));
 }
 
 #[test]
@@ -177,4 +181,7 @@ fn on_redis() {
     assert_views_agree(&url, dir.path());
     redis.kill();
     assert!(tenure("check --all").url(&url).run().expect(3).out.starts_with("UNKNOWN"));
+    // Regression: a page that was opened during an outage only said "Loading".
+    let (_agent, web) = start_agent(&url, dir.path());
+    Browser::open(&web.url("/")).wait_for_text("The store is not responding");
 }

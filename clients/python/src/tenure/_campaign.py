@@ -333,7 +333,7 @@ class Campaign:
     def _retry_in_thread(self, body: Body, ports: Ports) -> None:
         for delay in _backoff():
             try:
-                self._lead_in_thread(Runner(self._config, ports), body)
+                self._log_end(self._lead_in_thread(Runner(self._config, ports), body))
                 break
             except Exception as error:
                 self._log_failure(error, delay)
@@ -343,12 +343,16 @@ class Campaign:
     async def _retry_in_task(self, body: Body, ports: Ports) -> None:
         for delay in _backoff():
             try:
-                await self._lead_in_task(Runner(self._config, ports), body)
+                self._log_end(await self._lead_in_task(Runner(self._config, ports), body))
                 break
             except Exception as error:
                 self._log_failure(error, delay)
             if await self._notifier.wait_async(lambda: self._closed, delay):
                 break
+
+    def _log_end(self, attempt: Attempt[Any]) -> None:
+        if attempt.finished and self._config.is_service and not self._closed:
+            log.warning("the body for %s returned, so this process stops contending", self.election)
 
     def _log_failure(self, error: Exception, delay: int) -> None:
         then = "" if self._closed else f"; contending again in {delay} s"

@@ -224,11 +224,9 @@ class PortSelector:
                 log.warning("%s. Retrying", error)
         elif self.exhausted and (os.getpid(), self._name) not in _logged_outages:
             _logged_outages.add((os.getpid(), self._name))
-            log.warning(
-                "no Tenure port is reachable: %s. Retrying; start `tenure node --http ADDRESS` or "
-                "`tenure agent`, or correct TENURE_HTTP",
-                error,
-            )
+            advice = "; start `tenure agent` or `tenure node --http`, or correct TENURE_HTTP"
+            advice = "" if isinstance(error, Refused) else advice  # The port has given its own.
+            log.warning("no Tenure port is reachable: %s. Retrying%s", error, advice)
         if self._index == 0:
             # Not the module's generator: applications seed that.
             await asyncio.sleep(random.SystemRandom().uniform(0.05, 0.4))

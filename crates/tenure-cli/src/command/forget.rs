@@ -18,12 +18,11 @@ use tenure_command::{
     targets::{self, Target},
 };
 use tenure_core::{ElectionName, View, backend::StoreError, ledger::Command};
-use tenure_quorum::wire::ElectionSummary;
-use tenure_serve::health;
-
-use crate::reader;
+use tenure_quorum::{clock, wire::ElectionSummary};
+use tenure_serve::health::{self, Assessment};
 
 use super::evict::prompt_confirm;
+use crate::reader;
 
 /// Remove idle elections and their history
 ///
@@ -36,7 +35,7 @@ use super::evict::prompt_confirm;
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
-        ("tenure forget old-job", "one"),
+        ("tenure forget old-job", "one, or a stopped service with all its partitions"),
         ("tenure forget --prefix orders/", "all that begin with orders/ and are unused; asks first"),
         ("tenure forget --prefix '' --yes", "everything that is unused"),
     ],
@@ -85,20 +84,35 @@ impl Connection {
         target.connect(store::elector_builder(global).one_shot()).await.map(Self::Store)
     }
 
-    async fn list(&self, prefix: &str) -> CliResult<Vec<ElectionName>> {
+    async fn list(&self, prefix: &str) -> CliResult<Vec<Assessment>> {
         match self {
             Self::Cluster(client) => {
                 client.confirm_with_quorum().await?;
-                let summaries = client.list(prefix).await?.into_iter();
-                Ok(summaries.filter(is_unused).map(|summary| summary.election).collect())
+                Ok(health::assess(client.list(prefix).await?, true, clock::wall_time()))
             }
             Self::Store(elector) => {
                 let list = health::store::list(elector, prefix).await;
-                let list = list.map_err(|error| reader::to_failure(&error))?.into_iter();
-                let recorded = list.filter(|it| it.summary.work.is_some() || it.job().is_some());
-                Ok(recorded.map(|entry| entry.summary.election).collect())
+                Ok(health::group(list.map_err(|error| reader::to_failure(&error))?, true))
             }
         }
+    }
+
+    /// The names of those entries that have something to forget.
+    fn forgettable(&self, mut list: Vec<Assessment>) -> Vec<ElectionName> {
+        list.retain(|entry| match self {
+            Self::Cluster(_) => entry.is_listed && is_unused(&entry.summary),
+            Self::Store(_) => entry.summary.work.is_some() || entry.job().is_some(),
+        });
+        list.into_iter().map(|entry| entry.summary.election).collect()
+    }
+
+    /// The name itself or, if it is a stopped service with partitions, all its elections.
+    async fn expand(&self, name: &ElectionName) -> Vec<ElectionName> {
+        let mut list = self.list(name.as_str()).await.unwrap_or_default();
+        let coverage = list.iter().find(|it| it.name() == name).and_then(|it| it.kind.coverage());
+        let is_stopped = coverage.is_some_and(|it| it.published.is_none() && it.led == 0);
+        list.retain(|it| is_stopped && (it.name() == name || it.service.as_ref() == Some(name)));
+        Some(self.forgettable(list)).filter(|all| !all.is_empty()).unwrap_or(vec![name.clone()])
     }
 
     async fn forget(&self, election: ElectionName) -> CliResult<()> {
@@ -117,7 +131,7 @@ impl Connection {
                 Exit::NotFound,
                 "no run or service is recorded under this name",
                 &format!(
-                    "list the elections with tenure ls; for partitions, give --prefix {election}/"
+                    "list the elections with tenure ls; for numbered ones, give --prefix {election}/"
                 ),
             ),
             Ok(ForgetOutcome::InUse) => {
@@ -138,10 +152,13 @@ impl Connection {
 /// Runs the command.
 pub(crate) async fn run(args: ForgetArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let connection = Connection::open(&args, global).await?;
-    let elections = match &args.prefix {
-        None => args.elections,
-        Some(prefix) => connection.list(prefix).await?,
+    let mut elections = match &args.prefix {
+        Some(prefix) => connection.forgettable(connection.list(prefix).await?),
+        None => Vec::new(),
     };
+    for name in &args.elections {
+        elections.extend(connection.expand(name).await);
+    }
     // The jobs that lose their slots.
     let mut jobs = BTreeSet::new();
     for election in &elections {

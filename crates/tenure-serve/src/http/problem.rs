@@ -78,9 +78,9 @@ impl Problem {
         Self::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "no_quorum",
-            "no quorum is available",
+            "the quorum or store is unavailable",
             detail,
-            "start more of its nodes; GET /v1/cluster shows which nodes this one can reach",
+            "start the database or the missing nodes; tenure doctor --url URL names the cause",
         )
     }
 

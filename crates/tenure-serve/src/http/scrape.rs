@@ -90,9 +90,10 @@ pub(super) async fn handle(
     snapshot.is_store_up = matches!(can_commit, Ok(Ok(true))) && !has_slow_majority;
     // Services and jobs must never vanish unnoticed.
     if whole_store.is_some() && !matches!(read, Ok(Some(()))) {
-        snapshot.omits_elections = snapshot.is_store_up;
-        snapshot.omits_jobs = snapshot.is_store_up;
+        (snapshot.omits_elections, snapshot.omits_jobs) = (snapshot.is_store_up, true);
     }
+    // An outage has its own alert.
+    snapshot.omits_jobs &= snapshot.is_store_up;
     snapshot.own_service = own_service(state, &snapshot);
     let (content_type, text) = negotiate_format(headers, state.metrics.render(&snapshot));
     Ok(full_response(StatusCode::OK, content_type, text))

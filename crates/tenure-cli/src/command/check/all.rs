@@ -1,6 +1,6 @@
 //! `--all` and `--prefix`: one verdict over every service and job.
 //!
-//! **Invariant:** a list that is incomplete or unreadable is never OK.
+//! **Invariant:** a list that is incomplete or unreadable is never OK, and neither is an empty one.
 
 use std::cmp::Reverse;
 
@@ -89,7 +89,8 @@ fn summarize(listed: &[Assessment], args: &CheckArgs) -> Vec<Finding> {
     };
     let mut findings: Vec<_> = work.iter().take(MAX_DESCRIBED).map(describe).collect();
     let text = match (total, work.len()) {
-        (0, _) => String::from("no service or job is known"),
+        // The store may have lost its records, or be the wrong one.
+        (0, _) => return vec![Finding::unknown(String::from("no service or job is known"))],
         (_, 0) => format!("{total} of {total} services and jobs are healthy"),
         (_, problems) => format!("{} among {total} services and jobs", count(problems, "problem")),
     };

@@ -76,7 +76,7 @@ pub(super) fn combine(
     let healthy = total - partitions.len();
     let mut texts = vec![format!("{healthy} of {total} partitions of {name} are healthy")];
     if service.view().leader().is_some() {
-        texts.push(format!("it also runs without partitions: {}", own.text));
+        texts.insert(0, format!("{name} runs both with and without partitions: {}", own.text));
     } else if service.job().is_some() {
         texts.extend(describe_job(service, clock::wall_time()));
     }

@@ -170,7 +170,7 @@ let isLoadingWork = false;
 async function loadWork() {
   if (isLoadingWork) return;
   isLoadingWork = true;
-  const snapshot = () => JSON.stringify([[...model.jobs], [...model.conditions], model.jobsError, model.hasMoreJobs]);
+  const snapshot = () => JSON.stringify([[...model.jobs], [...model.conditions], model.jobsError, model.hasMoreJobs, model.storeError]);
   const [, page, name] = location.hash.split('/');
   const [jobs, conditions] = await Promise.all([get(`v1/jobs?limit=${MAX_JOBS}`), get('v1/conditions')]);
   /** @type {import('./model.js').Job[]} */
@@ -183,6 +183,7 @@ async function loadWork() {
   model.jobs = new Map(list.map((job) => [job.election, job]));
   model.hasMoreJobs = Boolean(jobs.data.more);
   model.jobsError = jobs.ok ? null : `The state of the jobs is unknown: ${jobs.data.detail}`;
+  model.storeError = conditions?.status === 503 ? conditions.data.detail : null;
   model.conditions = new Map(conditions?.ok ? conditions.data.elections.map((/** @type {any} */ entry) => [entry.election, entry]) : []);
   for (const election of model.runs.keys()) if (!model.jobs.has(election)) model.runs.delete(election);
   if (snapshot() !== before) draw();
@@ -383,7 +384,8 @@ setInterval(() => { if (model.disconnectedAt == null && getSelection()?.isCollap
 setInterval(() => { if (!document.hidden) loadCluster(); }, 2000);
 setInterval(() => { if (!document.hidden) loadLeases(); }, 1000);
 setInterval(() => { if (!document.hidden) loadWork(); }, 2000);
-loadCluster().then(loadWork);
+loadCluster();
+loadWork();
 loadOperators();
 loadLeases();
 updateStream();

@@ -67,6 +67,8 @@ export const model = {
   runs: new Map(),
   /** The verdict on each election, the worst first, with the state of its service. @type {Map<string, {health: Health, work?: Service}>} */
   conditions: new Map(),
+  /** Why the store gives no verdicts. @type {string | null} */
+  storeError: null,
   /** Operator actions, newest first, and the time at which the log starts. @type {{since: string | null, done: Election[]}} */
   operators: { since: null, done: [] },
   /** @type {Cluster | null} */

@@ -37,7 +37,7 @@ function leaderOf(election) {
   if (!leader && candidates) return el('span', { class: 'bad' }, `✕ no leader, ${candidates} waiting`);
   const lastRun = model.jobs.get(election.election)?.last_run;
   if (!leader && lastRun && isJob(election.election)) return el('span', { class: 'quiet', title: `ran on ${lastRun.host}` }, '○ ', elapsed(lastRun.started), ` ago on ${lastRun.host}`);
-  if (!leader) return el('span', { class: 'quiet' }, healthOf(election.election)?.kind === 'service' ? '○ no leader' : ['○ idle', lastEnd(election)].flat());
+  if (!leader) return el('span', { class: 'quiet' }, !model.conditions.size || healthOf(election.election)?.kind === 'service' ? '○ no leader' : ['○ idle', lastEnd(election)].flat());
   const value = leader.value && leader.value !== leader.id ? leader.value : null;
   return el('span', { title: value ? `${leader.id}: ${value}` : leader.id }, el('span', { class: 'dot' }, '●'), ` ${leader.id}`, value && el('span', { class: 'value' }, ` ${value}`));
 }
@@ -73,8 +73,8 @@ export function banner() {
     return { kind: spare < 0 ? 'alarm' : 'warning', headline: `${state}: ${faults}.`, next: ['Repair that before you stop a node.'] };
   }
   if (spare < 0) return { kind: 'alarm', headline: `✕ No quorum: node ${problem}.`, next: [`${advice} If they are permanently lost: `, el('code', {}, 'tenure cluster recover --help')] };
-  if ([...model.elections.values()].some((election) => election.view === 'unknown')) {
-    return { kind: 'alarm', headline: `✕ ${model.onlyLeases ? 'The store is not responding' : 'No quorum is reachable'}, so the leaders are unknown.`, next: ['To find out why: ', el('code', {}, model.onlyLeases ? 'tenure doctor --url URL' : commandLine('tenure cluster status'))] };
+  if (model.storeError || [...model.elections.values()].some((election) => election.view === 'unknown')) {
+    return { kind: 'alarm', headline: `✕ ${model.onlyLeases ? 'The store is not responding' : 'No quorum is reachable'}, so the leaders are unknown.`, next: [model.storeError ? `${model.storeError}. ` : '', 'To find out why: ', el('code', {}, model.onlyLeases ? 'tenure doctor --url URL' : commandLine('tenure cluster status'))] };
   }
   const risk = spare === 0 ? 'One more failure will lose the quorum.' : '';
   if (unreachable.length) return { kind: 'warning', headline: `▲ Node ${problem}. ${risk}`, next: [advice] };
@@ -103,6 +103,7 @@ function summary(names) {
   const cluster = model.cluster;
   const isKnown = names.length ? [...model.elections.values()].every((election) => election.view !== 'unknown') : model.isEmpty;
   return el('dl', {},
+    names.length > 0 && !model.conditions.size && stat('Work', el('span', { class: 'quiet' }, 'unknown')),
     failing > 0 && stat('Work failing', el('span', { class: 'bad' }, failing)),
     leaderless > 0 && stat('Waiting for a leader', el('span', { class: 'bad' }, leaderless)),
     warnings > 0 && stat('Warnings', el('span', { class: 'bad' }, warnings)),

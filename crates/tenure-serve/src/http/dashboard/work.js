@@ -114,7 +114,7 @@ export function jobsPage(loadRuns) {
     const run = job.last_run;
     const runs = model.runs.get(job.election)?.runs ?? [];
     return { kind: isProblem(job.health) ? 'ill' : undefined, cells: [
-      el('a', { href: electionUrl(job.election), title: job.election }, job.election), state(job.health, [...jobDetails(job), job.missed_ticks && `${job.missed_ticks} missed`, job.paused && job.health.condition !== 'paused' && 'paused']),
+      el('a', { href: electionUrl(job.election), title: job.election }, job.election), state(job.health, [...jobDetails(job), job.failed_runs && !isProblem(job.health) && `${job.failed_runs} failed before`, job.missed_ticks && `${job.missed_ticks} missed`, job.paused && job.health.condition !== 'paused' && 'paused']),
       runs.length > 0 && el('div', { class: 'history' }, durationBars(runs).chart, runCells(job.election)),
       run?.host ?? '–', run ? timestamp(run.started) : '–', formatDuration(run?.duration_ms), run ? lastSuccess(job) : '–',
     ] };
