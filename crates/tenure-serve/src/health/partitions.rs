@@ -122,6 +122,8 @@ fn combine(own: Assessment, published: Option<u32>, all: &mut ByName) -> Assessm
     let condition = match own.view() {
         View::Led(_) if coverage.led > 0 => worst.max(own.condition).max(Condition::RunsTwice),
         _ if is_in_use => worst.max(own.condition),
+        // An instance that was stopped during a backoff has left its last report behind.
+        _ if published.is_none() && coverage.led == 0 => worst.min(Condition::Stopped),
         _ => worst,
     };
     Assessment { kind: Kind::Partitioned(coverage), condition, ..own }

@@ -105,6 +105,7 @@ fn service_has_the_condition_of_its_worst_partition() {
         ("o/count: =2, o/0: =", "o leaderless 1/2, o/0 led, o/1 leaderless"),
         ("o/count:, o/0: service, o/1: service", "o stopped 0/2, o/0 stopped, o/1 stopped"),
         ("o/count: =1, o/seat/3: =", "o leaderless 0/1, o/0 leaderless"),
+        ("o/count:, o/0: crashing", "o stopped 0/1, o/0 restarting"),
         // The count has shrunk.
         ("o/count: =1, o/0: service =, o/1: service", "o running 1/1, o/0 running"),
         // It was forgotten, on a store that keeps the names.

@@ -67,7 +67,7 @@ pub(super) fn combine(
 ) -> Finding {
     let name = service.name();
     let own = describe(service, None, args);
-    if published.is_none() && led == 0 && service.condition != Condition::Restarting {
+    if published.is_none() && led == 0 {
         return own;
     }
     partitions.retain(|partition| partition.state != Severity::Ok);
