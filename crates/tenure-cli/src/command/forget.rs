@@ -17,7 +17,9 @@ use tenure_command::{
     store,
     targets::{self, Target},
 };
-use tenure_core::{ElectionName, View, backend::StoreError, ledger::Command};
+use tenure_core::{
+    ElectionName, View, backend::StoreError, ledger::Command, partitions::count_name,
+};
 use tenure_quorum::{clock, wire::ElectionSummary};
 use tenure_serve::health::{self, Assessment};
 
@@ -108,6 +110,12 @@ impl Connection {
 
     /// The name itself or, if it is a stopped service with partitions, all its elections.
     async fn expand(&self, name: &ElectionName) -> Vec<ElectionName> {
+        // A list needs the quorum, which would slow down every other name.
+        if let (Self::Cluster(client), Ok(count)) = (self, count_name(name.as_str()))
+            && client.summary(&count).await.is_err()
+        {
+            return vec![name.clone()];
+        }
         let mut list = self.list(name.as_str()).await.unwrap_or_default();
         let coverage = list.iter().find(|it| it.name() == name).and_then(|it| it.kind.coverage());
         let is_stopped = coverage.is_some_and(|it| it.published.is_none() && it.led == 0);
