@@ -181,7 +181,10 @@ fn on_redis() {
     assert_views_agree(&url, dir.path());
     redis.kill();
     assert!(tenure("check --all").url(&url).run().expect(3).out.starts_with("UNKNOWN"));
-    // Regression: a page that was opened during an outage only said "Loading".
-    let (_agent, web) = start_agent(&url, dir.path());
-    Browser::open(&web.url("/")).wait_for_text("The store is not responding");
+    // Regression: a page that was opened during an outage said "Loading", or blamed the agent.
+    let (agent, web) = start_agent(&url, dir.path());
+    let mut browser = Browser::open(&web.url("/"));
+    browser.wait_for_text("The store is not responding");
+    drop(agent);
+    browser.wait_for_text("The server is not responding");
 }

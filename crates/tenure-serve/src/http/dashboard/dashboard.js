@@ -177,13 +177,16 @@ async function loadWork() {
   const list = jobs?.ok ? jobs.data.jobs : [];
   if (page === 'election' && jobs?.data.more) list.push(...(await get(`v1/jobs?prefix=${name}`))?.data.jobs ?? []);
   isLoadingWork = false;
-  // While disconnected, the whole page is greyed out and shows its age.
-  if (!jobs) return;
   const before = snapshot();
+  model.storeError = conditions?.status === 503 ? conditions.data.detail : null;
+  // While disconnected, the whole page is greyed out and shows its age.
+  if (!jobs) {
+    if (snapshot() !== before) draw();
+    return;
+  }
   model.jobs = new Map(list.map((job) => [job.election, job]));
   model.hasMoreJobs = Boolean(jobs.data.more);
   model.jobsError = jobs.ok ? null : `The state of the jobs is unknown: ${jobs.data.detail}`;
-  model.storeError = conditions?.status === 503 ? conditions.data.detail : null;
   model.conditions = new Map(conditions?.ok ? conditions.data.elections.map((/** @type {any} */ entry) => [entry.election, entry]) : []);
   for (const election of model.runs.keys()) if (!model.jobs.has(election)) model.runs.delete(election);
   if (snapshot() !== before) draw();

@@ -61,7 +61,8 @@ function quorumStats(cluster) {
  * @returns {{kind: 'old' | 'alarm' | 'warning', headline: string, next: Child[]} | null}
  */
 export function banner() {
-  if (model.disconnectedAt != null) return { kind: 'old', headline: '○ The server is not responding.', next: [`This page shows the state of ${new Date(model.disconnectedAt).toLocaleTimeString()}, and is reconnecting.`] };
+  // An agent that has never reached its store refuses the event stream, although it responds.
+  if (model.disconnectedAt != null && !model.storeError) return { kind: 'old', headline: '○ The server is not responding.', next: [`This page shows the state of ${new Date(model.disconnectedAt).toLocaleTimeString()}, and is reconnecting.`] };
   const cluster = model.isClusterStale ? null : model.cluster;
   const unreachable = cluster ? unreachableVoters(cluster) : [];
   const [problem, addresses] = [`${cluster?.node} cannot reach ${unreachable.map((node) => node.node).join(', ')}`, unreachable.map((node) => `${node.node} (${node.addr})`).join(', ')];
@@ -74,7 +75,8 @@ export function banner() {
   }
   if (spare < 0) return { kind: 'alarm', headline: `✕ No quorum: node ${problem}.`, next: [`${advice} If they are permanently lost: `, el('code', {}, 'tenure cluster recover --help')] };
   if (model.storeError || [...model.elections.values()].some((election) => election.view === 'unknown')) {
-    return { kind: 'alarm', headline: `✕ ${model.onlyLeases ? 'The store is not responding' : 'No quorum is reachable'}, so the leaders are unknown.`, next: [model.storeError ? `${model.storeError}. ` : '', 'To find out why: ', el('code', {}, model.onlyLeases ? 'tenure doctor --url URL' : commandLine('tenure cluster status'))] };
+    const isStore = model.onlyLeases || !model.cluster;
+    return { kind: 'alarm', headline: `✕ ${isStore ? 'The store is not responding' : 'No quorum is reachable'}, so the leaders are unknown.`, next: [model.storeError ? `${model.storeError}. ` : '', 'To find out why: ', el('code', {}, isStore ? 'tenure doctor --url URL' : commandLine('tenure cluster status'))] };
   }
   const risk = spare === 0 ? 'One more failure will lose the quorum.' : '';
   if (unreachable.length) return { kind: 'warning', headline: `▲ Node ${problem}. ${risk}`, next: [advice] };
@@ -183,7 +185,7 @@ export function electionsPage({ loadDetail, loadRuns, draw }) {
   /** @type {[string, string][]} */
   const headers = [['Election', 'name'], ['Leader', 'name'], ['Work', 'work'], ['Token', 'short'], ['For', 'short'], ['Lease', 'short'], ['Waiting', 'short'], [window.name, 'wide'], ['Longest gap', 'short']];
   const more = found.length > shown.length && el('p', {}, el('button', { onclick: () => { model.rows += 200; draw(); } }, `Show more: ${found.length - shown.length} remaining`));
-  const emptyMessage = all.length ? 'No election matches.' : !model.isEmpty ? 'Loading …' : ['No elections yet. Start one with: ', el('code', {}, commandLine('tenure campaign NAME'))];
+  const emptyMessage = all.length ? 'No election matches.' : model.storeError ? 'The elections are unknown.' : !model.isEmpty ? 'Loading …' : ['No elections yet. Start one with: ', el('code', {}, commandLine('tenure campaign NAME'))];
   return [el('h1', {}, 'Elections'), summary(all),
     el('div', { class: 'tools' }, search, el('label', {}, problemsCheckbox, ' unhealthy only'),
       el('span', { class: 'quiet' }, (model.filter || model.onlyProblems) && `${found.length} found`)),
