@@ -12,7 +12,8 @@ use tenure_testkit::servers::Postgres;
 use super::{TTL, server};
 
 async fn connect_error(url: &str) -> (bool, String) {
-    let builder = Elector::builder().ttl(TTL).timeout(Duration::from_secs(3));
+    // No case waits for the timeout, and an unoptimised SCRAM exchange is slow on a busy machine.
+    let builder = Elector::builder().ttl(TTL).timeout(Duration::from_secs(30));
     match builder.connect(url).await {
         Err(Error::Store(error)) => {
             (matches!(error, ConnectError::Unavailable { .. }), error.to_string())
