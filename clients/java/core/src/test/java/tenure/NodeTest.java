@@ -60,6 +60,7 @@ class NodeTest extends CampaignCases {
     }
 
     @Test
+    @SuppressWarnings("try") // The body closes its own campaign, as a shutdown does.
     void leadRecordsAService() throws Exception {
         Body<IOException> broken = leadership -> {
             throw new IOException("broken");
