@@ -13,7 +13,7 @@ import (
 )
 
 // Version is the version of this module.
-const Version = "0.1.7"
+const Version = "0.1.8"
 
 // A Body is the work that only the leader may do. It calls [Leadership.Check] before each effect,
 // and returns soon after ctx is cancelled, with all its goroutines ended. [context.Cause] gives the
@@ -45,8 +45,8 @@ func Try(ctx context.Context, election string, body Body, options ...Option) err
 }
 
 // Once is like [Try], but also returns [ErrSkipped] if this slot or a later one has been taken.
-// Slots are compared byte by byte. The slot is recorded before body starts, so body runs at most
-// once for it, among all processes. The run appears in `tenure jobs`.
+// Slots are compared byte by byte, so v1.10 after v1.9 is a [*Problem]. The slot is recorded before body
+// starts, so body runs at most once for it, among all processes. The run appears in `tenure jobs`.
 func Once(ctx context.Context, election, slot string, body Body, options ...Option) error {
 	return withClient(options, func(c *Client) error { return c.Once(ctx, election, slot, body) })
 }
