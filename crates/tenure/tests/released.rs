@@ -371,3 +371,9 @@ mod v0_1_5;
 #[rustfmt::skip]
 #[path = "released/released-0.1.6.rs"]
 mod v0_1_6;
+
+#[cfg(all(feature = "cron", feature = "quorum", target_os = "linux"))]
+#[allow(warnings, unused, deprecated, unreachable_patterns, clippy::all, clippy::pedantic)]
+#[rustfmt::skip]
+#[path = "released/released-0.1.7.rs"]
+mod v0_1_7;

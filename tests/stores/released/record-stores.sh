@@ -38,6 +38,8 @@ has_reruns() { [[ $("$tenure" run --help) == *--rerun* ]]; }
 has_cron() { "$tenure" cron --help &>/dev/null; }
 # Since 0.1.6, which also brought derived job names.
 has_service_records() { [[ $("$tenure" run --help) == *--wait-children* ]]; }
+# Since 0.1.7, which also brought cluster version 7.
+counts_failed_runs() { [[ $("$tenure" run --help) == *--on-failure* ]]; }
 archive() { tar --owner=0 --group=0 -Sczf "$out/$1.tar.gz" "${@:2}"; }
 
 # Notes a command's exit code and output. The tests repeat the commands of a store in reverse order,
@@ -67,6 +69,22 @@ run_jobs() {
         record_service
         record_derived_name
     fi
+    if counts_failed_runs; then record_dropped_failures; fi
+}
+
+# Creates a run record whose failures were trimmed, and so are only counted. Nodes keep 32 runs, other stores 8.
+record_dropped_failures() {
+    local runs=11
+    [[ $store != quorum ]] || runs=35
+    for run in $(seq $runs); do
+        "$tenure" run flaky --quiet --expect-every 36500d --once-per "$(printf v%02d "$run")" -- test "$run" -gt 2 || true
+    done
+    note jobs flaky
+    jq -e '.failed_runs == 2 and all(.runs[]; .result != "failed")' output >/dev/null
+    # On PostgreSQL, a record that was removed leaves a row.
+    "$tenure" run retired --once-per v1 -- true
+    "$tenure" forget retired --yes
+    note jobs retired
 }
 
 # Creates the record of a service that failed once, was restarted, and is now stopped.

@@ -38,6 +38,8 @@ V0_1_4 = (0, 1, 4)
 V0_1_5 = (0, 1, 5)
 # Added derived job names, the scheduler's events and HTTP port, and service records.
 V0_1_6 = (0, 1, 6)
+# Added verdicts on all work, counts of failed runs, the failure hook, and services over HTTP.
+V0_1_7 = (0, 1, 7)
 
 CRONTAB = r"""
 SHELL=/bin/sh
@@ -342,6 +344,38 @@ def service_records(scene: Recorder) -> None:
         scene.run(f"{command} {url}")
 
 
+def failure_hook(scene: Recorder) -> None:
+    (scene.directory / "notify").write_text("#!/bin/sh\nenv >notify.tmp && mv notify.tmp notify.env\n")
+    (scene.directory / "notify").chmod(0o700)
+    (scene.directory / "failing").write_text(f"# tenure: shop/fails {TTL}\n@every 2s false\n")
+    process = scene.spawn("cron failing --on-failure ./notify --url file://{files}", stderr=subprocess.PIPE)
+    assert process.stderr
+    events = Events(scene, "cron --on-failure", process.stderr)
+    for event in ("child_started", "child_exited"):
+        events.expect(event)
+    wait_until("the hook runs", (scene.directory / "notify.env").exists)
+    process.terminate()
+    process.wait()
+    record_environment(scene, "notify.env")
+    for arguments in ("--run shop/fails --label-output", "--run missing"):
+        scene.run(f"cron failing {arguments} --url file://{{files}}")
+    for command in ("jobs shop/fails", "check --all", "check --prefix shop/", "check --prefix missing/"):
+        scene.run(command + " --url file://{files}")
+
+
+def conditions(scene: Recorder) -> None:
+    path = "{node}/v1/elections/shop-worker/candidates/a"
+    stream = scene.stream(f"PUT {path}?ttl_ms=60000&service=true")
+    scene.placeholders["token"] = stream.expect("elected")["token"]
+    scene.request(f"DELETE {path}?token={{token}}&result=failed&error=text")
+    stream.expect("left")
+    scene.wait_for_body("{node}/v1/elections/shop-worker", r'"last_failure":\s*\{')
+    scene.run(f"run shop-report --once-per v1 {TTL}", "false")
+    for command in ("status shop-worker", "jobs shop-report", "check --all", "check --prefix shop-"):
+        scene.run(command)
+    scene.request("GET {node}/v1/conditions")
+
+
 def missed_ticks(scene: Recorder) -> None:
     (scene.directory / "ticks").write_text(f"CRON_TZ=UTC\n# tenure: poll {TTL}\n@every 2s true\n")
     # The pause outlasts two ticks.
@@ -530,11 +564,15 @@ def play(scene: Recorder, version: Version) -> None:
         eligibility(scene)
     if version >= V0_1_6:
         scheduler(scene)
+    if version >= V0_1_7:
+        conditions(scene)
     cluster(scene, version)
     if version >= V0_1_5:
         missed_ticks(scene)
     if version >= V0_1_6:
         service_records(scene)
+    if version >= V0_1_7:
+        failure_hook(scene)
 
 
 def main(program: str, version: str = "999") -> None:
