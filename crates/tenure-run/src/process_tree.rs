@@ -47,6 +47,7 @@ fn parse_stat(pid: u32, stat: &str) -> Option<Process> {
         group: field(5)?.parse().unwrap_or(0),
         start_time: field(22)?.parse().ok()?,
         ignored_signals: field(33)?.parse().ok()?,
+        caught_signals: field(34)?.parse().ok()?,
         is_shell: false,
     })
 }

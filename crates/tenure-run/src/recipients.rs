@@ -46,6 +46,8 @@ pub(crate) struct Process {
     pub(crate) start_time: u64,
     /// Bit N - 1 is set if signal N is ignored.
     pub(crate) ignored_signals: u64,
+    /// Bit N - 1 is set if signal N has a handler.
+    pub(crate) caught_signals: u64,
 }
 
 /// The descendants of a supervisor.
@@ -84,11 +86,19 @@ impl ProcessTree {
         self.processes.iter().filter(|process| is_selected(process)).copied().collect()
     }
 
-    /// An adopted process is judged like the command. A hook, or a daemon that has left the group,
-    /// may still be serving the command, so it has to wait until that has exited.
+    /// A hook or an adopted process, such as a sidecar, may still be serving the command, so it has
+    /// to wait until that has exited.
     fn is_main_root(&self, process: &Process, scope: SignalScope) -> bool {
         self.command.is_none_or(|command| command == process.pid)
-            || (scope != SignalScope::Command && Some(process.group) == self.group)
+            || (scope == SignalScope::Group && Some(process.group) == self.group)
+    }
+
+    /// The processes beside the command, while that runs.
+    fn sidecars(&self) -> impl Iterator<Item = &Process> {
+        let pids: BTreeSet<_> = self.processes.iter().map(|process| process.pid).collect();
+        self.processes.iter().filter(move |process| {
+            self.command.is_some_and(|pid| pid != process.pid) && !pids.contains(&process.parent)
+        })
     }
 
     fn is_main_child(&self, process: &Process, parent: &Process, scope: SignalScope) -> bool {
@@ -100,16 +110,29 @@ impl ProcessTree {
     }
 }
 
+/// Whether a shell has a trap for `signal`, and one of its children gets that signal as well.
+pub(crate) fn bypasses_trap(selected: &[Process], signal: i32) -> bool {
+    let has_trap =
+        |shell: &&Process| shell.is_shell && shell.caught_signals & (1 << (signal - 1)) != 0;
+    selected.iter().filter(has_trap).any(|shell| selected.iter().any(|it| it.parent == shell.pid))
+}
+
 /// The processes that one stop has signalled so far.
 #[derive(Debug, Clone, Hash)]
 pub(crate) struct Signalled {
     stop_signal: i32,
     processes: BTreeSet<(u32, u64)>,
+    /// What ran beside the command when the stop began. It outlives the program behind a shell, too.
+    sidecars: BTreeSet<(u32, u64)>,
 }
 
 impl Signalled {
     pub(crate) fn new(stop_signal: i32) -> Self {
-        Self { stop_signal, processes: BTreeSet::new() }
+        Self { stop_signal, processes: BTreeSet::new(), sidecars: BTreeSet::new() }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.processes.is_empty()
     }
 
     /// Returns the processes that must be sent `signal` now, and records them. What a signalled
@@ -121,7 +144,18 @@ impl Signalled {
         signal: i32,
     ) -> Vec<Process> {
         let id = |process: &Process| (process.pid, process.start_time);
-        let selected = tree.select(recipients, |process| !self.processes.contains(&id(process)));
+        if self.processes.is_empty() {
+            self.sidecars = tree.sidecars().map(id).collect();
+        }
+        let is_new = |process: &Process| !self.processes.contains(&id(process));
+        let mut selected = tree.select(recipients, is_new);
+        if matches!(recipients, Recipients::Main(SignalScope::Main | SignalScope::Command)) {
+            let others =
+                tree.select(recipients, |it| is_new(it) && !self.sidecars.contains(&id(it)));
+            if !others.is_empty() || tree.processes.iter().any(|it| !is_new(it) && !it.is_zombie) {
+                selected = others;
+            }
+        }
         // A script's background jobs ignore SIGINT and SIGQUIT, so they still need the stop signal.
         let has_effect = |process: &&Process| {
             signal == self.stop_signal || process.ignored_signals & (1 << (signal - 1)) == 0
@@ -167,7 +201,7 @@ mod tests {
     #[test]
     fn scope_chooses_the_main_processes() {
         let select = |recipients| pids(tree().select(recipients, |_| true));
-        assert_eq!(select(MAIN), [10, 11, 12, 14]);
+        assert_eq!(select(MAIN), [10, 11, 12]);
         assert_eq!(select(Main(SignalScope::Command)), [10]);
         assert_eq!(select(Main(Group)), [10, 11, 12, 13, 14]);
         assert_eq!(select(All), [10, 11, 12, 13, 14, 20, 21]);
@@ -176,15 +210,25 @@ mod tests {
     #[test]
     fn each_process_is_signalled_once_as_its_parents_exit() {
         let (mut tree, mut signalled) = (tree(), Signalled::new(TERM));
-        assert_eq!(pids(signalled.add(&tree, MAIN, TERM)), [10, 11, 12, 14]);
+        assert_eq!(pids(signalled.add(&tree, MAIN, TERM)), [10, 11, 12]);
         let clean_up = Process { pid: 15, parent: 11, group: 10, ..Process::default() };
         tree.processes.push(clean_up);
         exit(&mut tree, 10);
-        assert_eq!(pids(signalled.add(&tree, MAIN, TERM)), [20]);
+        assert_eq!(signalled.add(&tree, MAIN, TERM), []);
         exit(&mut tree, 12);
         assert_eq!(pids(signalled.add(&tree, MAIN, TERM)), [13]);
-        assert_eq!(pids(signalled.add(&tree, All, TERM)), [21, 15]);
+        assert_eq!(pids(signalled.add(&tree, All, TERM)), [14, 20, 21, 15]);
         assert_eq!(signalled.add(&tree, All, TERM), []);
+    }
+
+    #[test]
+    fn sidecars_are_signalled_last() {
+        let (mut tree, mut signalled) = (tree(), Signalled::new(TERM));
+        signalled.add(&tree, MAIN, TERM);
+        for (exited, expected) in [(10, &[][..]), (11, &[]), (12, &[13]), (13, &[14, 20])] {
+            exit(&mut tree, exited);
+            assert_eq!(pids(signalled.add(&tree, MAIN, TERM)), expected, "{exited}");
+        }
     }
 
     #[test]

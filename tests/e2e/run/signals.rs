@@ -147,6 +147,43 @@ fn scope_chooses_who_gets_stop_and_reload_signals() {
     }
 }
 
+/// Regression: the sidecar was stopped at once, while the program still needed it.
+#[test]
+fn sidecar_gets_no_signal_while_the_program_runs() {
+    for (program, expected) in
+        [("exec python3 note.py master worker", "master: HUP TERM"), (BEHIND_SHELL, "master: TERM")]
+    {
+        let site = Site::new();
+        let script = format!("(python3 note.py sidecar &); {program}");
+        let mut wrapper = site.run(None, LONG_DRAIN, &script);
+        site.wait_for_file("sidecar.up");
+        if expected.contains("HUP") {
+            wrapper.process.signal(Signal::HUP);
+            site.wait_for("master HUP");
+        }
+        wrapper.process.signal(Signal::TERM);
+        site.wait_for("master TERM");
+        std::thread::sleep(std::time::Duration::from_millis(500));
+        assert_eq!(site.signals(), expected);
+        site.finish();
+        wrapper.process.wait();
+    }
+}
+
+#[test]
+fn stop_names_the_scope_for_a_script_with_a_trap() {
+    for (trap, hints) in [("trap : TERM", 1), (":", 0)] {
+        let site = Site::new();
+        let mut wrapper = site.run(None, LONG_DRAIN, &format!("{trap}; {BEHIND_SHELL}"));
+        wrapper.process.signal(Signal::TERM);
+        site.wait_for("master TERM");
+        site.finish();
+        wrapper.process.wait();
+        let log = wrapper.process.stderr();
+        assert_eq!(log.matches("use --signal-scope command").count(), hints, "{log}");
+    }
+}
+
 #[test]
 fn worker_and_clean_up_are_signalled_shortly_before_the_kill() {
     let site = Site::new();

@@ -11,7 +11,7 @@ use tenure_quorum::clock;
 use super::{Children, signal_group};
 use crate::{
     process_tree,
-    recipients::{Process, ProcessTree, Recipients, SignalScope},
+    recipients::{Process, ProcessTree, Recipients, SignalScope, bypasses_trap},
 };
 
 impl Children {
@@ -49,10 +49,22 @@ impl Children {
         deadline: Option<Moment>,
     ) -> Vec<String> {
         let tree = self.tree(deadline);
+        let is_first = self.signalled.is_empty();
         let processes = self.signalled.add(&tree, recipients, signal);
         let names = process_tree::describe(&processes);
         // A suspended process cannot exit.
         self.send(&processes, &[signal, Signal::CONT.as_raw()], deadline);
+        // Shells catch SIGINT even without a trap.
+        if is_first
+            && recipients == Recipients::Main(SignalScope::Main)
+            && self.settings.options.child.signal_scope.is_none()
+            && signal != Signal::INT.as_raw()
+            && bypasses_trap(&processes, signal)
+        {
+            tracing::info!(
+                "signalled both a script with a trap and its program; if the script passes the signal on or finishes its step, use --signal-scope command"
+            );
+        }
         names
     }
 
