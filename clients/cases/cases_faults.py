@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import signal
 import time
@@ -239,6 +240,16 @@ def kill_spares(fixture: Fixture) -> None:
     b.wait_for("work", after=a.wait_for("over").at + 6)
     a.terminate()
     a.wait_for_exit()
+
+
+@case(20, "the agent's store is down")
+def store_is_down(fixture: Fixture) -> None:
+    url = f"redis://127.0.0.1:{fixture.reserve()}"
+    agent = fixture.port("agent", "agent", "--url", url).start()
+    until("the agent listens", lambda: agent.request("GET", "/livez")[0] == 200)
+    a = fixture.worker("a", agent, ttl=STEADY)
+    until("a names the store", lambda: "store is unavailable" in a.errors())
+    expect(not re.search("no (Tenure )?port", a.errors()), "it blames the port")
 
 
 @case(20, "tenure agent in front of Redis")

@@ -158,7 +158,11 @@ func (p *picker) failed(ctx context.Context, err error) error {
 	p.client.down = true
 	p.client.mu.Unlock()
 	if !logged {
-		p.log.Warn("tenure: no port accepts this candidate; retrying", "ports", strings.Join(p.client.urls, " "), "error", err)
+		message := "tenure: no port accepts this candidate; retrying"
+		if problem := new(Problem); errors.As(err, &problem) && problem.Code == "no_quorum" {
+			message = "tenure: " + problem.Title + "; retrying"
+		}
+		p.log.Warn(message, "ports", strings.Join(p.client.urls, " "), "error", err)
 	}
 	return backoff(ctx)
 }

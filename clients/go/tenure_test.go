@@ -4,10 +4,13 @@ package tenure_test
 // are tested in clients/cases.
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"log/slog"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"tenure.example/tenure"
@@ -262,4 +265,47 @@ func TestLeadRecordsAService(t *testing.T) {
 	expect("web", testnode.Work{})
 	lead(ctx, "web", func() error { stop(); return nil })
 	expect("web", testnode.Work{State: "stopped"})
+}
+
+func TestStartOutlivesErrorsAndPanics(t *testing.T) {
+	onBoth(t, func(s fixture) {
+		var log bytes.Buffer
+		var runs atomic.Int32
+		var returned atomic.Bool
+		stop, err := tenure.Start(s.ctx, "a/e", func(ctx context.Context, _ *tenure.Leadership) error {
+			switch runs.Add(1) {
+			case 1:
+				return errors.New("the query failed")
+			case 2:
+				panic("no such row")
+			}
+			<-ctx.Done()
+			returned.Store(true)
+			return nil
+		}, s.as("a", tenure.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))...)
+		if err != nil {
+			s.Fatal(err)
+		}
+		testnode.Until(s.T, "the third run", func() bool { return runs.Load() == 3 })
+		stop()
+		if text := log.String(); !returned.Load() || strings.Count(text, "campaign failed") != 2 || !strings.Contains(text, "no such row") {
+			s.Error(returned.Load(), text)
+		}
+	})
+}
+
+func TestVersionThatSortsTooLowIsAnError(t *testing.T) {
+	onBoth(t, func(s fixture) {
+		migrate := func(slot string) error {
+			return tenure.Once(s.ctx, "a/e", slot, func(context.Context, *tenure.Leadership) error { return nil }, s.as("a")...)
+		}
+		first, second := migrate("v1.9.0"), migrate("v1.10.0")
+		var problem *tenure.Problem
+		if first != nil || errors.Is(second, tenure.ErrSkipped) || !errors.As(second, &problem) || problem.Code != "slot_order" {
+			s.Error(first, second)
+		}
+		if err := migrate("v1.9.0"); !errors.Is(err, tenure.ErrSkipped) {
+			s.Error(err)
+		}
+	})
 }

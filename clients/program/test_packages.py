@@ -30,14 +30,6 @@ def build(out: Path, *programs: object, code: int = 0) -> str:
     return run(sys.executable, HERE / "build", *programs, "--out", out, "--level=1", code=code)
 
 
-@pytest.fixture(scope="module")
-def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    out = tmp_path_factory.mktemp("dist")
-    build(out, PROGRAM)
-    run(sys.executable, "-m", "build", "--no-isolation", "--wheel", "-o", out, HERE / "../python")
-    return out
-
-
 A_TEST = """
 import tenure
 with tenure.local():

@@ -85,6 +85,8 @@ func (p *Port) admit(w http.ResponseWriter, r *http.Request) (*election, *candid
 		writeProblem(w, http.StatusConflict, "duplicate", id+" is already in use")
 	case e.leader != nil && (slot != "" || query.Has("wait_ms")):
 		writeProblem(w, http.StatusConflict, "not_elected", e.leader.ID+" leads")
+	case slot != "" && slot < e.slot && byNumber(slot) > byNumber(e.slot):
+		writeProblem(w, http.StatusConflict, "slot_order", slot+" sorts before "+e.slot+", byte by byte")
 	case slot != "" && cmp.Or(query.Get("slot_since"), slot) <= e.slot:
 		writeProblem(w, http.StatusConflict, "slot_taken", e.slot+" has been taken")
 	default:
@@ -148,4 +150,10 @@ func (p *Port) observe(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(e.observers, events)
+}
+
+var number = regexp.MustCompile(`\d+`)
+
+func byNumber(slot string) string {
+	return number.ReplaceAllStringFunc(slot, func(digits string) string { return fmt.Sprintf("%032s", digits) })
 }

@@ -157,3 +157,88 @@ def test_the_documented_guard_for_the_reloader_of_flask(harness: Harness) -> Non
     (harness.folder / "app.py").write_text(app + run)
     server = harness.python("app.py")
     assert server.wait_for("pid").token != server.popen.pid
+
+
+FORKS = """
+import os, signal, time, tenure
+from django.conf import settings
+from tenure.django import LeaderCommand
+class Command(LeaderCommand):
+    def lead(self, leadership, **options):
+        # The signal arrives both before and after the child has begun to run.
+        for delay in (0, 0, 0, 0, 0.2):
+            if not (child := os.fork()):
+                time.sleep(10)
+                os._exit(0)
+            time.sleep(delay)
+            os.kill(child, signal.SIGTERM)
+            assert os.waitpid(child, 0)[1] == signal.SIGTERM
+        signal.raise_signal(signal.SIGTERM)
+        leadership.sleep()
+settings.configure(TENURE={"ttl": 120})
+Command().handle(election=os.environ["ELECTION"])
+"""
+
+
+def test_sigterm_ends_a_forked_child(harness: Harness) -> None:
+    assert harness.python("-Wignore", "-c", FORKS).exit_code() == 0
+
+
+LAST_STEP = """
+import concurrent.futures, queue, common, tenure
+started = queue.Queue()
+def body(leadership):
+    started.put(True)
+    leadership.sleep()
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        pool.submit(common.emit, "over").result()
+tenure.campaign(common.ELECTION, ttl=120).start(body)
+idle_pool = concurrent.futures.ThreadPoolExecutor()
+idle_pool.submit(started.get).result()
+"""
+
+
+def test_the_last_step_can_use_a_thread_pool(harness: Harness) -> None:
+    process = harness.python("-c", LAST_STEP)
+    assert process.exit_code() == 0 and process.events("over")
+
+
+OUTLIVES_MAIN = """
+import threading, common, tenure
+worked = threading.Event()
+def body(leadership):
+    threading.main_thread().join()
+    if leadership.sleep(0.5):
+        worked.set()
+tenure.campaign(common.ELECTION, ttl=120).start(body)
+threading.Thread(target=worked.wait).start()
+"""
+
+
+def test_a_campaign_goes_on_while_another_thread_keeps_the_process(harness: Harness) -> None:
+    assert harness.python("-c", OUTLIVES_MAIN).exit_code() == 0
+
+
+UWSGI_APP = """
+import common, tenure, uwsgidecorators
+def application(*_): pass
+def start():
+    tenure.campaign(common.ELECTION).start(common.body)
+    common.emit("started")
+"""
+
+
+@pytest.mark.parametrize(
+    ("call", "option"),
+    [
+        ("start()", "--master"),
+        ("start()", "--lazy-apps"),
+        ("uwsgidecorators.postfork(start)", "-M"),
+    ],
+)
+def test_only_the_master_of_uwsgi_gets_a_warning(harness: Harness, call: str, option: str) -> None:
+    (harness.folder / "site_app.py").write_text(UWSGI_APP + call)
+    options = f"--master {option} --enable-threads -p 2 --http-socket web.sock --module site_app"
+    server = harness.python("-c", "import pyuwsgi; pyuwsgi.run()", *options.split())
+    server.wait_for("started")
+    assert ("uWSGI's master" in server.output) == (option == "--master")

@@ -333,6 +333,23 @@ def test_a_later_slot_is_logged(
     assert caplog.text.count("the later slot 2 is already taken") == 1
 
 
+def test_a_version_that_sorts_too_low_is_an_error(at: Ports, election: str) -> None:
+    campaign = tenure.campaign(election, at=at)
+    assert campaign.try_lead(lambda _: None, slot="v1.9.0")
+    with pytest.raises(tenure.Refused, match=r"sorts before v1\.9\.0"):
+        campaign.try_lead(lambda _: pytest.fail("it ran"), slot="v1.10.0")
+    for slot in ("v1.9.0", "v1.8.0"):
+        assert not campaign.try_lead(lambda _: None, slot=slot)
+
+
+def test_local_warns_that_it_ignores_the_store(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setenv("TENURE_URL", "postgres://app:secret@127.0.0.1/app")
+    tenure.local().close()
+    assert "ignores TENURE_URL" in caplog.text and "secret" not in caplog.text
+
+
 def test_single_attempts_appear_as_jobs(harness: Harness) -> None:
     address = free_address()
     listen = free_address()

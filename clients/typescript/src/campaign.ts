@@ -1,5 +1,6 @@
 /** A body is told to stop before the lease ends, and leadership is released only after the body has returned. */
 
+import { inspect } from 'node:util';
 import { Candidacy } from './candidacy.js';
 import { CandidateRequest } from './candidate-request.js';
 import { hasCode, messageOf, Refused, Unavailable } from './errors.js';
@@ -8,6 +9,8 @@ import type { LeadOptions, TryOptions } from './options.js';
 import { PortSelector } from './port-selector.js';
 import { failedRun } from './report.js';
 import { after, now, onAbort, sleep } from './time.js';
+
+const MAX_RETRY_DELAY_S = 30;
 
 export type Body<T> = (leadership: Leadership) => T | PromiseLike<T>;
 
@@ -21,6 +24,43 @@ export type Outcome<T> = { status: 'finished'; value: T } | { status: 'skipped' 
 export async function lead<T>(election: string, body: Body<T>, options: LeadOptions = {}): Promise<T | undefined> {
   const forever = { ...options, waitMs: undefined, slot: undefined };
   return (await new Campaign(election, body, forever).run()).value;
+}
+
+export interface BackgroundCampaign {
+  /** Tells the body to stop. Resolves when it has returned and leadership is released; never rejects. */
+  close(): Promise<void>;
+}
+
+/** Runs `lead` in the background. Errors are logged, and it contends again after a backoff. Invalid options throw. */
+export function start(election: string, body: Body<unknown>, options: LeadOptions = {}): BackgroundCampaign {
+  const stop = new AbortController();
+  const { signal } = stop;
+  const forever = { ...options, signal, waitMs: undefined, slot: undefined };
+  const retry = async (first: Campaign<unknown>) => {
+    for (let failures = 0; ; failures += 1) {
+      const delay = Math.min(2 ** failures, MAX_RETRY_DELAY_S);
+      try {
+        const { status } = await (failures ? new Campaign(election, body, forever) : first).run();
+        if (status !== 'finished' || options.service === false) return;
+        return first.log(`the body for ${election} returned, so this process stops contending`);
+      } catch (error) {
+        const then = signal.aborted ? '' : `; contending again in ${delay} s`;
+        const cause = error instanceof Refused ? error.message : inspect(error);
+        first.log(`the campaign for ${election} failed${then}: ${cause}`);
+      }
+      await sleep(delay * 1000, signal);
+      if (signal.aborted) return;
+    }
+  };
+  const first = new Campaign(election, body, forever);
+  const cancel = onAbort(options.signal, () => stop.abort());
+  const ended = retry(first).finally(cancel);
+  return {
+    close() {
+      stop.abort();
+      return ended;
+    },
+  };
 }
 
 /**
@@ -49,6 +89,10 @@ class Campaign<T> {
     this.#signal = options.signal;
     this.#selector = new PortSelector(options, options.waitMs !== undefined);
     this.#request = new CandidateRequest(election, options);
+  }
+
+  log(message: string): void {
+    this.#selector.log(message);
   }
 
   async run(): Promise<Outcome<T>> {

@@ -3,5 +3,17 @@
 import * as all from './index.js';
 
 export type * from './index.js';
-export { lead, leader, local, observe, Refused, reportRun, resume, Stopped, tryLead, Unavailable } from './index.js';
+export {
+  lead,
+  leader,
+  local,
+  observe,
+  Refused,
+  reportRun,
+  resume,
+  Stopped,
+  start,
+  tryLead,
+  Unavailable,
+} from './index.js';
 export default all;

@@ -1,6 +1,6 @@
 /** Leader election with Tenure: `lead` runs a function in one process of many. */
 
-export { type Body, lead, type Outcome, tryLead } from './campaign.js';
+export { type BackgroundCampaign, type Body, lead, type Outcome, start, tryLead } from './campaign.js';
 export { Refused, Stopped, type StopReason, Unavailable } from './errors.js';
 export { type Leadership, resume } from './leadership.js';
 export { type LocalNode, type LocalOptions, local } from './local.js';

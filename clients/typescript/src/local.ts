@@ -83,6 +83,10 @@ export async function local({
   dataDir = directoryOfWorkers(),
   http = ANY_PORT,
 }: LocalOptions = {}): Promise<LocalNode> {
+  if (process.env.TENURE_URL?.trim()) {
+    const next = 'To elect in that store, remove local() and run `tenure agent -- COMMAND`';
+    console.warn(`tenure: local() ignores TENURE_URL, so each replica elects its own leader. ${next}`);
+  }
   if (dataDir === undefined) return startNode(mkdtempSync(join(tmpdir(), 'tenure-')), http, true);
   mkdirSync(dataDir, { recursive: true, mode: 0o700 });
   const dir = realpathSync(dataDir);

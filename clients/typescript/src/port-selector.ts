@@ -1,6 +1,6 @@
 /** Tries the ports in round-robin order, and logs outages. */
 
-import { badOption, hasCode, isRetryable, messageOf } from './errors.js';
+import { badOption, hasCode, isRetryable, messageOf, Refused } from './errors.js';
 import { HttpPort } from './http.js';
 import type { ConnectOptions } from './options.js';
 import type { Port } from './port.js';
@@ -109,8 +109,9 @@ export class PortSelector {
       // The first failure may only be a closed connection, so it does not count.
       if (this.#failures > this.#all.length && !this.#logged.has(this.#names)) {
         this.#logged.set(this.#names, now());
-        const next = hasCode(error, 'no_quorum') ? '' : '. Is `tenure node --http` or `tenure agent` running there?';
-        this.log(`no port is reachable at ${this.#names}, retrying: ${messageOf(error)}${next}`);
+        const next = 'Is `tenure agent` or `tenure node --http` running there?';
+        if (error instanceof Refused && error.status) this.log(`${error.message}. Retrying at ${this.#names}`);
+        else this.log(`no port is reachable at ${this.#names}, retrying: ${messageOf(error)}. ${next}`);
       }
     }
     const rounds = Math.floor(this.#failures / this.#all.length);

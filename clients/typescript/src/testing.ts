@@ -87,6 +87,9 @@ class MemoryPort implements Port {
       const isTaken = slot !== undefined && Buffer.compare(Buffer.from(slot), Buffer.from(election.slot ?? '')) <= 0;
       if (!leads() || isTaken) {
         this.#leave(election, registration);
+        if (isTaken && byNumber(slot) > byNumber(election.slot ?? '')) {
+          throw refused('slot_order', `slot ${slot} sorts before ${election.slot}, byte by byte`);
+        }
         throw isTaken ? refused('slot_taken', 'the slot is taken') : refused('not_elected', 'another candidate leads');
       }
       if (slot !== undefined) election.slot = slot;
@@ -194,4 +197,8 @@ export class MemoryStore {
     this.#port.changes.notify();
     return tenure;
   }
+}
+
+function byNumber(slot: string): string {
+  return slot.replace(/\d+/g, (digits) => digits.padStart(32, '0'));
 }

@@ -133,10 +133,7 @@ describe('frameworks', { concurrency: 4 }, () => {
 
   it('Express hands over and exits at SIGTERM', async (t) => {
     const { url } = await node(t);
-    const source = example('Express').replace(
-      '{ signal: stop.signal }',
-      `{ signal: stop.signal, ttlMs: ${LONG_TTL_MS} }`,
-    );
+    const source = example('Express').replace('\n});', `\n}, { ttlMs: ${LONG_TTL_MS} });`);
     // Without the process id, only a release lets the next one lead before the lease is over.
     const start = () =>
       Child.of(t, source.replace('ttlMs', 'pid: false, ttlMs').replace('?? 3000,', "?? 3000, '127.0.0.1',"), {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { describe, it, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type Leadership, lead, leader, observe, tryLead } from 'tenure';
+import { type Leadership, lead, leader, observe, start, tryLead } from 'tenure';
 import { MemoryStore } from 'tenure/testing';
 import { candidate, LONG_TTL_MS, node, operate, queued, until } from './support.mjs';
 
@@ -26,6 +26,31 @@ const backends = {
 
 for (const [name, backend] of Object.entries(backends)) {
   describe(`at ${name}`, { concurrency: 4 }, () => {
+    it('start logs an error, contends again, and releases at close', async (t) => {
+      const { at } = await backend(t);
+      const logged: string[] = [];
+      const tokens: bigint[] = [];
+      const body = async ({ token, signal }: Leadership) => {
+        if (tokens.push(token) === 1) throw new Error('the query failed');
+        await sleep(LONG_TTL_MS, null, { signal });
+      };
+      assert.throws(() => start(E, body, { ...at, ttlMs: -1 }), { code: 'bad_option' });
+      const campaign = start(E, body, { ...at, log: (line) => logged.push(line) });
+      t.after(campaign.close);
+      await until('a second tenure', () => new Set(tokens).size === 2);
+      await campaign.close();
+      assert.match(logged.join('\n'), /contending again in 1 s: Error: the query failed/);
+      assert.equal(await lead(E, () => 'next', { ...at, id: 'b' }), 'next');
+    });
+
+    it('a version that sorts too low is an error', async (t) => {
+      const { at } = await backend(t);
+      const migrate = (slot: string) => tryLead(E, () => {}, { ...at, slot, log() {} });
+      assert.equal((await migrate('v1.9.0')).status, 'finished');
+      await assert.rejects(migrate('v1.10.0'), { code: 'slot_order' });
+      for (const slot of ['v1.9.0', 'v1.8.0']) assert.equal((await migrate(slot)).status, 'skipped');
+    });
+
     it('a body that ends by itself gives its result or its error, and is released', async (t) => {
       const { at } = await backend(t);
       const first = await lead(E, (leadership) => (leadership.check() ? leadership : undefined), at);

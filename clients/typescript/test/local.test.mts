@@ -18,6 +18,12 @@ function hasEnded(pid: string): boolean {
 }
 
 describe('local()', { concurrency: 4 }, () => {
+  it('warns that it ignores the store', async (t) => {
+    const child = Child.of(t, START, { TMPDIR: scratch(t), TENURE_URL: 'redis://127.0.0.1' });
+    await child.expectExit(0);
+    assert.match(child.errors, /ignores TENURE_URL/);
+  });
+
   it('keeps no process alive, and leaves nothing behind', async (t) => {
     const TMPDIR = scratch(t);
     const parent = Child.of(t, START, { TMPDIR });

@@ -28,7 +28,7 @@ const PACKAGES: &[(&str, &str, &str, &[Tier])] = &[
     // `find` also accepts the absolute path of any file.
     ("/usr/share/java/zookeeper.jar", "zookeeper", "the ZooKeeper store", SERVER_TIERS),
     // The path of PostgreSQL's binaries depends on the version.
-    ("/usr/share/doc/postgresql/copyright", "postgresql", "the PostgreSQL store", SERVER_TIERS),
+    ("/usr/share/doc/postgresql/copyright", "postgresql", "the PostgreSQL store", ALL),
     ("pgbouncer", "pgbouncer", "PostgreSQL behind a pooler", &[Stores]),
     ("faketime", "faketime", "clock changes", SERVER_TIERS),
     ("strace", "strace", "slow disks", &[E2e]),

@@ -6,8 +6,11 @@ import asyncio
 import atexit
 import contextlib
 import dataclasses
+import functools
+import importlib
 import inspect
 import math
+import signal
 import sys
 import threading
 import weakref
@@ -17,12 +20,13 @@ from typing import Any, Callable, Generic, Literal, TypeVar, overload
 from ._call import Body, Call
 from ._candidacy import Config
 from ._errors import Error, NotElected
-from ._host import awaits_result
+from ._host import awaits_result, is_uwsgi_master
 from ._io_thread import log
 from ._leadership import Leadership
 from ._notify import Notifier, clock
 from ._ports import At, Ports, resolve_ports
 from ._runner import Runner
+from ._signals import handling
 
 T = TypeVar("T")
 
@@ -163,7 +167,8 @@ class Campaign:
         """Calls `body` once, if this process is elected within `wait` seconds.
 
         With `slot`, only if nobody has taken that slot or a later one; slots are ordered bytewise,
-        as ISO dates are. Raises `Unavailable` if all ports fail for `timeout` more seconds.
+        as ISO dates are, and v1.10 after v1.9 raises `Refused`. Raises `Unavailable` if all ports
+        fail for `timeout` more seconds.
         """
         if self._needs_task(body, "atry_lead"):
             return self.atry_lead(body, slot=slot, timeout=timeout, wait=wait)
@@ -206,6 +211,12 @@ class Campaign:
         Errors are logged, and the campaign contends again after a backoff.
         """
         ports = resolve_ports(self._at)
+        if is_uwsgi_master():
+            log.warning(
+                "the campaign for %s started in uWSGI's master, whose workers can then deadlock; "
+                "use --lazy-apps, or start it in a function with @uwsgidecorators.postfork",
+                self.election,
+            )
         if _is_async(body):
             task = asyncio.get_running_loop().create_task(self._retry_in_task(body, ports))
             self._tasks.add(task)
@@ -215,6 +226,7 @@ class Campaign:
             # Registered again so that it runs before the exit handlers of what the body uses.
             atexit.unregister(_close_at_exit)
             atexit.register(_close_at_exit)
+            _register_before_executors()
             name = f"tenure {self.election}"
             threading.Thread(None, self._retry_in_thread, name, (body, ports), daemon=True).start()
         return self
@@ -233,6 +245,15 @@ class Campaign:
         for runner in runners:
             if wait and runner.thread != threading.get_ident():
                 runner.notifier.wait(runner.has_ended)
+
+    def close_on_signal(
+        self, number: int = signal.SIGTERM
+    ) -> contextlib.AbstractContextManager[None]:
+        """In this block, the signal closes the campaign. Call it on the main thread.
+
+        A forked child gets the previous handler back, so `multiprocessing.Pool` can end it.
+        """
+        return handling(number, lambda *_: self.close(wait=False))
 
     async def aclose(self) -> None:
         """`close` for asyncio."""
@@ -363,10 +384,31 @@ class Campaign:
 _in_background: weakref.WeakSet[Campaign] = weakref.WeakSet()
 
 
+@functools.cache
+def _register_before_executors() -> None:
+    """`concurrent.futures` refuses new work before `atexit` runs, which would break a last step."""
+    with contextlib.suppress(AttributeError, RuntimeError):  # The hook is private, or has run.
+        # These register their own hooks, and the last one registered runs first.
+        importlib.import_module("concurrent.futures.thread")
+        importlib.import_module("concurrent.futures.process")
+        threading._register_atexit(_close_if_main_thread_is_last)  # type: ignore[attr-defined]
+
+
+def _close_if_main_thread_is_last() -> None:
+    """While another thread of the application keeps the process alive, its campaigns go on."""
+    for thread in threading.enumerate():
+        module = getattr(getattr(thread, "_target", None) or thread, "__module__", None)
+        is_executor = str(module).startswith("concurrent.futures.")
+        if not (thread.daemon or is_executor or thread is threading.main_thread()):
+            return
+    _close_at_exit()
+
+
 def _close_at_exit() -> None:
     """Waits only for a bounded time: the end of the process also ends its bodies."""
     crashed = hasattr(sys, "last_value")
     campaigns = list(_in_background)
+    _in_background.clear()
     for campaign in campaigns:
         campaign.close(wait=False)
     began = clock()

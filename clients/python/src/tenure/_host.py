@@ -35,6 +35,14 @@ def is_runserver_parent() -> bool:
     return will_reload and "django.utils.autoreload" in sys.modules and not is_child
 
 
+def is_uwsgi_master() -> bool:
+    """Whether uWSGI will fork its workers from this process."""
+    uwsgi = sys.modules.get("uwsgi")
+    if uwsgi is None or not hasattr(uwsgi, "worker_id") or uwsgi.worker_id() or uwsgi.mule_id():
+        return False
+    return bool(uwsgi.masterpid() or uwsgi.numproc > 1)
+
+
 def awaits_result(caller: FrameType) -> bool:
     """Whether the call that `caller` is making is the operand of `await`."""
     following = (op for op in dis.get_instructions(caller.f_code) if op.offset > caller.f_lasti)

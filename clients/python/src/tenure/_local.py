@@ -44,6 +44,11 @@ class LocalNode(Ports):
     """
 
     def __init__(self, directory: File = None, *, http: str = ANY_PORT) -> None:
+        if os.environ.get("TENURE_URL", "").strip():
+            log.warning(
+                "local() ignores TENURE_URL, so each replica elects its own leader; to elect in "
+                "that store, remove local() and run `tenure agent -- COMMAND`"
+            )
         self._program = _find_program()
         self._pid = os.getpid()
         directory = directory or _directory_of_workers()

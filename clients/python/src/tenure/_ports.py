@@ -224,9 +224,11 @@ class PortSelector:
                 log.warning("%s. Retrying", error)
         elif self.exhausted and (os.getpid(), self._name) not in _logged_outages:
             _logged_outages.add((os.getpid(), self._name))
-            advice = "; start `tenure agent` or `tenure node --http`, or correct TENURE_HTTP"
-            advice = "" if isinstance(error, Refused) else advice  # The port has given its own.
-            log.warning("no Tenure port is reachable: %s. Retrying%s", error, advice)
+            if isinstance(error, Refused):  # The port has named the cause, and given its advice.
+                log.warning("%s. Retrying", error)
+            else:
+                advice = "start `tenure agent` or `tenure node --http`, or correct TENURE_HTTP"
+                log.warning("no Tenure port is reachable: %s. Retrying; %s", error, advice)
         if self._index == 0:
             # Not the module's generator: applications seed that.
             await asyncio.sleep(random.SystemRandom().uniform(0.05, 0.4))

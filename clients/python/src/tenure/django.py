@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import signal
+import contextlib
 import threading
 from argparse import ArgumentParser
 from typing import Any
@@ -41,14 +41,9 @@ class LeaderCommand(BaseCommand):  # type: ignore[misc]
             return self.lead(leadership, *args, **options)
 
         on_main_thread = threading.current_thread() is threading.main_thread()
-        previous_handler = signal.getsignal(signal.SIGTERM)
         try:
             campaign = Campaign(options["election"], **getattr(settings, "TENURE", {}))
-            if on_main_thread:
-                signal.signal(signal.SIGTERM, lambda *_: campaign.close(wait=False))
-            return campaign.lead(body)
+            with campaign.close_on_signal() if on_main_thread else contextlib.nullcontext():
+                return campaign.lead(body)
         except Error as error:
             raise CommandError(str(error)) from error
-        finally:
-            if on_main_thread:
-                signal.signal(signal.SIGTERM, previous_handler)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any, Callable
@@ -146,6 +147,9 @@ class _Election:
             raise Refused("another candidate leads", "not_elected")
         if slot is not None:
             if self.slot is not None and self.slot >= slot.encode():
+                if _by_number(slot.encode()) > _by_number(self.slot):
+                    message = f"slot {slot} sorts before {self.slot.decode()}, byte by byte"
+                    raise Refused(message, "slot_order")
                 refused = Refused("the slot is taken", "slot_taken")
                 refused.slot = self.slot.decode()
                 raise refused
@@ -269,3 +273,7 @@ class _MemoryPort:
             return election.check(stream)
         election.release(stream, query.get("token"))
         return {}
+
+
+def _by_number(slot: bytes) -> bytes:
+    return re.sub(rb"\d+", lambda digits: digits[0].zfill(32), slot)

@@ -120,7 +120,7 @@ pub(crate) fn run(
         Command::Cron(args) => return tenure_run::cron(&args, global),
         Command::Check(args) => return block_on(check::run(args, global)),
         Command::Node(args) => node::run(*args, global, output),
-        Command::Agent(args) => block_on(agent::run(args, global, output)),
+        Command::Agent(args) => return agent::run(args, global, output),
         Command::Dev(args) => dev::run(args, global, output),
         Command::Campaign(args) => block_on(campaign::run(args, global, output)),
         Command::Leader(args) => run_client_command(leader::run(&args, global, output)),

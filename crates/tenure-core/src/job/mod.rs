@@ -26,7 +26,7 @@ mod types;
 
 pub use calendar::Calendar;
 pub use machine::JobMachine;
-pub use record::{has_failed, unrecorded_success};
+pub use record::{has_failed, is_later_slot, unrecorded_success};
 pub use recorder::{Recorded, Recorder};
 pub use requests::{Machine, Now, Request, Response, Step};
 pub use schedule::Schedule;

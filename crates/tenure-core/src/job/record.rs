@@ -121,6 +121,12 @@ fn encode(legacy: &str, token: Token, status: RunStatus, owner: &str, slot: &str
     format!("{legacy} #{token}{status} {owner} !{token}{sign}{slot}")
 }
 
+/// Whether `name` follows the recorded slot in the order of names, where numbers compare as numbers.
+#[must_use]
+pub fn is_later_slot(name: &str, recorded: &Slot) -> bool {
+    super::order::compare(name, SlotRecord::parse(recorded.name.as_str()).slot).is_gt()
+}
+
 /// Whether the slot record says that the last run of its slot did not succeed.
 #[must_use]
 pub fn has_failed(slot: &Slot) -> bool {

@@ -30,6 +30,8 @@ pub(super) struct Caller {
     pub(super) local: SocketAddr,
     /// The caller presented a certificate that this port trusts.
     pub(super) has_client_cert: bool,
+    /// The port belongs to one application, so other users may not read either.
+    pub(super) is_private: bool,
 }
 
 impl Caller {
@@ -107,7 +109,7 @@ pub(super) fn check(
         ));
     }
     check_host(&request.headers)?;
-    if is_write && !user::is_same_user_or_root(caller.peer, caller.local) {
+    if (is_write || caller.is_private) && !user::is_same_user_or_root(caller.peer, caller.local) {
         return Err(Problem::new(
             StatusCode::FORBIDDEN,
             "other_user",
@@ -205,7 +207,7 @@ mod tests {
 
     fn caller_at(ip: &str) -> Caller {
         let address = |port| SocketAddr::new(ip.parse().unwrap(), port);
-        Caller { peer: address(1), local: address(2), has_client_cert: false }
+        Caller { peer: address(1), local: address(2), has_client_cert: false, is_private: false }
     }
 
     fn code(request: &Parts, ip: &str, token: Option<&AuthToken>) -> &'static str {

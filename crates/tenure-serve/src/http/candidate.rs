@@ -165,7 +165,7 @@ impl CandidateTask {
         let ends = if process.is_some() { "process" } else { "lease" };
         let mut first_line = json!({ "event": "contends", "election": election, "id": id,
             "ttl_ms": millis(ttl.get()), "hang_ms": hang_timeout.map(millis), "ends": ends,
-            "position": campaign.position(), "boot": this_host().boot, "port": *PORT_ID });
+            "position": campaign.position(), "boot": this_host().boot, "port": PORT_ID.get() });
         if let Some(received_at) = self.request.validity_start
             && let Some(promise) = self.registration.promise_deadline()
         {
@@ -238,6 +238,9 @@ impl CandidateTask {
                 tokio::select! {
                     lost = leadership.lost() => Wakeup::Lost(lost.loss),
                     () = leadership.handover_asked(), if !handover_sent => Wakeup::HandoverRequested,
+                    () = registration.drain_notify.notified(), if !handover_sent => {
+                        Wakeup::HandoverRequested
+                    }
                     wakeup = wait_for_client_exit(request, registration, lines) => wakeup,
                     _ = renewals.tick() => Wakeup::Renewal,
                 }

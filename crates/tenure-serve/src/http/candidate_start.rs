@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use tenure::{Campaign, Elector, Error, Leadership, Loss, Lost, Taken, Ticket};
-use tenure_core::{Value, WallTime, backend::Slot, ledger::Refusal};
+use tenure_core::{Value, WallTime, backend::Slot, job::is_later_slot, ledger::Refusal};
 use tenure_quorum::transport::descriptors::Reservation;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -78,7 +78,7 @@ pub(super) async fn start_candidate(
         if let Some(slot) = &request.slot
             && let Taken::Before(taken) = take_slot(&leadership, slot).await?
         {
-            return Err(slot_taken(slot, &taken));
+            return Err(slot_refused(slot, &taken));
         }
         Ok(leadership)
     };
@@ -144,7 +144,7 @@ async fn wait_until_slot_taken(request: &CandidateRequest, elector: &Elector) ->
         if let Ok(Some(taken)) = elector.slot(request.election.as_str()).await
             && taken.name.as_str() >= slot.as_str()
         {
-            return Some(slot_taken(slot, &taken));
+            return Some(slot_refused(slot, &taken));
         }
     }
 }
@@ -162,6 +162,25 @@ async fn taken_at(taken: &Slot, elector: &Elector) -> Option<WallTime> {
         Some(run) => Some(run.started),
         None => granted_at(&elector.client()?.brief(&taken.election).await.ok()??, taken.token),
     }
+}
+
+/// A slot that only byte order puts behind the recorded one, as v1.10 behind v1.9, has never run.
+/// Skipping it would look as if its work were done.
+fn slot_refused(slot: &Value, taken: &Slot) -> Problem {
+    if !is_later_slot(slot.as_str(), taken) {
+        return slot_taken(slot, taken);
+    }
+    Problem::new(
+        StatusCode::CONFLICT,
+        "slot_order",
+        format!("slot {slot} of {} cannot run", taken.election),
+        format!(
+            "slots are compared byte by byte, so it sorts before {}, which is taken",
+            taken.name
+        ),
+        "put the version into the election's name, or use a new election with slots of fixed \
+         width; tenure run --once-per orders versions by their numbers",
+    )
 }
 
 fn slot_taken(slot: &Value, taken: &Slot) -> Problem {

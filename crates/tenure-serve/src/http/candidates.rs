@@ -3,9 +3,10 @@
 
 use std::{
     collections::BTreeMap,
-    hash::{BuildHasher, RandomState},
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher, RandomState},
+    net::SocketAddr,
     sync::{
-        Arc, LazyLock,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -22,7 +23,7 @@ use tenure_core::{
     CandidateId, ElectionName, Moment, Token,
     timing::{Drift, Ttl, holder_deadline},
 };
-use tenure_quorum::clock;
+use tenure_quorum::{clock, transport::this_host};
 use tokio::sync::{Notify, watch};
 
 use super::{
@@ -43,21 +44,43 @@ pub(super) const DUPLICATE_ADVICE: &str = "if this candidate lost its connection
     restarted, retry: the id is free again within one lease. Otherwise two candidates share the id";
 
 /// Identifies this process among the ports behind one address.
-pub(super) static PORT_ID: LazyLock<String> =
-    LazyLock::new(|| format!("{:016x}", RandomState::new().hash_one(std::process::id())));
+pub(super) static PORT_ID: OnceLock<String> = OnceLock::new();
+/// Length of the part of a port's id that survives a restart.
+const PORT_ID_PREFIX_LEN: usize = 6;
+
+/// Limits a shutdown: a lock's lease can last for hours.
+const MAX_DRAIN_TIME: Duration = Duration::from_secs(30);
+/// Time for the response to the last release, which is written after its candidate has left.
+const RESPONSE_GRACE: Duration = Duration::from_millis(100);
+
+/// A hash of where the port listens, and a random part.
+pub(super) fn new_port_id(address: Option<SocketAddr>) -> String {
+    let host = this_host();
+    let place = (&host.boot, &host.pid_namespace, address);
+    let place = BuildHasherDefault::<DefaultHasher>::default().hash_one(place) >> 40;
+    format!("{place:06x}{:010x}", RandomState::new().hash_one(std::process::id()) >> 24)
+}
 
 /// The 421 response if the request is meant for another port. The client retries, and closing the
 /// connection makes a load balancer that routes by connection choose again.
 pub(super) fn reject_if_misdirected(target: &RequestTarget) -> Option<Response<Body>> {
-    target.text("port").filter(|port| *port != *PORT_ID)?;
-    let problem = Problem::new(
-        StatusCode::MISDIRECTED_REQUEST,
-        "wrong_port",
-        "the request reached another port than the one that holds the candidate",
-        "a load balancer spreads this address over several ports, or the port has restarted",
-        "retry on a new connection. If retries never reach the right port, balance by round robin \
-         or by source address, or give the client the ports' own addresses",
-    );
+    let own_id = PORT_ID.get()?;
+    let wanted_id = target.text("port").filter(|port| *port != *own_id)?;
+    let (title, detail, hint) = if wanted_id.starts_with(&own_id[..PORT_ID_PREFIX_LEN]) {
+        (
+            "the agent or node has restarted",
+            "it no longer holds the candidate",
+            "contend again; a former tenure ends with its lease",
+        )
+    } else {
+        (
+            "the request reached another port than the one that holds the candidate",
+            "the port has restarted, or a load balancer spreads this address over several ports",
+            "retry on a new connection. If retries never reach the right port, balance by round \
+             robin or by source address, or give the client the ports' own addresses",
+        )
+    };
+    let problem = Problem::new(StatusCode::MISDIRECTED_REQUEST, "wrong_port", title, detail, hint);
     let mut response = Problem { retryable: true, ..problem }.response();
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     Some(response)
@@ -72,6 +95,8 @@ pub(super) struct Registration {
     /// Notified when the client reconnects with the ticket of this tenure. A ticket lets a client
     /// resume its tenure on a new connection.
     pub(super) replace_notify: Notify,
+    /// Notified when this port shuts down, and the leader should hand over.
+    pub(super) drain_notify: Notify,
     /// True once the candidate has left this port.
     is_unregistered: watch::Sender<bool>,
 }
@@ -254,7 +279,11 @@ impl Candidates {
     /// Fails during shutdown, with an error that sends the client to another port.
     pub(super) fn ensure_open(&self) -> Result<(), Problem> {
         if self.is_closed.load(Ordering::SeqCst) {
-            Err(Problem::no_quorum("this port is stopping"))
+            Err(Problem {
+                title: String::from("the agent or node is shutting down"),
+                hint: String::from("retry when it has restarted, or at another port"),
+                ..Problem::no_quorum("this port is stopping")
+            })
         } else {
             Ok(())
         }
@@ -263,6 +292,13 @@ impl Candidates {
     /// Withdraws all waiting candidates, and waits for the store to confirm.
     pub(super) async fn withdraw_waiting(&self) {
         self.is_closed.store(true, Ordering::SeqCst);
+        while self.withdraw_once() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Tells the waiting candidates to leave. Returns whether any is still leaving or taking a slot.
+    fn withdraw_once(&self) -> bool {
         let withdraw_if_waiting = |registration: &&Arc<Registration>| {
             let mut status = registration.lock();
             if status.lead.is_none() && status.ticket.is_none() && !status.is_taking_slot {
@@ -271,8 +307,37 @@ impl Candidates {
             }
             status.has_stopped || status.is_taking_slot
         };
-        while self.lock().values().filter(withdraw_if_waiting).count() > 0 {
+        self.lock().values().filter(withdraw_if_waiting).count() > 0
+    }
+
+    /// Withdraws the waiting candidates, asks the leaders to hand over, and waits until they have
+    /// left, for the longest of their leases at most.
+    pub(super) async fn drain(&self, stops_resumable: bool) {
+        self.is_closed.store(true, Ordering::SeqCst);
+        let started_at = tokio::time::Instant::now();
+        let mut limit = WITHDRAW_TIMEOUT;
+        let mut needs_grace = false;
+        while started_at.elapsed() < limit {
+            let mut has_leaders = false;
+            for registration in self.lock().values() {
+                let status = registration.lock();
+                let is_resumable = status.wants_ticket || status.ticket.is_some();
+                if let Some(lead) =
+                    status.lead.as_ref().filter(|_| stops_resumable || !is_resumable)
+                {
+                    registration.drain_notify.notify_one();
+                    limit = limit.max(lead.ttl().min(MAX_DRAIN_TIME));
+                    has_leaders = true;
+                }
+            }
+            needs_grace |= has_leaders;
+            if !self.withdraw_once() && !has_leaders {
+                break;
+            }
             tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        if needs_grace {
+            tokio::time::sleep(RESPONSE_GRACE).await;
         }
     }
 

@@ -75,7 +75,8 @@ async fn handle(
     let Ok(local) = stream.local_addr() else { return };
     let _ = stream.set_nodelay(true);
     let _ = set_socket_options(&stream);
-    let caller = Caller { peer, local, has_client_cert: false };
+    let is_private = listener_state.is_private;
+    let caller = Caller { peer, local, has_client_cert: false, is_private };
     let Some(certificates) = &listener_state.certificates else {
         return serve_http(WriteTimeoutStream::new(stream), caller, None, listener_state, permit)
             .await;

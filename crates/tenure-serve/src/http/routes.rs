@@ -66,6 +66,8 @@ pub(super) struct ListenerState {
     pub(super) token: Option<Arc<TokenFile>>,
     pub(super) certificates: Option<Arc<Certificates>>,
     pub(super) only_probes: bool,
+    /// Other users need the token even to read.
+    pub(super) is_private: bool,
     /// Set once the server has received its setup.
     pub(super) state: Arc<OnceLock<Arc<ServerState>>>,
 }

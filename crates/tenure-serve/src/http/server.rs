@@ -16,6 +16,7 @@ use tokio::{
 };
 
 use super::{
+    candidates::{PORT_ID, new_port_id},
     connection,
     connection_limit::{ConnectionLimiter, max_connections},
     routes::ListenerState,
@@ -83,6 +84,7 @@ pub struct BoundServer {
     certificates: Option<Arc<Certificates>>,
     address: Option<SocketAddr>,
     is_open: bool,
+    is_private: bool,
     /// Set once the server thread runs and waits for its [`ServerSetup`].
     setup_tx: Option<oneshot::Sender<ServerSetup>>,
     shutdown: ShutdownHandle,
@@ -108,6 +110,14 @@ impl ShutdownHandle {
     pub async fn withdraw_waiting(&self) {
         if let Some(state) = self.0.get() {
             state.candidates.withdraw_waiting().await;
+        }
+    }
+
+    /// Also asks the leaders to stop, and serves their releases for one lease at most. A tenure that
+    /// can resume at another port is left alone, unless `stops_resumable`.
+    pub async fn drain(&self, stops_resumable: bool) {
+        if let Some(state) = self.0.get() {
+            state.candidates.drain(stops_resumable).await;
         }
     }
 }
@@ -146,6 +156,31 @@ impl BoundServer {
         })
     }
 
+    /// The main port's socket, for [`BoundServer::inherit`] in another process.
+    #[must_use]
+    pub fn into_listener(self) -> Option<Listener> {
+        self.main_listener
+    }
+
+    /// A server on a socket that is already bound. If it `is_private`, other users cannot even read.
+    ///
+    /// # Errors
+    /// If the token file cannot be used.
+    pub fn inherit(
+        listener: Listener,
+        token: Option<&Path>,
+        is_private: bool,
+    ) -> Result<Self, BindError> {
+        Ok(Self {
+            address: listener.local_addr().ok(),
+            main_listener: Some(listener),
+            token: token.map(read_token).transpose()?,
+            is_open: true,
+            is_private,
+            ..Self::default()
+        })
+    }
+
     /// A handle to use when this process shuts down.
     #[must_use]
     pub fn shutdown_handle(&self) -> ShutdownHandle {
@@ -175,11 +210,13 @@ impl BoundServer {
         if !self.is_open || self.setup_tx.is_some() {
             return Ok(());
         }
+        PORT_ID.get_or_init(|| new_port_id(self.address));
         let state = Arc::clone(&self.shutdown.0);
         let listener_state = |certificates, only_probes| {
             let token = self.token.clone();
             let state = Arc::clone(&state);
-            Arc::new(ListenerState { token, certificates, only_probes, state })
+            let is_private = self.is_private;
+            Arc::new(ListenerState { token, certificates, only_probes, is_private, state })
         };
         let listeners = [
             (self.main_listener.take(), listener_state(self.certificates.clone(), false)),
@@ -321,8 +358,13 @@ mod tests {
         let token = None;
         let certificates = None;
         let state = Arc::default();
-        let listener_state =
-            Arc::new(ListenerState { token, certificates, only_probes: true, state });
+        let listener_state = Arc::new(ListenerState {
+            token,
+            certificates,
+            only_probes: true,
+            is_private: false,
+            state,
+        });
         tokio::spawn(accept(
             TcpListener::from_std(listener).unwrap(),
             listener_state,

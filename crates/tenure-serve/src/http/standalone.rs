@@ -53,7 +53,7 @@ impl StandalonePage {
 
     async fn serve_connection(self, stream: TcpStream, peer: SocketAddr, workers: Arc<Semaphore>) {
         let Ok(local) = stream.local_addr() else { return };
-        let caller = Caller { peer, local, has_client_cert: false };
+        let caller = Caller { peer, local, has_client_cert: false, is_private: false };
         let workers = &workers;
         let respond =
             |request| async move { Ok(self.respond(caller, request, Arc::clone(workers)).await) };

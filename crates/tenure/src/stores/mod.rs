@@ -151,6 +151,16 @@ async fn open(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
             what: String::from("this URL"),
             why: format!("it has no scheme; supported schemes: {}", supported_urls()),
         }),
+        _ if ["mysql", "mariadb", "mongodb"].iter().any(|name| scheme.starts_with(name)) => {
+            Err(ConnectError::Url {
+                what: format!("{scheme}://..."),
+                why: String::from(
+                    "Tenure cannot hold elections in MySQL, MariaDB or MongoDB; keep your data \
+                     there, and elect in Redis, in Kubernetes Leases or on three Tenure nodes \
+                     (docs/stores.md)",
+                ),
+            })
+        }
         _ => Err(ConnectError::Url {
             what: format!("{scheme}://..."),
             why: format!(

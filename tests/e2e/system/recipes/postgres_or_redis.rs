@@ -16,7 +16,7 @@ const PROGRAM: &str = "4. Lead from your program";
 const CHECK: &str = "5. Check that everything runs";
 const REMOVE: &str = "Remove Tenure";
 
-const START_POSTGRES: &str = r#"sh -c 'bin=$(ls -d /usr/lib/postgresql/*/bin | tail -n 1)
+pub(super) const START_POSTGRES: &str = r#"sh -c 'bin=$(ls -d /usr/lib/postgresql/*/bin | tail -n 1)
 install -d -o postgres data; echo secret >password
 as="setpriv --reuid=postgres --regid=postgres --init-groups"
 $as $bin/initdb -D data -N -U app --pwfile password -A scram-sha-256
@@ -50,7 +50,8 @@ impl Reader {
         let package = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/python/src");
         format!(
             "set -e; cd /srv/app; unset TENURE_ID\n{}\
-             export WEBHOOK_URL=http://127.0.0.1:9000 PYTHONPATH={package}\n{lines}",
+             export WEBHOOK_URL=http://127.0.0.1:9000 PYTHONPATH={package}\n\
+             export PYTHONDONTWRITEBYTECODE=1\n{lines}",
             self.export
         )
     }
@@ -120,10 +121,11 @@ fn follow_steps(sandbox: Sandbox, store: usize) -> Reader {
     assert!(reader.ok(&format!("rm broken\n{run_now}")).contains("succeeded"));
 
     let mut program = step(PROGRAM);
-    reader.start("agent", program.next_block());
     reader.sandbox.write("app/bill.py", program.take_file("bill.py"));
-    reader.assert_takeover(["bill1", "bill2"], "python3 -B bill.py", "billing with token", "KILL");
-    reader.ok("curl -fs http://127.0.0.1:7480 http://127.0.0.1:7480/metrics");
+    reader.assert_takeover(["bill1", "bill2"], program.next_block(), "billing with token", "KILL");
+    reader.start("agent", program.next_block());
+    let pages = "curl -fs http://127.0.0.1:7480 http://127.0.0.1:7480/metrics";
+    reader.sandbox.wait_until("the shared agent", |sandbox| sandbox.sh(pages).is_some());
 
     reader.wait_for_exit_code(check, 0, "OK");
     reader.sandbox.signal("web2", "TERM");

@@ -1,5 +1,6 @@
 package tenure;
 
+import java.lang.System.Logger.Level;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
@@ -15,6 +16,8 @@ import java.util.concurrent.atomic.AtomicReference;
  * InterruptedException} once the body has returned and leadership is released.
  */
 public final class Campaign implements AutoCloseable {
+    private static final long MAX_RETRY_DELAY_SECONDS = 30;
+
     private final Object lock = new Object();
     private final Ports ports;
     private final String election;
@@ -71,6 +74,27 @@ public final class Campaign implements AutoCloseable {
     }
 
     /**
+     * As {@link #start}, beside a server that must outlive a failed body: an exception is logged, and it contends again
+     * after a backoff. It ends when the body returns by itself, or at {@link #close}.
+     */
+    public void startWithRetry(Body<?> body) {
+        startWithRetry(body, 1);
+    }
+
+    private void startWithRetry(Body<?> body, long delaySeconds) {
+        ClassLoader loader = Thread.currentThread().getContextClassLoader();
+        start(body).exceptionally(error -> {
+            String text = "the campaign for " + election + " failed; contending again in " + delaySeconds + " s";
+            EventLoop.log(Level.ERROR, text, error.getCause());
+            long nextDelay = Math.min(2 * delaySeconds, MAX_RETRY_DELAY_SECONDS);
+            Thread retry = EventLoop.thread("tenure-retry", () -> startWithRetry(body, nextDelay));
+            retry.setContextClassLoader(loader);
+            EventLoop.after(delaySeconds * 1000, retry::start);
+            return null;
+        });
+    }
+
+    /**
      * Runs the body once if nobody else leads.
      *
      * @throws TenureException also if no port can serve the request: unknown is not {@link Outcome#SKIPPED}
@@ -82,6 +106,8 @@ public final class Campaign implements AutoCloseable {
     /**
      * As {@link #tryLead}, unless a candidate has had this slot or a later one. Slots compare byte by byte. The store
      * records the slot before the body starts, so the body runs at most once for it.
+     *
+     * @throws TenureException with the code {@code slot_order} for a slot such as v1.10 after v1.9
      */
     public <E extends Exception> Outcome oncePer(String slot, Body<E> body) throws E, InterruptedException {
         return Campaign.<E>await(begin(body, true, Objects.requireNonNull(slot, "slot")));

@@ -389,6 +389,9 @@ final class Candidacy implements Registration.Listener {
             }
         }
         if (cause.is("not_elected") || cause.is("slot_taken") || isIdRejected(cause)) {
+            if (cause.namesOtherSlot(spec.slot()) && spec.options().reportsResult()) {
+                EventLoop.log(Level.WARNING, spec + " is skipping its slot: " + cause.getMessage(), null);
+            }
             // The conflict may be with this candidate's own earlier request, and then nobody does the work.
             String message = "the body of " + spec + " has not run, and perhaps no other has: an earlier request"
                     + " was cut off, and now " + cause.getMessage();

@@ -99,6 +99,12 @@ final class MemoryPort implements Port {
         return connection;
     }
 
+    private static String byNumber(String slot) {
+        return Pattern.compile("\\d+")
+                .matcher(slot)
+                .replaceAll(digits -> "%32s".formatted(digits.group()).replace(' ', '0'));
+    }
+
     private final class Election {
         final List<Connection> candidates = new ArrayList<>();
         final List<Connection> observers = new ArrayList<>();
@@ -121,7 +127,8 @@ final class MemoryPort implements Port {
                 String wanted = next.request.query().get("slot");
                 if (wanted != null && wanted.compareTo(slot) <= 0) {
                     candidates.remove(next);
-                    next.end(problem(409, "slot_taken", "the slot " + slot + " is recorded", "wait for the next"));
+                    String code = byNumber(wanted).compareTo(byNumber(slot)) > 0 ? "slot_order" : "slot_taken";
+                    next.end(problem(409, code, "the slot " + slot + " is recorded", "slots compare byte by byte"));
                 } else {
                     slot = wanted == null ? slot : wanted;
                     leader = next;

@@ -127,9 +127,10 @@ final class Ports {
     }
 
     static TenureException allUnreachable(TenureException last) {
+        String noResponse = "no Tenure port is available (" + last.getMessage()
+                + "). Start `tenure agent` or `tenure node --http`, or correct TENURE_HTTP";
+        // A port that responded has named the cause, and given its advice.
         return TenureException.transientError(
-                TenureException.UNREACHABLE,
-                "no Tenure port is available (" + last.getMessage()
-                        + "). Start a node with --http, or name its port in TENURE_HTTP");
+                TenureException.UNREACHABLE, last.status() > 0 ? last.getMessage() : noResponse);
     }
 }

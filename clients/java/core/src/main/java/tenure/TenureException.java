@@ -12,6 +12,7 @@ public final class TenureException extends RuntimeException {
     private final String code;
     private final int status;
     private final boolean retryable;
+    private String slot = "";
 
     private TenureException(String code, String message, int status, boolean retryable) {
         super(message);
@@ -42,7 +43,14 @@ public final class TenureException extends RuntimeException {
             return new TenureException("other", message, status, retryable);
         }
         String text = problem.text("title") + ": " + problem.text("detail") + ". " + problem.text("next");
-        return new TenureException(problem.text("code"), port + ": " + text, status, retryable);
+        var error = new TenureException(problem.text("code"), port + ": " + text, status, retryable);
+        error.slot = problem.text("slot");
+        return error;
+    }
+
+    /** Whether the port has recorded a slot, and a different one. */
+    boolean namesOtherSlot(String wanted) {
+        return !slot.isEmpty() && !slot.equals(wanted);
     }
 
     /** A stable code for the cause, such as {@code unauthorized} or {@code unreachable}. */

@@ -202,6 +202,23 @@ abstract class CampaignCases {
     }
 
     @Test
+    void versionThatSortsTooLowIsAnError() throws Exception {
+        assertEquals(Outcome.FINISHED, campaign("a").oncePer("v1.9.0", leadership -> {}));
+        var error = assertThrows(TenureException.class, () -> campaign("b").oncePer("v1.10.0", leadership -> fail()));
+        assertEquals("slot_order", error.code());
+        assertEquals(Outcome.SKIPPED, campaign("c").oncePer("v1.9.0", leadership -> fail()));
+    }
+
+    @Test
+    void startWithRetryContendsAgainAfterAFailure() throws Exception {
+        campaign("a").startWithRetry(leadership -> {
+            events.add("a leads");
+            throw new IOException("the query failed");
+        });
+        events.expect("a leads", "a leads");
+    }
+
+    @Test
     void priorityGoesBeforeRankAndRankBeforeArrival() throws Exception {
         var a = leaderAndSuccessor();
         campaign(Node.LONG.id("c").rank(9)).start(leadership -> events.add("c"));

@@ -145,6 +145,24 @@ class NodeTest extends CampaignCases {
     }
 
     @Test
+    void laterSlotIsLogged() throws Exception {
+        var logger = Logger.getLogger("tenure");
+        try (var campaign = client.campaign(election, Node.LONG)) {
+            logger.setFilter(record -> {
+                if (record.getMessage().contains("is skipping its slot")) {
+                    events.add(record.getLevel().getName());
+                }
+                return true;
+            });
+            campaign.oncePer("2", leadership -> {});
+            assertEquals(Outcome.SKIPPED, campaign.oncePer("1", leadership -> fail()));
+            events.expect("WARNING");
+        } finally {
+            logger.setFilter(null);
+        }
+    }
+
+    @Test
     void outageAndRecoveryAreLoggedOnce() throws Exception {
         var logger = Logger.getLogger("tenure");
         try (var proxy = new TcpProxy(node);
