@@ -1,5 +1,7 @@
 //! Reads elections and their work for the views, from Tenure's nodes or from another store.
 
+pub(crate) mod operator;
+
 use std::time::Duration;
 
 use tenure::{Elector, ElectorBuilder, Error};
@@ -18,8 +20,8 @@ use tenure_core::{
 use tenure_quorum::{clock, wire::ElectionDetail};
 use tenure_serve::health::{self, Assessment, Condition};
 
-/// A list takes a request for the leases, one for the jobs, and one for the services.
-const REQUESTS_PER_LIST: u32 = 3;
+/// A list takes a request for the leases, the jobs, the services and the marks.
+const REQUESTS_PER_LIST: u32 = 4;
 
 /// One connection.
 #[derive(Debug)]
@@ -32,7 +34,7 @@ pub(crate) enum Reader {
 #[derive(Debug)]
 pub(crate) struct Named {
     pub(crate) entry: Assessment,
-    /// Only nodes report it, and only if the name is an election of its own.
+    /// Not every store reports it, and only if the name is an election of its own.
     pub(crate) detail: Option<ElectionDetail>,
     /// Its partitions or a semaphore's slots, by number.
     pub(crate) numbered: Vec<Assessment>,
@@ -161,8 +163,8 @@ impl Reader {
             },
             Self::Store { elector, timeout, .. } => {
                 let sighting = store::read_leader(elector, name, false, Some(*timeout)).await?;
-                let entry = health::store::read(elector, name, sighting).await;
-                Ok((entry.map_err(|error| to_failure(&error))?, None))
+                let read = health::store::read_with_detail(elector, name, sighting).await;
+                read.map_err(|error| to_failure(&error))
             }
         }
     }

@@ -109,9 +109,8 @@ fn find_cluster(global: &GlobalArgs) -> CliResult<Cluster> {
     match &global.url {
         Some(url) if store::is_external_store(url.expose()) => Err(Failure::usage(
             "this command needs a quorum of Tenure nodes",
-            "other stores keep no history and accept no operator commands",
-            "to hand over, send SIGTERM to the leader's process; run, lock, campaign, leader, ls, \
-             status, watch, top, jobs and forget work on every store",
+            "other stores have no cluster, settings or bans",
+            "docs/stores.md lists what works on each store",
         )),
         Some(url) => Cluster::parse(url, global.certificates()),
         None => match single_node_socket(global) {
@@ -220,7 +219,7 @@ pub async fn explain_if_in_files(
     Failure::new(
         failure.exit,
         format!("{election} uses local files, and its leader is {}", leader.id),
-        "operator commands need a quorum of Tenure nodes",
+        "operator commands need PostgreSQL, Redis or a quorum of Tenure nodes",
         "end its `tenure run` with SIGTERM: then a waiting instance takes over",
     )
 }

@@ -17,19 +17,21 @@ WITH here AS MATERIALIZED ({here}),
           -- have granted, and this one never heard of, has run out.
           WHERE line.lineage = here.lineage AND line.quiet_until <= here.now
      ),
+     paused AS (SELECT FROM {leases} WHERE election = $3 || '!paused' AND value = 'true'),
      granted AS (
          INSERT INTO {leases} AS lease
                 (election, revision, token, process, session, candidate, value, ttl_ms,
-                 since, expires_at)
+                 since, expires_at, reserved_for)
          SELECT $3, may.micros, may.micros, $4, $5, $6, $7, $2,
-                may.now, may.now + $2 * interval '1 millisecond'
+                may.now, may.now + $2 * interval '1 millisecond', ''
            FROM may
           -- A refusal writes nothing and locks nothing. The decision itself is made below, on
           -- the row as it is once it is locked.
           WHERE NOT EXISTS (
                 SELECT FROM {leases} AS lease
                  WHERE lease.election = $3
-                   AND NOT ({own_seen} OR {older_seen} OR {free_seen}))
+                   AND NOT ({own_seen} OR ({older_seen} OR {free_seen})
+                                          AND NOT EXISTS (SELECT FROM paused)))
          ON CONFLICT (election) DO UPDATE SET
                 revision = CASE WHEN {own} THEN lease.revision
                                 ELSE greatest(lease.revision + 1, EXCLUDED.revision) END,
@@ -43,9 +45,10 @@ WITH here AS MATERIALIZED ({here}),
                 ttl_ms = EXCLUDED.ttl_ms,
                 -- Read under the row's lock, as in a renewal.
                 expires_at = clock_timestamp() + $2 * interval '1 millisecond',
-                reserved_for = NULL,
+                -- While the lease is held, this is the request for its leader: see request.sql.
+                reserved_for = CASE WHEN {own} THEN lease.reserved_for ELSE '' END,
                 reserved_until = NULL
-          WHERE {own} OR {older} OR {free}
+          WHERE {own} OR ({older} OR {free}) AND NOT EXISTS (SELECT FROM paused)
          RETURNING *
      ),
      stands AS (

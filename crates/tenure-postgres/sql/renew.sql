@@ -9,4 +9,4 @@ UPDATE {leases} AS lease
    AND lease.process = $2
    AND lease.session = $3
    AND lease.expires_at > here.now
-RETURNING lease.election
+RETURNING lease.election, lease.reserved_for AS request

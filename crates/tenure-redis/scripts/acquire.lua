@@ -15,7 +15,7 @@ local name = server()
 if name ~= ARGV[1] then return { 'moved', name } end
 
 local now = micros()
-local record = redis.call('HMGET', record_key, 'token', 'ttl')
+local record = redis.call('HMGET', record_key, 'token', 'ttl', 'paused')
 local last = tonumber(record[1])
 -- The record knows of leases that versions without a bound have granted.
 local forgotten = math.max(longest, tonumber(ARGV[10]), tonumber(record[2]) or 0)
@@ -71,18 +71,20 @@ else
   end
   local reserved = redis.call('GET', next_key)
   if reserved and reserved ~= candidate then
-    -- It is kept for a quarter of a lease.
-    return { 'stands', now, last or false, false, lasts(next_key, math.ceil(longest / 4)) }
+    -- It is kept for a part of a lease.
+    return { 'stands', now, last or false, false, lasts(next_key, math.ceil(longest / 2)) }
   end
 end
+if record[3] then return { 'stands', now, last or false, lease, ttl } end
 
 -- The token, and with it the mark that shuts out every lower one, rise before anybody is told.
 local token = math.max((last or 0) + 1, tonumber(ARGV[7]) + 1, now)
 local text = string.format('%.0f', token)
 lease = table.concat({ text, process, session, ttl, string.format('%.0f', now), candidate }, ' ')
 lease = lease .. '\n' .. ARGV[5]
--- Versions without a bound wait after a restart for as long as the record says.
-redis.call('HSET', record_key, 'token', text, 'ttl', math.max(ttl, longest))
+-- Versions without a bound wait after a restart for as long as the record says. The empty
+-- request shows that this holder reads requests.
+redis.call('HSET', record_key, 'token', text, 'ttl', math.max(ttl, longest), 'request', text .. ' ')
 redis.call('SET', lease_key, lease, 'PX', ttl)
 redis.call('DEL', next_key)
 -- Only a hint: a user who may not send it leads all the same.

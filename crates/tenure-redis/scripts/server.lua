@@ -23,6 +23,11 @@ local function micros()
   return tonumber(time[1]) * 1000000 + tonumber(time[2])
 end
 
+-- An operator's request for the tenure with this token, or false if its holder reads no requests.
+local function request_for(record_key, token)
+  return string.match(redis.call('HGET', record_key, 'request') or '', '^' .. token .. ' (.*)') or false
+end
+
 -- For how many milliseconds nobody may be elected yet. Another start of the server, or the same
 -- one before it was flushed, may have granted a lease whose record is lost; its holder may believe
 -- in it for as long as any lease lasts. The wait is counted from the moment at which this start was

@@ -48,7 +48,7 @@ fn unexpected_reply(context: &str, value: &Value) -> RedisError {
     RedisError::from((ErrorKind::Parse, "unexpected reply from Lua script", detail))
 }
 
-fn optional<T: FromRedisValue>(value: Value) -> Result<Option<T>, ParsingError> {
+pub(crate) fn optional<T: FromRedisValue>(value: Value) -> Result<Option<T>, ParsingError> {
     match value {
         // Lua's false.
         Value::Nil | Value::Boolean(false) => Ok(None),
@@ -89,8 +89,8 @@ pub(crate) fn parse_acquire(value: Value) -> Result<ScriptReply<ElectionState>, 
     }
 }
 
-/// Returns the indices of the leases that could not be renewed.
-pub(crate) fn parse_renew(value: Value) -> Result<ScriptReply<Vec<usize>>, RedisError> {
+/// Returns the request for each lease, or `None` if it could not be renewed.
+pub(crate) fn parse_renew(value: Value) -> Result<ScriptReply<Vec<Option<String>>>, RedisError> {
     let Value::Array(mut parts) = value else { return Err(unexpected_reply("renew", &value)) };
     let Some(first) = (!parts.is_empty()).then(|| parts.remove(0)) else {
         return Err(unexpected_reply("renew", &Value::Array(parts)));
@@ -98,8 +98,7 @@ pub(crate) fn parse_renew(value: Value) -> Result<ScriptReply<Vec<usize>>, Redis
     if String::from_redis_value(first)? == "moved" {
         return Ok(ScriptReply::ServerChanged);
     }
-    let indices = parts.into_iter().map(usize::from_redis_value);
-    Ok(ScriptReply::Done(indices.collect::<Result<_, _>>()?))
+    Ok(ScriptReply::Done(parts.into_iter().map(optional).collect::<Result<_, _>>()?))
 }
 
 pub(crate) fn parse_election_states(value: Value) -> Result<Vec<ElectionState>, RedisError> {
@@ -136,7 +135,7 @@ fn parse_state(
 }
 
 /// Parses `token process session ttl since candidate`, followed by the value on a second line.
-fn parse_lease(text: &str) -> Option<(SessionId, Leader)> {
+pub(crate) fn parse_lease(text: &str) -> Option<(SessionId, Leader)> {
     let (head, value) = text.split_once('\n')?;
     let parts: Vec<_> = head.split(' ').collect();
     let [token, process, session, ttl, since, candidate] = parts.as_slice() else { return None };
@@ -211,8 +210,9 @@ mod tests {
 
     #[test]
     fn renew_reply_lists_lost_holds() {
-        let two_expired = Value::Array(vec![text("renewed"), Value::Int(0), Value::Int(4)]);
-        assert_eq!(parse_renew(two_expired).unwrap(), ScriptReply::Done(vec![0, 4]));
+        let reply = Value::Array(vec![text("renewed"), Value::Nil, text(""), text("evict")]);
+        let requests = vec![None, Some(String::new()), Some(String::from("evict"))];
+        assert_eq!(parse_renew(reply).unwrap(), ScriptReply::Done(requests));
         let server_changed = Value::Array(vec![text("moved"), text("x-y")]);
         assert_eq!(parse_renew(server_changed).unwrap(), ScriptReply::ServerChanged);
     }

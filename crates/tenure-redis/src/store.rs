@@ -3,19 +3,21 @@
 //! In that trait, a `Bid` is an acquire request, a `Hold` is a held tenure, a `Holding` is an
 //! election's state, and an `Answer` is the future of an operation.
 
+mod controls;
+mod renewals;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
 use core::{future::Future, mem::replace, pin::Pin, time::Duration};
-use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 use tenure_core::{
     CandidateId, ElectionName, SessionId,
     backend::{
-        Answer, Backend, Bid, Capabilities, Change, Hold, Holding, RecordKind, RunRecords, Slot,
-        StoreError,
+        Answer, Backend, Bid, Capabilities, Change, Controls, Hold, Holding, RecordKind,
+        RunRecords, Slot, StoreError,
     },
     timing::Ttl,
 };
@@ -31,8 +33,6 @@ use crate::{
     scripts::Scripts,
 };
 
-/// Maximum holds renewed per script call. A full batch blocks Redis for about 1 ms.
-const RENEW_BATCH_SIZE: usize = 500;
 /// The `COUNT` of each `SCAN`, which bounds how long it blocks Redis.
 const SCAN_COUNT: u32 = 1000;
 /// Maximum run records read per script call.
@@ -137,75 +137,6 @@ impl RedisStore {
         Ok(holding)
     }
 
-    /// Renews in concurrent batches of [`RENEW_BATCH_SIZE`]. The connection must already exist when
-    /// the renewal is requested. A renewal that waited for a new connection could find a lease that
-    /// had since ended and been granted to another candidate, and was then resurrected by a server
-    /// that lost its latest writes.
-    async fn renew(
-        &self,
-        session: SessionId,
-        holds: Vec<Hold>,
-        conn: Arc<Connection>,
-    ) -> Result<Vec<ElectionName>, StoreError> {
-        let batches =
-            holds.chunks(RENEW_BATCH_SIZE).chain(holds.is_empty().then_some([].as_slice()));
-        let batches = batches.map(|holds| self.renew_batch(session, holds, &conn));
-        let expired = try_join_all(batches).await?.concat();
-        self.manager.confirm(&conn).await?;
-        if !expired.is_empty() {
-            warn_of_eviction(&conn).await;
-        }
-        Ok(expired)
-    }
-
-    /// Like [`Self::renew`], but hedges a slow renewal over a second connection, because after a
-    /// network stall the kernel retransmits on the old one only seconds later. The second
-    /// connection leads to the same run of the server, so its renewal is equivalent to a delayed
-    /// packet.
-    async fn renew_hedged(
-        &self,
-        session: SessionId,
-        holds: Vec<Hold>,
-        conn: Arc<Connection>,
-    ) -> Result<Vec<ElectionName>, StoreError> {
-        let hedged_holds = holds.clone();
-        let hedge =
-            async { self.renew(session, hedged_holds, self.manager.hedge(&conn).await).await };
-        tokio::select! {
-            biased;
-            expired = self.renew(session, holds, Arc::clone(&conn)) => expired,
-            expired = hedge => expired,
-        }
-    }
-
-    async fn renew_batch(
-        &self,
-        session: SessionId,
-        holds: &[Hold],
-        conn: &Connection,
-    ) -> Result<Vec<ElectionName>, StoreError> {
-        let ttl = holds.first().map_or(Duration::ZERO, |hold| hold.ttl.get());
-        let mut script = self.scripts.renew.prepare_invoke();
-        script.key(self.keys.server_run());
-        script.arg(&conn.server_id).arg(session.process.get()).arg(session.number).arg(millis(ttl));
-        for hold in holds {
-            script.key(self.keys.lease(&hold.election)).arg(hold.token.get());
-        }
-        let reply = self.manager.run_script(conn, &script).await?;
-        match reply::parse_renew(reply).map_err(|error| self.manager.on_error(conn, &error))? {
-            ScriptReply::Done(expired) => {
-                let expired = expired.into_iter().filter_map(|index| holds.get(index));
-                Ok(expired.map(|hold| hold.election.clone()).collect())
-            }
-            ScriptReply::ServerChanged => Err(self.manager.on_server_changed(conn)),
-            ScriptReply::GracePeriod => Err(grace_period_error(conn)),
-            ScriptReply::MaxTtlMismatch(their_max_ttl) => {
-                Err(self.max_ttl_mismatch_error(their_max_ttl))
-            }
-            ScriptReply::EvictionEnabled(policy) => Err(eviction_error(&policy).to_store_error()),
-        }
-    }
-
     fn max_ttl_mismatch_error(&self, their_max_ttl: Duration) -> StoreError {
         let why = format!(
             "other candidates declare a maximum lease of {their_max_ttl:?}, but this one declares {:?}: \
@@ -229,7 +160,8 @@ impl RedisStore {
         script.key(self.keys.lease(election)).key(self.keys.successor(election));
         script.arg(hold.token.get()).arg(hold.session.process.get()).arg(hold.session.number);
         script.arg(successor.as_ref().map_or("", CandidateId::as_str));
-        script.arg(millis(hold.ttl.get() / 4)).arg(self.keys.channel(election));
+        let reservation = self.capabilities.reservation(hold.ttl, hold.ttl.get() / 4);
+        script.arg(millis(reservation)).arg(self.keys.channel(election));
         let reply = self.manager.run_script(&conn, &script).await?;
         self.untrack_elections(hold.session, &BTreeSet::from([hold.election]));
         Ok(reply == redis::Value::Int(1))
@@ -409,15 +341,6 @@ impl RedisStore {
     }
 }
 
-/// Logs the likely cause of a lost lease, if the server has been set to evict keys.
-async fn warn_of_eviction(conn: &Connection) {
-    let info =
-        redis::cmd("INFO").arg("memory").query_async::<String>(&mut conn.connection.clone()).await;
-    if let Ok(Err(error)) = info.map(|info| ServerInfo::parse(&info).check_eviction()) {
-        tracing::warn!(why = %error.message, "Redis has lost a lease");
-    }
-}
-
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
@@ -461,10 +384,12 @@ impl Backend for RedisStore {
     }
 
     fn renew(&self, session: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>> {
-        match self.manager.current() {
-            Ok(conn) => Box::pin(self.renew_hedged(session, holds, conn)),
-            Err(error) => Box::pin(core::future::ready(Err(error))),
-        }
+        let renewal = self.renew_and_read(session, holds.clone());
+        Box::pin(async move { Ok(Hold::lapsed(&holds, &renewal.await?)) })
+    }
+
+    fn controls(&self) -> Option<&dyn Controls> {
+        Some(self)
     }
 
     fn release(&self, hold: Hold, successor: Option<CandidateId>) -> Answer<'_, bool> {

@@ -26,7 +26,7 @@ use crate::{
 pub use condition::{Condition, Kind, Severity};
 pub use partitions::{Coverage, group};
 
-/// The candidate count in the summary of an external store, which does not report one.
+/// The candidate count in the summary of an external store that does not report one.
 pub(crate) const UNKNOWN_CANDIDATES: u32 = u32::MAX;
 
 /// An election, and the verdict on it.
@@ -65,12 +65,6 @@ impl Assessment {
     pub fn vacant(name: ElectionName) -> Self {
         let summary = lease_only_summary(name, vacancy());
         Self { is_listed: false, ..Self::new(summary, None, WallTime::default()) }
-    }
-
-    /// Judges a job of which only the record was read.
-    pub(crate) fn of_job(name: ElectionName, record: Result<Job, String>, now: WallTime) -> Self {
-        let (work, error) = with_job(None, Some(record));
-        Self::new(ElectionSummary { work, ..lease_only_summary(name, vacancy()) }, error, now)
     }
 
     /// The election's name.

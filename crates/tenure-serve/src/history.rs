@@ -26,6 +26,15 @@ pub struct Ending<'a> {
 }
 
 impl Ending<'_> {
+    /// When the tenure ended. If that is unknown, the start of the next one.
+    #[must_use]
+    pub fn ended_by(&self) -> Option<WallTime> {
+        if self.tenure.has_unknown_end() {
+            return self.next.map(|(_, started)| started);
+        }
+        Some(self.tenure.ended)
+    }
+
     /// The reason and the cause, for people.
     #[must_use]
     pub fn describe(&self) -> String {
@@ -61,6 +70,8 @@ pub fn endings(detail: &ElectionDetail) -> Vec<Ending<'_>> {
             outage.and(last_outage).map(|last| last_alive_at.max(last.until).since(led_until));
         let cause = outage.map(|_| EndCause::QuorumOutage).or(recorded);
         let next = successor.map(|(token, started, _)| (token, started));
+        let unseen = next.filter(|_| tenure.has_unknown_end()).map(|(_, at)| at.since(led_until));
+        let unknown = unknown.or(unseen);
         Ending { tenure, led_until, unknown, cause, next }
     });
     endings.collect()

@@ -101,7 +101,7 @@ pub fn election(election: &ElectionName, sighting: &Sighting) -> Value {
     })
 }
 
-/// The fields that only a quorum provides: waiting and banned candidates, and pending requests to
+/// The fields that not every store provides: waiting and banned candidates, and pending requests to
 /// the leader.
 pub fn succession(detail: &ElectionDetail) -> Value {
     let waiting = detail.waiting.iter().map(|candidate| {
@@ -143,7 +143,7 @@ pub fn history(detail: &ElectionDetail) -> impl Iterator<Item = Value> {
             "id": tenure.candidate,
             "token": tenure.token,
             "started": rfc3339(tenure.started),
-            "ended": rfc3339(tenure.ended),
+            "ended": (!tenure.has_unknown_end()).then(|| rfc3339(tenure.ended)),
             "reason": tenure.reason.as_str(),
             "cause": cause,
             "gap_ms": tenure.gap.map(millis),

@@ -5,7 +5,6 @@ use std::sync::{Arc, atomic::Ordering};
 
 use tenure_core::{
     CandidateId, ElectionName, Sighting, Token, Value,
-    backend::{Backend, ConnectError, StoreError},
     ledger::{Command, Outcome, Refusal, Standing},
 };
 use tokio::sync::mpsc;
@@ -13,6 +12,7 @@ use tokio::sync::mpsc;
 use crate::{
     Campaign, Elector, Error, Observer,
     lease_worker::{CampaignRequest, StoreHandle, WorkerCommand},
+    operate::store_error,
 };
 
 /// A handle for one election. Cheap to clone.
@@ -79,9 +79,9 @@ impl Election {
     ///
     /// # Errors
     /// [`Error::Refused`] if there is no leader or no such successor, or if the store does not
-    /// support handover requests. A quorum and `mem://` support them, and so does Kubernetes if
-    /// `to` is `None`. [`Error::Name`] for an invalid name. After any other error, the request may
-    /// have been delivered.
+    /// support handover requests. A quorum, PostgreSQL, Redis and `mem://` support them, and so
+    /// does Kubernetes if `to` is `None`. [`Error::Name`] for an invalid name. After any other
+    /// error, the request may have been delivered.
     ///
     /// # Cancel safety
     /// If the future is dropped, the request may or may not be delivered.
@@ -150,35 +150,8 @@ impl Election {
     }
 
     async fn run_admin_command(&self, operation: &str, command: Command) -> Result<Token, Error> {
-        let outcome = match (self.elector.store(), self.elector.shared().mem_store.get().cloned()) {
-            #[cfg(has = "client")]
-            (StoreHandle::Quorum(client), _) => {
-                let client = client.clone();
-                self.elector
-                    .run_on_worker(async move { Ok(client.command(command).await?) })
-                    .await?
-            }
-            (StoreHandle::Store(..), Some(mem_store)) => {
-                // Wait for all electors to become idle, before and after the command: a test
-                // typically has just started the successor, and checks the leader next.
-                let apply = async move {
-                    mem_store.wait_until_idle().await;
-                    let outcome = mem_store.apply(command);
-                    mem_store.wait_until_idle().await;
-                    Ok(outcome)
-                };
-                self.elector.run_on_worker(apply).await?
-            }
-            (StoreHandle::Store(backend, ..), None) => {
-                let backend = Arc::clone(backend);
-                let outcome = self
-                    .elector
-                    .run_on_worker(async move { request_handover(&*backend, command).await });
-                let unsupported =
-                    || Outcome::Refused(Refusal::Unsupported { what: operation.to_owned() });
-                outcome.await?.unwrap_or_else(unsupported)
-            }
-        };
+        let unsupported = || Outcome::Refused(Refusal::Unsupported { what: operation.to_owned() });
+        let outcome = self.elector.operate(command).await?.unwrap_or_else(unsupported);
         match outcome {
             Outcome::Asked { token } => Ok(token),
             Outcome::Refused(refusal) => Err(Error::Refused(refusal)),
@@ -187,35 +160,6 @@ impl Election {
             })),
         }
     }
-}
-
-/// Runs an operator's command on an external store. Returns `None` if the store does not support
-/// the command.
-async fn request_handover(
-    backend: &dyn Backend,
-    command: Command,
-) -> Result<Option<Outcome>, Error> {
-    let Command::Reserve { election, to: None, if_token } = command else { return Ok(None) };
-    let Some(request) = backend.request_handover(election.clone(), if_token) else {
-        return Ok(None);
-    };
-    let current = request.await.map_err(|error| store_error(backend, error))?;
-    Ok(Some(match (current, if_token) {
-        (_, Some(expected)) if current != if_token => {
-            Outcome::Refused(Refusal::TokenChanged { expected, current })
-        }
-        (Some(token), _) => Outcome::Asked { token },
-        (None, _) => Outcome::Refused(Refusal::Vacant { election }),
-    }))
-}
-
-fn store_error(backend: &dyn Backend, error: StoreError) -> Error {
-    let store = backend.capabilities().store.clone();
-    Error::Store(match error {
-        StoreError::Refused { why } => ConnectError::Unusable { store, why },
-        StoreError::Unavailable { why } => ConnectError::Unavailable { store, why },
-        StoreError::NoSession { .. } => ConnectError::Unavailable { store, why: error.to_string() },
-    })
 }
 
 /// A configured candidate that has not started its campaign yet.

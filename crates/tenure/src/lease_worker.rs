@@ -163,11 +163,24 @@ impl LeaseWorker {
                 // Not before the first request: a program that only reads has no lease to lose, and
                 // might exit before its log is written.
                 self.shared.events.defer_thread_logs();
-                self.watchdog.on_request(self.contender.ttl(), now);
             }
             match action {
-                Action::Ask { request, command } => self.connection.submit(request, command, now),
-                Action::Renew { session, renewal } => self.connection.renew(session, renewal),
+                Action::Ask { request, command } => {
+                    self.watchdog.on_request(self.contender.ttl(), None, now);
+                    self.connection.submit(request, command, now);
+                }
+                Action::Renew { session, renewal } => {
+                    if self.connection.renew(session, renewal) {
+                        // A standby that has skipped renewals still reports an outage in time.
+                        let lease =
+                            self.contender.validity().filter(|_| !self.connection.is_quorum());
+                        self.watchdog.on_request(
+                            self.contender.ttl(),
+                            lease.map(|(_, at)| at),
+                            now,
+                        );
+                    }
+                }
                 Action::Tell(notice) => self.on_notice(notice),
             }
         }
@@ -259,9 +272,8 @@ impl LeaseWorker {
             WorkerCommand::SetTtl(ttl) => self.contender.set_ttl(ttl),
             WorkerCommand::TakeSlot { slot, reply } => self.connection.take_slot(slot, reply),
             WorkerCommand::Publish { setting, reply } => self.connection.publish(setting, reply),
-            WorkerCommand::Report { election, token, report, reply } => {
-                let send_report =
-                    crate::work::send_report(self.store.clone(), election, token, report);
+            WorkerCommand::Report { tenure, report, reply } => {
+                let send_report = crate::work::send_report(self.store.clone(), tenure, report);
                 tokio::spawn(async move { reply.send(send_report.await) });
             }
             WorkerCommand::WaitForIdle(reply) => self.idle_waiters.push(reply),
@@ -349,7 +361,13 @@ impl LeaseWorker {
         token: Token,
         successor: Option<CandidateId>,
     ) {
-        match self.campaigns.on_work_stopped(election, token, successor.as_ref()) {
+        let state = self.campaigns.on_work_stopped(election, token, successor.as_ref());
+        if let Some(state) = state.filter(|state| state.has_history)
+            && let Some(reason) = state.end_reason(successor.is_some())
+        {
+            self.connection.record_end(election, token, reason);
+        }
+        match state {
             // The stalled work may still be hung, and another grant would block all other
             // candidates again.
             Some(TenureState { is_stalled: true, .. }) => self.contender.resign(election, None),
@@ -392,7 +410,8 @@ impl LeaseWorker {
             StoreEvent::Renewed(session, renewal) => {
                 self.contender.on_renewed(session, renewal, now);
                 if let Some(latency) = self.contender.take_renewal_latency() {
-                    self.renewal_latency.send_replace(latency);
+                    self.renewal_latency
+                        .send_replace(self.connection.round_trip().unwrap_or(latency));
                 }
             }
             StoreEvent::Gone(session) => self.contender.on_session_gone(session, now),

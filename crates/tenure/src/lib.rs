@@ -146,6 +146,7 @@ mod leadership;
 mod lease_worker;
 mod listing;
 mod observer;
+mod operate;
 mod partitions;
 #[cfg(has = "client")]
 pub mod quorum;

@@ -5,7 +5,9 @@ use core::{
     time::Duration,
 };
 
-use tenure_core::{CandidateId, ElectionName, Moment, SessionId, Token, candidate::Loss};
+use tenure_core::{
+    CandidateId, ElectionName, Moment, SessionId, Token, candidate::Loss, ledger::EndReason,
+};
 use tokio::sync::watch;
 
 use crate::system;
@@ -30,11 +32,22 @@ pub(crate) struct TenureState {
     is_stop_requested: bool,
     /// The lease worker has ended the tenure because the work stopped calling `check`.
     pub(crate) is_stalled: bool,
+    /// A service record has the tenure's start, and should get its end.
+    pub(crate) has_history: bool,
 }
 
 impl TenureState {
     pub(crate) fn should_stop(&self) -> bool {
         self.is_stop_requested || self.status == TenureStatus::HandoverRequested
+    }
+
+    /// Why the tenure ends if it is released now. `None` if it has been lost.
+    pub(crate) fn end_reason(&self, has_successor: bool) -> Option<EndReason> {
+        match self.status {
+            TenureStatus::Leading if !has_successor => Some(EndReason::Resigned),
+            TenureStatus::Leading | TenureStatus::HandoverRequested => Some(EndReason::Transferred),
+            TenureStatus::Lost(loss, _) => (loss == Loss::Evicted).then_some(EndReason::Evicted),
+        }
     }
 }
 
@@ -66,6 +79,7 @@ impl Tenure {
             is_released: false,
             is_stop_requested: false,
             is_stalled: false,
+            has_history: false,
         });
         let stall_detection =
             stall_after.map(|timeout| (timeout, AtomicU64::new(system::moment().as_nanos())));
@@ -130,6 +144,10 @@ impl Tenure {
         if let Some((_, last_check)) = &self.stall_detection {
             last_check.fetch_max(system::moment().as_nanos(), Ordering::Relaxed);
         }
+    }
+
+    pub(crate) fn set_has_history(&self, has_history: bool) {
+        self.state.send_modify(|state| state.has_history = has_history);
     }
 
     pub(crate) fn mark_released(&self) {

@@ -24,7 +24,7 @@
 
 mod forget;
 mod service;
-mod store;
+pub(crate) mod store;
 
 use std::sync::Arc;
 
@@ -34,15 +34,17 @@ pub use tenure_core::work::{
     Deadline, ExitStatus, FailureHistory, FailureReason, Job, JobHealth, Run, RunReason, RunResult,
     ServiceFailure, ServiceState, ServiceStatus, Work, WorkReport,
 };
-use tenure_core::{ElectionName, Token, backend::StoreError};
+use tenure_core::{ElectionName, backend::StoreError};
 #[cfg(has = "client")]
 use tenure_quorum::{client::ClientError, wire::JobQuery};
 use tokio::sync::oneshot;
 
 pub use self::forget::ForgetOutcome;
+pub(crate) use self::service::record_end;
 use crate::{
     Elector, Error, Lead,
     lease_worker::{StoreHandle, WorkerCommand},
+    tenure::Tenure,
 };
 
 impl Lead {
@@ -58,8 +60,11 @@ impl Lead {
     /// If the future is dropped, the report may or may not be recorded. It is safe to send it again.
     pub async fn report(&self, report: WorkReport) -> Result<(), Error> {
         let (reply, response) = oneshot::channel();
-        let election = self.election().clone();
-        self.send_command(WorkerCommand::Report { election, token: self.token(), report, reply })?;
+        self.send_command(WorkerCommand::Report {
+            tenure: Arc::clone(&self.tenure),
+            report,
+            reply,
+        })?;
         response.await.map_err(|_| Error::Closed)?.map_err(Error::Work)
     }
 }
@@ -133,10 +138,10 @@ impl Elector {
 /// Sends a report to the store. Runs on the lease worker's runtime.
 pub(crate) async fn send_report(
     store: StoreHandle,
-    election: ElectionName,
-    token: Token,
+    tenure: Arc<Tenure>,
     report: WorkReport,
 ) -> Result<(), StoreError> {
+    let (election, token) = (tenure.election.clone(), tenure.token);
     if !report.is_valid_for(token) {
         let reason =
             format!("the report does not belong to token {token}, or its text fields are too long");
@@ -153,7 +158,15 @@ pub(crate) async fn send_report(
         },
         StoreHandle::Store(backend, ..) => match report {
             WorkReport::Service(_) | WorkReport::ServiceFailure(_) => {
-                store::with_timeout(service::write(&*backend, election, report)).await
+                let keeps_history = backend.controls().is_some();
+                tenure.set_has_history(keeps_history);
+                let update = |work: &mut Work| {
+                    work.apply(report.clone(), 0);
+                    if keeps_history {
+                        work.record_tenure(&tenure.candidate, &report);
+                    }
+                };
+                store::with_timeout(service::write(&*backend, election, update)).await
             }
             _ => store::write(&*backend, election, report).await,
         },

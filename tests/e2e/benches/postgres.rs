@@ -1,10 +1,11 @@
-//! `cargo xtask bench postgres-load [jobs] [partitions] [agent] [handover]`: the connections
-//! that each load takes, and the time of a handover.
+//! `cargo xtask bench postgres-load [jobs] [partitions] [agent] [idle] [handover] [resign]`: the
+//! connections that each load takes, the requests of an idle service, and the time of a handover.
 //!
 //! `TENURE_PROGRAM` names other binaries, as absolute paths separated by colons.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 use std::{
+    collections::BTreeMap,
     env, fs,
     io::Write,
     net::TcpStream,
@@ -17,8 +18,11 @@ use std::{
 use rustix::process::Signal;
 use tenure_testkit::servers::{Postgres, Server, free_port};
 
+const SCENARIOS: [&str; 6] = ["jobs", "partitions", "agent", "idle", "handover", "resign"];
 const REPLICAS: [&str; 3] = ["a", "b", "c"];
 const HANDOVERS: usize = 15;
+/// Long enough to include the announcements of the standbys.
+const IDLE_TIME: Duration = Duration::from_secs(50);
 
 /// One program with its own database.
 struct Setup<'a> {
@@ -48,6 +52,11 @@ impl<'a> Setup<'a> {
         Server::start(&mut self.command(args), "tenure", &self.dir.path().join("log")).unwrap()
     }
 
+    fn server_log(&self) -> String {
+        let data_dir = PathBuf::from(self.server.sql("SHOW data_directory").unwrap());
+        fs::read_to_string(data_dir.with_file_name("log")).unwrap()
+    }
+
     /// Once the held leases meet the condition, prints the connections and stops the processes.
     fn report(&self, load: &str, condition: &str, processes: &mut [Server]) {
         let query = format!(
@@ -60,12 +69,8 @@ impl<'a> Setup<'a> {
         }
         sleep(Duration::from_secs(15));
         // Unlike sampling, the server's log misses no peak.
-        let log =
-            PathBuf::from(self.server.sql("SHOW data_directory").unwrap()).with_file_name("log");
         let (mut open, mut peak) = (0, 0);
-        for line in
-            fs::read_to_string(log).unwrap().lines().filter(|line| line.contains("user=app"))
-        {
+        for line in self.server_log().lines().filter(|line| line.contains("user=app")) {
             open += i32::from(line.contains("connection authorized:"));
             open -= i32::from(line.contains("disconnection:"));
             peak = peak.max(open);
@@ -105,6 +110,55 @@ impl<'a> Setup<'a> {
         self.report("50 candidates", "count(*) = 50", &mut [agent]);
     }
 
+    /// Starts a service whose instance `a` leads.
+    fn service(&self) -> [Server; 3] {
+        REPLICAS.map(|id| {
+            let mut instance = self.start(&format!("run work --id {id} --forever -- sleep 600"));
+            let leader = || self.command("leader work -q").output().unwrap().status.success();
+            instance.wait_until(leader).unwrap();
+            sleep(Duration::from_secs(1));
+            instance
+        })
+    }
+
+    /// Counts the statements of each connection in the server's log.
+    fn idle(&self) {
+        self.server.sql("ALTER ROLE app SET log_statement = 'all'").unwrap();
+        let _instances = self.service();
+        let skipped = self.server_log().len();
+        sleep(IDLE_TIME);
+        let mut counts = BTreeMap::<_, u32>::new();
+        let log = self.server_log();
+        for line in log[skipped..].lines().filter(|line| line.contains("LOG:  execute")) {
+            *counts.entry(line.split(['[', ']']).nth(1)).or_default() += 1;
+        }
+        let mut rates: Vec<_> =
+            counts.values().map(|it| f64::from(*it) / IDLE_TIME.as_secs_f64()).collect();
+        rates.sort_by(|a, b| b.total_cmp(a));
+        println!("{}: requests a second, leader and standbys: {rates:.2?}", self.program.display());
+    }
+
+    /// The time that `tenure resign` takes to start, move the service and exit.
+    fn resign(&self) {
+        let _instances = self.service();
+        let resign = |index: u64| {
+            // Spread the requests over the interval between two renewals.
+            sleep(Duration::from_millis(1000 + 37 * index));
+            let started_at = Instant::now();
+            let output = self.command("resign work").output().unwrap();
+            output.status.success().then(|| started_at.elapsed())
+        };
+        let program = self.program.display();
+        match (0..HANDOVERS as u64).map(resign).collect::<Option<Vec<_>>>() {
+            Some(mut times) => {
+                times.sort_unstable();
+                let (median, max) = (times[HANDOVERS / 2], times[HANDOVERS - 1]);
+                println!("{program}: resign: {median:.0?}, at most {max:.0?} (goal: under 1s)");
+            }
+            None => println!("{program}: resign failed"),
+        }
+    }
+
     /// The time from SIGTERM for a leader until its standby's command runs.
     fn handover(&self) -> Duration {
         let script = "date +%s%N >next; mv next started; exec sleep 600";
@@ -129,7 +183,7 @@ fn main() {
     let programs: Vec<_> = env::split_paths(&programs).collect();
     let mut scenarios: Vec<_> = env::args().skip(1).filter(|arg| arg != "--bench").collect();
     if scenarios.is_empty() {
-        scenarios = ["jobs", "partitions", "agent", "handover"].map(String::from).into();
+        scenarios = SCENARIOS.map(String::from).into();
     }
     for scenario in scenarios {
         let setups = programs.iter().map(|program| Setup::new(program));
@@ -137,6 +191,8 @@ fn main() {
             "jobs" => setups.for_each(|setup| setup.jobs()),
             "partitions" => setups.for_each(|setup| setup.partitions()),
             "agent" => setups.for_each(|setup| setup.agent()),
+            "idle" => setups.for_each(|setup| setup.idle()),
+            "resign" => setups.for_each(|setup| setup.resign()),
             "handover" => {
                 let mut results: Vec<_> = setups.map(|setup| (setup, Vec::new())).collect();
                 for _ in 0..HANDOVERS {
@@ -147,7 +203,7 @@ fn main() {
                     println!("{}: handover: {:.0?}", setup.program.display(), times[HANDOVERS / 2]);
                 }
             }
-            other => panic!("unknown scenario {other}: use jobs, partitions, agent or handover"),
+            other => panic!("unknown scenario {other}: use one of {SCENARIOS:?}"),
         }
     }
 }

@@ -3,6 +3,7 @@
 
 mod jobs;
 mod ledger;
+mod operators;
 
 use std::{
     path::{Path, PathBuf},

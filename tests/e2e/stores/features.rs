@@ -25,10 +25,16 @@ pub(super) fn features_match_the_manual(url: &str) {
             run("lock features --ttl 3s --preempt -- true").code == Some(0),
         ],
         vec![accepts("resign features")],
-        ["transfer features --to a", "evict features --yes", "pause features", "resume features"]
-            .map(accepts)
-            .into(),
-        ["history features", "config get features"].map(accepts).into(),
+        [
+            "transfer features --to a",
+            "evict features --yes",
+            "pause features",
+            "resume features",
+            "history features",
+        ]
+        .map(accepts)
+        .into(),
+        vec![accepts("config get features")],
         vec![run("lock features --ttl 3s..4s -- true").code == Some(0)],
     ];
     let observed =
@@ -40,6 +46,7 @@ pub(super) fn features_match_the_manual(url: &str) {
     assert_eq!(observed[..], documented, "{scheme}");
     if observed[2] == "no" {
         run("resign features").assert_error(&["SIGTERM"]);
+        run("pause features").assert_error(&["crontab"]);
     }
 }
 

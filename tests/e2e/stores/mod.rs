@@ -6,6 +6,7 @@ mod features;
 mod footprint;
 pub(crate) mod kubernetes;
 mod maintenance;
+mod operate;
 pub(crate) mod outages;
 mod programs;
 mod sentinel;

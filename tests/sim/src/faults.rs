@@ -220,6 +220,16 @@ kinds! {
     ResignedToStore = "store: leader resigned",
     /// A candidate of a store permanently left one of its elections.
     QuitStore = "store: candidate left for good",
+    /// An operator asked a leader on a store to hand over.
+    StoreHandoverRequested = "store: handover requested",
+    /// An operator withdrew that request.
+    StoreHandoverCancelled = "store: handover cancelled",
+    /// An operator evicted a leader on a store.
+    StoreEvicted = "store: leader evicted",
+    /// An operator paused an election on a store.
+    StorePaused = "store: election paused",
+    /// An operator resumed it.
+    StoreResumed = "store: election resumed",
     /// A host was cut off as it read the run record.
     AtReadingRuns = "job: outage at reading runs",
     /// A host was cut off as it read the slot record.

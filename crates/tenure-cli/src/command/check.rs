@@ -67,8 +67,8 @@ pub(crate) struct CheckArgs {
     /// Warn when fewer candidates than this wait to succeed the leader
     #[arg(long, value_name = "N", requires = "elections")]
     standbys: Option<u32>,
-    /// Warn when more tenures than this ended within --within. Must be below 32: the cluster keeps
-    /// no more
+    /// Warn when more tenures than this ended within --within. Must be below 32, and on
+    /// PostgreSQL and Redis below 8: the history is no longer
     #[arg(long, value_name = "N", requires = "elections",
           value_parser = clap::value_parser!(u32).range(..32))]
     changes: Option<u32>,

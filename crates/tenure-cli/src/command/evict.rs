@@ -22,10 +22,11 @@ use tenure_core::{
 };
 
 use super::succession::SuccessionRequest;
+use crate::reader::{Reader, operator::HAND_OVER_ADVICE};
 
 /// Remove an unresponsive leader
 ///
-/// The cluster tells the leader to stop. It elects the successor once the leader has stopped or
+/// The leader is told to stop at once. The successor is elected once the leader has stopped or
 /// died, or its lease has expired, so an eviction never results in two leaders.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
@@ -44,7 +45,7 @@ use super::succession::SuccessionRequest;
 pub(crate) struct EvictArgs {
     /// Name of the election
     pub(super) election: ElectionName,
-    /// Ban the evicted candidate for this long; tenure unban lifts the ban
+    /// Ban the evicted candidate for this long, on Tenure's nodes; tenure unban lifts the ban
     #[arg(long, value_name = "DUR", value_parser = args::positive_duration)]
     ban: Option<Duration>,
     /// Act only if this is still the leader's token
@@ -95,12 +96,12 @@ pub(crate) async fn unban(args: UnbanArgs, global: &GlobalArgs, output: Output) 
 pub(crate) async fn run(args: &EvictArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let election = args.election.clone();
     let mut if_token = args.if_token.map(Token::new);
+    let reader = Reader::open_to_operate(HAND_OVER_ADVICE, global).await?;
     if !args.yes {
-        let client = targets::connect(global).await?;
-        let sighting = client.confirmed_view(&election).await?;
-        let Some(leader) = sighting.view.leader() else {
+        let view = reader.view(&election).await?;
+        let Some(leader) = view.leader() else {
             // Stop here: the user has not confirmed evicting a leader that is elected later.
-            client.summary(&election).await?;
+            reader.summary(&election).await?;
             return Err(refusal_failure(&Refusal::Vacant { election }));
         };
         let name = human::leader_name(leader);
@@ -112,7 +113,7 @@ pub(crate) async fn run(args: &EvictArgs, global: &GlobalArgs, output: Output) -
     }
     let command = Command::Evict { election: election.clone(), if_token, ban: args.ban };
     let request = SuccessionRequest { election, command, is_eviction: true };
-    request.execute(global).await?.show(output)?;
+    request.execute(&reader, global).await?.show(output)?;
     Ok(Exit::Success)
 }
 

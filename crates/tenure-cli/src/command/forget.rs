@@ -103,7 +103,9 @@ impl Connection {
     fn forgettable(&self, mut list: Vec<Assessment>) -> Vec<ElectionName> {
         list.retain(|entry| match self {
             Self::Cluster(_) => entry.is_listed && is_unused(&entry.summary),
-            Self::Store(_) => entry.summary.work.is_some() || entry.job().is_some(),
+            Self::Store(_) => {
+                !entry.summary.paused && (entry.summary.work.is_some() || entry.job().is_some())
+            }
         });
         list.into_iter().map(|entry| entry.summary.election).collect()
     }

@@ -4,7 +4,6 @@ mod timing;
 
 use clap::Args;
 use tenure_command::{
-    cluster_client::ClusterClient,
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     help::{client_exits, epilogue},
@@ -16,11 +15,15 @@ use tenure_command::{
     store,
     targets::Target,
 };
-use tenure_core::{ElectionName, WallTime, backend::StoreUrl, partitions::partition_name};
+use tenure_core::{
+    ElectionName, WallTime,
+    backend::{StoreProfile, StoreUrl},
+    partitions::partition_name,
+};
 use tenure_quorum::{clock, wire::ElectionDetail};
 use tenure_serve::history::{downtime_before, endings};
 
-use crate::reader;
+use crate::reader::{self, Reader};
 
 /// List an election's former leaders, and why each one ended
 ///
@@ -28,6 +31,9 @@ use crate::reader;
 /// ended a tenure is in brackets: a quorum outage, a crash loop, or a failed check or hook.
 /// `unknown` marks time without a quorum, and is part of the next gap. `idle` marks time in which
 /// no candidate was ready to lead, for no known fault; this does not count as failover.
+///
+/// PostgreSQL and Redis keep the last 8 tenures of a service. They do not know when a leader that
+/// died was last seen.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
@@ -53,24 +59,26 @@ pub(crate) struct HistoryArgs {
 
 /// Runs the command.
 pub(crate) async fn run(args: &HistoryArgs, global: &GlobalArgs, output: Output) -> CliResult {
-    let cluster = match reader::resolve(&args.election, global).await? {
-        Target::Store(url) => {
-            return Err(no_history(&url, &args.election, global).await);
+    let target = reader::resolve(&args.election, global).await?;
+    match &target {
+        Target::Store(url) if !StoreProfile::of(url).has_controls => {
+            return Err(no_history(url, &args.election, global).await);
         }
-        Target::Cluster(cluster) => cluster,
-    };
-    if args.timing {
-        return timing::run(&args.election, &cluster, global, output).await;
+        Target::Store(_) if args.timing => {
+            let reason = "only Tenure's nodes time the steps of a failover";
+            return Err(Failure::usage("this store has no timings", reason, "omit --timing"));
+        }
+        Target::Cluster(cluster) if args.timing => {
+            return timing::run(&args.election, cluster, global, output).await;
+        }
+        _ => {}
     }
-    let client = ClusterClient::connect(&cluster, global.request_timeout()).await?;
-    if !args.local {
-        client.confirm_with_quorum().await?;
-    }
+    let reader = Reader::open(&target, args.local, global).await?;
     let name = &args.election;
-    let detail = client.summary(name).await;
+    let detail = reader.summary(name).await;
     if detail.as_ref().is_err_and(|failure| failure.exit == Exit::NotFound)
         && let Ok(first) = partition_name(name.as_str(), 0)
-        && client.summary(&first).await.is_ok()
+        && reader.summary(&first).await.is_ok()
     {
         return Err(Failure::new(
             Exit::NotFound,
@@ -84,6 +92,13 @@ pub(crate) async fn run(args: &HistoryArgs, global: &GlobalArgs, output: Output)
         for past in json::history(&detail) {
             output.data(&json::text(&past))?;
         }
+    } else if reader.client().is_none()
+        && detail.line.work.as_ref().is_none_or(|it| it.service.is_none())
+    {
+        output.info(&format!(
+            "on this store only services have a history, such as tenure run --forever; for the \
+             runs of a job: tenure jobs {name}"
+        ));
     } else if detail.history.is_empty() {
         output.info(&format!("{} has no history yet", args.election));
     } else {
@@ -100,12 +115,19 @@ fn table(detail: &ElectionDetail, now: WallTime, styler: Styler) -> String {
             let past = ending.tenure;
             let unknown =
                 ending.unknown.map(|length| format!(", then {} unknown", time::span(length)));
+            let length = match ending.unknown.map(time::span) {
+                Some(length) if past.has_unknown_end() => format!("at most {length}"),
+                None if past.has_unknown_end() => String::from("unknown"),
+                _ => {
+                    time::span(ending.led_until.since(past.started)) + &unknown.unwrap_or_default()
+                }
+            };
             let idle = detail.idle_before(past.token).filter(|idle| !idle.is_zero());
             vec![
                 past.token.to_string(),
                 past.candidate.to_string(),
                 time::format_utc(past.started, now),
-                time::span(ending.led_until.since(past.started)) + &unknown.unwrap_or_default(),
+                length,
                 match (downtime_before(detail, past.token), idle) {
                     (Some((_, gap)), _) => time::span(gap),
                     (None, Some(idle)) => format!("idle {}", time::span(idle)),
@@ -132,8 +154,8 @@ async fn no_history(url: &StoreUrl, election: &ElectionName, global: &GlobalArgs
         "this store keeps no history",
         format!("it reports only the current leader{current}"),
         format!(
-            "tenure watch {election} --json prints each change from now on; a quorum of Tenure nodes \
-             remembers the last 32"
+            "tenure watch {election} --json prints each change from now on; PostgreSQL, Redis and \
+             Tenure's nodes keep a history"
         ),
     )
 }

@@ -73,7 +73,7 @@ pub(super) async fn list_all_targets(
         let reader = Reader::open(&target, local, global).await?;
         let list = reader.list(prefix).await?;
         if !output.json {
-            show(list, reader.client().is_some(), show_idle, output)?;
+            show(list, &reader, show_idle, output)?;
             continue;
         }
         objects.extend(list.iter().filter(|entry| entry.is_listed).map(|entry| {
@@ -93,12 +93,13 @@ pub(super) async fn list_all_targets(
 /// then run its slot again.
 fn show(
     mut list: Vec<Assessment>,
-    on_nodes: bool,
+    reader: &Reader,
     show_idle: bool,
     output: Output,
 ) -> CliResult<()> {
     if list.is_empty() {
-        let command = if on_nodes { "campaign NAME" } else { "run NAME -- COMMAND" };
+        let command =
+            if reader.client().is_some() { "campaign NAME" } else { "run NAME -- COMMAND" };
         output.info(&format!("no elections yet; start one with: tenure {command}"));
         return Ok(());
     }
@@ -109,7 +110,7 @@ fn show(
     let mut hidden: Vec<_> =
         list.extract_if(.., |it| is_optional(it) && (hides_jobs || it.job().is_none())).collect();
     if !list.is_empty() {
-        output.data(&table(list, on_nodes, output.styler()))?;
+        output.data(&table(list, reader.has_controls(), output.styler()))?;
     }
     if hides_jobs {
         output.info(&format!("{healthy_jobs} more jobs succeeded (tenure jobs)"));
@@ -149,10 +150,10 @@ pub(super) fn to_json(entry: &Assessment) -> serde_json::Value {
 }
 
 /// The last column shows the work, if any election reports it.
-fn table(mut list: Vec<Assessment>, on_nodes: bool, styler: Styler) -> String {
+fn table(mut list: Vec<Assessment>, has_controls: bool, styler: Styler) -> String {
     let now = clock::wall_time();
     list.sort_by_key(|entry| !entry.is_problem());
-    let mut head = COLUMNS[..if on_nodes { COLUMNS.len() } else { 4 }].to_vec();
+    let mut head = COLUMNS[..if has_controls { COLUMNS.len() } else { 4 }].to_vec();
     let dash = || String::from("-");
     let row = |entry: &Assessment| {
         let leader = entry.view().leader();

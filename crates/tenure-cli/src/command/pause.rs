@@ -11,10 +11,16 @@ use tenure_command::{
 };
 use tenure_core::{ElectionName, ledger::Command};
 
+use crate::reader::Reader;
+
+/// What to do on a store that cannot pause.
+const ADVICE: &str = "to keep a job from running, comment out its entry in every crontab; for a \
+    service, stop its standbys";
+
 /// Stop electing new leaders, even if the current one fails
 ///
-/// The current leader keeps its tenure. If it loses that, for example in a quorum outage or a crash
-/// loop, nobody leads until `tenure resume`, not even the same instance. `tenure check` then warns,
+/// The current leader keeps its tenure. If it loses that, for example in an outage or a crash loop,
+/// nobody leads until `tenure resume`, not even the same instance. `tenure check` then warns,
 /// but a paused election raises no alert for being vacant or overdue.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
@@ -44,7 +50,11 @@ pub(crate) async fn pause(args: &PauseArgs, global: &GlobalArgs, output: Output)
     let was_paused = execute(election, command, global).await?;
     let state_text = if was_paused { "was already paused" } else { "is paused" };
     let text = format!("{election} {state_text}: no new leader until tenure resume {election}");
-    print_result(election, true, was_paused, &text, output)
+    let exit = print_result(election, true, was_paused, &text, output)?;
+    if targets::store_url(global).is_some() {
+        output.info("processes of Tenure 0.1.7 or earlier ignore the pause");
+    }
+    Ok(exit)
 }
 
 /// Runs `tenure resume`.
@@ -66,11 +76,10 @@ async fn execute(
     command: Command,
     global: &GlobalArgs,
 ) -> CliResult<bool> {
-    let client = targets::connect(global).await?;
-    client.confirm_with_quorum().await?;
-    let detail = client.summary(election).await.map_err(|failure| match failure.exit {
+    let reader = Reader::open_to_operate(ADVICE, global).await?;
+    let detail = reader.summary(election).await.map_err(|failure| match failure.exit {
         // The user may have meant to pause a node of `tenure dev`.
-        Exit::NotFound => Failure {
+        Exit::NotFound if reader.client().is_some() => Failure {
             advice: format!(
                 "{}; to pause a node of a local cluster, use tenure dev pause",
                 failure.advice
@@ -80,7 +89,7 @@ async fn execute(
         _ => failure,
     })?;
     let was_paused = detail.line.paused;
-    client.command(command).await?;
+    reader.command(command).await?;
     Ok(was_paused)
 }
 

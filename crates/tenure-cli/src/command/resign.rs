@@ -4,7 +4,7 @@ mod lease;
 
 use clap::Args;
 use tenure_command::{
-    error::{CliResult, Exit, Failure},
+    error::{CliResult, Exit},
     global::GlobalArgs,
     help::{client_exits, epilogue},
     output::Output,
@@ -13,6 +13,7 @@ use tenure_command::{
 use tenure_core::{ElectionName, Token};
 
 use super::succession::SuccessionRequest;
+use crate::reader::{Reader, operator::HAND_OVER_ADVICE};
 
 /// Ask the leader to step down in favour of the next in line
 ///
@@ -43,22 +44,12 @@ pub(crate) struct ResignArgs {
 /// Runs the command.
 pub(crate) async fn run(args: &ResignArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let if_token = args.if_token.map(Token::new);
-    if let Some(url) = targets::store_url(global) {
-        if !store::is_kubernetes(url) {
-            return Err(Failure::usage(
-                "tenure resign needs a quorum of Tenure nodes, or Kubernetes",
-                "this store cannot forward requests to the leader",
-                format!(
-                    "send SIGTERM to the leader's process, or restart its service: it hands over \
-                     at once. `tenure leader {}` names it",
-                    args.election
-                ),
-            ));
-        }
+    if let Some(url) = targets::store_url(global).filter(|url| store::is_kubernetes(url)) {
         lease::resign(url, &args.election, if_token, global).await?.show(output)?;
         return Ok(Exit::Success);
     }
     let request = SuccessionRequest::hand_over(args.election.clone(), None, if_token);
-    request.execute(global).await?.show(output)?;
+    let reader = Reader::open_to_operate(HAND_OVER_ADVICE, global).await?;
+    request.execute(&reader, global).await?.show(output)?;
     Ok(Exit::Success)
 }

@@ -32,7 +32,7 @@ use holders::Holders;
 /// The number of past tenures that fit on one line.
 const MAX_RECENT_TENURES: usize = 3;
 
-/// The JSON keys that only Tenure's nodes can fill.
+/// The JSON keys that not every store can fill.
 const DETAIL_KEYS: [&str; 8] =
     ["handover", "waiting", "banned", "bans", "gap_ms", "gap_cause", "idle_ms", "history"];
 
@@ -108,7 +108,7 @@ fn to_json(entry: &Assessment, detail: Option<&ElectionDetail>) -> serde_json::V
     json::with(json::with(line, json::succession(detail)), history)
 }
 
-/// One election as text. An external store has no `detail`.
+/// One election as text. Not every store has a `detail`.
 pub(crate) fn to_text(
     entry: &Assessment,
     detail: Option<&ElectionDetail>,
@@ -126,11 +126,11 @@ pub(crate) fn to_text(
     }
     let mut lines = vec![headline];
     lines.extend(status_lines(entry, now, styler));
+    lines.extend(entry.job().and_then(Result::err).map(|error| format!("  {}", styler.bad(error))));
     let Some(detail) = detail else {
-        lines.extend(match entry.job() {
-            Some(job) => job.err().map(|error| format!("  {}", styler.bad(error))),
-            None => Some(format!("  {}", styler.dim("this store reports no standbys or history"))),
-        });
+        if entry.job().is_none() && entry.candidates().is_none() {
+            lines.push(format!("  {}", styler.dim("this store reports no standbys or history")));
+        }
         return lines.join("\n");
     };
     if election.paused {
@@ -150,6 +150,9 @@ pub(crate) fn to_text(
             "  {head:<8}  {}   priority {}   rank {}{eligibility}",
             candidate.id, candidate.priority, candidate.rank
         ));
+    }
+    if detail.more {
+        lines.push(format!("  {:<8}  and perhaps more", ""));
     }
     if !detail.banned.is_empty() {
         let names = detail.banned.iter().map(|id| {
@@ -183,9 +186,10 @@ fn format_ban(id: &CandidateId, ban: Option<&Ban>, now: WallTime) -> String {
 
 fn format_past_tenure(ending: &Ending<'_>, now: WallTime) -> String {
     format!(
-        "token {} ({}) until {}, {}",
+        "token {} ({}) {} {}, {}",
         ending.tenure.token,
         ending.tenure.candidate,
+        if ending.tenure.has_unknown_end() { "from" } else { "until" },
         time::format_utc(ending.led_until, now),
         ending.describe()
     )
@@ -264,7 +268,9 @@ mod tests {
     fn an_election_fits_on_a_few_lines() {
         let now = WallTime::from_micros(NOW);
         let entry = Assessment::new(detail().line, None, now);
-        insta::assert_snapshot!(to_text(&entry, None, now, Styler::default()), @r"
+        let line =
+            tenure_serve::health::lease_only_summary(entry.name().clone(), detail().line.sighting);
+        insta::assert_snapshot!(to_text(&Assessment::new(line, None, now), None, now, Styler::default()), @r"
         billing   led by b (10.0.0.2:8080)   token 42   for 3 s   lease 5 s
           this store reports no standbys or history
         ");

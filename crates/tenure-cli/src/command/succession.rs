@@ -5,18 +5,18 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tenure_command::{
-    cluster_client::{self, ClusterClient, LEADER_ACTION_TIMEOUT},
+    cluster_client::LEADER_ACTION_TIMEOUT,
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     output::{Output, human, json, time},
-    targets,
 };
 use tenure_core::{
     CandidateId, ElectionName, Leader, Token, View,
     ledger::{Command, Outcome as LedgerOutcome},
     work::ServiceState,
 };
-use tenure_quorum::client::Watch;
+
+use crate::reader::{Reader, operator::Views};
 
 /// An operator's request to change the leader.
 #[derive(Debug)]
@@ -43,9 +43,11 @@ pub(super) struct Succession {
 pub(crate) async fn step_down(
     election: ElectionName,
     token: Token,
+    reader: &Reader,
     global: &GlobalArgs,
 ) -> CliResult<String> {
-    Ok(SuccessionRequest::hand_over(election, None, Some(token)).execute(global).await?.to_text())
+    let request = SuccessionRequest::hand_over(election, None, Some(token));
+    Ok(request.execute(reader, global).await?.to_text())
 }
 
 impl SuccessionRequest {
@@ -60,10 +62,13 @@ impl SuccessionRequest {
     }
 
     /// Sends the request and waits until the tenure has ended.
-    pub(super) async fn execute(self, global: &GlobalArgs) -> CliResult<Succession> {
-        let client = targets::connect(global).await?;
-        client.confirm_with_quorum().await?;
-        if !self.is_eviction && client.summary(&self.election).await?.line.paused {
+    pub(super) async fn execute(
+        self,
+        reader: &Reader,
+        global: &GlobalArgs,
+    ) -> CliResult<Succession> {
+        let before = reader.summary(&self.election).await?;
+        if !self.is_eviction && before.line.paused {
             return Err(Failure::new(
                 Exit::Conflict,
                 format!("{} is paused", self.election),
@@ -71,26 +76,45 @@ impl SuccessionRequest {
                 format!("tenure resume {}; then retry", self.election),
             ));
         }
-        let mut watch = client.watch(vec![self.election.clone()], None).await?;
-        let initial_push = cluster_client::next_push(&mut watch).await?;
-        let old_leader = initial_push.sighting.view.leader().cloned();
+        let (view, mut views) = reader.watch(&self.election).await?;
+        let old_leader = view.leader().cloned();
+        // A quorum elects a waiting successor at once. On another store, it may have to poll.
+        let has_successor = !before.waiting.is_empty() && !before.line.paused;
+        let successor_timeout = old_leader.as_ref().filter(|_| has_successor);
+        let successor_timeout = successor_timeout.map(|leader| leader.ttl.get());
         let started_at = Instant::now();
         let interrupt_notice = InterruptNotice { request: &self, output: global.output() };
-        let new_leader = self.send_and_wait(&client, &mut watch, global.timeout).await;
+        let mut new_leader = self.send_and_wait(reader, &mut views, global.timeout).await;
         // The command was not interrupted, so disarm the notice.
         core::mem::forget(interrupt_notice);
+        if let (Ok(None), Some(timeout), None) = (&new_leader, successor_timeout, reader.client()) {
+            new_leader =
+                Ok(tokio::time::timeout(timeout, next_leader(&mut views)).await.ok().flatten());
+        }
         let new_leader = new_leader?;
         let elapsed = started_at.elapsed();
+        if let Some((old, new)) = old_leader.as_ref().zip(new_leader.as_ref())
+            && old.id == new.id
+            && !self.is_eviction
+            && reader.client().is_none()
+        {
+            return Err(Failure::new(
+                Exit::Negative,
+                format!("the leader stopped, but {} was elected again", old.id),
+                "no standby took over; one that has died stays listed for a minute",
+                format!("tenure status {}", self.election),
+            ));
+        }
         Ok(Succession { election: self.election, old_leader, new_leader, elapsed })
     }
 
     async fn send_and_wait(
         &self,
-        client: &ClusterClient,
-        watch: &mut Watch,
+        reader: &Reader,
+        views: &mut Views<'_>,
         timeout: Option<Duration>,
     ) -> CliResult<Option<Leader>> {
-        let token = match client.command(self.command.clone()).await? {
+        let token = match reader.command(self.command.clone()).await? {
             LedgerOutcome::Asked { token } => token,
             other => return Err(unexpected_outcome(&other)),
         };
@@ -98,20 +122,20 @@ impl SuccessionRequest {
         let mut waited = Duration::ZERO;
         loop {
             if let Ok(new_leader) =
-                tokio::time::timeout(wait_interval, self.wait_for_change(watch, token)).await
+                tokio::time::timeout(wait_interval, self.wait_for_change(views, token)).await
             {
                 return new_leader;
             }
             waited += wait_interval;
-            if timeout.is_some() || !self.is_draining(client, token).await {
-                return self.give_up(client, token, waited).await;
+            if timeout.is_some() || !self.is_draining(reader, token).await {
+                return self.give_up(reader, token, waited).await;
             }
         }
     }
 
     /// Whether the leader is stopping its command, which may take as long as its `--drain-timeout`.
-    async fn is_draining(&self, client: &ClusterClient, token: Token) -> bool {
-        let work = client.summary(&self.election).await.ok().and_then(|detail| {
+    async fn is_draining(&self, reader: &Reader, token: Token) -> bool {
+        let work = reader.summary(&self.election).await.ok().and_then(|detail| {
             let leader = detail.line.sighting.view.leader()?;
             detail.line.work.filter(|_| leader.token == token)
         });
@@ -129,10 +153,13 @@ impl SuccessionRequest {
         }
     }
 
-    async fn wait_for_change(&self, watch: &mut Watch, token: Token) -> CliResult<Option<Leader>> {
+    async fn wait_for_change(
+        &self,
+        views: &mut Views<'_>,
+        token: Token,
+    ) -> CliResult<Option<Leader>> {
         loop {
-            let push = cluster_client::next_push(watch).await?;
-            if let Some(new_leader) = self.completion_in(&push.sighting.view, token) {
+            if let Some(new_leader) = self.completion_in(&views.next().await?, token) {
                 return Ok(new_leader);
             }
         }
@@ -142,13 +169,13 @@ impl SuccessionRequest {
     /// last moment.
     async fn give_up(
         &self,
-        client: &ClusterClient,
+        reader: &Reader,
         token: Token,
         waited: Duration,
     ) -> CliResult<Option<Leader>> {
         let election = self.election.clone();
         let (reason, advice) = if !self.is_eviction {
-            client.command(Command::CancelReserve { election }).await?;
+            reader.command(Command::CancelReserve { election }).await?;
             (
                 "the request was cancelled; the leader is unchanged",
                 "wait longer with --timeout, or revoke its tenure: tenure evict",
@@ -159,7 +186,7 @@ impl SuccessionRequest {
                 "watch it end: tenure watch",
             )
         };
-        let view = client.confirmed_view(&self.election).await?.view;
+        let view = reader.view(&self.election).await?;
         let waited = time::span(waited);
         self.completion_in(&view, token).ok_or_else(|| {
             if view == View::Vacant {
@@ -173,6 +200,14 @@ impl SuccessionRequest {
             let message = format!("the leader did not stop within {waited}");
             Failure::new(Exit::Unavailable, message, reason, format!("{advice} {}", self.election))
         })
+    }
+}
+
+async fn next_leader(views: &mut Views<'_>) -> Option<Leader> {
+    loop {
+        if let View::Led(leader) = views.next().await.ok()? {
+            return Some(leader);
+        }
     }
 }
 

@@ -4,18 +4,17 @@ use std::time::Duration;
 
 use clap::Args;
 use tenure_command::{
-    cluster_client::ClusterClient,
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     help::{client_exits, epilogue},
     output::Output,
-    targets,
 };
-use tenure_core::{CandidateId, ElectionName, Token};
+use tenure_core::{CandidateId, ElectionName, Token, View};
 use tenure_quorum::wire::ElectionDetail;
 use tokio::time::{sleep, timeout};
 
 use super::succession::{Succession, SuccessionRequest};
+use crate::reader::{Reader, operator::HAND_OVER_ADVICE};
 
 /// Longer than the default time limit of `--eligible-check`.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
@@ -52,11 +51,11 @@ pub(crate) struct TransferArgs {
 /// Runs the command.
 pub(crate) async fn run(args: &TransferArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let TransferArgs { election, to, if_token } = args;
-    let client = targets::connect(global).await?;
-    let sighting = client.confirmed_view(election).await?;
+    let reader = Reader::open_to_operate(HAND_OVER_ADVICE, global).await?;
+    let view = reader.view(election).await?;
     let if_token = if_token.map(Token::new);
-    // With a stale token, send the request anyway: the cluster refuses it.
-    if let Some(leader) = sighting.view.leader()
+    // With a stale token, send the request anyway: it is refused.
+    if let Some(leader) = view.leader()
         && leader.id == *to
         && if_token.is_none_or(|token| token == leader.token)
     {
@@ -66,20 +65,20 @@ pub(crate) async fn run(args: &TransferArgs, global: &GlobalArgs, output: Output
         }
         return Ok(Exit::Success);
     }
-    let before = client.summary(election).await.ok();
+    let before = reader.summary(election).await.ok();
     let runs_service = before.as_ref().is_some_and(|detail| service_token(detail).is_some());
     let waiting = before.map(|detail| detail.waiting).unwrap_or_default();
     let request = SuccessionRequest::hand_over(election.clone(), Some(to.clone()), if_token);
-    let succession = match request.execute(global).await {
+    let succession = match request.execute(&reader, global).await {
         Ok(succession) => succession,
-        Err(failure) => return Err(with_suggestion(failure, &client, args).await),
+        Err(failure) => return Err(with_suggestion(failure, &reader, args).await),
     };
     succession.show(output)?;
     match &succession.new_leader {
         Some(leader)
             if leader.id == *to
                 && runs_service
-                && has_declined(&client, election, leader.token).await =>
+                && has_declined(&reader, election, leader.token).await =>
         {
             Err(Failure::new(
                 Exit::Conflict,
@@ -118,13 +117,14 @@ fn service_token(detail: &ElectionDetail) -> Option<Token> {
 
 /// Whether this tenure ends before its service starts. A leader that never reports, such as a
 /// program that uses the library, is assumed to have started.
-async fn has_declined(client: &ClusterClient, election: &ElectionName, token: Token) -> bool {
+async fn has_declined(reader: &Reader, election: &ElectionName, token: Token) -> bool {
     let outcome = async {
-        while let Ok(detail) = client.summary(election).await {
+        while let Ok(detail) = reader.summary(election).await {
             if service_token(&detail) == Some(token) {
                 break;
             }
-            if detail.history.iter().any(|past| past.token == token) {
+            let view = &detail.line.sighting.view;
+            if *view == View::Vacant || view.leader().is_some_and(|leader| leader.token > token) {
                 return true;
             }
             sleep(POLL_INTERVAL).await;
@@ -136,11 +136,11 @@ async fn has_declined(client: &ClusterClient, election: &ElectionName, token: To
 
 /// Suggests candidates whose id starts with `--to`: default ids are HOST-PID-RANDOM, and users
 /// often type only the host.
-async fn with_suggestion(failure: Failure, client: &ClusterClient, args: &TransferArgs) -> Failure {
+async fn with_suggestion(failure: Failure, reader: &Reader, args: &TransferArgs) -> Failure {
     if failure.exit != Exit::NotFound {
         return failure;
     }
-    let Ok(detail) = client.summary(&args.election).await else { return failure };
+    let Ok(detail) = reader.summary(&args.election).await else { return failure };
     let to = args.to.as_str();
     let ids = detail.waiting.iter().map(|candidate| candidate.id.as_str());
     let similar_ids: Vec<_> = ids.filter(|id| id.starts_with(to)).collect();

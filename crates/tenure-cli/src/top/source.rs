@@ -129,8 +129,9 @@ impl DataSource {
         Ok(source)
     }
 
-    fn client(&self) -> Option<&ClusterClient> {
-        self.readers.iter().find_map(|reader| reader.client())
+    /// The one that has an operator's commands. Beside it, there can only be this user's files.
+    fn controls(&self) -> Option<&Reader> {
+        self.readers.iter().map(|reader| &**reader).find(|reader| reader.has_controls())
     }
 
     pub(super) async fn fetch(&self) -> CliResult<Snapshot> {
@@ -182,32 +183,27 @@ impl DataSource {
         leader.page(&self.prefix, None).await.ok()
     }
 
-    /// Fetches the details of one election from the cluster.
+    /// Fetches the details of one election.
     pub(super) async fn detail(
         &self,
         election: Option<&ElectionName>,
     ) -> Option<Box<ElectionDetail>> {
-        let client = self.client()?;
-        let election = election?;
-        client.summary(election).await.ok().map(Box::new)
+        self.controls()?.summary(election?).await.ok().map(Box::new)
     }
 
     /// Executes an action, and returns a message for the status line.
     pub(super) async fn execute(&self, action: Action) -> String {
+        let Some(reader) = self.controls() else { return String::new() };
+        let command = async |command, message: &str| {
+            reader.command(command).await.map(|_| message.to_owned())
+        };
         let result = match action {
             Action::HandOver(election, token) => {
-                succession::step_down(election, token, &self.global).await
+                succession::step_down(election, token, reader, &self.global).await
             }
-            Action::Pause(election) => self.command(Command::Pause { election }, "paused").await,
-            Action::Resume(election) => self.command(Command::Resume { election }, "resumed").await,
+            Action::Pause(election) => command(Command::Pause { election }, "paused").await,
+            Action::Resume(election) => command(Command::Resume { election }, "resumed").await,
         };
         result.unwrap_or_else(|failure| format!("{}: {}", failure.message, failure.reason))
-    }
-
-    async fn command(&self, command: Command, success_message: &str) -> CliResult<String> {
-        if let Some(client) = self.client() {
-            client.command(command).await?;
-        }
-        Ok(success_message.to_owned())
     }
 }

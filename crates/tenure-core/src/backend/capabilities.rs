@@ -87,6 +87,14 @@ impl Capabilities {
         grantor_deadline(Moment::default(), ttl, drift).since(Moment::default()) + self.expiry_delay
     }
 
+    /// How long a release reserves the election for a named successor: `usual`, or else until a
+    /// successor that is not notified has polled.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reservation(&self, ttl: Ttl, usual: Duration) -> Duration {
+        if matches!(self.pushed, Guarantee::No(_)) { ttl.get() * 5 / 8 } else { usual }
+    }
+
     /// Checks a guarantee that the user requires by name.
     ///
     /// # Errors

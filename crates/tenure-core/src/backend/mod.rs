@@ -9,6 +9,7 @@
 //! store that has no queue, session table or log.
 
 mod capabilities;
+mod controls;
 mod hints;
 pub mod judge;
 mod pem;
@@ -21,6 +22,7 @@ use alloc::{boxed::Box, string::String, vec::Vec};
 use core::{fmt, future::Future, pin::Pin, time::Duration};
 
 pub use capabilities::{Capabilities, Guarantee};
+pub use controls::{Announcement, Controls, LeaderRequest, MAX_STANDBYS, MarkWrite, Marks};
 pub use hints::Hints;
 pub use pem::{PemKind, decode_text, normalize_pem, tls_error_hint};
 pub use profile::StoreProfile;
@@ -241,6 +243,12 @@ pub trait Backend: fmt::Debug + Send + Sync {
     /// The token of the last tenure for which a handover was requested in this followed election.
     /// [`Backend::changed`] names the election when that token changes.
     fn handover_requested(&self, _election: &ElectionName) -> Option<Token> {
+        None
+    }
+
+    /// The operations for an operator's commands, if the store has them.
+    #[doc(hidden)]
+    fn controls(&self) -> Option<&dyn Controls> {
         None
     }
 

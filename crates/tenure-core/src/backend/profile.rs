@@ -29,6 +29,8 @@ pub struct StoreProfile {
     pub probes_as_candidate: bool,
     /// Whether an election without candidates or records leaves no trace in the store.
     pub forgets_vacant_elections: bool,
+    /// Whether the store has [`Controls`](super::Controls).
+    pub has_controls: bool,
     /// When a candidate has to wait although nobody leads.
     pub grace_period_note: Option<&'static str>,
     /// The extra time that the store needs, by default, to expire a lost host's lease.
@@ -47,6 +49,7 @@ impl StoreProfile {
         recovery_time: None,
         probes_as_candidate: false,
         forgets_vacant_elections: false,
+        has_controls: false,
         grace_period_note: None,
         expiry_delay_note: None,
     };
@@ -80,6 +83,7 @@ impl StoreProfile {
         feature: "postgres",
         schemes: &["postgres", "postgresql"],
         url_forms: "postgres://user@host/database",
+        has_controls: true,
         probes_as_candidate: true,
         grace_period_note: Some(
             "PostgreSQL grace period: no leader is elected for the longest TTL after a failover",
@@ -98,6 +102,7 @@ impl StoreProfile {
         ],
         url_forms: "redis://host:port, redis+sentinel://host:port,host:port/name",
         max_ttl: Some(Duration::from_secs(10)),
+        has_controls: true,
         grace_period_note: Some(
             "Redis grace period: no leader is elected for 10s (or longest=) after a restart, flush, \
              failover, backup or first use",

@@ -57,6 +57,15 @@ pub struct PastTenure {
     pub gap: Option<Duration>,
 }
 
+impl PastTenure {
+    /// Whether an external store does not know when the tenure ended. `ended` then equals `started`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_unknown_end(&self) -> bool {
+        self.ended == self.started && matches!(self.reason, EndReason::Expired | EndReason::Evicted)
+    }
+}
+
 /// A period in which the cluster may have had no quorum, so leadership was not observed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outage {

@@ -12,9 +12,11 @@ mod failures;
 mod gaps;
 mod job;
 mod service;
+mod tenures;
 #[cfg(test)]
 mod tests;
 
+use alloc::vec::Vec;
 use core::{fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 
@@ -175,6 +177,9 @@ pub struct Work {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Downtime::is_empty")]
     pub downtime: Downtime,
+    /// The latest tenures, oldest first. Only the service records of external stores have them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) tenures: Vec<tenures::TenureRecord>,
 }
 
 impl Work {
@@ -249,6 +254,7 @@ impl Work {
             was_lock: self.was_lock,
             failures: self.failures.clone(),
             downtime: self.downtime.summary(),
+            tenures: Vec::new(),
         }
     }
 }

@@ -55,7 +55,7 @@ impl ElectionDetail {
         let successors = self.history.iter().skip(1).map(|past| (past.token, past.started));
         let mut pairs = self.history.iter().zip(successors.chain(current));
         let (previous, (_, started)) = pairs.find(|(_, (next, _))| *next == token)?;
-        Some(started.since(previous.ended))
+        (!previous.has_unknown_end()).then(|| started.since(previous.ended))
     }
 
     /// The step timings of recent leader changes, as the responding node saw them, oldest first.

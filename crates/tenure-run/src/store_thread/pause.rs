@@ -7,7 +7,7 @@ use tokio::sync::watch::Receiver;
 
 use super::channel::{EventSender, SLOW_STORE_THRESHOLD, StoreEvent};
 
-/// Reports a paused election, which an operator may have forgotten. Queries the quorum only after
+/// Reports a paused election, which an operator may have forgotten. Queries the store only after
 /// the election has been vacant for a while, because normally it elects at once.
 pub(super) async fn report_pauses(
     elector: Elector,
@@ -15,7 +15,7 @@ pub(super) async fn report_pauses(
     events: EventSender,
     mut vacancy: Receiver<bool>,
 ) {
-    if elector.client().is_none() {
+    if elector.client().is_none() && !elector.has_controls() {
         return;
     }
     while wait_for_vacancy(&mut vacancy, true).await {
@@ -36,7 +36,10 @@ async fn wait_for_vacancy(vacancy: &mut Receiver<bool>, expected: bool) -> bool 
 }
 
 async fn is_paused(elector: &Elector, election: &ElectionName) -> bool {
-    let Some(client) = elector.client() else { return false };
+    let Some(client) = elector.client() else {
+        let marks = elector.marks(vec![election.clone()]).await.unwrap_or_default();
+        return marks.iter().any(|marks| marks.is_paused && marks.holder.is_none());
+    };
     // Omit the list of waiting candidates.
     let request = ClientRequest::Detail { election: election.clone(), after: u32::MAX };
     let Ok(Reply::Detail(Some(detail))) = client.ask(request).await else { return false };

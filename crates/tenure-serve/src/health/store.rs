@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 
 use tenure::{Elector, Error};
 use tenure_core::{
-    ElectionName, Sighting,
-    backend::StoreError,
+    ElectionName, Sighting, View,
+    backend::{LeaderRequest, Marks, StoreError},
     work::{Job, Work},
 };
-use tenure_quorum::{clock, wire::ElectionSummary};
+use tenure_quorum::{
+    clock,
+    wire::{ElectionDetail, ElectionSummary, WaitingCandidate},
+};
 
 use super::{Assessment, lease_only_summary, vacancy, with_job};
 
@@ -21,10 +24,11 @@ pub async fn list(elector: &Elector, prefix: &str) -> Result<Vec<Assessment>, Er
     for name in jobs.keys().chain(services.keys()) {
         views.entry(name.clone()).or_insert_with(vacancy);
     }
+    let mut marks = elector.marks(views.keys().cloned().collect()).await?.into_iter();
     let assessments = views.into_iter().map(|(name, sighting)| {
         let job = jobs.remove(&name).map(|job| job.map_err(|error| error.to_string()));
         let service = services.remove(&name).map(|(_, service)| service);
-        assess(name, sighting, service, job)
+        assess(name, sighting, service, job, marks.next().as_ref())
     });
     Ok(assessments.collect())
 }
@@ -35,8 +39,70 @@ pub async fn read(
     name: &ElectionName,
     sighting: Sighting,
 ) -> Result<Assessment, Error> {
-    let (job, service) = tokio::try_join!(job(elector, name), elector.service(name))?;
-    Ok(assess(name.clone(), sighting, service, job))
+    Ok(read_with_detail(elector, name, sighting).await?.0)
+}
+
+/// Like [`read`]. There is a detail if the store keeps marks, and the election has ever been led.
+pub async fn read_with_detail(
+    elector: &Elector,
+    name: &ElectionName,
+    sighting: Sighting,
+) -> Result<(Assessment, Option<ElectionDetail>), Error> {
+    let marks = elector.marks(vec![name.clone()]);
+    let (job, service, marks) = tokio::try_join!(job(elector, name), elector.service(name), marks)?;
+    let entry = assess(name.clone(), sighting, service, job, marks.first());
+    let marks = marks.first().filter(|marks| marks.exists);
+    let detail = marks.map(|marks| detail(entry.summary.clone(), marks));
+    Ok((entry, detail))
+}
+
+fn detail(mut line: ElectionSummary, marks: &Marks) -> ElectionDetail {
+    let leader = line.sighting.view.leader();
+    let is_current = marks.holder.map(|(_, token)| token) == leader.map(|leader| leader.token);
+    let request = marks.request.as_ref().filter(|_| is_current);
+    let (history, gap) = line.work.as_mut().map(|it| it.take_history(leader)).unwrap_or_default();
+    ElectionDetail {
+        handover: if let Some(LeaderRequest::Handover(to)) = request {
+            Some(to.clone())
+        } else {
+            None
+        },
+        revoked: request == Some(&LeaderRequest::Evict),
+        waiting: waiting(marks, &line.sighting.view),
+        more: marks.is_full(),
+        banned: Vec::new(),
+        bans: Vec::new(),
+        gap,
+        slot: None,
+        history,
+        traces: Vec::new(),
+        outages: Vec::new(),
+        line,
+    }
+}
+
+/// A standby stays listed for a minute after it has died. If nothing keeps those of a vacant
+/// election from leading, they are either dead or about to lead, and must raise no alarm.
+fn waiting(marks: &Marks, view: &View) -> Vec<WaitingCandidate> {
+    let standbys = marks.standbys().filter(|_| marks.is_paused || view.leader().is_some());
+    let candidates = standbys.map(|(id, value)| WaitingCandidate {
+        id: id.clone(),
+        value: value.clone(),
+        eligible: true,
+        priority: 0,
+        rank: 0,
+    });
+    candidates.collect()
+}
+
+/// A job, without its leader. `None` if the election is not a job.
+pub(crate) async fn read_job(
+    elector: &Elector,
+    name: &ElectionName,
+) -> Result<Option<Assessment>, Error> {
+    let Some(job) = job(elector, name).await? else { return Ok(None) };
+    let marks = elector.marks(vec![name.clone()]).await?;
+    Ok(Some(assess(name.clone(), vacancy(), None, Some(job), marks.first())))
 }
 
 /// A job's record, or why it is unreadable. `None` if the election is not a job.
@@ -55,8 +121,14 @@ fn assess(
     sighting: Sighting,
     service: Option<Work>,
     job: Option<Result<Job, String>>,
+    marks: Option<&Marks>,
 ) -> Assessment {
     let (work, error) = with_job(service, job);
-    let summary = ElectionSummary { work, ..lease_only_summary(name, sighting) };
+    let mut summary = ElectionSummary { work, ..lease_only_summary(name, sighting) };
+    if let Some(marks) = marks {
+        let view = &summary.sighting.view;
+        let count = waiting(marks, view).len() + usize::from(view.leader().is_some());
+        (summary.candidates, summary.paused) = (u32::try_from(count).unwrap_or(0), marks.is_paused);
+    }
     Assessment::new(summary, error, clock::wall_time())
 }

@@ -28,9 +28,13 @@ pub(super) async fn list(source: &SharedSource) -> Result<Value, Problem> {
     }
     list.sort_by_key(|entry| Reverse(entry.condition));
     let has_more = has_more || list.len() > MAX_ELECTIONS as usize;
-    let to_json = |entry: &Assessment| match entry.kind {
-        Kind::Service => with(json!({ "election": entry.name() }), entry.fields(now)),
-        _ => json!({ "election": entry.name(), "health": entry.to_json() }),
+    let to_json = |entry: &Assessment| {
+        let (candidates, paused) = (entry.candidates(), entry.summary.paused);
+        let head = json!({ "election": entry.name(), "candidates": candidates, "paused": paused });
+        match entry.kind {
+            Kind::Service => with(head, entry.fields(now)),
+            _ => with(head, json!({ "health": entry.to_json() })),
+        }
     };
     let elections: Vec<_> = list.iter().take(MAX_ELECTIONS as usize).map(to_json).collect();
     Ok(json!({ "elections": elections, "more": has_more }))

@@ -117,9 +117,7 @@ pub(super) async fn read(
             Ok(Some(Assessment::new(detail.line, None, now)).filter(|it| it.job().is_some()))
         }
         ElectionSource::External(elector, _) => {
-            let job = with_timeout(health::store::job(elector, name)).await?;
-            let job = job.map_err(Problem::no_quorum)?;
-            Ok(job.map(|job| Assessment::of_job(name.clone(), job, now)))
+            with_timeout(health::store::read_job(elector, name)).await?.map_err(Problem::no_quorum)
         }
     }
 }

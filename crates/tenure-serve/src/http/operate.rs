@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tenure_core::{
     CandidateId, ElectionName, NodeName, Token,
+    backend::Marks,
     ledger::{Command, Outcome},
 };
 use tenure_quorum::{
@@ -18,7 +19,9 @@ use tenure_quorum::{
     wire::{ClientRequest, Reply},
 };
 
-use super::{auth::Caller, body::READ_TIMEOUT, problem::Problem, state::ServerState};
+use super::{
+    auth::Caller, body::READ_TIMEOUT, problem::Problem, source::store_error, state::ServerState,
+};
 
 /// Maximum size of a request body, in bytes.
 const MAX_BODY_SIZE: usize = 16 << 10;
@@ -141,7 +144,7 @@ pub(super) async fn apply_action(
     caller: &str,
 ) -> Result<Value, Problem> {
     let command = command_for_action(word, election.clone(), args)?;
-    if word == "transfer" && is_paused(state, &election).await? {
+    if word == "transfer" && state.source.brief(&election).await?.line.paused {
         return Err(Problem::new(
             hyper::StatusCode::CONFLICT,
             "paused",
@@ -150,9 +153,18 @@ pub(super) async fn apply_action(
             "resume it first",
         ));
     }
-    let quorum = state.source.quorum()?;
-    let action = OperatorAction::begin(word, election.as_str(), caller);
-    let outcome = quorum.command(command).await?;
+    let begin = || OperatorAction::begin(word, election.as_str(), caller);
+    let (action, outcome) = match state.source.controls() {
+        Some(elector) if Marks::election_of(&command).is_some() => {
+            let action = begin();
+            let outcome = elector.operate(command).await.map_err(|error| store_error(&error))?;
+            (action, outcome.ok_or_else(|| Problem::unsupported_by_store(word))?)
+        }
+        _ => {
+            let quorum = state.source.quorum()?;
+            (begin(), quorum.command(command).await?)
+        }
+    };
     action.finish(&Reply::Outcome(outcome.clone()));
     match outcome {
         Outcome::Refused(refusal) => Err(Problem::refused(&refusal)),
@@ -162,11 +174,6 @@ pub(super) async fn apply_action(
         }
         _ => Ok(json!({ "election": election, "done": true })),
     }
-}
-
-async fn is_paused(state: &ServerState, election: &ElectionName) -> Result<bool, Problem> {
-    let detail = state.source.quorum()?.brief(election).await?;
-    Ok(detail.is_some_and(|detail| detail.line.paused))
 }
 
 /// Transfers the quorum leadership to another node.

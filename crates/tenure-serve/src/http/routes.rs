@@ -348,7 +348,7 @@ async fn route_read(
         ["elections", name] => get_election(state, target, parse("election", name)?).await,
         ["elections", name, "history"] => {
             target.allow_only(&[])?;
-            let detail = detail(state.source.quorum()?, &parse("election", name)?).await?;
+            let detail = state.source.brief(&parse("election", name)?).await?;
             let history: Vec<_> = json::history(&detail).collect();
             Ok(json_response(&json!({ "election": detail.line.election, "history": history })))
         }
@@ -454,7 +454,9 @@ async fn get_election(
         }
         ElectionSource::Quorum(client) => client.clone(),
         ElectionSource::External(..) => {
-            return Ok(json_response(&render::summary(&state.source.assess(election).await?)));
+            let (entry, detail) = state.source.assess(election).await?;
+            let detail = detail.as_ref().map_or_else(|| json!({}), render::detail);
+            return Ok(json_response(&json::with(detail, render::summary(&entry))));
         }
     };
     if target.text("confirm").is_some() {

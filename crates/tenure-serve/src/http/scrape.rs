@@ -266,7 +266,7 @@ async fn read_elections(
                 requested_elections
             };
             for name in names {
-                snapshot.elections.push(state.source.assess(name.clone()).await.ok()?);
+                snapshot.elections.push(state.source.assess(name.clone()).await.ok()?.0);
             }
             // A crontab has no election of its own. A read of any name shows whether the store is up.
             let mut views: Vec<_> =

@@ -11,7 +11,7 @@ use tenure_core::{ElectionName, Sighting, View, backend::StoreError};
 use tenure_quorum::{
     client::Client,
     clock,
-    wire::{ClientRequest, ElectionSummary, Reply},
+    wire::{ClientRequest, ElectionDetail, ElectionSummary, Reply},
 };
 
 use super::problem::Problem;
@@ -63,7 +63,7 @@ impl SharedSource {
         match self.source()? {
             ElectionSource::Quorum(client) => Ok(client),
             ElectionSource::External(..) => {
-                Err(Problem::unsupported_by_store("it reports only the current leader"))
+                Err(Problem::unsupported_by_store("only Tenure's nodes do"))
             }
         }
     }
@@ -85,17 +85,40 @@ impl SharedSource {
     }
 
     /// One election of an external store, with its work.
-    pub(super) async fn assess(&self, election: ElectionName) -> Result<Assessment, Problem> {
+    pub(super) async fn assess(
+        &self,
+        election: ElectionName,
+    ) -> Result<(Assessment, Option<ElectionDetail>), Problem> {
         let sighting = self.view(&election).await?;
         if let ElectionSource::External(elector, _) = self.source()?
             && sighting.view != View::Unknown
-            && let read = health::store::read(elector, &election, sighting.clone())
-            && let Ok(Ok(entry)) = tokio::time::timeout(RECORD_TIMEOUT, read).await
+            && let read = health::store::read_with_detail(elector, &election, sighting.clone())
+            && let Ok(Ok(found)) = tokio::time::timeout(RECORD_TIMEOUT, read).await
         {
-            return Ok(entry);
+            return Ok(found);
         }
         // Who leads is still worth a response.
-        Ok(Assessment::new(lease_only_summary(election, sighting), None, clock::wall_time()))
+        let summary = lease_only_summary(election, sighting);
+        Ok((Assessment::new(summary, None, clock::wall_time()), None))
+    }
+
+    /// The elector of an external store that accepts an operator's commands.
+    pub(super) fn controls(&self) -> Option<&Elector> {
+        let ElectionSource::External(elector, _) = self.source.get()? else { return None };
+        elector.has_controls().then_some(elector)
+    }
+
+    /// An election's state and history, without the waiting candidates of a quorum.
+    pub(super) async fn brief(&self, election: &ElectionName) -> Result<ElectionDetail, Problem> {
+        let detail = match self.controls() {
+            Some(elector) => {
+                let read =
+                    health::store::read_with_detail(elector, election, self.view(election).await?);
+                with_timeout(read).await?.map_err(|error| store_error(&error))?.1
+            }
+            None => self.quorum()?.brief(election).await?,
+        };
+        detail.ok_or_else(|| Problem::no_election(election))
     }
 
     /// Like [`Self::page`], with the work of each election.
@@ -160,6 +183,6 @@ pub(super) async fn with_timeout<T>(request: impl Future<Output = T>) -> Result<
     result.map_err(|_| Problem::no_quorum("the store did not respond in time"))
 }
 
-fn store_error(error: &Error) -> Problem {
+pub(super) fn store_error(error: &Error) -> Problem {
     Problem::no_quorum(error)
 }

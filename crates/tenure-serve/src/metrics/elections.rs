@@ -48,6 +48,10 @@ pub(super) fn add_elections(scrape: &mut Scrape, snapshot: &ScrapeSnapshot) {
     let paused: Gauges = scrape.family("tenure_election_paused", help);
     let help = "1 for the service to which a partition, a seat or a count belongs";
     let part_of: Gauges = scrape.family("tenure_election_part_of", help);
+    // On an external store, a job is not among the elections.
+    for job in snapshot.jobs.iter().filter(|job| job.summary.paused) {
+        paused.get_or_create(&labels(job.name(), &[])).set(1);
+    }
     for entry in &snapshot.elections {
         let (name, own) = (entry.name(), labels(entry.name(), &[]));
         if let Some(service) = &entry.service {

@@ -5,7 +5,7 @@
 //! stored record: otherwise a crash loop would look healthy after every start.
 
 use core::time::Duration;
-use std::sync::Once;
+use std::sync::{Arc, Once};
 
 use tenure_core::{
     Backoff,
@@ -75,7 +75,7 @@ impl Drop for ServiceRecorder {
 async fn record(store: StoreHandle, lead: Lead, mut end_rx: oneshot::Receiver<ServiceEnd>) {
     let (election, token) = (lead.election(), lead.token());
     let send = async |report| {
-        let sent = work::send_report(store.clone(), election.clone(), token, report).await;
+        let sent = work::send_report(store.clone(), Arc::clone(&lead.tenure), report).await;
         sent.inspect_err(
             |error| tracing::debug!(%error, "the state of the service was not recorded"),
         )
@@ -98,7 +98,9 @@ async fn record(store: StoreHandle, lead: Lead, mut end_rx: oneshot::Receiver<Se
     let mut status = ServiceStatus { sequence: 2, since: now, ..running };
     match end {
         Ok(ServiceEnd::Stopped) | Err(_) => return,
-        Ok(ServiceEnd::Finished) if store.remove_service(election, token).await => return,
+        Ok(ServiceEnd::Finished) if store.remove_service(election, token).await => {
+            return lead.tenure.set_has_history(false);
+        }
         Ok(ServiceEnd::Finished) => {
             (status.state, status.last_exit) = (ServiceState::Exited, Some(ExitStatus::Code(0)));
         }

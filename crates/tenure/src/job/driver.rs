@@ -112,6 +112,10 @@ async fn try_read_view(elector: &Elector, election: ElectionName) -> Result<JobV
             // `JobMachine::settled` needs the records in this order.
             let slot = elector.slot(election.as_str()).await?;
             let job = elector.job(election.as_str()).await?;
+            if let Some(marks) = elector.marks(vec![election.clone()]).await?.pop() {
+                let holder = marks.holder.map(|(_, token)| token);
+                return Ok(JobView { holder, is_paused: marks.is_paused, slot, job });
+            }
             let backend = std::sync::Arc::clone(backend);
             let look = async move { backend.look(vec![election]).await.map_err(Error::Work) };
             let holder = elector.run_on_worker(look).await?.pop().and_then(|state| state.holder);

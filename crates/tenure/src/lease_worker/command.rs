@@ -1,6 +1,7 @@
 //! Messages between the application and the lease worker.
 
 use core::time::Duration;
+use std::sync::Arc;
 use tenure_core::{
     CandidateId, ElectionName, Revision, Sighting, Token, Value,
     backend::{Slot, StoreError},
@@ -14,7 +15,7 @@ use tokio::sync::{
     oneshot, watch,
 };
 
-use crate::{Lead, blocking};
+use crate::{Lead, blocking, tenure::Tenure};
 
 /// The lease worker's end of the command channel.
 #[derive(Debug)]
@@ -57,8 +58,7 @@ pub(crate) enum WorkerCommand {
     },
     /// A report on the work of a tenure.
     Report {
-        election: ElectionName,
-        token: Token,
+        tenure: Arc<Tenure>,
         report: WorkReport,
         reply: oneshot::Sender<Result<(), StoreError>>,
     },

@@ -1,9 +1,10 @@
 //! The lease worker's connection to either kind of store.
 
+use core::time::Duration;
 use tenure_core::{
-    ElectionName, Moment, RequestId, Revision, SessionId,
+    ElectionName, Moment, RequestId, Revision, SessionId, Token,
     backend::{Slot, StoreError},
-    ledger::Command,
+    ledger::{Command, EndReason},
 };
 use tokio::sync::oneshot;
 
@@ -85,9 +86,35 @@ impl Connection {
         }
     }
 
-    /// Sends a renewal, without retries.
-    pub(super) fn renew(&mut self, session: SessionId, renewal: u64) {
-        dispatch!(self, connection => connection.renew(session, renewal));
+    /// Sends a renewal, without retries. Returns false if a standby leaves it to its next poll.
+    pub(super) fn renew(&mut self, session: SessionId, renewal: u64) -> bool {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(connection) => {
+                connection.renew(session, renewal);
+                true
+            }
+            Self::Store(connection) => connection.renew(session, renewal),
+        }
+    }
+
+    /// The duration of the last operation, if it may have stood in for an earlier renewal.
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(_) => None,
+            Self::Store(connection) => connection.round_trip(),
+        }
+    }
+
+    /// Enters the end of a service's tenure in its history, once the tenure is released. A quorum
+    /// does that by itself.
+    pub(super) fn record_end(&mut self, election: &ElectionName, token: Token, reason: EndReason) {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(_) => {}
+            Self::Store(connection) => connection.record_end(election, token, reason),
+        }
     }
 
     /// Takes a slot, and replies when the store has responded.

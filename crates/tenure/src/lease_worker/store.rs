@@ -1,6 +1,8 @@
 //! The I/O shell around the sans-I/O [`StoreAdapter`]: executes the adapter's operations on an
 //! external store.
 
+mod operation;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
@@ -8,41 +10,22 @@ use std::{
 
 use core::time::Duration;
 use tenure_core::{
-    ElectionName, Incarnation, Moment, RequestId, SessionId, Span,
+    ElectionName, Incarnation, Moment, RequestId, SessionId, Token, WallTime,
     backend::{
         AdapterEffect, Backend, Capabilities, Change, ElectionUpdate, Hold, Slot, StoreAdapter,
         StoreError, StoreEvent, StoreOperation, StoreResponse,
     },
-    ledger::Command,
+    ledger::{Command, EndReason},
     timing::Ttl,
 };
 use tokio::{
-    sync::{oneshot, watch},
+    sync::{Mutex, oneshot, watch},
     task::JoinSet,
 };
 
+use self::operation::{Completion, OperationKind, is_throttled, timeout_error};
 use super::death_proof::HolderDeathWatcher;
-use crate::{stores::MemStoreHandle, system};
-
-type Completion = (u64, OperationKind, Result<StoreResponse, StoreError>);
-
-/// The kind of an operation, used to track refusals and to select the timeout.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum OperationKind {
-    Acquire(ElectionName),
-    Read,
-    Other,
-}
-
-impl OperationKind {
-    fn of(operation: &StoreOperation) -> Self {
-        match operation {
-            StoreOperation::Acquire(bid) => Self::Acquire(bid.election.clone()),
-            StoreOperation::Look(_) => Self::Read,
-            _ => Self::Other,
-        }
-    }
-}
+use crate::{stores::MemStoreHandle, system, work};
 
 /// Maximum number of throttled operations in flight. A store that processes requests serially, for
 /// example because of its disk, must not have more than this queued ahead of a renewal. Otherwise a
@@ -72,6 +55,13 @@ pub(super) struct StoreConnection {
     death_watcher: HolderDeathWatcher,
     /// The elections that this process contends for.
     contended_elections: BTreeSet<ElectionName>,
+    announcement_tasks: JoinSet<()>,
+    /// Keeps the announcements in order, and at most one of them ahead of a renewal.
+    announcement_lock: Arc<Mutex<()>>,
+    /// The last tenure that ended in each election, if a service's history should have its end.
+    tenure_ends: BTreeMap<ElectionName, (Token, EndReason, WallTime)>,
+    /// The duration of the last operation, if that was an acquisition.
+    acquire_round_trip: Option<Duration>,
 }
 
 impl StoreConnection {
@@ -84,6 +74,7 @@ impl StoreConnection {
         process: Incarnation,
     ) -> Self {
         let adapter = match backend.capabilities() {
+            _ if backend.controls().is_some() => StoreAdapter::new(ttl).with_controls(),
             Capabilities { queue: false, transfer: false, .. } => {
                 StoreAdapter::new(ttl).deferring_after_handover()
             }
@@ -105,6 +96,10 @@ impl StoreConnection {
             timeout: timeout.min(ttl.get()),
             death_watcher: HolderDeathWatcher::new(process),
             contended_elections: BTreeSet::new(),
+            announcement_tasks: JoinSet::new(),
+            announcement_lock: Arc::default(),
+            tenure_ends: BTreeMap::new(),
+            acquire_round_trip: None,
         }
     }
 
@@ -137,6 +132,7 @@ impl StoreConnection {
                 biased;
                 Some(completion) = self.operation_tasks.join_next() => self.on_operation_done(completion),
                 Some(released) = self.dead_holder_releases.join_next() => self.on_dead_holder_released(released.ok()),
+                Some(_) = self.announcement_tasks.join_next() => {}
                 holds = self.death_watcher.next_death() => holds.into_iter().for_each(|hold| self.release_dead_holder(hold)),
                 change = self.backend.changed() => self.on_change(change),
             }
@@ -159,7 +155,12 @@ impl StoreConnection {
 
     fn on_operation_done(&mut self, completion: Result<Completion, tokio::task::JoinError>) {
         match completion {
-            Ok((number, kind, result)) => {
+            Ok(Completion { number, kind, result, requests, round_trip }) => {
+                for (hold, request) in requests {
+                    self.adapter.on_request(&hold.election, hold.token, request, system::moment());
+                }
+                self.acquire_round_trip =
+                    matches!(kind, OperationKind::Acquire(_)).then_some(round_trip);
                 self.throttled_in_flight.remove(&number);
                 self.last_error = result.as_ref().err().cloned();
                 self.track_refusal(kind, &result);
@@ -205,6 +206,19 @@ impl StoreConnection {
     }
 
     fn process_effects(&mut self) {
+        while let Some(announcement) = self.adapter.poll_announcement() {
+            let (backend, lock) = (Arc::clone(&self.backend), Arc::clone(&self.announcement_lock));
+            let timeout = self.write_timeout;
+            self.announcement_tasks.spawn(async move {
+                let _guard = lock.lock().await;
+                let Some(controls) = backend.controls() else { return };
+                if tokio::time::timeout(timeout, controls.announce(announcement)).await
+                    != Ok(Ok(()))
+                {
+                    tracing::debug!("the list of standbys was not updated");
+                }
+            });
+        }
         while let Some(effect) = self.adapter.poll() {
             match effect {
                 AdapterEffect::Run { number, step: operation } if is_throttled(&operation) => {
@@ -237,12 +251,29 @@ impl StoreConnection {
         let backend = Arc::clone(&self.backend);
         let kind = OperationKind::of(&operation);
         let timeout = if kind == OperationKind::Read { self.timeout } else { self.write_timeout };
+        // A process may exit as soon as it has withdrawn or released, so these come before that result.
+        let announcements = matches!(operation, StoreOperation::Withdraw { .. })
+            .then(|| Arc::clone(&self.announcement_lock));
+        let end = match &operation {
+            StoreOperation::Release { hold, .. } => self.tenure_ends.get_key_value(&hold.election),
+            _ => None,
+        };
+        let end = end.map(|(election, end)| (election.clone(), *end));
         self.operation_tasks.spawn(async move {
-            let response = execute(&*backend, operation);
+            let (mut requests, sent_at) = (Vec::new(), system::moment());
+            let response = operation::execute(&*backend, operation, &mut requests);
             #[cfg(test)]
             let response = system::simulation::with_faults(response);
             let result = tokio::time::timeout(timeout, response).await;
-            (number, kind, result.unwrap_or_else(|_| Err(timeout_error(timeout))))
+            let result = result.unwrap_or_else(|_| Err(timeout_error(timeout)));
+            let round_trip = system::moment().since(sent_at);
+            if let Some(lock) = announcements {
+                drop(tokio::time::timeout(timeout, lock.lock()).await);
+            }
+            if let Some((election, (token, reason, at))) = end.filter(|_| result.is_ok()) {
+                work::record_end(&*backend, election, token, reason, Some(at)).await;
+            }
+            Completion { number, kind, result, requests, round_trip }
         });
     }
 
@@ -297,9 +328,20 @@ impl StoreConnection {
         self.process_effects();
     }
 
-    pub(super) fn renew(&mut self, session: SessionId, renewal: u64) {
+    /// Returns whether the renewal was sent.
+    pub(super) fn renew(&mut self, session: SessionId, renewal: u64) -> bool {
+        let in_flight = self.operation_tasks.len();
         self.adapter.renew(session, renewal);
         self.process_effects();
+        self.operation_tasks.len() > in_flight
+    }
+
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        self.acquire_round_trip
+    }
+
+    pub(super) fn record_end(&mut self, election: &ElectionName, token: Token, reason: EndReason) {
+        self.tenure_ends.insert(election.clone(), (token, reason, system::wall_time()));
     }
 
     pub(super) fn take_slot(&self, slot: Slot, reply: oneshot::Sender<Result<Slot, StoreError>>) {
@@ -319,6 +361,7 @@ impl StoreConnection {
 
     pub(super) fn unfollow(&mut self, election: &ElectionName) {
         self.contended_elections.remove(election);
+        self.tenure_ends.remove(election);
         self.clear_refusal(&OperationKind::Acquire(election.clone()));
         self.death_watcher.forget(election);
         self.adapter.unfollow(election);
@@ -335,55 +378,6 @@ impl StoreConnection {
     }
 
     pub(super) fn has_pending_requests(&self) -> bool {
-        self.adapter.has_open_requests()
-    }
-}
-
-/// Whether an operation may be queued behind others. Renewals and releases never are.
-fn is_throttled(operation: &StoreOperation) -> bool {
-    matches!(
-        operation,
-        StoreOperation::Acquire(_) | StoreOperation::Look(_) | StoreOperation::Withdraw { .. }
-    )
-}
-
-async fn execute(
-    backend: &dyn Backend,
-    operation: StoreOperation,
-) -> Result<StoreResponse, StoreError> {
-    Ok(match operation {
-        StoreOperation::Open { session, ttl } => {
-            backend.open(session, ttl).await.map(|()| StoreResponse::Done)?
-        }
-        StoreOperation::Close { session } => {
-            backend.close(session).await.map(|()| StoreResponse::Done)?
-        }
-        StoreOperation::Acquire(bid) => StoreResponse::Stood(vec![backend.acquire(bid).await?]),
-        StoreOperation::Withdraw { session, election } => {
-            backend.withdraw(session, election).await.map(|()| StoreResponse::Done)?
-        }
-        StoreOperation::Renew { session, holds } => {
-            StoreResponse::Lapsed(backend.renew(session, holds).await?)
-        }
-        StoreOperation::Release { hold, successor } => {
-            StoreResponse::Released(backend.release(hold, successor).await?)
-        }
-        StoreOperation::Look(elections) => StoreResponse::Stood(backend.look(elections).await?),
-    })
-}
-
-fn timeout_error(timeout: Duration) -> StoreError {
-    StoreError::Unavailable { why: format!("no response within {}", Span(timeout)) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Regression: a third of a TTL was printed with nanosecond precision.
-    #[test]
-    fn timeout_error_rounds_the_duration() {
-        let error = timeout_error(Duration::from_secs(5) / 3);
-        assert_eq!(error.to_string(), "the store is unavailable: no response within 1.6 s");
+        self.adapter.has_open_requests() || !self.announcement_tasks.is_empty()
     }
 }

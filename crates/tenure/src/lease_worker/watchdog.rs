@@ -18,9 +18,11 @@ pub(super) enum ResponseWatchdog {
 }
 
 impl ResponseWatchdog {
-    pub(super) fn on_request(&mut self, ttl: Ttl, now: Moment) {
+    /// `limit` shortens the timeout, within its bounds.
+    pub(super) fn on_request(&mut self, ttl: Ttl, limit: Option<Moment>, now: Moment) {
         if *self == Self::Idle {
-            *self = Self::DueAt(now + (ttl.get() / 2).clamp(TIMEOUT_BOUNDS.0, TIMEOUT_BOUNDS.1));
+            let timeout = limit.map_or(Duration::MAX, |limit| limit.since(now)).min(ttl.get() / 2);
+            *self = Self::DueAt(now + timeout.clamp(TIMEOUT_BOUNDS.0, TIMEOUT_BOUNDS.1));
         }
     }
 

@@ -21,7 +21,7 @@ pub enum ForgetOutcome {
     Forgotten,
     /// No run or service is recorded under this name or, at a quorum, there is no such election.
     NotFound,
-    /// The election has a leader or, at a quorum, has candidates or is paused. The job stays.
+    /// The election has a leader, is paused or, at a quorum, has candidates. The job stays.
     InUse,
 }
 
@@ -56,6 +56,13 @@ impl Elector {
     }
 }
 
+async fn is_in_use(backend: &dyn Backend, names: Vec<ElectionName>) -> Result<bool, StoreError> {
+    Ok(match backend.controls() {
+        Some(it) => it.marks(names).await?.iter().any(|it| it.holder.is_some() || it.is_paused),
+        None => backend.look(names).await?.iter().any(|state| state.holder.is_some()),
+    })
+}
+
 /// Takes no lease, which would make an instance with `--no-wait` skip its run. The record is read
 /// before the election, so a run that starts later either fails the removal or begins a new record.
 async fn remove_record(
@@ -73,7 +80,7 @@ async fn remove_record(
                 ForgetOutcome::Forgotten
             });
         }
-        if backend.look(vec![election.clone()]).await?.iter().any(|state| state.holder.is_some()) {
+        if is_in_use(&*backend, vec![election.clone()]).await? {
             return Ok(ForgetOutcome::InUse);
         }
         if service.is_some()

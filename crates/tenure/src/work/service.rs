@@ -1,14 +1,15 @@
 //! Service records in an external store: one JSON document for each service, with its latest state
 //! and failures, updated by compare-and-swap.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tenure_core::{
-    ElectionName, Sighting, Token,
+    ElectionName, Sighting, Token, WallTime,
     backend::{Backend, RecordKind, StoreError},
-    work::{Work, WorkReport},
+    ledger::EndReason,
+    work::Work,
 };
 use tokio::task::JoinSet;
 
@@ -16,6 +17,8 @@ use super::store::{self, document::restore_unknown, keep_refusal};
 use crate::{Elector, Error, lease_worker::StoreHandle, listing::read_views};
 
 const FORMAT_VERSION: u64 = 1;
+/// How long a release or an eviction waits for its entry in the history.
+const RECORD_END_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Serialize, Deserialize)]
 struct Document<W> {
@@ -121,15 +124,29 @@ async fn has_later_run(
     Ok(work.is_intermittent())
 }
 
-/// Merges a report into the record. Writes nothing if the record already has it.
+/// Enters the end of a tenure, if the service's history has its start.
+pub(crate) async fn record_end(
+    backend: &dyn Backend,
+    election: ElectionName,
+    token: Token,
+    reason: EndReason,
+    at: Option<WallTime>,
+) {
+    let write = write(backend, election, |work| work.record_end(token, reason, at));
+    if tokio::time::timeout(RECORD_END_TIMEOUT, write).await != Ok(Ok(())) {
+        tracing::debug!(%token, "the end of the tenure was not recorded");
+    }
+}
+
+/// Updates the record. Writes nothing if that does not change it.
 pub(super) async fn write(
     backend: &dyn Backend,
     election: ElectionName,
-    report: WorkReport,
+    update: impl Fn(&mut Work),
 ) -> Result<(), StoreError> {
     for _ in 0..store::MAX_ATTEMPTS {
         let stored = backend.read_record(RecordKind::Service, election.clone()).await?;
-        let record = merge(stored.as_deref().unwrap_or_default(), report.clone())?;
+        let record = merge(stored.as_deref().unwrap_or_default(), &update)?;
         if record.is_none()
             || backend.swap_record(RecordKind::Service, election.clone(), stored, record).await?
         {
@@ -148,7 +165,7 @@ fn decode(stored: &[u8]) -> Work {
 }
 
 /// Replaces a damaged record, but keeps unknown fields, and refuses a newer format.
-fn merge(stored: &[u8], report: WorkReport) -> Result<Option<String>, StoreError> {
+fn merge(stored: &[u8], update: impl Fn(&mut Work)) -> Result<Option<String>, StoreError> {
     let original: Json = serde_json::from_slice(stored).unwrap_or_default();
     if original["format"].as_u64() > Some(FORMAT_VERSION) {
         let reason = String::from("the service record is from a newer version of Tenure");
@@ -158,7 +175,7 @@ fn merge(stored: &[u8], report: WorkReport) -> Result<Option<String>, StoreError
     let is_readable = work != Work::default();
     let encode = |work: &Work| json!(Document { format: FORMAT_VERSION, work });
     let known = encode(&work);
-    work.apply(report, 0);
+    update(&mut work);
     let mut updated = encode(&work);
     if updated == known {
         return Ok(None);
@@ -171,17 +188,14 @@ fn merge(stored: &[u8], report: WorkReport) -> Result<Option<String>, StoreError
 
 #[cfg(test)]
 mod tests {
-    use tenure_core::{
-        Token, WallTime,
-        work::{FailureReason, ServiceFailure},
-    };
+    use tenure_core::work::{FailureReason, ServiceFailure, WorkReport};
 
     use super::*;
 
     fn add_failure(stored: &str, sequence: u32) -> Result<Option<String>, StoreError> {
         let at = WallTime::from_micros(sequence.into());
         let failure = ServiceFailure::new(Token::new(7), sequence, "a", at, FailureReason::Crashed);
-        merge(stored.as_bytes(), WorkReport::ServiceFailure(failure))
+        merge(stored.as_bytes(), |work| work.apply(WorkReport::ServiceFailure(failure.clone()), 0))
     }
 
     #[test]

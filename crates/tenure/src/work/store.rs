@@ -30,7 +30,7 @@ pub(super) fn conflict_error(election: &ElectionName) -> StoreError {
     StoreError::Unavailable { why: reason }
 }
 
-pub(super) async fn with_timeout<T>(
+pub(crate) async fn with_timeout<T>(
     operation: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, StoreError> {
     let reason = || format!("no response within {} s", TIMEOUT.as_secs());

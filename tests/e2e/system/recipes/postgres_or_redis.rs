@@ -14,6 +14,7 @@ const SERVICE: &str = "2. Run a service";
 const CRONTAB: &str = "3. Run a crontab";
 const PROGRAM: &str = "4. Lead from your program";
 const CHECK: &str = "5. Check that everything runs";
+const OPERATE: &str = "6. Operate it";
 const REMOVE: &str = "Remove Tenure";
 
 pub(super) const START_POSTGRES: &str = r#"sh -c 'bin=$(ls -d /usr/lib/postgresql/*/bin | tail -n 1)
@@ -88,9 +89,28 @@ impl Reader {
     }
 }
 
-/// Follows the five steps with the `store`th alternative, and stops all processes of Tenure.
+/// Leaves the service running on `web3`, and the job healthy.
+fn operate(reader: &mut Reader, run_now: &str) {
+    let mut step = Recipe::from_page(PAGE, OPERATE);
+    reader.ok(step.next_block());
+
+    reader.sandbox.write("app/report", "#!/bin/sh\necho hanging; exec sleep 600\n");
+    reader.start("run", run_now.lines().next().unwrap());
+    reader.sandbox.wait_until("a run", |sandbox| sandbox.log("run").contains("hanging"));
+    reader.ok(step.next_block());
+    reader.wait_for_exit_code("tenure check shop/report\n", 2, "shop/report");
+    reader.sandbox.write("app/report", "#!/bin/sh\n");
+    reader.ok(run_now);
+
+    reader.start("web3", Recipe::from_page(PAGE, SERVICE).next_block());
+    reader.wait_for_exit_code("tenure check web --standbys 1\n", 0, "OK");
+    assert!(reader.ok(step.next_block()).contains(" -> "));
+    reader.sandbox.wait_until("takeover", |sandbox| sandbox.log("web3").contains("serving"));
+}
+
+/// Follows the steps with the `store`th alternative, and stops all processes of Tenure.
 fn follow_steps(sandbox: Sandbox, store: usize) -> Reader {
-    assert!(titles(PAGE).eq([DATABASE, SERVICE, CRONTAB, PROGRAM, CHECK, REMOVE]));
+    assert!(titles(PAGE).eq([DATABASE, SERVICE, CRONTAB, PROGRAM, CHECK, OPERATE, REMOVE]));
     let step = |title| Recipe::from_page(PAGE, title);
     let check = step(CHECK).next_block();
     sandbox.write("app/serve", "#!/bin/sh\nwhile echo serving; do sleep 0.5; done\n");
@@ -128,9 +148,12 @@ fn follow_steps(sandbox: Sandbox, store: usize) -> Reader {
     reader.sandbox.wait_until("the shared agent", |sandbox| sandbox.sh(pages).is_some());
 
     reader.wait_for_exit_code(check, 0, "OK");
-    reader.sandbox.signal("web2", "TERM");
+    operate(&mut reader, run_now);
+    for host in ["web2", "web3"] {
+        reader.sandbox.signal(host, "TERM");
+    }
     reader.wait_for_exit_code(check, 2, "web has no leader");
-    reader.ok("tenure forget web");
+    reader.wait_for_exit_code("tenure forget web\n", 0, "");
     reader.wait_for_exit_code(check, 0, "OK");
 
     reader.sandbox.signal("bill2", "TERM");

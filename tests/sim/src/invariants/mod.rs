@@ -10,6 +10,7 @@ mod lease_respected;
 mod liveness;
 mod log_matching;
 mod machine_runs;
+mod named_tenure;
 mod one_holder;
 mod records;
 mod state_machine;
@@ -35,6 +36,7 @@ use lease_respected::LeaseRespected;
 use liveness::Liveness;
 use log_matching::LogMatching;
 use machine_runs::MachineRuns;
+use named_tenure::NamedTenure;
 use one_holder::OneHolder;
 use records::RecordDurability;
 use state_machine::StateMachine;
@@ -74,6 +76,7 @@ pub(crate) struct Invariants {
     pub(crate) one_holder: OneHolder,
     pub(crate) lease_respected: LeaseRespected,
     pub(crate) work_stopped: WorkStopped,
+    pub(crate) named_tenure: NamedTenure,
     pub(crate) tokens: MonotonicTokens,
     pub(crate) fence: Fence,
     election_safety: ElectionSafety,
@@ -98,6 +101,7 @@ impl Invariants {
             one_holder: OneHolder::new(bad_clocks),
             lease_respected: LeaseRespected::new(bad_clocks),
             work_stopped: WorkStopped::default(),
+            named_tenure: NamedTenure::default(),
             tokens: MonotonicTokens::new(bad_clocks),
             fence: Fence::default(),
             election_safety: ElectionSafety::default(),
@@ -125,6 +129,7 @@ impl Invariants {
             &self.one_holder.violation,
             &self.lease_respected.violation,
             &self.work_stopped.violation,
+            &self.named_tenure.violation,
             &self.tokens.violation,
             &self.fence.violation,
             &self.election_safety.violation,

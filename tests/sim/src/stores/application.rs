@@ -1,6 +1,10 @@
 //! The candidates' simulated applications, and the resource that they write to.
 
-use tenure_core::{ElectionName, Token, Value, candidate::Notice, ledger::Standing};
+use tenure_core::{
+    ElectionName, Token, Value,
+    candidate::{Loss, Notice},
+    ledger::Standing,
+};
 
 use super::{
     StoreMutant,
@@ -63,6 +67,11 @@ impl World {
         self.trace.line(self.now, || format!("p{index}: {notice:?}"));
         if self.jobs.is_some() {
             return self.on_job_notice(index, notice);
+        }
+        if let Notice::HandoverAsked { token, .. }
+        | Notice::Lost { token, loss: Loss::Evicted, .. } = notice
+        {
+            self.invariants.named_tenure.on_stop_requested(self.now, index, token);
         }
         match notice {
             Notice::Elected { election, token } => self.on_elected(index, election, token),

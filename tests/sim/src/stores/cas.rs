@@ -171,7 +171,7 @@ impl World {
                     Event::Deliver {
                         to: index,
                         generation,
-                        input: ProcessInput::Response(number, Err(error)),
+                        input: ProcessInput::Response(number, Err(error), Vec::new()),
                     },
                 );
             }
@@ -188,7 +188,7 @@ impl World {
         if let Some(pending) =
             process.cas.pending_operations.get(&number).filter(|entry| entry.operations.is_empty())
         {
-            let input = ProcessInput::Response(number, Ok(pending.response()));
+            let input = ProcessInput::Response(number, Ok(pending.response()), Vec::new());
             let generation = process.generation;
             process.cas.cancel(number);
             self.schedule(0, Event::Deliver { to: index, generation, input });

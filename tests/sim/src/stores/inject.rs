@@ -63,6 +63,7 @@ impl World {
     pub(super) fn stop_faults(&mut self) {
         self.faults_stopped = true;
         self.store_up = true;
+        self.resume_elections();
         self.faults.max_stop_delay = 5 * MS;
         self.faults.max_write_delay = 2 * MS;
         self.trace.line(self.now, || String::from("the faults stop"));

@@ -87,7 +87,9 @@ impl World {
                 Some(_) => Reply::Done,
                 None => return Reply::refused("the run record has changed"),
             },
-            Operation::SetPaused(_) => return Reply::refused("only a quorum can pause"),
+            Operation::SetPaused(_) => {
+                return Reply::refused("the modelled stores do not pause jobs");
+            }
         };
         port.versions.push((now, records.clone()));
         port.events.push_back(JobEvent::Stored(records.into()));

@@ -6,6 +6,7 @@ mod application;
 mod cas;
 mod inject;
 mod jobs;
+mod marks;
 mod model;
 mod mutant;
 mod process;
@@ -41,6 +42,10 @@ pub enum Store {
     /// annotate or delete (Kubernetes). Its responses, clocks and watches have the weaknesses
     /// above.
     CompareAndSwap,
+    /// The store has no sessions, and keeps an operator's marks (`PostgreSQL`, Redis). Its responses,
+    /// clocks and watches have the weaknesses above. The other stores without sessions keep marks
+    /// in a quarter of their seeds.
+    Controls,
 }
 
 impl Store {
@@ -54,6 +59,7 @@ impl Store {
         Self::RollsBack,
         Self::Combined,
         Self::CompareAndSwap,
+        Self::Controls,
     ];
 
     /// The store's name on the command line.
@@ -68,6 +74,7 @@ impl Store {
             Self::RollsBack => "forgets",
             Self::Combined => "everything",
             Self::CompareAndSwap => "swaps",
+            Self::Controls => "controls",
         }
     }
 
@@ -85,10 +92,18 @@ impl Store {
         self != Self::RollsBack
     }
 
+    fn has_controls(self, seed: u64) -> bool {
+        let has_plain_leases =
+            self != Self::CompareAndSwap && !self.has_weakness(Self::SharedLease);
+        self == Self::Controls || has_plain_leases && seed % 4 == 3
+    }
+
     fn has_weakness(self, weakness: Self) -> bool {
         match self {
             Self::Combined => weakness != Self::RollsBack,
-            Self::CompareAndSwap => !matches!(weakness, Self::RollsBack | Self::SharedLease),
+            Self::CompareAndSwap | Self::Controls => {
+                !matches!(weakness, Self::RollsBack | Self::SharedLease)
+            }
             _ => self == weakness,
         }
     }

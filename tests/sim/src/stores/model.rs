@@ -9,7 +9,7 @@ use tenure_core::{
     backend::{Bid, Hold, Holding, StoreError, StoreOperation, StoreResponse},
 };
 
-use super::mutant::StoreMutant;
+use super::{marks::RowMarks, mutant::StoreMutant};
 
 /// Token distance between failover epochs. The adapter of such a store needs an epoch in the high
 /// bits, so that new tokens exceed any issued before the failover.
@@ -20,6 +20,7 @@ const EPOCH_STRIDE: u64 = 1 << 32;
 struct Row {
     holder: Option<(Bid, Token, Moment)>,
     revision: u64,
+    marks: RowMarks,
 }
 
 /// A state change, reported to the invariant checks.
@@ -87,13 +88,35 @@ impl LeaseStore {
                 let lapsed = holds.filter(|hold| !self.renew(hold, now));
                 Ok(StoreResponse::Lapsed(lapsed.map(|hold| hold.election).collect()))
             }
-            StoreOperation::Release { hold, .. } => {
-                Ok(StoreResponse::Released(self.release(&hold, now)))
+            StoreOperation::Release { hold, successor } => {
+                let is_released = self.release(&hold, now);
+                if let Some(successor) = successor.filter(|_| is_released) {
+                    let until = now + hold.ttl.get() / 2;
+                    self.marks_mut(&hold.election).reserved = Some((successor, until));
+                }
+                Ok(StoreResponse::Released(is_released))
             }
             StoreOperation::Look(elections) => {
                 let read_state = |election: &ElectionName| self.holding(election, now);
                 Ok(StoreResponse::Stood(elections.iter().map(read_state).collect()))
             }
+        }
+    }
+
+    pub(super) fn marks(&self, election: &ElectionName) -> Option<&RowMarks> {
+        self.rows.get(election).map(|row| &row.marks)
+    }
+
+    pub(super) fn marks_mut(&mut self, election: &ElectionName) -> &mut RowMarks {
+        &mut self.rows.entry(election.clone()).or_default().marks
+    }
+
+    /// Ends a lease now. Only a mutant does that.
+    pub(super) fn expire(&mut self, election: &ElectionName, now: Moment) {
+        if let Some((.., expires_at)) =
+            self.rows.get_mut(election).and_then(|row| row.holder.as_mut())
+        {
+            *expires_at = now;
         }
     }
 
@@ -145,6 +168,8 @@ impl LeaseStore {
                 row.holder = Some((request, token, expires_at));
             }
             Some(_) => {}
+            None if self.marks(&election).is_some_and(|it| !it.admits(&request.candidate, now)) => {
+            }
             None => {
                 self.counter += 1;
                 let token = Token::new(self.counter);
@@ -153,6 +178,7 @@ impl LeaseStore {
                 let expired_token = row.holder.take().map(|(_, token, _)| token);
                 row.holder = Some((request, token, expires_at));
                 row.revision = self.counter;
+                (row.marks.request, row.marks.reserved) = (None, None);
                 let election = election.clone();
                 self.changes.push(Change::Granted { election, token, session, expired_token });
             }
@@ -236,6 +262,7 @@ impl LeaseStore {
         }
         let frees_all = self.mutant == Some(StoreMutant::FailoverFreesAll);
         for row in self.rows.values_mut() {
+            row.marks.reserved = None;
             if let Some((request, _, expires_at)) = &mut row.holder {
                 *expires_at = if frees_all { Moment::default() } else { now + request.ttl.get() };
             }

@@ -43,6 +43,14 @@ mutants! {
     ForgetsDeleted = "forgets-deleted" by "one_holder" | "lease_respected",
     /// Version numbering restarts when a lease is recreated.
     VersionsRestart = "versions-restart" by "tokens_rise" | "fence",
+    /// An eviction ends the lease at once.
+    EvictionShortensLease = "eviction-shortens-lease" by "one_holder" | "lease_respected",
+    /// An evicted tenure is no longer renewed, but its leader is not told.
+    EvictionWithheld = "eviction-withheld" by "one_holder" | "lease_respected",
+    /// An operator's late request applies to whichever tenure is current.
+    RequestIgnoresToken = "request-ignores-token" by "named_tenure",
+    /// A standby's poll also stands in for the renewals that were skipped while it was in flight.
+    GrantCountsFromResponse = "grant-counts-from-response" by "one_holder" | "lease_respected",
     /// The resource accepts every write.
     FenceDisabled = "gate-open" by "fence",
 }
@@ -60,6 +68,10 @@ impl StoreMutant {
                 Store::DriftingClock
             }
             Self::RenewsAnything | Self::TokensRestart | Self::FenceDisabled => Store::RollsBack,
+            Self::EvictionShortensLease
+            | Self::EvictionWithheld
+            | Self::RequestIgnoresToken
+            | Self::GrantCountsFromResponse => Store::Controls,
             Self::WaitsForHints => Store::WatchGaps,
             Self::WritesBlindly
             | Self::SameStamp

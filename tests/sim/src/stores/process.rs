@@ -93,6 +93,9 @@ impl World {
             contender: Contender::new(incarnation, self.ttl, drift),
             ..Process::new(index, clock, self.ttl, drift)
         };
+        if self.has_controls {
+            self.processes[index].adapter = StoreAdapter::new(self.ttl).with_controls();
+        }
         self.trace.line(self.now, || format!("p{index} starts as {incarnation}"));
         self.start_application(index);
         self.drive(index);
@@ -132,7 +135,7 @@ impl World {
     fn handle_input(&mut self, index: usize, input: ProcessInput) {
         let now = self.moment(index);
         match input {
-            ProcessInput::Response(number, result) => {
+            ProcessInput::Response(number, result, requests) => {
                 // Ignore responses to requests that have timed out.
                 let Some(renewal) = self.processes[index].in_flight.remove(&number) else {
                     return self.fault_counts.add(Kind::ResponseAfterTimeout);
@@ -142,6 +145,21 @@ impl World {
                     && self.has_mutant(StoreMutant::RenewsOmittedTenures)
                 {
                     self.processes[index].contender.on_renewed(session, renewal, now);
+                }
+                if let Some((session, renewal)) = self.processes[index].last_renewal
+                    && matches!(&result, Ok(StoreResponse::Stood(_)))
+                    && self.processes[index].held_tenures.is_empty()
+                    && self.has_mutant(StoreMutant::GrantCountsFromResponse)
+                {
+                    self.processes[index].contender.on_renewed(session, renewal, now);
+                }
+                for (hold, request) in requests {
+                    self.processes[index].adapter.on_request(
+                        &hold.election,
+                        hold.token,
+                        request,
+                        now,
+                    );
                 }
                 self.processes[index].adapter.on_result(number, result, now);
             }
@@ -228,6 +246,10 @@ impl World {
                 }
                 continue;
             }
+            // Announcements bypass the network: no decision of a process depends on them.
+            while let Some(announcement) = process.adapter.poll_announcement() {
+                self.model.announce(announcement);
+            }
             let Some(effect) = process.adapter.poll() else { break };
             self.handle_effect(index, effect, now);
         }
@@ -288,7 +310,9 @@ impl World {
                     View::Vacant | View::Unknown => None,
                 };
                 process.views.insert(update.election.clone(), leader_token);
-                if let Some(seen) = &update.seen {
+                let withholds = self.mutant == Some(StoreMutant::EvictionWithheld);
+                if let Some(seen) = update.seen.as_ref().filter(|seen| !(seen.revoked && withholds))
+                {
                     process.contender.on_update(&update.election, seen, now);
                 }
                 self.check_view(index, &update.election, update.sighting.revision);

@@ -28,6 +28,7 @@ impl World {
         let previous = std::mem::replace(&mut self.model, model);
         self.model.fail_over(self.clock.at(self.now + downtime), None);
         self.record_lost_revisions(&previous);
+        self.resume_elections();
         self.cas_store = cas_store;
         self.is_restored = true;
         self.store_up = false;

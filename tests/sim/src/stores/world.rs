@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use tenure_core::{
     ElectionName, Moment, Revision, Token,
-    backend::{Change as Hint, StoreError, StoreOperation, StoreResponse},
+    backend::{
+        Change as Hint, Hold, LeaderRequest, MarkWrite, StoreError, StoreOperation, StoreResponse,
+    },
     candidate::Phase,
     ledger::EndReason,
     timing::{Drift, Ttl},
@@ -35,7 +37,7 @@ const MAX_ROLLBACK_STATES: usize = 64;
 /// An input to a process. Inputs queue in arrival order while the process is paused.
 #[derive(Debug)]
 pub(super) enum ProcessInput {
-    Response(u64, Result<StoreResponse, StoreError>),
+    Response(u64, Result<StoreResponse, StoreError>, Vec<(Hold, LeaderRequest)>),
     Timeout(u64),
     Hint(Hint),
     Cas(Box<CasMessage>),
@@ -70,6 +72,8 @@ pub(super) enum Event {
     Failover,
     StoreUp,
     InjectFault,
+    Operate,
+    WriteMark(ElectionName, MarkWrite),
 }
 
 /// Fault probabilities and delays for this run's store and network.
@@ -87,6 +91,7 @@ pub(super) struct StoreFaultConfig {
 
 pub(crate) struct World {
     pub(super) store: Store,
+    pub(super) has_controls: bool,
     pub(super) mutant: Option<StoreMutant>,
     pub(super) rng: Rng,
     pub(super) now: u64,
@@ -153,6 +158,7 @@ impl World {
         let model = LeaseStore::new(store.has_weakness(Store::SharedLease), mutant);
         let mut world = Self {
             store,
+            has_controls: store.has_controls(seed),
             mutant,
             now: 1000 * MS,
             queue: Schedule::default(),
@@ -232,6 +238,9 @@ impl World {
     pub(super) fn run(&mut self) -> Result<u64, Violation> {
         let rounds = self.rng.between(10, 20);
         let mut backups = Vec::new();
+        if self.has_controls {
+            self.schedule(0, Event::Operate);
+        }
         for _ in 0..rounds {
             backups.push(self.backup());
             self.run_until(self.now + self.ttl_ns().max(1000 * MS))?;
@@ -308,6 +317,8 @@ impl World {
             Event::Failover => self.failover(),
             Event::StoreUp => self.store_up = true,
             Event::InjectFault => self.inject_fault(),
+            Event::Operate => self.operate(),
+            Event::WriteMark(election, write) => self.write_mark(&election, write),
         }
     }
 
@@ -350,7 +361,8 @@ impl World {
         let is_renewal = matches!(request, StoreRequest::Operation(StoreOperation::Renew { .. }));
         let input = match request {
             StoreRequest::Operation(request) => {
-                ProcessInput::Response(number, self.model.execute(request, moment))
+                let requests = self.model.requests_for(&request, moment);
+                ProcessInput::Response(number, self.model.execute(request, moment), requests)
             }
             StoreRequest::Job(operation) => {
                 ProcessInput::Job(number, self.execute_job_operation(*operation))
@@ -503,6 +515,9 @@ impl World {
             let Some((leader, token)) = leaders.get(election) else {
                 return Some(format!("nobody leads {election}"));
             };
+            if let Some(mismatch) = self.standby_mismatch(election) {
+                return Some(mismatch);
+            }
             let held = self.held_token(election);
             if held != Some(*token) {
                 return Some(format!("p{leader} leads {election} with {token}, not {held:?}"));

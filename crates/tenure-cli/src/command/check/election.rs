@@ -10,6 +10,7 @@ use tenure_core::{ElectionName, View, WallTime, work::ServiceState};
 use tenure_quorum::{clock, wire::ElectionDetail};
 use tenure_serve::{
     health::{Assessment, Condition, Coverage, Kind, Severity},
+    history::endings,
     work::{WorkView, summary_run},
 };
 
@@ -33,10 +34,10 @@ pub(super) async fn check(
     let mut finding = if let Kind::Partitioned(coverage) = entry.kind {
         let mut partitions = Vec::new();
         for partition in numbered.iter().filter(|partition| partition.kind != Kind::Internal) {
-            let detail = match reader.client().filter(|_| has_limits && partition.is_listed) {
-                Some(client) => Some(client.detail(partition.name()).await?),
-                None => None,
-            };
+            let mut detail = None;
+            if has_limits && partition.is_listed && reader.has_controls() {
+                detail = reader.read_own(partition.name()).await?.1;
+            }
             partitions.push(describe(partition, detail.as_ref(), args));
         }
         combine(&entry, coverage, partitions, args)
@@ -52,7 +53,7 @@ pub(super) async fn check(
     if entry.kind == Kind::Election && !entry.is_listed && !numbered.is_empty() {
         finding.text += &format!("; slots are checked by number, as in {name}/0");
     }
-    if has_limits && reader.client().is_none() {
+    if has_limits && !reader.has_controls() {
         finding.text += " (--standbys and --changes have no effect on this store)";
     }
     Ok(finding)
@@ -96,11 +97,14 @@ pub(super) fn describe(
     let leader = entry.view().leader();
     let standbys = detail.map(|it| it.waiting.iter().filter(|it| it.eligible).count() as u64);
     let changes = detail.map(|detail| {
-        detail.history.iter().filter(|past| now.since(past.ended) < args.within).count() as u64
+        let ends = endings(detail).into_iter().map(|ending| ending.ended_by().unwrap_or(now));
+        ends.filter(|ended| now.since(*ended) < args.within).count() as u64
     });
     let mut warnings = Vec::new();
     if leader.is_some() {
         let too_few = standbys.filter(|count| Some(*count) < args.standbys.map(u64::from));
+        // A full list says only that there are at least so many.
+        let too_few = too_few.filter(|_| !detail.is_some_and(|detail| detail.more));
         warnings.extend(too_few.map(|count| match count {
             0 => String::from("no standby"),
             _ => format!("too few standbys: {count}"),

@@ -4,9 +4,10 @@
 //! in the store.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::{
-    super::{Bid, Hold, Holding, StoreError, StoreEvent},
+    super::{Bid, Hold, Holding, LeaderRequest, StoreError, StoreEvent},
     StoreAdapter, StoreResponse,
     entry::{ElectionEntry, PendingEnd},
 };
@@ -26,7 +27,9 @@ impl StoreAdapter {
         let entry = self.entry(&election);
         if let (Some(token), None) = (entry.held_token(), &entry.pending_end) {
             entry.pending_campaign = None;
-            return self.emit(StoreEvent::Outcome(request, Outcome::Leading { token }));
+            self.emit(StoreEvent::Outcome(request, Outcome::Leading { token }));
+            // A contender ignores a request while its campaign is pending.
+            return self.emit_request(&election, now);
         }
         if entry.pending_end.is_none() {
             entry.bid = Some(bid);
@@ -35,17 +38,9 @@ impl StoreAdapter {
         if entry.deferred_until.is_some() && entry.pending_end.is_none() {
             entry.pending_campaign = None;
             self.emit(StoreEvent::Outcome(request, Outcome::Waiting { position: 1 }));
+            self.update_announcement(&election, now);
         }
         self.process_now(&election, now);
-    }
-
-    /// Records that the store has a handover request for this tenure. If this process is the
-    /// holder, it lets other candidates go first after its release, for up to half a lease.
-    pub fn handover_requested(&mut self, election: &ElectionName, token: Token, now: Moment) {
-        let Some(entry) = self.entries.get_mut(election) else { return };
-        if entry.handover_token.replace(token) != Some(token) && entry.held_token() == Some(token) {
-            self.emit_update(election, now);
-        }
     }
 
     pub(super) fn withdraw(
@@ -71,6 +66,7 @@ impl StoreAdapter {
             return self.remove_if_idle(election);
         }
         entry.pending_end = Some(PendingEnd::Withdraw { request });
+        self.update_announcement(election, now);
         self.process_now(election, now);
     }
 
@@ -92,6 +88,10 @@ impl StoreAdapter {
             let current = entry.held_token();
             return self.refuse(request, Refusal::NotLeader { election, given: token, current });
         }
+        let successor = match entry.request_for(token) {
+            Some(LeaderRequest::Handover(to)) => successor.or_else(|| to.clone()),
+            _ => successor,
+        };
         let hold = Hold { session, election: election.clone(), token, ttl };
         entry.pending_end = Some(PendingEnd::Release { request, hold, successor });
         self.process_now(&election, now);
@@ -158,9 +158,15 @@ impl StoreAdapter {
             None => Outcome::Waiting { position: entry.position() },
         };
         let campaign = entry.pending_campaign.take();
-        if let (Some(token), Some(PendingEnd::Withdraw { request })) = (token, &entry.pending_end) {
-            let request = *request;
-            entry.pending_end = None;
+        let withdrawal = entry
+            .pending_end
+            .take_if(|ending| token.is_some() && matches!(ending, PendingEnd::Withdraw { .. }));
+        // This comes first, so that a grant starts with the lease that its own request got.
+        if self.renewals.has_skipped_before(operation_id) {
+            self.acknowledge_renewals(bid.session, operation_id);
+        }
+        self.update_announcement(election, now);
+        if let (Some(token), Some(PendingEnd::Withdraw { request })) = (token, withdrawal) {
             self.refuse(request, Refusal::Leads { election: election.clone(), token });
         } else if let Some(campaign) = campaign {
             self.emit(StoreEvent::Outcome(campaign, outcome));
@@ -179,7 +185,9 @@ impl StoreAdapter {
         now: Moment,
     ) {
         let election = &bid.election;
-        let deferred_until = now + self.poll_interval;
+        // A candidate that is not notified needs its next poll, and the time for a response.
+        let margin = if self.has_controls { self.retry_delay } else { Duration::ZERO };
+        let deferred_until = now + self.poll_interval + margin;
         let defers_to_successor = self.defers_after_handover;
         let entry = self.entry(election);
         debug_assert!(entry.is_in_flight, "an entry has one operation in flight at a time");
@@ -198,7 +206,7 @@ impl StoreAdapter {
                 entry.held_tenure = None;
                 entry.is_report_outdated = true;
                 let should_defer = (successor.is_some() && defers_to_successor)
-                    || entry.handover_token == Some(hold.token);
+                    || entry.request_for(hold.token).is_some();
                 entry.deferred_until = should_defer.then_some((deferred_until, hold.session));
                 let given = hold.token;
                 let election = election.clone();

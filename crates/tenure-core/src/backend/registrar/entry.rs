@@ -5,7 +5,7 @@ use alloc::string::String;
 use core::time::Duration;
 
 use super::{
-    super::{Bid, ElectionUpdate, Hold, Holding},
+    super::{Bid, ElectionUpdate, Hold, Holding, LeaderRequest},
     StoreOperation,
 };
 use crate::{
@@ -63,8 +63,10 @@ pub(super) struct ElectionEntry {
     pub(super) is_report_outdated: bool,
     /// Followers were notified that the state is unknown.
     pub(super) reported_unknown: bool,
-    /// The token of the tenure for which a handover was requested.
-    pub(super) handover_token: Option<Token>,
+    /// An operator's latest request, and the token of the tenure that it names.
+    pub(super) request: Option<(Token, LeaderRequest)>,
+    /// The candidate that the store lists as a standby, and when it was last announced.
+    pub(super) announced: Option<(Bid, Moment)>,
     min_revision: Revision,
     /// Since when the store has reported only states older than `min_revision`.
     behind_since: Option<Moment>,
@@ -88,7 +90,8 @@ impl ElectionEntry {
             last_report: None,
             is_report_outdated: false,
             reported_unknown: false,
-            handover_token: None,
+            request: None,
+            announced: None,
             min_revision: Revision::default(),
             behind_since: None,
             accepts_older_report: false,
@@ -106,6 +109,20 @@ impl ElectionEntry {
         self.held_tenure.map(|(token, _)| token)
     }
 
+    pub(super) fn request_for(&self, token: Token) -> Option<&LeaderRequest> {
+        self.request.as_ref().filter(|(named, _)| *named == token).map(|(_, request)| request)
+    }
+
+    /// Whether the held tenure is evicted.
+    pub(super) fn is_revoked(&self) -> bool {
+        self.held_token().and_then(|token| self.request_for(token)) == Some(&LeaderRequest::Evict)
+    }
+
+    /// The held tenure, unless the contender no longer relies on it.
+    pub(super) fn active_tenure(&self) -> Option<(Token, u64)> {
+        self.held_tenure.filter(|_| self.pending_end.is_none() && !self.is_revoked())
+    }
+
     /// Clears the tenure and the requests of a session that has ended.
     pub(super) fn reset_session_state(&mut self) {
         self.bid = None;
@@ -113,6 +130,7 @@ impl ElectionEntry {
         self.held_tenure = None;
         self.pending_end = None;
         self.deferred_until = None;
+        self.request = None;
     }
 
     /// What to do next, if anything.
@@ -239,9 +257,8 @@ impl ElectionEntry {
     /// A held election needs no polling while renewals succeed: renewals confirm it, and hints
     /// report its loss.
     pub(super) fn no_poll_until(&self, ttl: Duration) -> Option<Moment> {
-        let can_skip_poll = self.held_tenure.is_some()
+        let can_skip_poll = self.active_tenure().is_some()
             && self.behind_since.is_none()
-            && self.pending_end.is_none()
             && !self.is_dirty
             && !self.is_in_flight;
         let last_report = self.last_report.as_ref().filter(|_| can_skip_poll)?;
@@ -273,13 +290,40 @@ impl ElectionEntry {
         let holder = holder.map(|(session, leader)| (*session, leader.token));
         let own_tenure = holder.filter(|(holder, _)| Some(*holder) == session);
         let is_confirmed = own_tenure.is_none_or(|(_, token)| self.held_token() == Some(token));
-        let seen = is_confirmed.then_some(HolderStatus {
-            revision: state.revision,
-            holder,
-            handover: holder.is_some_and(|(_, token)| self.handover_token == Some(token)),
-            revoked: false,
-        });
+        let seen = is_confirmed.then(|| self.holder_status(state.revision, holder));
         Some(ElectionUpdate { election: election.clone(), sighting, seen })
+    }
+
+    fn holder_status(
+        &self,
+        revision: Revision,
+        holder: Option<(SessionId, Token)>,
+    ) -> HolderStatus {
+        let request = holder.and_then(|(_, token)| self.request_for(token));
+        HolderStatus {
+            revision,
+            holder,
+            handover: matches!(request, Some(LeaderRequest::Handover(_))),
+            revoked: request == Some(&LeaderRequest::Evict),
+        }
+    }
+
+    /// The update that carries a request for the held tenure. It reaches the contender whatever the
+    /// store last reported, because renewals are acknowledged without an evicted tenure.
+    pub(super) fn request_update(
+        &self,
+        election: &ElectionName,
+        now: Moment,
+    ) -> Option<ElectionUpdate> {
+        let token = self.held_token().filter(|token| self.request_for(*token).is_some())?;
+        let session = self.bid.as_ref()?.session;
+        let update = self.to_update(election, Some(session), now);
+        let update = update.unwrap_or_else(|| {
+            self.unknown_update(election, "the store has not reported this tenure", now)
+        });
+        let revision = self.min_revision.max(Revision::new(token.get()));
+        let seen = Some(self.holder_status(revision, Some((session, token))));
+        Some(ElectionUpdate { seen, ..update })
     }
 
     /// The update for followers when the store has not responded for too long.
@@ -314,8 +358,7 @@ impl ElectionEntry {
 
     /// The held tenure to include in a renewal.
     pub(super) fn tenure_to_renew(&self, election: &ElectionName, ttl: Ttl) -> Option<Hold> {
-        let bid = self.bid.as_ref().filter(|_| self.pending_end.is_none())?;
-        let token = self.held_token()?;
+        let (bid, (token, _)) = self.bid.as_ref().zip(self.active_tenure())?;
         Some(Hold { session: bid.session, election: election.clone(), token, ttl })
     }
 }

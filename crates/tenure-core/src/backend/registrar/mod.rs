@@ -12,12 +12,16 @@
 //! contender has one deadline for all its tenures. Without this rule, a renewal sent while a grant
 //! was in flight would extend the local deadline of a lease that it did not extend in the store.
 //! While grants keep arriving, the response to one renewal therefore acknowledges the previous one.
+//! For the same reason, a standby's poll can stand in for the renewals requested *before* it was
+//! sent, and for no later one.
 
 mod candidacies;
 mod entry;
 mod operations;
 mod renewals;
+mod requests;
 mod sessions;
+mod standby;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -36,7 +40,7 @@ use renewals::RenewalTracker;
 use sessions::CloseRetry;
 use timers::Timers;
 
-use super::{Bid, Change, StoreError, StoreEvent};
+use super::{Announcement, Bid, Change, StoreError, StoreEvent};
 use crate::{
     ElectionName, Moment, RequestId, SessionId,
     ledger::{Command, Outcome, Refusal},
@@ -67,6 +71,9 @@ pub struct StoreAdapter {
     acquire_queue: VecDeque<ElectionName>,
     /// Whether a handover relies on the old leader letting other candidates go first.
     defers_after_handover: bool,
+    /// Whether the store has [`Controls`](super::Controls).
+    has_controls: bool,
+    announcements: VecDeque<Announcement>,
     poll_interval: Duration,
     ttl: Duration,
     retry_delay: Duration,
@@ -94,6 +101,8 @@ impl StoreAdapter {
             acquisitions_in_flight: 0,
             acquire_queue: VecDeque::new(),
             defers_after_handover: false,
+            has_controls: false,
+            announcements: VecDeque::new(),
             poll_interval: ttl / 2,
             ttl,
             retry_delay: (ttl / 8).clamp(Duration::from_millis(50), Duration::from_secs(1)),
@@ -181,7 +190,7 @@ impl StoreAdapter {
         }
     }
 
-    /// Renews the session and everything it holds.
+    /// Renews the session and everything it holds. A standby may leave that to its next poll.
     pub fn renew(&mut self, session: SessionId, renewal: u64) {
         let Some((current, ttl)) = self.session else { return };
         if current != session || self.pending_open.is_some() {
@@ -190,8 +199,12 @@ impl StoreAdapter {
         let entries = self.entries.iter();
         let holds: Vec<_> =
             entries.filter_map(|(name, entry)| entry.tenure_to_renew(name, ttl)).collect();
+        let is_skipped = holds.is_empty() && self.may_skip_renewal(ttl);
+        self.renewals.record(self.next_operation_id, renewal, is_skipped);
+        if is_skipped {
+            return;
+        }
         let operation = StoreOperation::Renew { session, holds: holds.clone() };
-        self.renewals.record_sent(self.next_operation_id, renewal);
         self.start_operation(operation, PendingOperation::Renew { session, holds });
     }
 

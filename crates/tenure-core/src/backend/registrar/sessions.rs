@@ -194,6 +194,10 @@ impl StoreAdapter {
         for request in pending_requests {
             self.refuse(request, Refusal::NoSession { session });
         }
+        let announced = self.entries.iter().filter(|(_, entry)| entry.announced.is_some());
+        for election in announced.map(|(election, _)| election.clone()).collect::<Vec<_>>() {
+            self.update_announcement(&election, now);
+        }
     }
 
     pub(super) fn on_renew_result(
@@ -210,15 +214,9 @@ impl StoreAdapter {
         let holds: BTreeMap<_, _> = holds.iter().map(|hold| (&hold.election, hold.token)).collect();
         // A set, because all tenures are lost at once if the store has lost its data.
         let lost_elections: BTreeSet<_> = lost_elections.iter().collect();
-        // This operation confirms the session itself.
-        let mut confirmed_through = operation_id;
         let mut updates = Vec::new();
         for (election, entry) in &mut self.entries {
-            let Some((token, confirmed_by)) = entry.held_tenure else { continue };
-            // The contender no longer relies on a tenure that is being released.
-            if entry.pending_end.is_some() {
-                continue;
-            }
+            let Some((token, confirmed_by)) = entry.active_tenure() else { continue };
             debug_assert!(
                 confirmed_by >= self.renewals.acknowledged_operation(),
                 "every held tenure lasts as long as the last acknowledged renewal promises"
@@ -228,17 +226,23 @@ impl StoreAdapter {
                 updates.push(entry.mark_lost(election, token, now));
             } else if was_included {
                 entry.on_renewed(operation_id, now);
-            } else {
-                confirmed_through = confirmed_through.min(confirmed_by);
             }
         }
         for update in updates {
             self.timers.set(&update.election, Some(now));
             self.emit(StoreEvent::Seen(update.into()));
         }
+        self.acknowledge_renewals(session, operation_id);
+        self.tick(now);
+    }
+
+    /// Acknowledges the renewals that were requested before this successful operation was sent, and
+    /// before the operations that last confirmed each tenure.
+    pub(super) fn acknowledge_renewals(&mut self, session: SessionId, operation_id: u64) {
+        let tenures = self.entries.values().filter_map(ElectionEntry::active_tenure);
+        let confirmed_through = tenures.map(|(_, by)| by).fold(operation_id, u64::min);
         if let Some(renewal) = self.renewals.confirm_through(confirmed_through) {
             self.emit(StoreEvent::Renewed(session, renewal));
         }
-        self.tick(now);
     }
 }

@@ -1,5 +1,7 @@
 //! Tests of the store adapter's effects.
 
+mod controls;
+
 use alloc::{string::String, vec::Vec};
 use core::time::Duration;
 

@@ -27,8 +27,8 @@ const electionPath = (election) => `v1/elections/${encodeURIComponent(election)}
 /** @type {Record<ActionName, {confirmLabel: string, prompt: (e: string) => string, description: string, command: (e: string, to: string, token?: number) => string}>} */
 const ACTIONS = {
   transfer: { confirmLabel: 'Hand over', prompt: (e) => `Hand ${e} over`, description: 'The leader stops its work first, and leads until it has stopped.', command: (e, to) => `tenure transfer ${e} --to ${to}` },
-  pause: { confirmLabel: 'Pause', prompt: (e) => `Pause ${e}`, description: 'The current leader stays. The cluster elects no other until you resume.', command: (e) => `tenure pause ${e}` },
-  resume: { confirmLabel: 'Resume', prompt: (e) => `Resume ${e}`, description: 'The cluster elects new leaders again.', command: (e) => `tenure resume ${e}` },
+  pause: { confirmLabel: 'Pause', prompt: (e) => `Pause ${e}`, description: 'The current leader stays. No other is elected until you resume.', command: (e) => `tenure pause ${e}` },
+  resume: { confirmLabel: 'Resume', prompt: (e) => `Resume ${e}`, description: 'New leaders are elected again.', command: (e) => `tenure resume ${e}` },
   evict: { confirmLabel: 'Evict', prompt: (e) => `Evict the leader of ${e}`, description: 'Use this for an unresponsive leader. The successor takes over when the leader has stopped, or when its lease expires.', command: (e, _, token) => `tenure evict ${e} --if-token ${token}` },
 };
 
@@ -42,7 +42,7 @@ function confirmAction(actionName, name) {
   const select = byId('to');
   select.replaceChildren(...waiting.map((candidate) => el('option', {}, candidate.id)));
   byId('choice').hidden = waiting.length === 0;
-  byId('question').textContent = `${action.prompt(name)} in cluster ${model.cluster?.cluster.slice(0, SHORT_ID_LEN)}?`;
+  byId('question').textContent = `${action.prompt(name)}${model.cluster ? ` in cluster ${model.cluster.cluster.slice(0, SHORT_ID_LEN)}` : ''}?`;
   byId('certificates').hidden = !model.cluster?.certificate_until;
   byId('meaning').textContent = action.description;
   byId('yes').textContent = action.confirmLabel;
@@ -60,7 +60,10 @@ function confirmAction(actionName, name) {
       byId('refused').textContent = error;
       byId('refused').hidden = false;
       byId('yes').disabled = false;
-    } else byId('ask').close();
+    } else {
+      byId('ask').close();
+      loadWork();
+    }
   };
   byId('ask').showModal();
   byId('no').focus();
@@ -189,7 +192,20 @@ async function loadWork() {
   model.jobsError = jobs.ok ? null : `The state of the jobs is unknown: ${jobs.data.detail}`;
   model.conditions = new Map(conditions?.ok ? conditions.data.elections.map((/** @type {any} */ entry) => [entry.election, entry]) : []);
   for (const election of model.runs.keys()) if (!model.jobs.has(election)) model.runs.delete(election);
+  if (model.onlyLeases && conditions?.ok) updateMarks(conditions.data.elections, page === 'election' && decodeURIComponent(name ?? ''));
   if (snapshot() !== before) draw();
+}
+
+/** An external store sends no events about pauses, standbys or requests. @param {Election[]} entries @param {string | false} openElection */
+function updateMarks(entries, openElection) {
+  for (const { election: name, candidates, paused } of entries) {
+    const [election, cached] = [model.elections.get(name), model.details.get(name)];
+    if (!election || candidates == null) continue;
+    if (election.candidates === candidates && election.paused === paused && name !== openElection) continue;
+    Object.assign(election, { candidates, paused });
+    if (cached) cached.revision = -1;
+    draw();
+  }
 }
 
 /** Loads the runs of a job if its last run has changed. @param {string} name */
@@ -246,7 +262,7 @@ function onEvent(event) {
   if (type === 'ended') lastEnd = `${event.at} ${event.election}`;
   const paused = event.paused ?? { paused: true, resumed: false }[type] ?? before?.paused ?? false;
   const changedAt = before && before.leader?.token !== event.leader?.token ? Date.now() : before?.changedAt ?? 0;
-  model.elections.set(event.election, { ...event, paused, changedAt });
+  model.elections.set(event.election, { ...event, candidates: event.candidates ?? before?.candidates ?? null, paused, changedAt });
   if (before && EVENT_MESSAGES[type]) byId('news').textContent = `${new Date(event.at).toLocaleTimeString()}  ${EVENT_MESSAGES[type](event)}`;
   return draw();
 }

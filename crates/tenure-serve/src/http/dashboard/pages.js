@@ -2,7 +2,7 @@
 // The elections, nodes and operators pages.
 
 import { commandLine, healthOf, isProblem, leaseOf, unreachableVoters, model } from './model.js';
-import { timestamp, stat, gantt, ending, gapBefore, leaseStatus, electionUrl, longestGap, el, connectivityMatrix, historyTimeline, elapsed, formatDuration, failoverSteps, table, windowFor } from './pictures.js';
+import { timestamp, stat, gantt, ending, gapBefore, leaseStatus, lengthOf, electionUrl, longestGap, el, connectivityMatrix, historyTimeline, elapsed, formatDuration, failoverSteps, table, windowFor } from './pictures.js';
 import { jobStats, runCells, runsSection, workState } from './work.js';
 
 /** @typedef {import('./model.js').Election} Election */
@@ -215,7 +215,7 @@ export function electionPage(name, { loadDetail, loadRuns, confirmAction }) {
   const actionButton = (/** @type {ActionName} */ action, /** @type {string} */ text) => el('button', { onclick: () => confirmAction(action, name) }, text);
   const former = [...detail.history].reverse().map((tenure) => ({ cells: [
     tenure.id, tenure.token, timestamp(tenure.started),
-    formatDuration(Date.parse(tenure.led_until ?? tenure.ended ?? '') - Date.parse(tenure.started)) + (tenure.unknown_ms ? `, then ${formatDuration(tenure.unknown_ms)} unknown` : ''),
+    lengthOf(tenure),
     ending(tenure), gapBefore(tenure),
   ] }));
   const row = (/** @type {import('./model.js').Candidate} */ candidate) => ({ cells: [

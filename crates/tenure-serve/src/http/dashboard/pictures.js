@@ -105,7 +105,8 @@ function tenuresOf(detail) {
   return all.map((tenure, index) => {
     const from = Date.parse(tenure.started);
     const next = all[index + 1];
-    const to = tenure.ended ? Date.parse(tenure.led_until ?? tenure.ended) : Date.now();
+    const end = tenure.led_until ?? tenure.ended;
+    const to = end ? Date.parse(end) : Date.now();
     const unknown = tenure.unknown_ms ?? 0;
     const gap = Math.max(next?.gap_ms ?? 0, unknown);
     return { ...tenure, from, to: Math.max(from, to), gap, failover: next?.idle_ms === 0 || next?.gap_cause ? gap - unknown : 0 };
@@ -114,6 +115,12 @@ function tenuresOf(detail) {
 
 /** Why a tenure ended, in the words of `tenure history`. @param {PastTenure} tenure */
 export const ending = ({ reason, cause }) => (cause ? `${reason} (${cause.replaceAll('_', ' ')})` : reason);
+
+/** How long a past tenure lasted. An external store does not know when a leader died. @param {PastTenure} tenure */
+export function lengthOf({ started, ended, led_until: ledUntil, unknown_ms: unknown }) {
+  if (!ended) return unknown ? `at most ${formatDuration(unknown)}` : 'unknown';
+  return formatDuration(Date.parse(ledUntil ?? ended) - Date.parse(started)) + (unknown ? `, then ${formatDuration(unknown)} unknown` : '');
+}
 
 /** The gap or idle time before a tenure. @param {PastTenure} tenure */
 export const gapBefore = ({ gap_ms: gap, gap_cause: cause, idle_ms: idle }) => (idle && !cause ? el('span', { class: 'quiet', title: 'No candidate was ready to lead' }, `idle ${formatDuration(idle)}`) : formatDuration(gap));
@@ -141,7 +148,7 @@ const ledBar = (tenure) => ({
   kind: 'led',
   from: tenure.from,
   to: tenure.to,
-  title: `${tenure.id} led for ${formatDuration(tenure.to - tenure.from)} with token ${tenure.token}${tenure.reason ? `: ${ending(tenure)}` : ''}`,
+  title: `${tenure.id} led for ${tenure.reason && !tenure.ended ? 'an unknown time' : formatDuration(tenure.to - tenure.from)} with token ${tenure.token}${tenure.reason ? `: ${ending(tenure)}` : ''}`,
 });
 
 /** When the gap after a tenure began. @param {Tenure} tenure */
@@ -153,7 +160,7 @@ const gapBars = (tenures) => tenures.filter((tenure) => tenure.failover >= MIN_H
 
 /** Bars for periods that no node observed. @param {Tenure[]} tenures */
 const unknownBars = (tenures) => tenures.filter((tenure) => tenure.unknown_ms)
-  .map((tenure) => ({ kind: 'unknown', from: tenure.to, to: gapStart(tenure), title: `unknown for ${formatDuration(tenure.unknown_ms)}: no node has a record of this time` }));
+  .map((tenure) => ({ kind: 'unknown', from: tenure.to, to: gapStart(tenure), title: `unknown for ${formatDuration(tenure.unknown_ms)}: there is no record of this time` }));
 
 /** The tenures that, including the following gap, extend past `begin`. @param {Detail} detail @param {number} begin */
 const tenuresSince = (detail, begin) => tenuresOf(detail).filter((tenure) => tenure.to + tenure.gap >= begin);
@@ -183,6 +190,7 @@ export function longestGap(details, begin) {
     const isContinuous = detail.work ? detail.work.kind === 'service' : detail.leader;
     const tenures = tenuresSince(detail, begin);
     return tenures.flatMap((tenure, index) => {
+      if (!tenure.ended) return [];
       if (tenure.unknown_ms && isContinuous) return [tenure.gap];
       const next = tenures[index + 1];
       return next && (isContinuous || next.idle_ms === 0) ? [tenure.gap] : [];

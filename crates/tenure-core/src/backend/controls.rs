@@ -1,0 +1,218 @@
+//! An operator's commands on a store that only provides leases.
+//!
+//! The store keeps [`Marks`] beside each lease, and returns them. [`Marks::plan`] decides what a
+//! command writes, and the [`StoreAdapter`](super::StoreAdapter) what a leader does about it.
+//!
+//! **Invariant:** safety never depends on a mark. A mark can make a leader stop sooner, or keep a
+//! candidate from starting. It never shortens a lease.
+
+use alloc::{format, string::String, vec::Vec};
+use core::{fmt, time::Duration};
+
+use super::{Answer, Bid, Hold};
+use crate::{
+    CandidateId, ElectionName, SessionId, Token, Value,
+    ledger::{Command, Refusal},
+};
+
+/// Maximum number of standbys that a store lists for one election. Further ones write nothing.
+pub const MAX_STANDBYS: usize = 16;
+
+/// The operations of a store that keeps marks. Such a store has no sessions: each lease counts from
+/// its own grant or renewal.
+pub trait Controls: Send + Sync {
+    /// Like [`Backend::renew`](super::Backend::renew). For each hold, returns the request for its
+    /// leader, or `None` if the session does not hold it.
+    fn renew_and_read(
+        &self,
+        session: SessionId,
+        holds: Vec<Hold>,
+    ) -> Answer<'_, Vec<Option<LeaderRequest>>>;
+
+    /// Reads the marks of these elections, in the same order.
+    fn marks(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Marks>>;
+
+    /// While an election is paused, the store grants no new tenure. The mark does not expire.
+    fn set_paused(&self, election: ElectionName, is_paused: bool) -> Answer<'_, ()>;
+
+    /// Replaces the request for the tenure with this token, unless it is evicted. Returns false if
+    /// that tenure has ended. A holder that reads no requests loses the right to renew instead.
+    fn set_request(
+        &self,
+        election: ElectionName,
+        token: Token,
+        request: LeaderRequest,
+    ) -> Answer<'_, bool>;
+
+    /// Lists a standby, if it is listed already or the list has room.
+    fn announce(&self, announcement: Announcement) -> Answer<'_, ()>;
+}
+
+/// What an operator wants of one tenure.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LeaderRequest {
+    /// Nothing.
+    Keep,
+    /// Stop the work, and let this candidate or any other lead.
+    Handover(Option<CandidateId>),
+    /// Stop at once, and do not renew again.
+    Evict,
+}
+
+impl LeaderRequest {
+    /// Parses the stored form. A request of a later version is ignored.
+    #[must_use]
+    pub fn from_text(text: &str) -> Self {
+        match text.split_once(' ').unwrap_or((text, "")) {
+            ("handover", to) => Self::Handover(CandidateId::new(to).ok()),
+            ("evict", _) => Self::Evict,
+            _ => Self::Keep,
+        }
+    }
+}
+
+/// The stored form.
+impl fmt::Display for LeaderRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Keep => Ok(()),
+            Self::Handover(None) => f.write_str("handover"),
+            Self::Handover(Some(to)) => write!(f, "handover {to}"),
+            Self::Evict => f.write_str("evict"),
+        }
+    }
+}
+
+impl Hold {
+    /// The elections that a response of [`Controls::renew_and_read`] reports as not held.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lapsed(holds: &[Self], requests: &[Option<LeaderRequest>]) -> Vec<ElectionName> {
+        let is_lapsed = |(index, _): &(usize, _)| requests.get(*index).is_none_or(Option::is_none);
+        holds.iter().enumerate().filter(is_lapsed).map(|(_, hold)| hold.election.clone()).collect()
+    }
+}
+
+/// A candidate's entry in the list of standbys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Announcement {
+    /// The candidate.
+    pub bid: Bid,
+    /// How long the entry lasts. Zero removes it.
+    pub lifetime: Duration,
+}
+
+/// What a store keeps beside one election's lease.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Marks {
+    /// Whether the election has ever had a leader.
+    pub exists: bool,
+    /// Whether it is paused.
+    pub is_paused: bool,
+    /// The current tenure.
+    pub holder: Option<(SessionId, Token)>,
+    /// The request for that tenure. `None` if its holder reads none, as releases up to 0.1.7 do.
+    pub request: Option<LeaderRequest>,
+    /// The announcements that have not expired.
+    pub announced: Vec<(SessionId, CandidateId, Value)>,
+}
+
+/// What an operator's command writes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MarkWrite {
+    /// [`Controls::set_paused`].
+    Paused(bool),
+    /// [`Controls::set_request`].
+    Request(Token, LeaderRequest),
+    /// The marks already say so.
+    Nothing,
+}
+
+impl Marks {
+    /// The waiting candidates. A new leader is announced for a moment longer, and does not count.
+    pub fn standbys(&self) -> impl Iterator<Item = (&CandidateId, &Value)> {
+        let holder = self.holder.map(|(session, _)| session.process);
+        let others = self.announced.iter().filter(move |(it, ..)| Some(it.process) != holder);
+        others.map(|(_, id, value)| (id, value))
+    }
+
+    /// Whether more candidates may wait than are listed.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.announced.len() >= MAX_STANDBYS
+    }
+
+    /// The election of a command that [`Marks::plan`] supports.
+    #[must_use]
+    pub fn election_of(command: &Command) -> Option<&ElectionName> {
+        match command {
+            Command::Pause { election }
+            | Command::Resume { election }
+            | Command::Reserve { election, .. }
+            | Command::CancelReserve { election }
+            | Command::Evict { election, ban: None, .. } => Some(election),
+            _ => None,
+        }
+    }
+
+    /// Decides what a command writes.
+    ///
+    /// # Errors
+    /// The refusal that a quorum would give.
+    pub fn plan(&self, command: &Command) -> Result<MarkWrite, Refusal> {
+        let Some(election) = Self::election_of(command).cloned() else {
+            return Err(Refusal::Unsupported { what: String::from("this command") });
+        };
+        if !self.exists {
+            return Err(Refusal::NoElection { election });
+        }
+        let current = self.holder.map(|(_, token)| token);
+        let tenure = |if_token: Option<Token>| match if_token {
+            Some(expected) if if_token != current => {
+                Err(Refusal::TokenChanged { expected, current })
+            }
+            _ => current.ok_or_else(|| Refusal::Vacant { election: election.clone() }),
+        };
+        Ok(match command {
+            Command::Pause { .. } => MarkWrite::Paused(true),
+            Command::Resume { .. } => MarkWrite::Paused(false),
+            Command::Evict { if_token, .. } => {
+                MarkWrite::Request(tenure(*if_token)?, LeaderRequest::Evict)
+            }
+            Command::Reserve { to, if_token, .. } => {
+                let token = tenure(*if_token)?;
+                self.check_handover(election, to.as_ref())?;
+                MarkWrite::Request(token, LeaderRequest::Handover(to.clone()))
+            }
+            _ => match (current, &self.request) {
+                (Some(token), Some(LeaderRequest::Handover(_))) => {
+                    MarkWrite::Request(token, LeaderRequest::Keep)
+                }
+                _ => MarkWrite::Nothing,
+            },
+        })
+    }
+
+    fn check_handover(
+        &self,
+        election: ElectionName,
+        to: Option<&CandidateId>,
+    ) -> Result<(), Refusal> {
+        if self.request.is_none() {
+            let why = format!(
+                "the leader of {election} runs Tenure 0.1.7 or earlier, which cannot be asked to \
+                 hand over: upgrade it, evict it, or send it SIGTERM"
+            );
+            return Err(Refusal::Later { why });
+        }
+        let is_waiting = self.standbys().any(|(id, _)| to.is_none_or(|to| id == to));
+        match to {
+            _ if is_waiting || self.is_full() => Ok(()),
+            Some(to) => Err(Refusal::NoSuchCandidate { election, candidate: to.clone() }),
+            None => Err(Refusal::NoSuccessor { election }),
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! The adapter on a store with controls: quiet standbys, announcements and requests.
+
+use super::*;
+use crate::backend::LeaderRequest;
+
+const TOKEN: Token = Token::new(7);
+
+struct Standby {
+    adapter: StoreAdapter,
+    session: SessionId,
+    election: ElectionName,
+    now: Moment,
+}
+
+impl Standby {
+    /// Its first acquisition is in flight.
+    fn start() -> Self {
+        let now = Moment::from_nanos(1);
+        let (adapter, session) = open_adapter(Ttl::USUAL, now);
+        let election = ElectionName::new("x").expect("a name of letters");
+        let mut standby = Self { adapter: adapter.with_controls(), session, election, now };
+        standby.submit(campaign(session, &standby.election));
+        standby
+    }
+
+    fn submit(&mut self, command: Command) {
+        self.adapter.submit(
+            RequestId { process: self.session.process, number: 2 },
+            command,
+            self.now,
+        );
+    }
+
+    fn acquisition(&mut self) -> u64 {
+        find_operation(&effects(&mut self.adapter), |step| {
+            matches!(step, StoreOperation::Acquire(_))
+        })
+    }
+
+    fn respond(&mut self, operation: u64, is_granted: bool) -> Vec<AdapterEffect> {
+        let number = if is_granted { self.session.number } else { 99 };
+        let state = held_state(SessionId { number, ..self.session }, TOKEN);
+        self.adapter.on_result(operation, Ok(StoreResponse::Stood(Vec::from([state]))), self.now);
+        effects(&mut self.adapter)
+    }
+
+    fn poll_after(&mut self, seconds: u64, is_granted: bool) {
+        self.now = self.now + Duration::from_secs(seconds);
+        self.adapter.tick(self.now);
+        let operation = self.acquisition();
+        self.respond(operation, is_granted);
+    }
+
+    /// The number of tenures in the renewal, if one is sent.
+    fn renew(&mut self, number: u64) -> Option<usize> {
+        self.adapter.renew(self.session, number);
+        effects(&mut self.adapter).into_iter().find_map(|effect| match effect {
+            AdapterEffect::Run { step: StoreOperation::Renew { holds, .. }, .. } => {
+                Some(holds.len())
+            }
+            _ => None,
+        })
+    }
+
+    /// For each announcement, whether it lists the standby.
+    fn announcements(&mut self) -> Vec<bool> {
+        core::iter::from_fn(|| self.adapter.poll_announcement())
+            .map(|it| !it.lifetime.is_zero())
+            .collect()
+    }
+
+    /// The flags `handover` and `revoked` that the contender gets.
+    fn request(&mut self, token: Token, request: LeaderRequest) -> Option<(bool, bool)> {
+        self.adapter.on_request(&self.election, token, request, self.now);
+        effects(&mut self.adapter).into_iter().find_map(|effect| match effect {
+            AdapterEffect::Say(StoreEvent::Seen(update)) => {
+                update.seen.map(|it| (it.handover, it.revoked))
+            }
+            _ => None,
+        })
+    }
+}
+
+#[test]
+fn grant_acknowledges_only_the_renewals_before_its_request() {
+    let mut standby = Standby::start();
+    let first = standby.acquisition();
+    standby.respond(first, false);
+    assert_eq!(standby.renew(1), None);
+    standby.adapter.changed(Change::Everything, standby.now);
+    let second = standby.acquisition();
+    assert_eq!(standby.renew(2), None);
+    let granted = standby.respond(second, true);
+    let is_renewed =
+        |it: &&AdapterEffect| matches!(it, AdapterEffect::Say(StoreEvent::Renewed(..)));
+    assert_eq!(granted[0], AdapterEffect::Say(StoreEvent::Renewed(standby.session, 1)));
+    assert_eq!(granted.iter().filter(is_renewed).count(), 1);
+    assert_eq!(standby.renew(3), Some(1));
+}
+
+#[test]
+fn renewals_resume_when_a_poll_is_late() {
+    let mut standby = Standby::start();
+    let sent: Vec<_> = (1..=7).filter(|number| standby.renew(*number).is_some()).collect();
+    assert_eq!(sent, [6, 7]);
+}
+
+#[test]
+fn standby_is_announced_twice_a_minute_until_it_leads_or_leaves() {
+    let mut standby = Standby::start();
+    standby.poll_after(0, false);
+    assert_eq!(standby.announcements(), [true]);
+    (0..20).for_each(|_| standby.poll_after(3, false));
+    assert_eq!(standby.announcements(), [true, true]);
+    standby.poll_after(3, true);
+    assert_eq!(standby.announcements(), [false]);
+
+    let mut standby = Standby::start();
+    standby.poll_after(0, false);
+    standby
+        .submit(Command::Withdraw { session: standby.session, election: standby.election.clone() });
+    assert_eq!(standby.announcements(), [true, false]);
+
+    let mut uncontended = Standby::start();
+    uncontended.poll_after(0, true);
+    assert!(uncontended.announcements().is_empty());
+}
+
+#[test]
+fn eviction_is_final_and_ends_the_renewals_of_its_own_tenure() {
+    let mut leader = Standby::start();
+    leader.poll_after(0, true);
+    assert_eq!(leader.request(Token::new(6), LeaderRequest::Evict), None);
+    assert_eq!(leader.request(TOKEN, LeaderRequest::Handover(None)), Some((true, false)));
+    assert_eq!(leader.renew(1), Some(1));
+    assert_eq!(leader.request(TOKEN, LeaderRequest::Evict), Some((false, true)));
+    assert_eq!(leader.request(TOKEN, LeaderRequest::Handover(None)), None);
+    assert!((2..10).all(|number| leader.renew(number) != Some(1)));
+}
+
+#[test]
+fn release_reserves_the_election_for_the_requested_successor() {
+    let mut leader = Standby::start();
+    leader.poll_after(0, true);
+    let to = CandidateId::new("q").ok();
+    let request = LeaderRequest::Handover(to.clone());
+    leader.request(TOKEN, LeaderRequest::from_text(&alloc::format!("{request}")));
+    leader.submit(Command::Yield {
+        session: leader.session,
+        election: leader.election.clone(),
+        token: TOKEN,
+    });
+    let successor = effects(&mut leader.adapter).into_iter().find_map(|effect| match effect {
+        AdapterEffect::Run { step: StoreOperation::Release { successor, .. }, .. } => successor,
+        _ => None,
+    });
+    assert_eq!(successor, to);
+}

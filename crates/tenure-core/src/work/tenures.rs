@@ -1,0 +1,143 @@
+//! A service's latest tenures, for a store that keeps no history of its own.
+//!
+//! Each leader enters its start and its end. An entry without an end belongs to the current leader,
+//! or to one that vanished.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+use serde::{Deserialize, Serialize};
+
+use super::{EndCause, Work, WorkReport};
+use crate::{
+    CandidateId, Leader, Token, WallTime,
+    ledger::{EndReason, PastTenure},
+    timing::Ttl,
+};
+
+/// The number of past tenures that a record keeps.
+const MAX_PAST_TENURES: usize = 8;
+/// A waiting candidate takes over within a lease. After a longer vacancy, none was ready.
+const MAX_HANDOVER_GAP: Duration = Ttl::USUAL.get();
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TenureRecord {
+    token: Token,
+    id: CandidateId,
+    started: WallTime,
+    ended: Option<WallTime>,
+    reason: Option<EndReason>,
+    /// The failure that explains the end, if the leader resigns now.
+    cause: Option<EndCause>,
+}
+
+#[doc(hidden)]
+impl Work {
+    /// Enters the tenure that sent this report. Call it after [`Work::apply`].
+    pub fn record_tenure(&mut self, id: &CandidateId, report: &WorkReport) {
+        let (token, started, service) = match report {
+            WorkReport::Service(status) => (status.token, status.since, Some(status.clone())),
+            WorkReport::ServiceFailure(failure) => (failure.token, failure.at, None),
+            _ => return,
+        };
+        let index = self.tenures.partition_point(|known| known.token < token);
+        if self.tenures.get(index).is_none_or(|known| known.token != token) {
+            let (id, ended, reason, cause) = (id.clone(), None, None, None);
+            self.tenures.insert(index, TenureRecord { token, id, started, ended, reason, cause });
+        }
+        // A successor's status may have replaced this one already.
+        let own = Self { service, failures: self.failures.clone(), ..Self::default() };
+        let known = &mut self.tenures[index];
+        known.cause = own.failure_at_end(token).or(known.cause.filter(|_| own.service.is_none()));
+        self.tenures.drain(..self.tenures.len().saturating_sub(MAX_PAST_TENURES + 1));
+    }
+
+    /// Enters why a tenure ends, and when, if that is known. An eviction outranks other reasons.
+    pub fn record_end(&mut self, token: Token, reason: EndReason, at: Option<WallTime>) {
+        if let Some(known) = self.tenures.iter_mut().find(|known| known.token == token) {
+            known.ended = known.ended.or(at);
+            known.reason = known.reason.filter(|it| *it == EndReason::Evicted).or(Some(reason));
+        }
+    }
+
+    /// Converts the entries to a quorum's form: the past tenures, their causes in
+    /// [`Work::downtime`], and the gap before the current leader.
+    pub fn take_history(&mut self, leader: Option<&Leader>) -> (Vec<PastTenure>, Option<Duration>) {
+        let mut records = core::mem::take(&mut self.tenures);
+        records.retain(|record| leader.is_none_or(|leader| record.token < leader.token));
+        let starts = records.iter().skip(1).map(|next| next.started);
+        let mut next_starts = starts.chain(leader.map(|leader| leader.since));
+        let (mut history, mut gap) = (Vec::new(), None);
+        for TenureRecord { token, id, started, ended, reason, cause } in records.iter().cloned() {
+            let reason = reason.unwrap_or(EndReason::Expired);
+            if let Some(cause) = cause.filter(|_| reason == EndReason::Resigned) {
+                self.downtime.record_end(token, cause);
+            }
+            let next_gap = ended.zip(next_starts.next()).map(|(ended, next)| next.since(ended));
+            // A quorum ends a tenure in the same step in which it elects a waiting successor.
+            let handover_gap = next_gap.filter(|gap| *gap <= MAX_HANDOVER_GAP).unwrap_or_default();
+            let ended = ended.map_or(started, |ended| ended.after(handover_gap));
+            history.push(PastTenure { candidate: id, token, started, ended, reason, gap });
+            gap = next_gap;
+        }
+        history.drain(..history.len().saturating_sub(MAX_PAST_TENURES));
+        (history, gap)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::work::{ServiceState, ServiceStatus};
+
+    fn second(count: u64) -> WallTime {
+        WallTime::from_micros(count * 1_000_000)
+    }
+
+    /// The tenure with token N starts at second 10 N.
+    fn report(work: &mut Work, token: u64, sequence: u32, state: ServiceState) {
+        let (token, since) = (Token::new(token), second(10 * token));
+        let status = ServiceStatus {
+            token,
+            sequence,
+            state,
+            since,
+            restarts: 0,
+            failures: 0,
+            last_exit: None,
+        };
+        let report = WorkReport::Service(status);
+        work.apply(report.clone(), 0);
+        work.record_tenure(&CandidateId::new("a").expect("a name"), &report);
+    }
+
+    #[test]
+    fn history_has_reasons_causes_and_unknown_ends() {
+        let mut work = Work::default();
+        (1..=4).for_each(|token| report(&mut work, token, 1, ServiceState::Running));
+        // All of these arrive after the successor's report.
+        report(&mut work, 1, 2, ServiceState::Restarting);
+        work.record_end(Token::new(1), EndReason::Resigned, Some(second(19)));
+        work.record_end(Token::new(3), EndReason::Evicted, None);
+        work.record_end(Token::new(3), EndReason::Transferred, Some(second(31)));
+
+        let (history, gap) = work.take_history(None);
+        let ends: Vec<_> =
+            history.iter().map(|it| (it.reason.as_str(), it.has_unknown_end())).collect();
+        assert_eq!(
+            ends,
+            [("resigned", false), ("expired", true), ("evicted", false), ("expired", true)]
+        );
+        let gaps: Vec<_> = history.iter().map(|it| it.gap.map(|gap| gap.as_secs())).collect();
+        assert_eq!((&gaps[..], gap), (&[None, Some(1), None, Some(9)][..], None));
+        assert_eq!((history[0].ended, history[2].ended), (second(20), second(31)));
+        assert_eq!(work.downtime.cause_of(Token::new(1)), Some(EndCause::CrashLoop));
+    }
+
+    #[test]
+    fn record_keeps_only_the_latest_tenures() {
+        let mut work = Work::default();
+        (1..=20).chain([3]).for_each(|token| report(&mut work, token, 1, ServiceState::Running));
+        assert_eq!(work.tenures.len(), MAX_PAST_TENURES + 1);
+        assert!(work.take_history(None).0.iter().map(|it| it.token.get()).eq(13..=20));
+    }
+}

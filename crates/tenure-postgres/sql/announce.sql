@@ -1,0 +1,30 @@
+-- Lists a standby in its own row, or else in the first free one. A lost announcement costs no safety, so the commit
+-- does not wait for the disk. Returns true if another standby took that row first.
+-- $1 longest wait for a lock, $2 election, $3 process, $4 session, $5 candidate, $6 value,
+-- $7 lifetime in ms, or 0 to withdraw, $8 number of rows
+WITH here AS MATERIALIZED (
+         SELECT clock_timestamp() AS now, set_config('lock_timeout', $1, true) AS lock_timeout,
+                set_config('synchronous_commit', 'off', true) AS durable
+     ),
+     chosen AS (
+         SELECT $2 || '!standby' || number AS election
+           FROM here CROSS JOIN generate_series(1, $8) AS number
+                LEFT JOIN {leases} AS standby ON standby.election = $2 || '!standby' || number
+          WHERE standby.process = $3 AND standby.session = $4
+             OR $7 > 0 AND coalesce(standby.expires_at <= here.now, true)
+          ORDER BY coalesce(standby.process = $3 AND standby.session = $4, false) DESC, number
+          LIMIT 1
+     ),
+     written AS (
+         INSERT INTO {leases} AS standby
+                (election, revision, token, process, session, candidate, value, ttl_ms, since, expires_at)
+         SELECT chosen.election, 0, 0, $3, $4, $5, $6, $7, here.now,
+                CASE WHEN $7 > 0 THEN here.now + $7 * interval '1 millisecond' ELSE 'epoch' END
+           FROM here, chosen
+         ON CONFLICT (election) DO UPDATE SET
+                (process, session, candidate, value, ttl_ms, since, expires_at) =
+                ($3, $4, $5, $6, $7, EXCLUDED.since, EXCLUDED.expires_at)
+          WHERE standby.process = $3 AND standby.session = $4 OR standby.expires_at <= EXCLUDED.since
+         RETURNING 1
+     )
+SELECT EXISTS (SELECT FROM chosen) AND NOT EXISTS (SELECT FROM written) AS has_collided

@@ -1,0 +1,116 @@
+//! An operator's marks, stored in the lease table so that they need no further privilege: the rows
+//! `NAME!paused` and `NAME!standbyN`, and the column `reserved_for` of a held lease.
+
+use tenure_core::{
+    CandidateId, ElectionName, SessionId, Token, Value,
+    backend::{
+        Announcement, Answer, Controls, Hold, LeaderRequest, MAX_STANDBYS, Marks, StoreError,
+    },
+};
+use tokio_postgres::{Row, types::Type};
+
+use super::{StoreState, millis, parse_session, process_id, to_unsigned, token_to_sql};
+use crate::connection::SqlParam;
+
+/// Adds one row of `marks.sql` to the marks of its election.
+fn add_row(all: &mut [Marks], row: &Row) -> Option<()> {
+    let marks = all.get_mut(usize::try_from(row.get::<_, i64>("place") - 1).ok()?)?;
+    let suffix = row.get::<_, Option<&str>>("suffix")?;
+    marks.exists |= suffix.is_empty();
+    match suffix {
+        "!paused" => marks.is_paused = row.get::<_, &str>("value") == "true",
+        _ if !row.get::<_, bool>("is_live") => {}
+        "" => {
+            marks.holder = Some((parse_session(row), Token::new(to_unsigned(row.get("token")))));
+            marks.request = row.get::<_, Option<&str>>("request").map(LeaderRequest::from_text);
+        }
+        _ if suffix.starts_with("!standby") => {
+            let id = CandidateId::new(row.get::<_, &str>("candidate")).ok()?;
+            let value = Value::new(row.get::<_, &str>("value")).ok()?;
+            marks.announced.push((parse_session(row), id, value));
+        }
+        _ => {}
+    }
+    Some(())
+}
+
+impl Controls for StoreState {
+    fn renew_and_read(
+        &self,
+        session: SessionId,
+        holds: Vec<Hold>,
+    ) -> Answer<'_, Vec<Option<LeaderRequest>>> {
+        Box::pin(async move { self.renew(session, &holds).await })
+    }
+
+    fn marks(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Marks>> {
+        Box::pin(async move {
+            let mut marks = vec![Marks::default(); elections.len()];
+            if self.has_tables().await? {
+                let names: Vec<_> = elections.iter().map(ElectionName::as_str).collect();
+                let params: &[SqlParam<'_>] = &[(&names, Type::TEXT_ARRAY)];
+                for row in self.client.query(&self.sql.read_marks, params).await? {
+                    add_row(&mut marks, &row);
+                }
+            }
+            Ok(marks)
+        })
+    }
+
+    fn set_paused(&self, election: ElectionName, is_paused: bool) -> Answer<'_, ()> {
+        Box::pin(async move {
+            let params: &[SqlParam<'_>] = &[
+                (&self.lock_timeout, Type::TEXT),
+                (&election.as_str(), Type::TEXT),
+                (&is_paused, Type::BOOL),
+            ];
+            self.client.query(&self.sql.set_paused, params).await?;
+            let names = vec![election.as_str()];
+            let params: &[SqlParam<'_>] =
+                &[(&self.sql.channel, Type::TEXT), (&names, Type::TEXT_ARRAY)];
+            // Without the notification, candidates find the change by polling.
+            let _ = self.client.query(&self.sql.notify, params).await;
+            Ok(())
+        })
+    }
+
+    fn set_request(
+        &self,
+        election: ElectionName,
+        token: Token,
+        request: LeaderRequest,
+    ) -> Answer<'_, bool> {
+        Box::pin(async move {
+            let params: &[SqlParam<'_>] = &[
+                (&self.lock_timeout, Type::TEXT),
+                (&election.as_str(), Type::TEXT),
+                (&token_to_sql(token), Type::INT8),
+                (&request.to_string(), Type::TEXT),
+            ];
+            Ok(!self.client.query(&self.sql.set_request, params).await?.is_empty())
+        })
+    }
+
+    fn announce(&self, Announcement { bid, lifetime, .. }: Announcement) -> Answer<'_, ()> {
+        Box::pin(async move {
+            let params: &[SqlParam<'_>] = &[
+                (&self.lock_timeout, Type::TEXT),
+                (&bid.election.as_str(), Type::TEXT),
+                (&process_id(bid.session), Type::INT8),
+                (&i64::from(bid.session.number), Type::INT8),
+                (&bid.candidate.as_str(), Type::TEXT),
+                (&bid.value.as_str(), Type::TEXT),
+                (&millis(lifetime), Type::INT8),
+                (&i32::try_from(MAX_STANDBYS).unwrap_or(i32::MAX), Type::INT4),
+            ];
+            // Each collision fills a row.
+            for _ in 0..MAX_STANDBYS {
+                let rows = self.client.query(&self.sql.announce, params).await?;
+                if !rows.iter().any(|row| row.get("has_collided")) {
+                    break;
+                }
+            }
+            Ok::<_, StoreError>(())
+        })
+    }
+}

@@ -1,0 +1,17 @@
+-- Lists a standby in the form of a lease, with its expiry in place of the token.
+-- KEYS: record; ARGV: process, session, candidate, value, lifetime in ms or 0 to withdraw, most standbys
+local own, lifetime = 'standby ' .. ARGV[1] .. ' ' .. ARGV[2], tonumber(ARGV[5])
+if lifetime == 0 then return redis.call('HDEL', KEYS[1], own) end
+local now, others, fields = micros(), 0, redis.call('HGETALL', KEYS[1])
+for at = 1, #fields, 2 do
+  if fields[at] ~= own and string.find(fields[at], '^standby ') then
+    if tonumber(string.match(fields[at + 1], '^%d+')) > now then
+      others = others + 1
+    else
+      redis.call('HDEL', KEYS[1], fields[at])
+    end
+  end
+end
+if others >= tonumber(ARGV[6]) then return 0 end
+local head = string.format('%.0f %s %s %s %.0f ', now + lifetime * 1000, ARGV[1], ARGV[2], ARGV[5], now)
+return redis.call('HSET', KEYS[1], own, head .. ARGV[3] .. '\n' .. ARGV[4])

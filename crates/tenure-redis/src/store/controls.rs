@@ -1,0 +1,91 @@
+//! An operator's marks, stored as the fields `paused`, `request` and `standby PROCESS SESSION` of an
+//! election's record, so that they need no further permission.
+
+use redis::{ScriptInvocation, Value};
+use tenure_core::{
+    ElectionName, SessionId, Token,
+    backend::{
+        Announcement, Answer, Controls, Hold, LeaderRequest, MAX_STANDBYS, Marks, StoreError,
+    },
+};
+
+use super::{RedisStore, millis};
+use crate::reply::{optional, parse_lease};
+
+/// Parses one election in the reply of `marks.lua`.
+fn parse_marks(reply: Value) -> Marks {
+    let parts = reply.into_sequence().unwrap_or_default().into_iter();
+    let mut parts = parts.map(|part| optional::<String>(part).unwrap_or_default());
+    let [token, paused, lease, request] = core::array::from_fn(|_| parts.next().flatten());
+    let standbys = parts.filter_map(|standby| parse_lease(&standby?));
+    let mut marks = Marks::default();
+    marks.exists = token.is_some() || lease.is_some();
+    marks.is_paused = paused.is_some();
+    marks.holder = lease.as_deref().and_then(parse_lease).map(|(session, it)| (session, it.token));
+    marks.request = request.as_deref().map(LeaderRequest::from_text);
+    marks.announced = standbys.map(|(session, it)| (session, it.id, it.value)).collect();
+    marks.announced.sort();
+    marks
+}
+
+impl RedisStore {
+    async fn run_script(&self, script: &ScriptInvocation<'_>) -> Result<Value, StoreError> {
+        let conn = self.manager.wait_connected().await?;
+        self.manager.run_script(&conn, script).await
+    }
+}
+
+impl Controls for RedisStore {
+    fn renew_and_read(
+        &self,
+        session: SessionId,
+        holds: Vec<Hold>,
+    ) -> Answer<'_, Vec<Option<LeaderRequest>>> {
+        match self.manager.current() {
+            Ok(conn) => Box::pin(self.renew_hedged(session, holds, conn)),
+            Err(error) => Box::pin(core::future::ready(Err(error))),
+        }
+    }
+
+    fn marks(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Marks>> {
+        Box::pin(async move {
+            let mut script = self.scripts.read_marks.prepare_invoke();
+            for election in &elections {
+                script.key(self.keys.lease(election)).key(self.keys.record(election));
+            }
+            let replies = self.run_script(&script).await?.into_sequence().unwrap_or_default();
+            Ok(replies.into_iter().map(parse_marks).collect())
+        })
+    }
+
+    fn set_paused(&self, election: ElectionName, is_paused: bool) -> Answer<'_, ()> {
+        Box::pin(async move {
+            let mut script = self.scripts.set_paused.key(self.keys.record(&election));
+            script.arg(u8::from(is_paused)).arg(self.keys.channel(&election));
+            self.run_script(&script).await.map(drop)
+        })
+    }
+
+    fn set_request(
+        &self,
+        election: ElectionName,
+        token: Token,
+        request: LeaderRequest,
+    ) -> Answer<'_, bool> {
+        Box::pin(async move {
+            let mut script = self.scripts.set_request.key(self.keys.lease(&election));
+            script.key(self.keys.record(&election)).arg(token.get()).arg(request.to_string());
+            Ok(self.run_script(&script).await? == Value::Int(1))
+        })
+    }
+
+    fn announce(&self, Announcement { bid, lifetime, .. }: Announcement) -> Answer<'_, ()> {
+        Box::pin(async move {
+            let mut script = self.scripts.announce.key(self.keys.record(&bid.election));
+            script.arg(bid.session.process.get()).arg(bid.session.number);
+            script.arg(bid.candidate.as_str()).arg(bid.value.as_str());
+            script.arg(millis(lifetime)).arg(MAX_STANDBYS);
+            self.run_script(&script).await.map(drop)
+        })
+    }
+}

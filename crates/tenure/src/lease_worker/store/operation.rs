@@ -1,0 +1,92 @@
+//! Runs one operation of the store adapter on a [`Backend`].
+
+use core::time::Duration;
+use tenure_core::{
+    ElectionName, Span,
+    backend::{Backend, Hold, LeaderRequest, StoreError, StoreOperation, StoreResponse},
+};
+
+/// An operation that has ended.
+#[derive(Debug)]
+pub(super) struct Completion {
+    pub(super) number: u64,
+    pub(super) kind: OperationKind,
+    pub(super) result: Result<StoreResponse, StoreError>,
+    pub(super) requests: Vec<(Hold, LeaderRequest)>,
+    pub(super) round_trip: Duration,
+}
+
+/// The kind of an operation, used to track refusals and to select the timeout.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum OperationKind {
+    Acquire(ElectionName),
+    Read,
+    Other,
+}
+
+impl OperationKind {
+    pub(super) fn of(operation: &StoreOperation) -> Self {
+        match operation {
+            StoreOperation::Acquire(bid) => Self::Acquire(bid.election.clone()),
+            StoreOperation::Look(_) => Self::Read,
+            _ => Self::Other,
+        }
+    }
+}
+
+/// Whether an operation may be queued behind others. Renewals and releases never are.
+pub(super) fn is_throttled(operation: &StoreOperation) -> bool {
+    matches!(
+        operation,
+        StoreOperation::Acquire(_) | StoreOperation::Look(_) | StoreOperation::Withdraw { .. }
+    )
+}
+
+/// Runs one operation. A renewal adds the requests for its tenures to `requests`.
+pub(super) async fn execute(
+    backend: &dyn Backend,
+    operation: StoreOperation,
+    requests: &mut Vec<(Hold, LeaderRequest)>,
+) -> Result<StoreResponse, StoreError> {
+    Ok(match operation {
+        StoreOperation::Open { session, ttl } => {
+            backend.open(session, ttl).await.map(|()| StoreResponse::Done)?
+        }
+        StoreOperation::Close { session } => {
+            backend.close(session).await.map(|()| StoreResponse::Done)?
+        }
+        StoreOperation::Acquire(bid) => StoreResponse::Stood(vec![backend.acquire(bid).await?]),
+        StoreOperation::Withdraw { session, election } => {
+            backend.withdraw(session, election).await.map(|()| StoreResponse::Done)?
+        }
+        StoreOperation::Renew { session, holds } => {
+            let Some(controls) = backend.controls() else {
+                return backend.renew(session, holds).await.map(StoreResponse::Lapsed);
+            };
+            let read = controls.renew_and_read(session, holds.clone()).await?;
+            let lapsed = Hold::lapsed(&holds, &read);
+            requests.extend(holds.into_iter().zip(read).filter_map(|(hold, it)| Some((hold, it?))));
+            StoreResponse::Lapsed(lapsed)
+        }
+        StoreOperation::Release { hold, successor } => {
+            StoreResponse::Released(backend.release(hold, successor).await?)
+        }
+        StoreOperation::Look(elections) => StoreResponse::Stood(backend.look(elections).await?),
+    })
+}
+
+pub(super) fn timeout_error(timeout: Duration) -> StoreError {
+    StoreError::Unavailable { why: format!("no response within {}", Span(timeout)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: a third of a TTL was printed with nanosecond precision.
+    #[test]
+    fn timeout_error_rounds_the_duration() {
+        let error = timeout_error(Duration::from_secs(5) / 3);
+        assert_eq!(error.to_string(), "the store is unavailable: no response within 1.6 s");
+    }
+}

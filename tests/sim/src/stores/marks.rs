@@ -1,0 +1,159 @@
+//! An operator's marks in the modelled store, and the operator who writes them.
+
+use tenure_core::{
+    CandidateId, ElectionName, Moment, Token,
+    backend::{
+        Announcement, Bid, Change as Hint, Hold, LeaderRequest, MarkWrite, Marks, StoreOperation,
+    },
+    candidate::Phase,
+    ledger::Command,
+};
+
+use super::{
+    Store, StoreMutant,
+    model::LeaseStore,
+    world::{Event, MS, ProcessInput, World},
+};
+use crate::faults::Kind;
+
+/// The marks of one election. Announcements do not expire, because no run lasts that long.
+#[derive(Debug, Clone, Default)]
+pub(super) struct RowMarks {
+    pub(super) is_paused: bool,
+    /// The request for the current tenure.
+    pub(super) request: Option<LeaderRequest>,
+    /// The successor that a release named, and until when it goes first.
+    pub(super) reserved: Option<(CandidateId, Moment)>,
+    standbys: Vec<Bid>,
+}
+
+impl RowMarks {
+    pub(super) fn admits(&self, candidate: &CandidateId, now: Moment) -> bool {
+        let reserved = self.reserved.as_ref().filter(|(_, until)| *until > now);
+        !self.is_paused && reserved.is_none_or(|(successor, _)| successor == candidate)
+    }
+}
+
+impl LeaseStore {
+    /// The requests that the response to this operation carries.
+    pub(super) fn requests_for(
+        &mut self,
+        operation: &StoreOperation,
+        now: Moment,
+    ) -> Vec<(Hold, LeaderRequest)> {
+        let StoreOperation::Renew { holds, .. } = operation else { return Vec::new() };
+        let request = |hold: &Hold| {
+            let marks = self.read_marks(&hold.election, now);
+            let request =
+                marks.request.filter(|_| marks.holder == Some((hold.session, hold.token)));
+            Some((hold.clone(), request?))
+        };
+        holds.iter().filter_map(request).collect()
+    }
+
+    pub(super) fn announce(&mut self, announcement: Announcement) {
+        let standbys = &mut self.marks_mut(&announcement.bid.election).standbys;
+        standbys.retain(|listed| listed.session != announcement.bid.session);
+        standbys.extend((!announcement.lifetime.is_zero()).then_some(announcement.bid));
+    }
+
+    fn read_marks(&mut self, election: &ElectionName, now: Moment) -> Marks {
+        let state = self.holding(election, now);
+        let row = self.marks_mut(election);
+        let mut marks = Marks::default();
+        marks.exists = state.revision.get() > 0;
+        marks.is_paused = row.is_paused;
+        marks.holder = state.holder.map(|(session, leader)| (session, leader.token));
+        marks.request = Some(row.request.clone().unwrap_or(LeaderRequest::Keep));
+        let standbys = row.standbys.iter().cloned();
+        marks.announced = standbys.map(|bid| (bid.session, bid.candidate, bid.value)).collect();
+        marks
+    }
+}
+
+impl World {
+    /// The operator reads the marks and decides. Its write arrives later, and perhaps twice.
+    pub(super) fn operate(&mut self) {
+        if self.faults_stopped {
+            return;
+        }
+        let delay = MS + self.rng.below(2 * self.faults.fault_interval);
+        self.schedule(delay, Event::Operate);
+        let election = self.elections[self.rng.index(self.elections.len())].clone();
+        let successor = self.processes[self.rng.index(self.processes.len())].candidate.clone();
+        let marks = self.model.read_marks(&election, self.clock.at(self.now));
+        let (name, if_token) = (election.clone(), None);
+        let (kind, command) = match self.rng.below(8) {
+            _ if marks.is_paused => (Kind::StoreResumed, Command::Resume { election }),
+            0 => (Kind::StorePaused, Command::Pause { election }),
+            1 => (Kind::StoreHandoverCancelled, Command::CancelReserve { election }),
+            2..=4 => (Kind::StoreEvicted, Command::Evict { election, if_token, ban: None }),
+            choice => {
+                let to = (choice > 5).then_some(successor);
+                (Kind::StoreHandoverRequested, Command::Reserve { election, to, if_token })
+            }
+        };
+        let Ok(write) = marks.plan(&command) else { return };
+        self.fault_counts.add(kind);
+        self.trace.line(self.now, || format!("the operator writes to {name}: {write:?}"));
+        if let MarkWrite::Request(token, _) = write {
+            self.invariants.named_tenure.on_request(token);
+        }
+        for _ in 0..self.rng.pick(&[1, 1, 2]) {
+            let max_delay = self.rng.pick(&[MS, MS, 2 * self.ttl_ns()]);
+            let delay = self.rng.below(max_delay);
+            self.schedule(delay, Event::WriteMark(name.clone(), write.clone()));
+        }
+    }
+
+    pub(super) fn write_mark(&mut self, election: &ElectionName, write: MarkWrite) {
+        if self.faults_stopped || !self.store_up {
+            return;
+        }
+        match write {
+            MarkWrite::Paused(is_paused) => {
+                self.model.marks_mut(election).is_paused = is_paused;
+                let hint = || ProcessInput::Hint(Hint::Elections(vec![election.clone()]));
+                self.send_hints(election, hint);
+            }
+            MarkWrite::Request(token, request) => self.write_request(election, token, request),
+            MarkWrite::Nothing => {}
+        }
+    }
+
+    fn write_request(&mut self, election: &ElectionName, token: Token, request: LeaderRequest) {
+        if self.held_token(election) != Some(token)
+            && !self.has_mutant(StoreMutant::RequestIgnoresToken)
+        {
+            return;
+        }
+        if request == LeaderRequest::Evict && self.has_mutant(StoreMutant::EvictionShortensLease) {
+            self.model.expire(election, self.clock.at(self.now));
+        }
+        let stored = &mut self.model.marks_mut(election).request;
+        if *stored != Some(LeaderRequest::Evict) {
+            *stored = Some(request);
+        }
+    }
+
+    pub(super) fn resume_elections(&mut self) {
+        for election in &self.elections {
+            self.model.marks_mut(election).is_paused = false;
+        }
+    }
+
+    /// Why the list of standbys is wrong for a running process, unless the store has lost data.
+    pub(super) fn standby_mismatch(&self, election: &ElectionName) -> Option<String> {
+        if !self.has_controls || self.is_restored || self.store == Store::RollsBack {
+            return None;
+        }
+        let standbys = self.model.marks(election).map_or(&[][..], |marks| &marks.standbys);
+        self.processes.iter().enumerate().find_map(|(index, process)| {
+            let is_own = |listed: &&Bid| listed.session.process == process.incarnation;
+            let (count, phase) =
+                (standbys.iter().filter(is_own).count(), process.contender.phase(election));
+            (count != usize::from(phase == Phase::Waiting))
+                .then(|| format!("p{index} is {phase:?}, and listed {count} times for {election}"))
+        })
+    }
+}
