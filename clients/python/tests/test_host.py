@@ -46,19 +46,18 @@ def body(leadership):
     leadership.sleep()
     logging.info("stopping")
 campaign = tenure.campaign(common.ELECTION).start(body)
-HANDLER
 class Interrupts:
     def __str__(self):
         signal.raise_signal(signal.SIGTERM)
         return ""
 leads.wait()
-logging.info("%s", Interrupts())
+with campaign.close_on_signal():
+    logging.info("%s", Interrupts())
 """
 
 
 def test_the_documented_signal_handler_does_not_deadlock(harness: Harness) -> None:
-    handler = re.findall(r"`(signal\.signal[^`]+)`", (HERE.parent / "README.md").read_text())[0]
-    process = harness.python("-c", SIGNAL_WHILE_LOGGING.replace("HANDLER", handler))
+    process = harness.python("-c", SIGNAL_WHILE_LOGGING)
     assert process.exit_code() == 0 and "stopping" in process.output
 
 
