@@ -129,8 +129,17 @@ for name in sys.argv[1:]:
             validator.validate(part, version, strict=True)";
     let modules = install::kubernetes()?;
     println!("    validating the Kubernetes manifests");
-    let files =
-        ["quorum", "worker", "recover", "lease", "sidecar", "init-container", "cronjob", "cron"];
+    let files = [
+        "quorum",
+        "worker",
+        "recover",
+        "lease",
+        "sidecar",
+        "init-container",
+        "cronjob",
+        "cron",
+        "postgres",
+    ];
     let files =
         files.map(|file| install::workspace().join(format!("packaging/kubernetes/{file}.yaml")));
     run_checked(

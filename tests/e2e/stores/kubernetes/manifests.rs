@@ -6,7 +6,7 @@ use std::{fs, path::Path, process::Command, sync::Arc};
 use rustix::process::Signal;
 use serde_json::Value;
 use tenure_test_support::wait_until;
-use tenure_testkit::servers::{Kubernetes, free_port};
+use tenure_testkit::servers::{Kubernetes, Postgres, free_port};
 
 use crate::support::{process::Process, skip_test, tenure, web::HttpClient};
 
@@ -19,6 +19,7 @@ fn init_container_cronjob_and_chart_work_in_a_restricted_namespace() {
     let restricted = "label namespace default pod-security.kubernetes.io/warn=restricted";
     server.kubectl(restricted, "").unwrap();
     the_chart_renders_the_shipped_quorum(&server);
+    one_pod_on_postgres_works(&server);
     if !Command::new("unshare").args(["-Urm", "true"]).status().is_ok_and(|exit| exit.success()) {
         return skip_test(
             "no pod can be given the files of its service account: unshare -Urm fails",
@@ -129,6 +130,40 @@ fn one_pod_with_a_copied_entrypoint_works(server: &Kubernetes) {
     assert_eq!(stdout(server, "mailer-2"), "");
     first.request_stop(Signal::TERM);
     wait_until("work in the second pod", || stdout(server, "mailer-2").contains(" works"));
+}
+
+fn one_pod_on_postgres_works(server: &Kubernetes) {
+    let database = Postgres::start(&[]).unwrap();
+    let objects = apply(server, "", &manifest("postgres.yaml"));
+    let spec = &objects["Deployment"]["spec"]["template"]["spec"];
+    let container = &spec["containers"][0];
+    let variable = &container["env"][0];
+    let secret = &variable["valueFrom"]["secretKeyRef"];
+    assert_eq!(secret["name"], objects["Secret"]["metadata"]["name"]);
+    assert!(objects["Secret"]["data"][secret["key"].as_str().unwrap()].is_string());
+
+    let volume = server.dir().join("shop").display().to_string();
+    let words = |list: &Value| -> Vec<String> {
+        let words = list.as_array().unwrap().iter().filter_map(Value::as_str);
+        words.map(|word| word.replace("/tools", &volume)).collect()
+    };
+    tenure(&words(&spec["initContainers"][0]["args"]).join(" ")).ok();
+    let line = [words(&container["command"]), words(&container["args"])].concat();
+    let start = |name: &str| {
+        let dir = server.dir().join(name);
+        fs::create_dir_all(&dir).unwrap();
+        let mut command = Command::new("sh");
+        command.args(["-c", "exec \"$@\" >>\"$0/out\""]).arg(&dir).args(&line);
+        command.current_dir(Path::new(ROOT).join("examples/compose"));
+        command.env(variable["name"].as_str().unwrap(), database.url());
+        command.env("PYTHONPATH", "../../clients/python/src").env("PYTHONDONTWRITEBYTECODE", "1");
+        Process::start(name, command, &dir.join("log"), &Arc::default())
+    };
+    let first = start("shop-1");
+    wait_until("work in the first pod", || stdout(server, "shop-1").contains(" works"));
+    let _second = start("shop-2");
+    first.request_stop(Signal::TERM);
+    wait_until("work in the second pod", || stdout(server, "shop-2").contains(" works"));
 }
 
 fn two_pods_of_the_cronjob_run_it_once(server: &Kubernetes) {

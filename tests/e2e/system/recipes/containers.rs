@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::Value;
 use tenure_testkit::assert_safe;
 
-use super::{page::Recipe, sandbox::Sandbox};
+use super::{page::Recipe, postgres_or_redis::START_POSTGRES, sandbox::Sandbox};
 
 const PAGE: &str = include_str!("../../../../docs/containers.md");
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
@@ -115,28 +115,68 @@ fn with_tenure_inside_the_work_ends_with_the_container() {
     assert_safe!(tokens(&sandbox).is_sorted(), "two containers worked at once");
 }
 
+fn compose_services(sandbox: &Sandbox, name: &str) -> Value {
+    let compose = Path::new(ROOT).join("target/servers/deployment/bin/docker-compose");
+    let file = Path::new(ROOT).join("examples/compose").join(name);
+    let config = sandbox.ok(&format!("{compose:?} --file {file:?} config --format json"));
+    serde_json::from_str::<Value>(&config).unwrap()["services"].take()
+}
+
+/// A service's command line. All containers share one network and one file system here.
+fn command_line(service: &Value, words: &Value) -> String {
+    let environment = service["environment"].as_object().into_iter().flatten();
+    let environment = environment.map(|(key, value)| format!("{key}={} ", quoted(value)));
+    let entrypoint = service["entrypoint"].as_array().cloned();
+    let all = entrypoint.unwrap_or_else(|| vec!["tenure".into()]);
+    let all = all.iter().chain(words.as_array().unwrap()).map(quoted).collect::<Vec<_>>();
+    let mut line = format!("env {}{}", environment.collect::<String>(), all.join(" "));
+    for volume in service["volumes"].as_array().unwrap() {
+        let path = Path::new("/srv/volumes").join(volume["source"].as_str().unwrap());
+        line = line.replace(volume["target"].as_str().unwrap(), path.to_str().unwrap());
+    }
+    line.replace("$$", "$")
+}
+
+#[track_caller]
+fn assert_one_works_and_hands_over(sandbox: &Sandbox, [a, b]: [&str; 2]) {
+    let is_working = |sandbox: &Sandbox, replica: &str| sandbox.log(replica).contains(" works");
+    sandbox.wait_until("a worker", |sandbox| is_working(sandbox, a) || is_working(sandbox, b));
+    let (leader, standby) = if is_working(sandbox, a) { (a, b) } else { (b, a) };
+    assert!(!is_working(sandbox, standby));
+    sandbox.signal(leader, "TERM");
+    sandbox.wait_until("the other worker", |sandbox| is_working(sandbox, standby));
+}
+
+#[test]
+fn the_command_lines_of_the_compose_file_for_postgres_elect_one_replica() {
+    let Some(mut sandbox) = Sandbox::without_nodes() else { return };
+    let services = compose_services(&sandbox, "postgres.yaml");
+    let script = |name: &str| command_line(&services[name], &services[name]["command"]);
+    sandbox.ok("echo 10.0.0.9 db >>/etc/hosts");
+    sandbox.start("db", START_POSTGRES);
+    // The image creates a database with the name of its user.
+    let [user, password] = ["POSTGRES_USER", "POSTGRES_PASSWORD"]
+        .map(|name| services["db"]["environment"][name].as_str().unwrap());
+    let create =
+        format!("psql postgres://{user}:{password}@db/postgres -c 'CREATE DATABASE {user}'");
+    sandbox.wait_until("PostgreSQL", |sandbox| sandbox.sh(&create).is_some());
+    sandbox.ok(&script("install"));
+    for (service, replicas) in [("app", ["a", "b"]), ("worker", ["c", "d"])] {
+        assert_eq!(services[service]["deploy"]["replicas"], replicas.len());
+        for replica in replicas {
+            sandbox.start(replica, &script(service));
+        }
+        assert_one_works_and_hands_over(&sandbox, replicas);
+    }
+}
+
 #[test]
 fn the_command_lines_of_the_compose_file_elect_one_worker() {
     let Some(mut sandbox) = Sandbox::without_nodes() else { return };
-    let compose = Path::new(ROOT).join("target/servers/deployment/bin/docker-compose");
-    let file = Path::new(ROOT).join("examples/compose/compose.yaml");
-    let config = sandbox.ok(&format!("{compose:?} --file {file:?} config --format json"));
-    let services = serde_json::from_str::<Value>(&config).unwrap()["services"].take();
+    let services = compose_services(&sandbox, "compose.yaml");
     sandbox.ok("for n in 1 2 3; do echo 10.0.0.$n n$n; done >>/etc/hosts");
-    // All containers share one network and one file system here.
     let script = |service: &str, words: &Value, address: &str| {
-        let service = &services[service];
-        let environment = service["environment"].as_object().into_iter().flatten();
-        let environment = environment.map(|(key, value)| format!("{key}={} ", quoted(value)));
-        let entrypoint = service["entrypoint"].as_array().cloned();
-        let all = entrypoint.unwrap_or_else(|| vec!["tenure".into()]);
-        let all = all.iter().chain(words.as_array().unwrap()).map(quoted).collect::<Vec<_>>();
-        let mut line = format!("env {}{}", environment.collect::<String>(), all.join(" "));
-        for volume in service["volumes"].as_array().unwrap() {
-            let path = Path::new("/srv/volumes").join(volume["source"].as_str().unwrap());
-            line = line.replace(volume["target"].as_str().unwrap(), path.to_str().unwrap());
-        }
-        line.replace("0.0.0.0", address).replace("$$", "$")
+        command_line(&services[service], words).replace("0.0.0.0", address)
     };
 
     for (node, address) in [("n1", "10.0.0.1"), ("n2", "10.0.0.2"), ("n3", "10.0.0.3")] {
@@ -157,12 +197,7 @@ fn the_command_lines_of_the_compose_file_elect_one_worker() {
         sandbox.sh(&script("n1", &health_check, "")).is_some()
     });
 
-    let is_working = |sandbox: &Sandbox, replica: &str| sandbox.log(replica).contains(" works");
-    sandbox.wait_until("a worker", |sandbox| is_working(sandbox, "a") || is_working(sandbox, "b"));
-    let (leader, standby) = if is_working(&sandbox, "a") { ("a", "b") } else { ("b", "a") };
-    assert!(!is_working(&sandbox, standby));
-    sandbox.signal(leader, "TERM");
-    sandbox.wait_until("the other worker", |sandbox| is_working(sandbox, standby));
+    assert_one_works_and_hands_over(&sandbox, replicas);
 
     let heartbeats = |sandbox: &Sandbox| {
         let logs = sandbox.log("c") + &sandbox.log("d");
