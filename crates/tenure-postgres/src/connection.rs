@@ -32,7 +32,7 @@ use tokio_postgres::{
 use crate::{
     address::{ConnectionSettings, Endpoint, is_balanced},
     error::{self, DialError, QueryError},
-    sql::Statements,
+    sql::{self, Statements},
     tls,
 };
 
@@ -80,8 +80,10 @@ pub(crate) struct Dialer {
     pub(crate) is_shared: bool,
     /// The result of the last probe.
     pub(crate) notify_support: Mutex<Option<NotifySupport>>,
-    /// Begins and configures a transaction on a direct connection.
-    pub(crate) begin: String,
+    /// The server's limit for each statement of an operation.
+    pub(crate) statement_timeout: Duration,
+    /// The pooler has rejected `BEGIN`, so statements must do without that limit.
+    pub(crate) is_statement_pool: AtomicBool,
 }
 
 /// The pending change notifications of each elector that uses a connection.
@@ -135,9 +137,13 @@ pub(crate) struct PgConnection {
     last_response_at: Mutex<Instant>,
     /// Keeps the requests of one transaction together.
     send_lock: Mutex<()>,
+    /// How long the server waits for `COMMIT`. `None` in a statement pool.
+    commit_timeout: Option<Duration>,
+    /// The server supports `client_connection_check_interval`.
+    can_check_client: bool,
     pub(crate) server: ServerInfo,
     pub(crate) process: Arc<ServerProcess>,
-    /// There is no pooler, so requests may be pipelined.
+    /// There is no pooler, so transactions may be pipelined.
     pub(crate) is_direct: bool,
 }
 
@@ -152,6 +158,20 @@ fn is_standby(row: &Row) -> bool {
     row.try_get("is_standby").unwrap_or(false)
 }
 
+/// Runs a query between `begin`, if any, and `COMMIT`, in one round trip. The first poll queues all
+/// three requests, so a cancellation leaves no transaction open. A pooler keeps them together,
+/// because only the last response reports an idle session.
+async fn in_transaction<T>(
+    client: &Client,
+    begin: Option<&str>,
+    query: impl Future<Output = Result<T, tokio_postgres::Error>>,
+) -> Result<T, tokio_postgres::Error> {
+    let Some(begin) = begin else { return query.await };
+    let (begun, rows, committed) =
+        join3(client.batch_execute(begin), query, client.batch_execute("COMMIT")).await;
+    begun.and(rows).and_then(|rows| committed.map(|()| rows))
+}
+
 impl Dialer {
     /// Waits for the first lookup, if every endpoint needs one.
     pub(crate) async fn prefetch(&self) -> Result<(), ConnectError> {
@@ -162,7 +182,16 @@ impl Dialer {
 
     /// Connects within the timeout to a server that can hold elections.
     pub(crate) async fn dial(&self) -> Result<PgConnection, ConnectError> {
-        let why = match tokio::time::timeout(self.timeout, self.connect()).await {
+        let connect = async {
+            match self.connect().await {
+                Err(DialError::Failed(error)) if error::is_statement_pool(&error) => {
+                    self.is_statement_pool.store(true, Ordering::Relaxed);
+                    self.connect().await
+                }
+                result => result,
+            }
+        };
+        let why = match tokio::time::timeout(self.timeout, connect).await {
             Ok(Ok(connection)) => return Ok(connection),
             Ok(Err(DialError::Failed(error))) => return Err(error),
             Ok(Err(DialError::Standby)) => String::from(error::STANDBY_HINT),
@@ -315,8 +344,11 @@ impl Dialer {
         process: Arc<ServerProcess>,
     ) -> Result<PgConnection, DialError> {
         let to_connect_error = |error| error::connect_error(&error, self.label.clone());
-        let row =
-            client.query_typed_one(&self.sql.server_info, &[]).await.map_err(to_connect_error)?;
+        let has_transactions = !self.is_statement_pool.load(Ordering::Relaxed);
+        let query = client.query_typed_one(&self.sql.server_info, &[]);
+        // The transaction only serves to expose a statement pool.
+        let row = in_transaction(&client, has_transactions.then_some("BEGIN"), query).await;
+        let row = row.map_err(to_connect_error)?;
         let server = self.check_server(&row)?;
         process.pid.store(row.get("pid"), Ordering::Relaxed);
         Ok(PgConnection {
@@ -326,6 +358,8 @@ impl Dialer {
             is_closed: AtomicBool::new(false),
             last_response_at: Mutex::new(Instant::now()),
             send_lock: Mutex::default(),
+            commit_timeout: has_transactions.then_some(self.timeout),
+            can_check_client: row.get("can_check_client"),
             server,
             process,
             is_direct: false,
@@ -437,28 +471,37 @@ impl PgConnection {
         self.hints.notify(Hints::mark_all_changed);
     }
 
-    /// Runs one statement; several may be in flight. Closes the connection if no statement gets a
-    /// response for `idle_timeout`.
+    /// Begins a transaction whose statements the server aborts after `statement_timeout`.
+    pub(crate) fn begin(&self, statement_timeout: Duration) -> String {
+        let should_check_client = self.can_check_client && !self.is_direct;
+        sql::begin(statement_timeout, self.commit_timeout.unwrap_or_default(), should_check_client)
+    }
+
+    /// Runs one statement; on a direct connection several may be in flight. Closes the connection
+    /// if no statement gets a response for `idle_timeout`. The server gives up just before that.
     pub(crate) async fn query(
         &self,
         statement: &str,
         params: &[SqlParam<'_>],
         idle_timeout: Duration,
     ) -> Result<Vec<Row>, QueryError> {
-        self.transact(None, statement, params, idle_timeout).await
+        self.transact(idle_timeout * 9 / 10, statement, params, idle_timeout).await
     }
 
-    /// Like [`Self::query`], optionally between `begin` and `COMMIT`.
+    /// Like [`Self::query`], with a shorter limit on the server. Every statement needs one: a
+    /// server process that waits for a lock outlives its connection.
     ///
     /// If transactions are serializable by default, concurrent transactions can conflict. An
     /// aborted transaction has changed nothing and is retried.
     pub(crate) async fn transact(
         &self,
-        begin: Option<&str>,
+        statement_timeout: Duration,
         statement: &str,
         params: &[SqlParam<'_>],
         idle_timeout: Duration,
     ) -> Result<Vec<Row>, QueryError> {
+        let begin = self.commit_timeout.is_some().then(|| self.begin(statement_timeout));
+        let begin = begin.as_deref();
         let started_at = Instant::now();
         loop {
             match self.with_idle_timeout(self.send(begin, statement, params), idle_timeout).await {
@@ -472,7 +515,6 @@ impl PgConnection {
         }
     }
 
-    /// The first poll queues all three requests, so a cancellation leaves no transaction open.
     async fn send(
         &self,
         begin: Option<&str>,
@@ -480,15 +522,12 @@ impl PgConnection {
         params: &[SqlParam<'_>],
     ) -> Result<Vec<Row>, tokio_postgres::Error> {
         let query = self.client.query_typed(statement, params);
-        let Some(begin) = begin else { return query.await };
-        debug_assert!(self.is_direct, "a pooler can mix up pipelined responses");
-        let mut requests = pin!(join3(self.batch(begin), query, self.batch("COMMIT")));
-        let (begun, rows, committed) = poll_fn(|cx| {
+        let mut requests = pin!(in_transaction(&self.client, begin, query));
+        poll_fn(|cx| {
             let _guard = self.send_lock.lock();
             requests.as_mut().poll(cx)
         })
-        .await;
-        begun.and(rows).and_then(|rows| committed.map(|()| rows))
+        .await
     }
 
     async fn with_idle_timeout(

@@ -28,8 +28,13 @@ impl QueryError {
 
     /// Whether it failed only because of a concurrent transaction.
     pub(crate) fn is_conflict(&self) -> bool {
-        [SqlState::T_R_SERIALIZATION_FAILURE.code(), SqlState::T_R_DEADLOCK_DETECTED.code()]
-            .contains(&self.code())
+        [
+            SqlState::T_R_SERIALIZATION_FAILURE.code(),
+            SqlState::T_R_DEADLOCK_DETECTED.code(),
+            // Two writers of a new record each renamed an unused row.
+            SqlState::UNIQUE_VIOLATION.code(),
+        ]
+        .contains(&self.code())
     }
 
     /// The server's message, if it denied access.
@@ -217,6 +222,11 @@ fn pooler_hint(response: &DbError) -> Option<&'static str> {
         }
         _ => None,
     }
+}
+
+/// Whether PgBouncer closed the connection because its `pool_mode` is `statement`.
+pub(crate) fn is_statement_pool(error: &ConnectError) -> bool {
+    error.to_string().contains("not allowed in statement pooling mode")
 }
 
 /// A suggested fix for an error of the TLS library.

@@ -150,7 +150,8 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         runtime: Handle::current(),
         is_shared,
         notify_support: Mutex::new((!listen).then_some(NotifySupport::Disabled)),
-        begin: sql::begin(statement_timeout, connect.timeout),
+        statement_timeout,
+        is_statement_pool: AtomicBool::new(false),
     });
     dialer.prefetch().await?;
     let client = ReconnectingClient::new(&dialer, listen, idle_timeout);
@@ -173,6 +174,7 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         write_grant: schema::grant_statement(&dialer, false, true),
         has_tables: AtomicBool::new(has_tables),
         lacks_standby: AtomicBool::new(false),
+        test_commits: Mutex::default(),
         is_in_grace_period: AtomicBool::new(false),
         clock_jumps: Mutex::default(),
         notify_queue: Mutex::default(),

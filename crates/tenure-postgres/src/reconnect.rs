@@ -31,7 +31,8 @@ pub(crate) struct ReconnectingClient {
     state: Arc<Mutex<State>>,
     /// Held from request to response, unless the connection is known not to be pooled. PgBouncer
     /// 1.18 hands a server connection to the next client after the first of several pipelined
-    /// responses, and that client then receives the rest. A session pool does so when we disconnect.
+    /// transactions, and that client then receives the other responses. A session pool does so when
+    /// we disconnect.
     statement_lock: Mutex<()>,
     /// The sequence numbers of the last statement that was queued, and of the last that finished.
     /// A cancelled statement still runs on the server, so it counts until a later one finishes.
@@ -178,15 +179,15 @@ impl ReconnectingClient {
         let increment = u64::from(is_tracked);
         let sequence = self.last_queued.fetch_add(increment, Ordering::Relaxed) + increment;
         let guard = self.statement_lock.lock().await;
+        let limit = self.dialer.statement_timeout;
         let result = match self.connection().await {
             Ok(connection) if connection.is_direct => {
                 drop(guard);
-                let begin = Some(self.dialer.begin.as_str());
-                connection.transact(begin, statement, params, self.idle_timeout).await
+                connection.transact(limit, statement, params, self.idle_timeout).await
             }
             Ok(connection) => {
                 let mut on_cancel = CloseOnCancel(Some(&connection));
-                let result = connection.query(statement, params, self.idle_timeout).await;
+                let result = connection.transact(limit, statement, params, self.idle_timeout).await;
                 on_cancel.0 = None;
                 result
             }

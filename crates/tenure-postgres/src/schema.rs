@@ -139,9 +139,9 @@ async fn run_migration(
     is_dry_run: bool,
 ) -> Result<(), tokio_postgres::Error> {
     let end = if is_dry_run { "ROLLBACK" } else { "COMMIT" };
+    let begin = connection.begin(dialer.timeout);
     let script = format!(
-        "BEGIN ISOLATION LEVEL READ COMMITTED; \
-         SELECT pg_advisory_xact_lock(hashtextextended('{}', 0)); {script} {end};",
+        "{begin}; SELECT pg_advisory_xact_lock(hashtextextended('{}', 0)); {script} {end};",
         dialer.sql.channel
     );
     let result = connection.batch(&script).await;

@@ -60,11 +60,20 @@ const ELECTION_STATE_COLUMNS: &str = "coalesce(lease.expires_at > here.now, fals
 /// Begins a transaction with the settings that a statement cannot change for itself, because they
 /// apply before it runs. A client that stalls before `COMMIT` must not keep its locks, and with
 /// `enable_seqscan = off` the planner would compile every statement.
-pub(crate) fn begin(statement_timeout: Duration, commit_timeout: Duration) -> String {
+///
+/// A pooler replaces the server process of a client that gives up. If many clients queue for the
+/// pool, each gives up soon after its turn comes, so `should_check_client` ends that process early.
+pub(crate) fn begin(
+    statement_timeout: Duration,
+    commit_timeout: Duration,
+    should_check_client: bool,
+) -> String {
+    let check =
+        if should_check_client { "; SET LOCAL client_connection_check_interval = 50" } else { "" };
     let millis = |timeout: Duration| i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
     format!(
         "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = {}; \
-         SET LOCAL idle_in_transaction_session_timeout = {}; SET LOCAL jit = off",
+         SET LOCAL idle_in_transaction_session_timeout = {}; SET LOCAL jit = off{check}",
         millis(statement_timeout),
         millis(commit_timeout)
     )
@@ -92,6 +101,7 @@ pub(crate) struct Statements {
     pub(crate) server_info: String,
     pub(crate) heartbeat: String,
     pub(crate) standbys: String,
+    pub(crate) test_commit: String,
     pub(crate) check_write_access: String,
     pub(crate) check_read_access: String,
     /// The table names, as `schema.table`. The identifiers are validated, so they need no quotes.
@@ -150,6 +160,7 @@ impl Statements {
             has_slots: substitute(include_str!("../sql/has_slots.sql")),
             heartbeat: substitute(include_str!("../sql/heartbeat.sql")),
             standbys: substitute(include_str!("../sql/standbys.sql")),
+            test_commit: substitute(include_str!("../sql/test_commit.sql")),
             server_info: substitute(include_str!("../sql/server.sql")),
             check_write_access: substitute(include_str!("../sql/allowed.sql")),
             check_read_access: substitute(include_str!("../sql/readable.sql")),

@@ -72,6 +72,8 @@ pub(crate) struct StoreState {
     /// Whether these conditions held at the last check, so that each is logged once.
     pub(crate) lacks_standby: AtomicBool,
     pub(crate) is_in_grace_period: AtomicBool,
+    /// The first and the last test commit that succeeded while too few standbys were listed.
+    pub(crate) test_commits: Mutex<Option<(Moment, Moment)>>,
     pub(crate) clock_jumps: Mutex<ClockJumpDetector>,
     pub(crate) notify_queue: Mutex<NotifyQueue>,
 }

@@ -103,9 +103,9 @@ const KNOWN_ERRORS: [(&str, FailureKind, bool, &str); 15] = [
         FailureKind::Unusable,
         false,
         "this user lacks the required permissions (-NOPERM). It needs: ACL SETUSER name on \
-         >password ~{tenure}:* &{tenure}:* +@read +@write +@scripting +@pubsub +@connection \
-         -@dangerous +info +time, where prefix=NAME replaces {tenure} with {NAME}. Commands that only read need no \
-         +@write",
+         >password ~{tenure}:* resetchannels &{tenure}:* +@read +@write +@pubsub +@connection \
+         -@dangerous -@scripting +eval +evalsha +script|load +info +time, where prefix=NAME \
+         replaces {tenure} with {NAME}. Commands that only read need no +@write",
     ),
     (
         "DENIED",

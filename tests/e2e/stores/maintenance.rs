@@ -159,8 +159,8 @@ fn redis_rotation_reader_and_backup() {
             assert_eq!(cli(&format!("CONFIG SET {files} tls-port {port}")), "OK");
         },
     );
-    let rights =
-        "~{tenure}:* &{tenure}:* +@read +@scripting +@pubsub +@connection -@dangerous +info +time";
+    let rights = "~{tenure}:* &{tenure}:* +@read +@pubsub +@connection -@dangerous \
+                  -@scripting +eval +evalsha +script|load +info +time";
     cli(&format!("ACL SETUSER reader on >secret {rights}"));
     reading_commands_work(&url, &url.replace("://", "://reader:secret@"));
 

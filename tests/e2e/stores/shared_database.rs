@@ -140,6 +140,11 @@ fn server_log(server: &Postgres) -> String {
     fs::read_to_string(data_dir.with_file_name("log")).unwrap()
 }
 
+/// Only a connection that sends one transaction at a time asks the server to check for its client.
+fn has_pipelining_connection(log: &str) -> bool {
+    log.lines().any(|line| line.contains("SET LOCAL") && !line.contains("client_connection_check"))
+}
+
 /// Regression: each connection left a `LISTEN` in the pool, and then waited 5 s for a notification.
 #[test]
 fn one_shot_readers_and_pooled_candidates_never_listen() {
@@ -178,7 +183,7 @@ fn reconnection_through_a_pooler_neither_listens_nor_pipelines() {
     };
     wait_until("renewals", || pooled_log().matches("AS hold").count() >= 2);
     let log = pooled_log();
-    assert!(!log.contains("LISTEN") && !log.contains("SET LOCAL"), "{log}");
+    assert!(!log.contains("LISTEN") && !has_pipelining_connection(&log), "{log}");
 }
 
 /// Regression: when Tenure exited, the responses to its pipelined statements went to the session's
@@ -186,15 +191,72 @@ fn reconnection_through_a_pooler_neither_listens_nor_pipelines() {
 #[test]
 fn session_pool_delivers_notifications_but_gets_no_pipeline() {
     let server = Postgres::start(&["log_statement=all"]).unwrap();
-    let pooler = PgBouncer::start(&server, &["pool_mode = session"]).unwrap();
-    // The second run gets the first one's sessions.
-    for _ in 0..2 {
-        tenure("run web -- true").url(&pooler.url()).ok();
+    // With this default, the pooler has no name to set.
+    for name in ["DEFAULT", "tenure"] {
+        server.sql(&format!("ALTER ROLE postgres SET application_name = {name}")).unwrap();
+        let pooler = PgBouncer::start(&server, &["pool_mode = session"]).unwrap();
+        // The second run gets the first one's sessions.
+        for _ in 0..2 {
+            tenure("run web -- true").url(&pooler.url()).ok();
+        }
     }
     let log = server_log(&server);
-    assert!(log.contains("LISTEN") && !log.contains("SET LOCAL"), "{log}");
+    assert!(log.contains("LISTEN") && !has_pipelining_connection(&log), "{log}");
     tenure("run web -- true").url(&server.url()).ok();
-    assert!(server_log(&server).contains("SET LOCAL"));
+    assert!(has_pipelining_connection(&server_log(&server)));
+}
+
+/// Regression: a statement waited for the lock while it was parsed, even after Tenure had given up
+/// on its connection. Each retry added a server process, until the server was full.
+#[test]
+fn locked_tables_keep_no_server_process() {
+    let server = Postgres::start(&["max_prepared_transactions=1"]).unwrap();
+    let poolers = ["pool_mode = transaction", "pool_mode = session"]
+        .map(|mode| PgBouncer::start(&server, &[mode]).unwrap());
+    let unpooled = [format!("{}&listen=no", server.url()), server.url()];
+    let waiting = "SELECT pid FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
+    for url in poolers.iter().map(PgBouncer::url).chain(unpooled) {
+        let (dir, journal) = (tempfile::tempdir().unwrap(), Arc::<Journal>::default());
+        let args = format!("--forever --url {url}");
+        let mut leader = Wrapper::spawn(dir.path(), &journal, "w1", "web", &args, SLEEPER);
+        leader.wait_for("child_started");
+        let tables = "tenure_lease, tenure_lease_line, tenure_lease_slots";
+        server.sql(&format!("BEGIN; LOCK {tables}; PREPARE TRANSACTION 'lock'")).unwrap();
+        wait_until("a blocked statement", || !server.sql(waiting).unwrap().is_empty());
+        // This one blocks while it connects.
+        assert_ne!(tenure("status web --timeout 1s").url(&url).run().code, Some(0));
+        leader.process.request_stop(Signal::TERM);
+        leader.process.wait();
+        wait_until(&format!("no waiter from {url}"), || server.sql(waiting).unwrap().is_empty());
+        server.sql("ROLLBACK PREPARED 'lock'").unwrap();
+    }
+}
+
+#[test]
+fn statement_pool_works_although_it_rejects_transactions() {
+    let server = Postgres::start(&[]).unwrap();
+    let pooler = PgBouncer::start(&server, &["pool_mode = statement"]).unwrap();
+    for command in ["run report --once-per v1 -- true", "jobs report"] {
+        tenure(command).url(&pooler.url()).ok();
+    }
+}
+
+/// Regression: each removal left a row, and a service's record is removed whenever it finishes.
+#[test]
+fn new_records_reuse_the_rows_of_removed_ones() {
+    let server = Postgres::start(&[]).unwrap();
+    tenure("lock tables -- true").url(&server.url()).ok();
+    let grant = "GRANT SELECT, INSERT, UPDATE ON ALL TABLES IN SCHEMA public TO app";
+    server.sql(&format!("CREATE ROLE app LOGIN; {grant}")).unwrap();
+    let url = server.url().replace("postgres@", "app@");
+    for (slot, name) in ["a", "a", "b", "a"].into_iter().enumerate() {
+        tenure(&format!("run {name} --once-per v{slot} -- true")).url(&url).ok();
+        let job = tenure(&format!("jobs {name} --json")).url(&url).ok().json();
+        assert_eq!(job["runs"].as_array().unwrap().len(), 1, "{job}");
+        tenure(&format!("forget {name} --yes")).url(&url).ok();
+    }
+    let records = "SELECT count(*) FROM tenure_lease_slots WHERE election LIKE '%!%'";
+    assert_eq!(server.sql(records).unwrap(), "1");
 }
 
 #[test]

@@ -144,6 +144,39 @@ fn missing_synchronous_standby_is_named() {
     wait_for_store_up(&agents[0].1, 1);
 }
 
+/// Regression: Neon does not list its synchronous standby, and was reported as down for ever.
+#[test]
+fn unlisted_synchronous_standby_is_no_outage_until_it_is_lost() {
+    let server = Postgres::start(&["synchronous_commit=local", "allow_system_table_mods=on"]);
+    let server = server.unwrap();
+    tenure("lock tables -- true").url(&server.url()).ok();
+    let role = "CREATE ROLE monitor LOGIN; GRANT SELECT ON ALL TABLES IN SCHEMA public TO monitor";
+    server.sql(role).unwrap();
+    let mut standby = server.standby().unwrap();
+    let view = server.sql("SELECT rtrim(pg_get_viewdef('pg_stat_replication'), ';')").unwrap();
+    let replace = "CREATE OR REPLACE VIEW pg_catalog.pg_stat_replication AS";
+    server.sql(&format!("{replace} {view} WHERE false")).unwrap();
+    // A reader cannot test a commit, but knows Neon's name.
+    for (name, user) in [("walproposer", "monitor@"), ("unlisted", "postgres@")] {
+        let source = format!("host=127.0.0.1 port={} user=postgres", server.port());
+        configure(&standby, "primary_conninfo", &format!("{source} application_name={name}"));
+        configure(&server, "synchronous_standby_names", name);
+        server.sql("SET synchronous_commit = on; UPDATE tenure_lease SET value = ''").unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let (_agent, web) = start_agent(&server.url().replace("postgres@", user), dir.path());
+        wait_for_store_up(&web, 1);
+    }
+    let doctor = || tenure("doctor").url(&server.url()).run();
+    wait_until("a healthy store", || doctor().code == Some(1));
+
+    standby.stop();
+    for _ in 0..2 {
+        doctor().expect(3).assert_error(&["cannot commit", "unlisted"]);
+    }
+    let waiting = server.sql("SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
+    assert!(waiting.unwrap().lines().count() <= 1, "test commits pile up");
+}
+
 /// Regression: the log of `tenure cron` blamed the load.
 #[test]
 fn cause_of_a_redis_grace_period_is_logged() {

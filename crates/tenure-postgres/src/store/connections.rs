@@ -6,8 +6,11 @@ use std::{
     time::Duration,
 };
 
-use tenure_core::backend::{ConnectError, StoreError};
-use tokio_postgres::Row;
+use tenure_core::{
+    Moment,
+    backend::{ConnectError, StoreError},
+};
+use tokio_postgres::{Row, types::Type};
 
 use super::StoreState;
 use crate::{error::QueryError, reconnect::ReconnectingClient, schema};
@@ -70,23 +73,48 @@ impl StoreState {
             Err(error) if error.denial().is_some() => Vec::new(),
             rows => rows?,
         };
-        let problem = rows.first().and_then(|row| {
-            let names: &str = row.get("names");
-            let (connected, required): (i64, i64) = (row.get("connected"), row.get("required"));
-            (connected < required || row.get("is_stalled")).then(|| {
-                format!(
-                    "commits wait for a synchronous standby that is missing or does not respond \
-                     ({connected} connected, {required} required by synchronous_standby_names = \
-                     '{names}'); restore the standby, or change that setting"
-                )
-            })
-        });
+        let problem = self.standby_problem(rows.first()).await;
         match (self.lacks_standby.swap(problem.is_some(), Ordering::Relaxed), &problem) {
             (false, Some(why)) => tracing::warn!(%why, "PostgreSQL cannot commit"),
             (true, None) => tracing::info!("PostgreSQL can commit again"),
             _ => {}
         }
         problem.map_or(Ok(()), |why| Err(StoreError::Refused { why }))
+    }
+
+    async fn standby_problem(&self, row: Option<&Row>) -> Option<String> {
+        let earlier_commits = self.test_commits.lock().take();
+        let row = row?;
+        let names: &str = row.get("names");
+        let (connected, required): (i64, i64) = (row.get("connected"), row.get("required"));
+        let is_down = row.get("is_stalled")
+            || connected < required
+                && !(row.get("may_write") && self.can_commit(earlier_commits).await);
+        is_down.then(|| {
+            format!(
+                "commits wait for a synchronous standby that is missing or does not respond \
+                 ({connected} connected, {required} required by synchronous_standby_names = \
+                 '{names}'); restore the standby, or change that setting"
+            )
+        })
+    }
+
+    /// Tests a commit, because a server need not list its standbys. One success may be an accident
+    /// of timing, so each counts only for as long as the successes before it have lasted.
+    async fn can_commit(&self, earlier: Option<(Moment, Moment)>) -> bool {
+        let now = tenure_clock::now();
+        if earlier.is_some_and(|(first, last)| now < last + last.since(first)) {
+            *self.test_commits.lock() = earlier;
+            return true;
+        }
+        let params = [(&self.lock_timeout as _, Type::TEXT)];
+        // If it hangs, it must not hold up the reads on the main connection.
+        let commit = self.spare_client.query_once(&self.sql.test_commit, &params, false);
+        let result = tokio::time::timeout(self.dialer.timeout / 4, commit).await;
+        let has_committed = matches!(result, Ok(Ok(_)));
+        *self.test_commits.lock() =
+            has_committed.then(|| (earlier.map_or(now, |(first, _)| first), now));
+        has_committed
     }
 
     pub(crate) async fn warn_of_connection_usage(&self) {

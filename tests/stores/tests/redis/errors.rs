@@ -117,7 +117,8 @@ fn create_user(redis: &Redis, name: &str, rights: &str) {
 #[tokio::test]
 async fn recommended_acl_is_sufficient() {
     let (_dir, redis) = start(&[]);
-    let rights = "~{tenure}:* &{tenure}:* +@read +@write +@scripting +@pubsub +@connection -@dangerous +info +time";
+    let rights = "~{tenure}:* resetchannels &{tenure}:* +@read +@write +@pubsub +@connection \
+                  -@dangerous -@scripting +eval +evalsha +script|load +info +time";
     create_user(&redis, "few", rights);
     let url = format!("redis://few:pw@127.0.0.1:{}?longest=600ms", redis.port());
     let elector = Elector::builder().ttl(TTL).connect(&url).await.expect("Redis");
@@ -125,6 +126,12 @@ async fn recommended_acl_is_sufficient() {
     let mut campaign = elector.campaign("e", "c").start().expect("a campaign");
     let leadership = tokio::time::timeout(TTL * 10, campaign.elected()).await;
     assert!(leadership.expect("timed out").is_ok());
+    // Regression: it could remove the application's functions and scripts.
+    for command in ["FLUSHALL", "FUNCTION FLUSH", "SCRIPT FLUSH"] {
+        let args = ["--user", "few", "--pass", "pw"].into_iter().chain(command.split(' '));
+        let response = redis.cli(&args.collect::<Vec<_>>()).expect("a response");
+        assert!(response.contains("NOPERM"), "{command}: {response}");
+    }
     create_user(&redis, "none", "");
     let url = format!("redis://none:pw@127.0.0.1:{}", redis.port());
     assert_unusable(&connect_error(&url).await, "ACL SETUSER");
