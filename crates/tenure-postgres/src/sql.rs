@@ -88,6 +88,10 @@ pub(crate) struct Statements {
     pub(crate) list: String,
     pub(crate) renew: String,
     pub(crate) release: String,
+    pub(crate) read_marks: String,
+    pub(crate) set_paused: String,
+    pub(crate) set_request: String,
+    pub(crate) announce: String,
     pub(crate) close_session: String,
     pub(crate) open_session: String,
     pub(crate) notify: String,
@@ -149,6 +153,10 @@ impl Statements {
             list: substitute(include_str!("../sql/list.sql")),
             renew: substitute(include_str!("../sql/renew.sql")),
             release: substitute(include_str!("../sql/release.sql")),
+            read_marks: substitute(include_str!("../sql/marks.sql")),
+            set_paused: substitute(include_str!("../sql/pause.sql")),
+            set_request: substitute(include_str!("../sql/request.sql")),
+            announce: substitute(include_str!("../sql/announce.sql")),
             close_session: substitute(include_str!("../sql/close.sql")),
             open_session: substitute(include_str!("../sql/open.sql")),
             notify: substitute(include_str!("../sql/hint.sql")),
@@ -185,7 +193,7 @@ fn held_by_process((now, process, session, _): AcquireExpressions, operator: &st
 }
 
 /// An SQL condition: the lease has expired, and is not reserved for another candidate. A
-/// reservation lasts half a lease; if it appears longer, the clock was set back.
+/// reservation is shorter than a lease; if it appears longer, the clock was set back.
 fn is_free((now, _, _, candidate): AcquireExpressions) -> String {
     format!(
         "(lease.expires_at <= {now} \

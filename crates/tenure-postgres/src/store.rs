@@ -4,10 +4,11 @@
 //! election's state, and an `Answer` is the future of an operation.
 
 mod connections;
+mod controls;
 mod records;
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -24,8 +25,8 @@ use tenure_core::{
     CandidateId, ElectionName, Incarnation, Leader, Moment, NameError, Revision, SessionId, Token,
     Value, WallTime,
     backend::{
-        Answer, Backend, Bid, Capabilities, Change, Hints, Hold, Holding, RecordKind, RunRecords,
-        Slot, StoreError,
+        Answer, Backend, Bid, Capabilities, Change, Controls, Hints, Hold, Holding, LeaderRequest,
+        RecordKind, RunRecords, Slot, StoreError,
     },
     timing::Ttl,
 };
@@ -85,8 +86,8 @@ pub(crate) struct NotifyQueue {
     is_draining: bool,
 }
 
-fn millis(ttl: Ttl) -> i64 {
-    i64::try_from(ttl.get().as_millis()).unwrap_or(i64::MAX)
+fn millis(duration: impl Into<Duration>) -> i64 {
+    i64::try_from(duration.into().as_millis()).unwrap_or(i64::MAX)
 }
 
 /// Converts a token to `bigint`. Tokens that the database issued always fit.
@@ -116,11 +117,14 @@ fn parse_election_state(row: &Row, grace: Option<Duration>) -> Result<Holding, S
     Ok(Holding { holder, revision, position: 1, again: retry_after.or(grace) })
 }
 
-fn parse_holder(row: &Row) -> Result<(SessionId, Leader), NameError> {
-    let session = SessionId {
+fn parse_session(row: &Row) -> SessionId {
+    SessionId {
         process: Incarnation::from_random(row.get::<_, i64>("process").cast_unsigned()),
         number: u32::try_from(row.get::<_, i64>("session")).unwrap_or(u32::MAX),
-    };
+    }
+}
+
+fn parse_holder(row: &Row) -> Result<(SessionId, Leader), NameError> {
     let ttl = Duration::from_millis(to_unsigned(row.get("ttl_ms")));
     let leader = Leader {
         id: CandidateId::new(row.get::<_, &str>("candidate"))?,
@@ -129,7 +133,7 @@ fn parse_holder(row: &Row) -> Result<(SessionId, Leader), NameError> {
         ttl: Ttl::new(ttl).unwrap_or(Ttl::MIN),
         since: WallTime::from_micros(to_unsigned(row.get("since_micros"))),
     };
-    Ok((session, leader))
+    Ok((parse_session(row), leader))
 }
 
 fn to_unsigned(number: i64) -> u64 {
@@ -253,8 +257,8 @@ impl StoreState {
     async fn renew(
         &self,
         session: SessionId,
-        holds: Vec<Hold>,
-    ) -> Result<Vec<ElectionName>, StoreError> {
+        holds: &[Hold],
+    ) -> Result<Vec<Option<LeaderRequest>>, StoreError> {
         let names: Vec<_> = holds.iter().map(|hold| hold.election.as_str()).collect();
         let tokens: Vec<_> = holds.iter().map(|hold| token_to_sql(hold.token)).collect();
         let ttls: Vec<_> = holds.iter().map(|hold| millis(hold.ttl)).collect();
@@ -273,9 +277,10 @@ impl StoreState {
         let rows = self
             .hedge(delay, should_hedge, |client| client.query_untracked(&self.sql.renew, params))
             .await?;
-        let renewed: BTreeSet<&str> = rows.iter().map(|row| row.get("election")).collect();
-        let expired = holds.iter().filter(|hold| !renewed.contains(hold.election.as_str()));
-        Ok(expired.map(|hold| hold.election.clone()).collect())
+        let renewed: BTreeMap<&str, Option<&str>> =
+            rows.iter().map(|row| (row.get("election"), row.get("request"))).collect();
+        let request = |name| Some(LeaderRequest::from_text(renewed.get(name)?.unwrap_or_default()));
+        Ok(names.iter().map(request).collect())
     }
 
     async fn release(
@@ -284,8 +289,7 @@ impl StoreState {
         successor: Option<CandidateId>,
     ) -> Result<bool, StoreError> {
         let successor = successor.as_ref().map(CandidateId::as_str);
-        // Reserve the election for the successor for at most half a lease.
-        let reservation_ms = millis(hold.ttl) / 2;
+        let reservation_ms = millis(self.capabilities.reservation(hold.ttl, hold.ttl.get() / 2));
         let names = vec![hold.election.as_str()];
         let params: &[SqlParam<'_>] = &[
             (&self.lock_timeout, Type::TEXT),
@@ -491,7 +495,11 @@ impl Backend for Postgres {
     }
 
     fn renew(&self, session: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>> {
-        Box::pin(self.0.renew(session, holds))
+        Box::pin(async move { Ok(Hold::lapsed(&holds, &self.0.renew(session, &holds).await?)) })
+    }
+
+    fn controls(&self) -> Option<&dyn Controls> {
+        Some(&*self.0)
     }
 
     fn release(&self, hold: Hold, successor: Option<CandidateId>) -> Answer<'_, bool> {
