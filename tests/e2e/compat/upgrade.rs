@@ -28,6 +28,8 @@ use crate::support::{
 
 /// Keys whose values depend on when and where a command runs.
 const VOLATILE_KEYS: [&str; 4] = ["age_ms", "at", "node", "revision"];
+/// Keys that were null, for "not known", before PostgreSQL and Redis reported them.
+const NEWLY_KNOWN_KEYS: [&str; 5] = ["candidates", "waiting", "banned", "bans", "history"];
 
 /// The data of one release.
 struct Recording {
@@ -125,7 +127,8 @@ fn assert_contains(actual: &Value, recorded: &Value, path: &str) {
             for (key, recorded) in recorded {
                 let actual = actual.get(key).unwrap_or_else(|| panic!("{path}: {key} is missing"));
                 let is_skewed = is_behind && ["state", "problem"].contains(&key.as_str());
-                if !is_skewed && !VOLATILE_KEYS.contains(&key.as_str()) {
+                let is_new = recorded.is_null() && NEWLY_KNOWN_KEYS.contains(&key.as_str());
+                if !is_skewed && !is_new && !VOLATILE_KEYS.contains(&key.as_str()) {
                     assert_contains(actual, recorded, &format!("{path}.{key}"));
                 }
             }

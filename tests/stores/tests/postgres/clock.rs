@@ -27,7 +27,8 @@ async fn forward_clock_jump_causes_no_early_grant() {
     waiting.wait_for("campaigning");
     // The paused holder cannot notice anything, and may rely on the rest of its lease.
     holder.signal(Signal::STOP);
-    let remaining = "SELECT extract(epoch FROM expires_at - clock_timestamp()) FROM tenure_lease";
+    let remaining = "SELECT extract(epoch FROM expires_at - clock_timestamp()) FROM tenure_lease \
+                     WHERE token > 0";
     let queried_at = monotonic_nanos();
     let remaining: f64 = server.sql(remaining).expect("a lease").parse().expect("a number");
     let expires_at = queried_at + Duration::from_secs_f64(remaining).as_nanos() as u64;
