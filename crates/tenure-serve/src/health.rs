@@ -15,6 +15,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tenure_core::{
     ElectionName, Revision, Sighting, View, WallTime,
+    backend::Marks,
     work::{Job, JobHealth, ServiceState, Work},
 };
 use tenure_quorum::wire::ElectionSummary;
@@ -65,6 +66,22 @@ impl Assessment {
     pub fn vacant(name: ElectionName) -> Self {
         let summary = lease_only_summary(name, vacancy());
         Self { is_listed: false, ..Self::new(summary, None, WallTime::default()) }
+    }
+
+    /// Judges a job of an external store, whose leader was not read.
+    pub(crate) fn of_job(
+        name: ElectionName,
+        record: Result<Job, String>,
+        marks: Option<&Marks>,
+        now: WallTime,
+    ) -> Self {
+        let (work, error) = with_job(None, Some(record));
+        let paused = marks.is_some_and(|marks| marks.is_paused);
+        Self::new(
+            ElectionSummary { work, paused, ..lease_only_summary(name, vacancy()) },
+            error,
+            now,
+        )
     }
 
     /// The election's name.

@@ -102,7 +102,7 @@ pub(crate) async fn read_job(
 ) -> Result<Option<Assessment>, Error> {
     let Some(job) = job(elector, name).await? else { return Ok(None) };
     let marks = elector.marks(vec![name.clone()]).await?;
-    Ok(Some(assess(name.clone(), vacancy(), None, Some(job), marks.first())))
+    Ok(Some(Assessment::of_job(name.clone(), job, marks.first(), clock::wall_time())))
 }
 
 /// A job's record, or why it is unreadable. `None` if the election is not a job.

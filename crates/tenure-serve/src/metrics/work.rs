@@ -168,7 +168,7 @@ mod tests {
             ("backup".parse().unwrap(), Ok(work.job.unwrap())),
             ("foreign".parse().unwrap(), Err(String::from("not JSON"))),
         ];
-        let jobs = jobs.map(|(name, job)| Assessment::of_job(name, job, NOW)).into();
+        let jobs = jobs.map(|(name, job)| Assessment::of_job(name, job, None, NOW)).into();
         let metrics = Metrics::default();
         let text = metrics.render(&ScrapeSnapshot { jobs, now: NOW, ..ScrapeSnapshot::default() });
         for expected in [
