@@ -127,7 +127,11 @@ fn every_store_mutant_is_caught() {
     let survivors = StoreMutant::ALL.iter().filter_map(|mutant| {
         let run_mutant = |seed: u64| run_store(mutant.store(), seed, Some(*mutant), false);
         // The others are caught within a few seeds.
-        let known_seed = if *mutant == StoreMutant::RenewsOmittedTenures { 764 } else { 0 };
+        let known_seed = match mutant {
+            StoreMutant::RenewsOmittedTenures => 764,
+            StoreMutant::GrantCountsFromResponse => 82,
+            _ => 0,
+        };
         check_mutant(mutant.as_str(), known_seed, mutant.caught_by(), &run_mutant)
     });
     let survivors: Vec<String> = survivors.collect();
