@@ -186,6 +186,7 @@ fn job_is_paused_and_its_run_is_stopped(store: &Store<'_>) {
 fn partition_is_kept_stopped(store: &Store<'_>) {
     let _instance = store.start("orders", "a", "--partitions 2", SLEEPER);
     wait_for_verdict(store.url, "orders", "OK", "2 of 2");
+    store.run("pause orders").expect(EXIT_NOT_FOUND).assert_error(&["such as orders/0"]);
     let token = |name| store.status(name)["leader"]["token"].as_u64();
     let (first, second) = (token("orders/0"), token("orders/1"));
     store.run("pause orders/1").expect(0);
@@ -194,6 +195,30 @@ fn partition_is_kept_stopped(store: &Store<'_>) {
     store.run("resume orders/1").expect(0);
     wait_until("a new tenure", || token("orders/1") > second);
     assert_eq!(token("orders/0"), first);
+
+    let _second = store.start("orders", "b", "--partitions 2", SLEEPER);
+    wait_until("no alarm", || store.run("check orders --standbys 1").out.starts_with("OK"));
+}
+
+/// The packages release, and then contend again on a new connection.
+fn program_that_was_moved_lets_the_standby_go_first(store: &Store<'_>) {
+    let (_agent, web) = start_agent(store.url, store.dir);
+    web.wait_for_status("/readyz", 200);
+    let path = "/v1/elections/api/candidates/a";
+    let contend = || {
+        let stream = web.send(&format!("PUT {path}?service=true&ttl_ms=5000"), "", "");
+        let lines = BufReader::new(stream).lines().map(Result::unwrap);
+        lines.filter_map(|line| serde_json::from_str::<Value>(&line).ok())
+    };
+    let mut a = contend();
+    let token = a.find(|event| event["event"] == "elected").unwrap()["token"].take();
+    let _b = store.start("api", "b", "", SLEEPER);
+    store.wait_for_standbys("api", &["b"]);
+    web.post("/v1/elections/api/transfer", "{}").ok();
+    a.find(|event| event["event"] == "hand_over").unwrap();
+    web.request(&format!("DELETE {path}?token={token}"), "", "").ok();
+    let _again = contend();
+    store.wait_for_work("api", "b");
 }
 
 /// The evicted leader never stops its work, and keeps its other election.
@@ -296,9 +321,26 @@ on_each_store!(
     frozen_leader_is_evicted,
     job_is_paused_and_its_run_is_stopped,
     partition_is_kept_stopped,
+    program_that_was_moved_lets_the_standby_go_first,
     library_leader_is_evicted,
     program_is_operated_over_http
 );
+
+/// After a restart, the entry of the old process is still there.
+#[test]
+fn standby_that_is_listed_twice_counts_once() {
+    on_redis(|store| {
+        let electors = [(); 5].map(|()| wait(Elector::builder().connect(store.url)).unwrap());
+        let mut leader = electors[0].campaign("web", "a").start().unwrap();
+        let _leadership = wait(leader.elected()).unwrap();
+        let campaign = |(it, id): (&Elector, _)| it.campaign("web", id).start().unwrap();
+        let _others: Vec<_> =
+            electors[1..].iter().zip(["a", "b", "b", "c"]).map(campaign).collect();
+        let marks = || wait(electors[0].marks(vec!["web".parse().unwrap()])).unwrap();
+        wait_until("four entries", || marks()[0].announced.len() == 4);
+        store.wait_for_standbys("web", &["b", "c"]);
+    });
+}
 
 fn standbys_are_capped(store: &Store<'_>) {
     let connect = |_| wait(Elector::builder().connect(store.url)).unwrap();

@@ -101,7 +101,7 @@ pub(crate) async fn run(args: &EvictArgs, global: &GlobalArgs, output: Output) -
         let view = reader.view(&election).await?;
         let Some(leader) = view.leader() else {
             // Stop here: the user has not confirmed evicting a leader that is elected later.
-            reader.summary(&election).await?;
+            reader.find(&election).await?;
             return Err(refusal_failure(&Refusal::Vacant { election }));
         };
         let name = human::leader_name(leader);

@@ -145,7 +145,9 @@ impl Connection {
                 ),
             ),
             Ok(ForgetOutcome::InUse) => {
-                fail(Exit::Conflict, "it has a leader", "wait until the run has ended, or stop it")
+                let advice =
+                    "wait until the run has ended, or stop it; lift a pause with tenure resume";
+                fail(Exit::Conflict, "it has a leader, or is paused", advice)
             }
             Err(error @ Error::Work(StoreError::Refused { .. })) => fail(
                 Exit::Denied,

@@ -18,7 +18,6 @@ use tenure_command::{
 use tenure_core::{
     ElectionName, WallTime,
     backend::{StoreProfile, StoreUrl},
-    partitions::partition_name,
 };
 use tenure_quorum::{clock, wire::ElectionDetail};
 use tenure_serve::history::{downtime_before, endings};
@@ -75,19 +74,7 @@ pub(crate) async fn run(args: &HistoryArgs, global: &GlobalArgs, output: Output)
     }
     let reader = Reader::open(&target, args.local, global).await?;
     let name = &args.election;
-    let detail = reader.summary(name).await;
-    if detail.as_ref().is_err_and(|failure| failure.exit == Exit::NotFound)
-        && let Ok(first) = partition_name(name.as_str(), 0)
-        && reader.summary(&first).await.is_ok()
-    {
-        return Err(Failure::new(
-            Exit::NotFound,
-            format!("{name} has no history of its own"),
-            "each of its partitions or slots is a separate election",
-            format!("run tenure history {first}, or list them with: tenure ls {name}/"),
-        ));
-    }
-    let detail = detail?;
+    let detail = reader.find(name).await?;
     if output.json {
         for past in json::history(&detail) {
             output.data(&json::text(&past))?;

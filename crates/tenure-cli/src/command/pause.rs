@@ -77,7 +77,7 @@ async fn execute(
     global: &GlobalArgs,
 ) -> CliResult<bool> {
     let reader = Reader::open_to_operate(ADVICE, global).await?;
-    let detail = reader.summary(election).await.map_err(|failure| match failure.exit {
+    let detail = reader.find(election).await.map_err(|failure| match failure.exit {
         // The user may have meant to pause a node of `tenure dev`.
         Exit::NotFound if reader.client().is_some() => Failure {
             advice: format!(

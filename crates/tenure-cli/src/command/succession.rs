@@ -67,7 +67,7 @@ impl SuccessionRequest {
         reader: &Reader,
         global: &GlobalArgs,
     ) -> CliResult<Succession> {
-        let before = reader.summary(&self.election).await?;
+        let before = reader.find(&self.election).await?;
         if !self.is_eviction && before.line.paused {
             return Err(Failure::new(
                 Exit::Conflict,
@@ -176,10 +176,12 @@ impl SuccessionRequest {
         let election = self.election.clone();
         let (reason, advice) = if !self.is_eviction {
             reader.command(Command::CancelReserve { election }).await?;
-            (
-                "the request was cancelled; the leader is unchanged",
-                "wait longer with --timeout, or revoke its tenure: tenure evict",
-            )
+            let reason = if self.is_draining(reader, token).await {
+                "it has begun to stop, and still hands over once its command has ended"
+            } else {
+                "the request was cancelled; the leader is unchanged"
+            };
+            (reason, "wait longer with --timeout, or revoke its tenure: tenure evict")
         } else {
             (
                 "the eviction remains in effect: the tenure ends when its lease expires",

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use tenure_command::{
     cluster_client::{self, no_election_failure, refusal_failure},
-    error::{CliResult, Failure},
+    error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     store,
     targets::{self, Target},
@@ -13,6 +13,7 @@ use tenure_core::{
     ElectionName, View,
     backend::StoreProfile,
     ledger::{Command, Outcome, Refusal},
+    partitions::partition_name,
 };
 use tenure_quorum::{client::Watch, wire::ElectionDetail};
 
@@ -97,6 +98,25 @@ impl Reader {
         }
     }
 
+    /// Like [`Reader::summary`], for a name that the user gave. It explains a name that exists only
+    /// as partitions.
+    pub(crate) async fn find(&self, name: &ElectionName) -> CliResult<ElectionDetail> {
+        let mut detail = self.summary(name).await;
+        if let Err(failure) = &mut detail
+            && failure.exit == Exit::NotFound
+            && let Ok(first) = partition_name(name.as_str(), 0)
+            && self.summary(&first).await.is_ok()
+        {
+            *failure = Failure::new(
+                Exit::NotFound,
+                &failure.message,
+                "each of its partitions or slots is a separate election",
+                format!("name one, such as {first}, or list them with: tenure ls {name}/"),
+            );
+        }
+        detail
+    }
+
     /// Sends a command. A refusal is a failure.
     pub(crate) async fn command(&self, command: Command) -> CliResult<Outcome> {
         let outcome = match self {
@@ -109,6 +129,8 @@ impl Reader {
                 if matches!(refusal, Refusal::NoSuccessor { .. } | Refusal::NoSuchCandidate { .. })
                 {
                     failure.advice += "; a standby of Tenure 0.1.7 or earlier does not count";
+                } else if matches!(refusal, Refusal::Later { .. }) {
+                    failure.advice = String::from(HAND_OVER_ADVICE);
                 }
                 Err(failure)
             }

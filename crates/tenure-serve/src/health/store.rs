@@ -1,6 +1,6 @@
 //! Reads an external store into the same summaries that Tenure's nodes give.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tenure::{Elector, Error};
 use tenure_core::{
@@ -85,13 +85,16 @@ fn detail(mut line: ElectionSummary, marks: &Marks) -> ElectionDetail {
 /// election from leading, they are either dead or about to lead, and must raise no alarm.
 fn waiting(marks: &Marks, view: &View) -> Vec<WaitingCandidate> {
     let standbys = marks.standbys().filter(|_| marks.is_paused || view.leader().is_some());
-    let candidates = standbys.map(|(id, value)| WaitingCandidate {
-        id: id.clone(),
-        value: value.clone(),
-        eligible: true,
-        priority: 0,
-        rank: 0,
-    });
+    // An instance that was restarted, or lost its session, is still listed from before.
+    let mut seen: BTreeSet<_> = view.leader().map(|leader| &leader.id).into_iter().collect();
+    let candidates =
+        standbys.filter(|(id, _)| seen.insert(*id)).map(|(id, value)| WaitingCandidate {
+            id: id.clone(),
+            value: value.clone(),
+            eligible: true,
+            priority: 0,
+            rank: 0,
+        });
     candidates.collect()
 }
 

@@ -101,9 +101,21 @@ pub(super) async fn contend(
         status.lead = initial_leadership.as_ref().map(Leadership::lead);
     }
     let (lines, response) = JsonLinesWriter::new();
-    let task = CandidateTask { request, registration, lines, id_guard, _permit: permit };
+    let task =
+        CandidateTask { request, registration, lines, id_guard, was_moved: false, _permit: permit };
     tokio::spawn(task.run(elector, campaign, initial_leadership));
     Ok(response)
+}
+
+/// Waits while the election is vacant and has a standby. A client contends again as soon as its id
+/// is free, and would otherwise beat a standby that has to poll.
+async fn wait_for_successor(elector: &Elector, election: &ElectionName) {
+    while let Ok([marks]) = elector.marks(vec![election.clone()]).await.as_deref()
+        && marks.holder.is_none()
+        && marks.standbys().next().is_some()
+    {
+        tokio::time::sleep(10 * POLL_INTERVAL).await;
+    }
 }
 
 /// Frees the id of a candidate.
@@ -124,6 +136,8 @@ struct CandidateTask {
     registration: Arc<Registration>,
     lines: JsonLinesWriter,
     id_guard: IdGuard,
+    /// Whether an operator ended its last tenure.
+    was_moved: bool,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -200,6 +214,11 @@ impl CandidateTask {
             campaign.withdraw(WITHDRAW_TIMEOUT).await;
             self.lines.send(&json!({ "event": "left" }));
         }
+        if self.was_moved && elector.has_controls() {
+            let successor = wait_for_successor(&elector, &self.request.election);
+            // A standby polls twice in each lease.
+            drop(tokio::time::timeout(self.request.ttl.get() * 3 / 4, successor).await);
+        }
         drop((elector, self.id_guard));
         let _ = tokio::time::timeout(WITHDRAW_TIMEOUT, self.lines.finish()).await;
     }
@@ -232,12 +251,19 @@ impl CandidateTask {
         renewals.tick().await;
         self.send_lease_event("elected", token);
         let mut handover_sent = false;
+        self.was_moved = false;
         let end_reason = loop {
             let event = {
-                let Self { request, registration, lines, .. } = self;
+                let Self { request, registration, lines, was_moved, .. } = self;
                 tokio::select! {
-                    lost = leadership.lost() => Wakeup::Lost(lost.loss),
-                    () = leadership.handover_asked(), if !handover_sent => Wakeup::HandoverRequested,
+                    lost = leadership.lost() => {
+                        *was_moved |= lost.loss == Loss::Evicted;
+                        Wakeup::Lost(lost.loss)
+                    }
+                    () = leadership.handover_asked(), if !handover_sent => {
+                        *was_moved = true;
+                        Wakeup::HandoverRequested
+                    }
                     () = registration.drain_notify.notified(), if !handover_sent => {
                         Wakeup::HandoverRequested
                     }

@@ -229,7 +229,7 @@ impl Candidates {
         key: &(ElectionName, CandidateId),
         ticket: Option<Ticket>,
     ) -> Result<Arc<Registration>, Problem> {
-        let deadline = tokio::time::Instant::now() + 2 * WITHDRAW_TIMEOUT;
+        let deadline = tokio::time::Instant::now() + 3 * WITHDRAW_TIMEOUT;
         // A client that reconnects may arrive before this port has seen its old connection close.
         let grace_deadline = tokio::time::Instant::now() + 2 * POLL_INTERVAL;
         loop {

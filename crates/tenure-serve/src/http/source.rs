@@ -63,7 +63,7 @@ impl SharedSource {
         match self.source()? {
             ElectionSource::Quorum(client) => Ok(client),
             ElectionSource::External(..) => {
-                Err(Problem::unsupported_by_store("only Tenure's nodes do"))
+                Err(Problem::unsupported_by_store("this route needs Tenure's nodes"))
             }
         }
     }

@@ -31,6 +31,8 @@ use crate::{stores::MemStoreHandle, system, work};
 /// example because of its disk, must not have more than this queued ahead of a renewal. Otherwise a
 /// thousand simultaneous campaigns would make the first winners lose their leases.
 const MAX_IN_FLIGHT: usize = 16;
+/// How long a release waits for its entry in the history. A slower write goes on in the background.
+const RECORD_END_WAIT: Duration = Duration::from_millis(500);
 
 /// The connection to an external store.
 #[derive(Debug)]
@@ -271,7 +273,10 @@ impl StoreConnection {
                 drop(tokio::time::timeout(timeout, lock.lock()).await);
             }
             if let Some((election, (token, reason, at))) = end.filter(|_| result.is_ok()) {
-                work::record_end(&*backend, election, token, reason, Some(at)).await;
+                let write = tokio::spawn(async move {
+                    work::record_end(&*backend, election, token, reason, Some(at)).await;
+                });
+                drop(tokio::time::timeout(RECORD_END_WAIT, write).await);
             }
             Completion { number, kind, result, requests, round_trip }
         });

@@ -1,7 +1,7 @@
 //! Service records in an external store: one JSON document for each service, with its latest state
 //! and failures, updated by compare-and-swap.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
@@ -17,8 +17,6 @@ use super::store::{self, document::restore_unknown, keep_refusal};
 use crate::{Elector, Error, lease_worker::StoreHandle, listing::read_views};
 
 const FORMAT_VERSION: u64 = 1;
-/// How long a release or an eviction waits for its entry in the history.
-const RECORD_END_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Serialize, Deserialize)]
 struct Document<W> {
@@ -133,7 +131,7 @@ pub(crate) async fn record_end(
     at: Option<WallTime>,
 ) {
     let write = write(backend, election, |work| work.record_end(token, reason, at));
-    if tokio::time::timeout(RECORD_END_TIMEOUT, write).await != Ok(Ok(())) {
+    if store::with_timeout(write).await.is_err() {
         tracing::debug!(%token, "the end of the tenure was not recorded");
     }
 }

@@ -38,6 +38,10 @@ pub(super) async fn check(
             if has_limits && partition.is_listed && reader.has_controls() {
                 detail = reader.read_own(partition.name()).await?.1;
             }
+            if let Some(detail) = &mut detail {
+                // On a store, an instance waits only for the partitions that it is about to get.
+                detail.more |= reader.client().is_none();
+            }
             partitions.push(describe(partition, detail.as_ref(), args));
         }
         combine(&entry, coverage, partitions, args)
@@ -55,6 +59,10 @@ pub(super) async fn check(
     }
     if has_limits && !reader.has_controls() {
         finding.text += " (--standbys and --changes have no effect on this store)";
+    } else if let (Kind::Partitioned(_), Some(_), None) =
+        (entry.kind, args.standbys, reader.client())
+    {
+        finding.text += " (--standbys has no effect on partitions on this store)";
     }
     Ok(finding)
 }
