@@ -142,7 +142,7 @@ async fn no_history(url: &StoreUrl, election: &ElectionName, global: &GlobalArgs
         format!("it reports only the current leader{current}"),
         format!(
             "tenure watch {election} --json prints each change from now on; PostgreSQL, Redis and \
-             Tenure's nodes keep a history"
+             a quorum of Tenure nodes keep a history"
         ),
     )
 }
