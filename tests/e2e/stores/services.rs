@@ -1,6 +1,6 @@
 //! Whether a service runs: every store gives the same verdicts as Tenure's nodes.
 
-use std::{fs, net::TcpStream, path::Path, sync::Arc};
+use std::{fs, net::TcpStream, path::Path, sync::Arc, time::Duration};
 
 use rustix::process::Signal;
 use tenure_test_support::wait_until;
@@ -209,4 +209,21 @@ fn refused_record_is_logged_and_stops_no_work() {
     wait_until("a warning", || service.process.stderr().contains("newer version"));
     tenure("check web").url(&url).ok();
     stop(service);
+}
+
+/// Regression: an application that started with its agent was told to start the database.
+#[test]
+fn request_waits_for_the_agents_first_connection() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Redis::start(dir.path(), &["save", ""]).unwrap();
+    server.signal(Signal::STOP);
+    let (_agent, web) = start_agent(&server.url(), dir.path());
+    web.wait_for_status("/v1", 200);
+    let response = std::thread::scope(|scope| {
+        let request = scope.spawn(|| web.get("/v1/elections"));
+        std::thread::sleep(Duration::from_millis(200));
+        server.signal(Signal::CONT);
+        request.join().unwrap()
+    });
+    response.ok();
 }

@@ -235,6 +235,9 @@ async fn respond(
         };
         return probe_result.unwrap_or_else(|| Err(Problem::no_quorum(STARTING)));
     };
+    if let ["v1", _, ..] = segments[..] {
+        state.source.wait_for_first_attempt().await;
+    }
     match (&head.method, &segments[..]) {
         (&Method::GET | &Method::HEAD | &Method::OPTIONS, [segment]) => {
             match (route_probe(Some(&state), segment, &target).await, *segment) {

@@ -17,6 +17,8 @@ use tenure_quorum::{
 use super::problem::Problem;
 use crate::health::{self, Assessment, lease_only_summary};
 
+/// How long a request waits for this process's first connection.
+const FIRST_ATTEMPT_WAIT: Duration = Duration::from_secs(2);
 /// Timeout of a request to an external store.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the records of one election.
@@ -47,6 +49,16 @@ impl SharedSource {
 
     pub(super) fn set_error(&self, reason: String) {
         *self.last_error.lock() = Some(reason);
+    }
+
+    /// Waits briefly for the first connection attempt. An application that starts with its agent
+    /// would otherwise be told of an outage.
+    pub(super) async fn wait_for_first_attempt(&self) {
+        let deadline = tokio::time::Instant::now() + FIRST_ATTEMPT_WAIT;
+        let is_connecting = || self.source.get().is_none() && self.last_error.lock().is_none();
+        while is_connecting() && tokio::time::Instant::now() < deadline {
+            tokio::time::sleep(super::candidates::POLL_INTERVAL).await;
+        }
     }
 
     pub(super) fn source(&self) -> Result<&ElectionSource, Problem> {
