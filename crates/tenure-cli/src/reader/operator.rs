@@ -111,7 +111,9 @@ impl Reader {
                 Exit::NotFound,
                 &failure.message,
                 "each of its partitions or slots is a separate election",
-                format!("name one, such as {first}, or list them with: tenure ls {name}/"),
+                format!(
+                    "name one, as in tenure history {first}; list them with: tenure ls {name}/"
+                ),
             );
         }
         detail
