@@ -34,9 +34,17 @@ async fn a_thousand_elections_are_renewed_together() {
         let elected = tokio::time::timeout(TEST_TIMEOUT, campaign.elected()).await;
         held.push(elected.expect("in time").expect("a grant"));
     }
-    // Let the requests from the grant phase drain.
-    tokio::time::sleep(TTL).await;
     let calls = || info_counter(&redis, "cmdstat_evalsha:calls=");
+    // Let the requests from the grant phase drain. Each candidate was a standby during the grace
+    // period, and those entries are removed one at a time.
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    loop {
+        let calls_before = calls();
+        tokio::time::sleep(TTL).await;
+        if calls() - calls_before <= 30 || Instant::now() > deadline {
+            break;
+        }
+    }
     let started = Instant::now();
     let calls_before = calls();
     let bytes = info_counter(&redis, "total_net_input_bytes:");
