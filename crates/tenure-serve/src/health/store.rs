@@ -15,6 +15,10 @@ use tenure_quorum::{
 
 use super::{Assessment, lease_only_summary, vacancy, with_job};
 
+/// In a longer list, the marks of vacant elections without a record are not read. Most of those are
+/// old locks, which would double the time of a scrape.
+const MAX_FULLY_READ: usize = 2000;
+
 /// Every election with this prefix that has a lease or a record, ungrouped.
 pub async fn list(elector: &Elector, prefix: &str) -> Result<Vec<Assessment>, Error> {
     // The views come first: a leader records its result before it resigns.
@@ -24,11 +28,20 @@ pub async fn list(elector: &Elector, prefix: &str) -> Result<Vec<Assessment>, Er
     for name in jobs.keys().chain(services.keys()) {
         views.entry(name.clone()).or_insert_with(vacancy);
     }
-    let mut marks = elector.marks(views.keys().cloned().collect()).await?.into_iter();
+    let may_have_marks = |(name, sighting): &(&ElectionName, &Sighting)| {
+        views.len() <= MAX_FULLY_READ
+            || sighting.view != View::Vacant
+            || jobs.contains_key(*name)
+            || services.contains_key(*name)
+    };
+    let names: Vec<_> = views.iter().filter(may_have_marks).map(|(name, _)| name.clone()).collect();
+    let marks = elector.marks(names.clone()).await?;
+    let marks: BTreeMap<_, _> = names.into_iter().zip(marks).collect();
     let assessments = views.into_iter().map(|(name, sighting)| {
         let job = jobs.remove(&name).map(|job| job.map_err(|error| error.to_string()));
         let service = services.remove(&name).map(|(_, service)| service);
-        assess(name, sighting, service, job, marks.next().as_ref())
+        let marks = marks.get(&name);
+        assess(name, sighting, service, job, marks)
     });
     Ok(assessments.collect())
 }
