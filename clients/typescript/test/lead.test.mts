@@ -173,9 +173,10 @@ it('lead records a service', async (t) => {
   };
   const fail = () => assert.fail('broken');
   const stopped = candidate(t, 'web', at);
-  await stopped.run(0);
+  // The start is recorded in the background, and a release waits only a second for that.
+  await until('a running service', async () => (await work('web'))?.state === 'running');
   await stopped.leave();
-  assert.equal((await work('web'))?.state, 'stopped');
+  await until('a stopped service', async () => (await work('web'))?.state === 'stopped');
   for (let count = 0; count < 3; count += 1) await assert.rejects(lead('web', fail, at), /broken/);
   const crashing = await work('web');
   assert.deepEqual([crashing?.state, crashing?.restarts, crashing?.failing], ['restarting', 2, true]);
