@@ -264,7 +264,8 @@ impl Children {
         // A probe's output is its result.
         let is_probe = self.hook(kind).is_some_and(Hook::is_probe);
         let mut child = if self.settings.options.child.label_output && !is_probe {
-            output_labels::spawn(&mut command, (kind != ChildKind::Command).then(|| kind.event()))?
+            let hook = (kind != ChildKind::Command).then(|| kind.event());
+            output_labels::spawn(&mut command, hook, self.settings.options.tick.is_some())?
         } else {
             command.spawn()?
         };

@@ -78,7 +78,7 @@ fn run_hook(settings: &Settings, code: u8, signal_mask: u64) -> io::Result<()> {
     let context = context.into_failure(RunResult::Failed(Some(ExitStatus::Code(code))));
     let mut command = children::hook_command(settings, &id, hook, &context, (None, signal_mask))?;
     let mut child = if settings.options.child.label_output {
-        output_labels::spawn(&mut command, Some(FAILURE_EVENT))?
+        output_labels::spawn(&mut command, Some(FAILURE_EVENT), false)?
     } else {
         command.spawn()?
     };

@@ -6,6 +6,7 @@ use std::{
     mem::MaybeUninit,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
     path::PathBuf,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
 use rustix::net::{
@@ -15,12 +16,29 @@ use rustix::net::{
 };
 use tenure_core::{Moment, Token};
 
+use crate::machine::STOP_SIGNALS;
+
 /// Set in the environment of the supervisor.
 pub(crate) const SUPERVISOR_VAR: &str = "TENURE_RUN_WARDEN";
 /// Maximum length of a message, in bytes.
 const MAX_MESSAGE_LEN: usize = 4096;
 /// Room for about twenty messages to the front.
 const SEND_BUFFER_SIZE: usize = 8 << 10;
+
+static HAS_RECEIVED_STOP: AtomicBool = AtomicBool::new(false);
+
+/// Whether the front has passed on a stop signal, or is gone. Only for a supervisor that is about
+/// to exit: it discards the pending messages.
+pub(crate) fn is_stop_requested() -> bool {
+    let socket = std::env::var_os(SUPERVISOR_VAR).and_then(|_| IpcSocket::from_stdin().ok());
+    loop {
+        match socket.as_ref().map(IpcSocket::try_recv) {
+            Some(RecvResult::Message(..)) => {}
+            Some(RecvResult::Closed) => return true,
+            Some(RecvResult::Empty) | None => return HAS_RECEIVED_STOP.load(Relaxed),
+        }
+    }
+}
 
 /// A message in either direction.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -200,8 +218,11 @@ impl IpcSocket {
             _ => None,
         });
         let text = String::from_utf8_lossy(&bytes[..length]).into_owned();
-        Message::parse(&text)
-            .map_or(RecvResult::Empty, |message| RecvResult::Message(message, file))
+        let message = Message::parse(&text);
+        if let Some(Message::Signal { number, .. }) = &message {
+            HAS_RECEIVED_STOP.fetch_or(STOP_SIGNALS.contains(number), Relaxed);
+        }
+        message.map_or(RecvResult::Empty, |message| RecvResult::Message(message, file))
     }
 }
 

@@ -6,49 +6,110 @@
 use std::{
     io::{self, BufReader, Read},
     process::{Child, Command, Stdio},
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering::Relaxed},
+    },
     thread,
     time::{Duration, Instant},
 };
 
-use tenure_command::log::OUTPUT_TARGET;
+use parking_lot::Mutex;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use tenure_command::{log::OUTPUT_TARGET, output::queue::STDERR};
+
+use crate::ipc;
 
 /// A longer line is split. With its fields, a log line then stays within `PIPE_BUF`, so that the
 /// kernel does not mix it with those of other jobs.
 const MAX_ESCAPED_LEN: usize = 3000;
-/// How long an exit waits for the last lines.
+/// How long an exit waits for the next line, if it cannot wait forever.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for all lines. Behind a slow reader, the processes of a frequent job would pile up.
+const TOTAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-static OPEN_PIPES: AtomicUsize = AtomicUsize::new(0);
+static OPEN_PIPES: Mutex<Vec<Arc<Pipe>>> = Mutex::new(Vec::new());
+
+struct Pipe {
+    reader: io::PipeReader,
+    /// Lines that have been read, but not logged.
+    backlog: AtomicI64,
+    /// `tenure cron` outlives this process, and reports its dropped lines.
+    is_scheduled: bool,
+}
+
+impl Pipe {
+    /// A process that cannot be killed may keep the pipe open forever.
+    fn has_writers(&self) -> bool {
+        poll(&mut [PollFd::new(&self.reader, PollFlags::HUP)], Some(&Timespec::default())) != Ok(1)
+    }
+}
+
+impl Read for &Pipe {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let len = (&self.reader).read(buffer)?;
+        let lines = buffer[..len].iter().map(|byte| i64::from(*byte == b'\n')).sum();
+        self.backlog.fetch_add(lines, Relaxed);
+        Ok(len)
+    }
+}
 
 /// Starts a child whose output is logged. `hook` is the event of a hook or check.
-pub(crate) fn spawn(command: &mut Command, hook: Option<&'static str>) -> io::Result<Child> {
-    let (stdout, stderr) = (start_reader("stdout", hook)?, start_reader("stderr", hook)?);
-    let child = command.stdout(stdout).stderr(stderr).spawn();
+pub(crate) fn spawn(
+    command: &mut Command,
+    hook: Option<&'static str>,
+    is_scheduled: bool,
+) -> io::Result<Child> {
+    let start = |stream| start_reader(stream, hook, is_scheduled);
+    let child = command.stdout(start("stdout")?).stderr(start("stderr")?).spawn();
     // The readers must see EOF when the child's processes have exited.
     command.stdout(Stdio::null()).stderr(Stdio::null());
     child
 }
 
-/// Waits for the output of children that have exited.
+/// Waits for the output of children that have exited. A stalled log must hold up neither a
+/// scheduler nor a shutdown: in those cases the remaining lines are counted as dropped.
 pub(crate) fn flush() {
-    let deadline = Instant::now() + FLUSH_TIMEOUT;
-    while OPEN_PIPES.load(Ordering::Acquire) > 0 && Instant::now() < deadline {
-        thread::sleep(Duration::from_millis(1));
+    let started_at = Instant::now();
+    let (mut progress_at, mut last_backlog) = (started_at, 0);
+    while !OPEN_PIPES.lock().is_empty() && progress_at.elapsed() < FLUSH_TIMEOUT {
+        thread::sleep(progress_at.elapsed().clamp(Duration::from_millis(1), MAX_POLL_INTERVAL));
+        let pipes = OPEN_PIPES.lock();
+        let mut finished = pipes.iter().filter(|pipe| !pipe.has_writers());
+        let backlog: i64 = finished.clone().map(|pipe| pipe.backlog.load(Relaxed)).sum();
+        let keeps_waiting = progress_at.elapsed() > FLUSH_TIMEOUT / 2
+            && finished.any(|pipe| !pipe.is_scheduled)
+            && !ipc::is_stop_requested();
+        if keeps_waiting || backlog != last_backlog && started_at.elapsed() < TOTAL_FLUSH_TIMEOUT {
+            (progress_at, last_backlog) = (Instant::now(), backlog);
+        }
+    }
+    for pipe in OPEN_PIPES.lock().iter() {
+        // The last line may lack its newline.
+        let is_drained = !pipe.has_writers() && io::copy(&mut &**pipe, &mut io::sink()).is_ok();
+        STDERR.add_dropped(pipe.backlog.load(Relaxed).max(is_drained.into()).unsigned_abs());
     }
 }
 
-fn start_reader(stream: &'static str, hook: Option<&'static str>) -> io::Result<io::PipeWriter> {
+fn start_reader(
+    stream: &'static str,
+    hook: Option<&'static str>,
+    is_scheduled: bool,
+) -> io::Result<io::PipeWriter> {
     let (reader, writer) = io::pipe()?;
+    let pipe = Arc::new(Pipe { reader, backlog: AtomicI64::new(0), is_scheduled });
+    let entry = Arc::clone(&pipe);
     thread::Builder::new().name(stream.into()).spawn(move || {
-        split_lines(reader, |line, is_partial| {
+        split_lines(&*pipe, |line, is_partial| {
             let partial = is_partial.then_some(true);
             tracing::info!(target: OUTPUT_TARGET, hook, stream, partial, "{line}");
+            pipe.backlog.fetch_sub((!is_partial).into(), Relaxed);
         });
-        OPEN_PIPES.fetch_sub(1, Ordering::Release);
+        OPEN_PIPES.lock().retain(|other| !Arc::ptr_eq(other, &pipe));
     })?;
     // The thread cannot end before `writer` is closed.
-    OPEN_PIPES.fetch_add(1, Ordering::Relaxed);
+    OPEN_PIPES.lock().push(entry);
     Ok(writer)
 }
 

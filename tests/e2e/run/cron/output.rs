@@ -1,8 +1,13 @@
 //! `--label-output`.
 
-use std::process::Stdio;
+use std::{
+    io::{BufRead, BufReader},
+    process::{Child, Stdio},
+    time::Instant,
+};
 
 use super::*;
+use crate::support::{TIMEOUT, process::wait_timeout};
 
 #[test]
 fn each_line_of_output_becomes_a_log_line() {
@@ -72,4 +77,53 @@ fn unread_output_holds_up_only_its_own_job() {
     replica.kill().unwrap();
     replica.wait().unwrap();
     assert_eq!((state, starts), ("running".into(), 1));
+}
+
+/// Starts `tenure cron` with a log that nobody reads, and waits until its job has printed more than
+/// the log's pipe holds.
+fn start_unread(flags: &str) -> (Site, Child) {
+    let site = Site::new(None, "", &format!("@every 1s test -e ticks || seq 9000; {LOG_TICK}"));
+    let mut command = program();
+    command.args(["cron", "crontab", "--label-output", "--url", &site.url]);
+    command.args(flags.split_whitespace()).current_dir(site.dir.path());
+    let child = command.stderr(Stdio::piped()).spawn().unwrap();
+    site.wait_for_lines("ticks", 1);
+    (site, child)
+}
+
+/// Regression: an exit gave up after five seconds.
+#[test]
+fn last_lines_wait_for_a_paused_reader() {
+    let (_site, run) = start_unread("--run job");
+    sleep(Duration::from_secs(9));
+    let log = String::from_utf8(run.wait_with_output().unwrap().stderr).unwrap();
+    assert_eq!(log.matches("stream=stdout").count(), 9000);
+}
+
+#[test]
+fn signal_ends_the_wait_for_a_reader() {
+    let (site, mut run) = start_unread("--run job");
+    poll_until("the result", || (site.job()["state"] == "succeeded").then_some(()));
+    PidFd::new(run.id()).signal(Signal::TERM);
+    assert!(wait_timeout(&mut run, TIMEOUT).is_some());
+}
+
+#[test]
+fn scheduler_reports_the_lines_that_a_job_has_dropped() {
+    let (_site, mut replica) = start_unread("--log-format json");
+    let jobs = children(replica.id());
+    let has_exited = || children(replica.id()).iter().all(|pid| !jobs.contains(pid));
+    poll_until("the job's exit", || has_exited().then_some(()));
+    let deadline = Instant::now() + TIMEOUT;
+    let lines = BufReader::new(replica.stderr.take().unwrap()).lines();
+    let lines = lines.take_while(|_| Instant::now() < deadline);
+    let mut lines = lines.map(|line| serde_json::from_str::<Value>(&line.unwrap()).unwrap());
+    let mut count = 0;
+    let is_complete = lines.any(|line| {
+        count += line["dropped"].as_u64().unwrap_or((line["stream"] == "stdout").into());
+        count >= 9000
+    });
+    replica.kill().unwrap();
+    replica.wait().unwrap();
+    assert!(is_complete, "only {count} lines were logged or reported");
 }
