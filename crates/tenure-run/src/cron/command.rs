@@ -1,6 +1,6 @@
 //! What a shell command plainly shows, without parsing the shell's language.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 const INTERPRETERS: [&str; 8] = ["sh", "bash", "php", "python", "node", "ruby", "perl", "Rscript"];
 /// Commands that often come before the one that does the work.
@@ -54,6 +54,20 @@ pub(super) fn program(command: &str) -> Option<&str> {
             _ => return None,
         };
     }
+}
+
+/// A program or script that the shell would not find. Relative paths are not checked.
+pub(super) fn missing_program(command: &str, is_command: impl Fn(&str) -> bool) -> Option<&str> {
+    let after_cd = command.strip_prefix("cd ").and_then(|rest| rest.split_once("&& "));
+    // The shell does not split at other whitespace, such as a no-break space.
+    let word = after_cd.map_or(command, |(_, rest)| rest).split([' ', '\t', ';']).next()?;
+    let is_checked = word
+        .split(char::is_whitespace)
+        .next()
+        .is_some_and(|start| is_plain(start) && (start.starts_with('/') || !start.contains('/')));
+    let script = program(command).filter(|path| path.starts_with('/') && is_plain(path));
+    let script = script.filter(|path| !Path::new(path).exists());
+    (is_checked && !is_command(word)).then_some(word).or(script)
 }
 
 /// Whether the last thing that a command does is to start a background process. A POSIX shell also

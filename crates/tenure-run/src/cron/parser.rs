@@ -303,6 +303,12 @@ impl<'a> Parser<'a> {
         match checked {
             Err(problem) if is_named && !self.has_users => self.warn(&problem),
             Err(problem) => self.refuse_on_this_host(&problem),
+            Ok(()) if self.source.is_dry_run => {
+                let is_command = |word: &str| user::is_command(word, path.as_deref());
+                if let Some(program) = command::missing_program(command, is_command) {
+                    self.warn(&format!("{program:?} is missing or not executable on this host"));
+                }
+            }
             Ok(()) => {}
         }
         Ok(command)

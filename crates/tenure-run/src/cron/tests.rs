@@ -159,13 +159,17 @@ fn dry_run_warns_of_differences_from_cron() {
         ("@daily /srv/report >>report.log 2>&1", "report.log is relative"),
         ("@daily no-such-user cd /tmp; pwd", "would be refused"),
         ("# tenure: a\n@daily no-such-user true", "neither a command nor a user"),
+        ("@daily /no/such/program", "program\" is missing"),
+        ("@daily cd /tmp && no-such-program now", "program\" is missing"),
+        ("@daily sh /no/such/script", "script\" is missing"),
+        ("@daily /bin/echo\u{a0}done", r#""/bin/echo\u{a0}done" is missing"#),
         ("@reboot true", "every replica"),
         ("0 0 31 2 * true", "never fires"),
         ("0 0 0 1 1 * 2020 true", "no further ticks"),
     ] {
         assert!(warnings(text).contains(warning), "{text}: {}", warnings(text));
     }
-    assert_eq!(warnings("@daily cd /srv && ./report >log\n@daily /a >/dev/null 2>&1"), "");
+    assert_eq!(warnings("@daily cd /srv && ./report >log\n@daily /bin/sh >/dev/null 2>&1"), "");
 }
 
 #[test]
@@ -215,7 +219,7 @@ fn every_entry_of_a_system_crontab_must_name_the_current_user() {
     ] {
         for text in [format!("{line}\n{own}"), format!("{own}\n{line}")] {
             assert!(parse(&text).unwrap_err()[0].contains(advice), "{text}");
-            assert!(parse_as(text.as_bytes(), true).unwrap().warnings[0].contains(advice));
+            assert!(parse_as(text.as_bytes(), true).unwrap().warnings.concat().contains(advice));
         }
     }
 }

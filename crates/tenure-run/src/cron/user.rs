@@ -22,7 +22,7 @@ fn uid_of(name: &str) -> Option<Uid> {
     root.or_else(|| Some(User::from_name(name).ok()??.uid))
 }
 
-fn is_command(word: &str, path: Option<&OsStr>) -> bool {
+pub(super) fn is_command(word: &str, path: Option<&OsStr>) -> bool {
     BUILTINS.split(' ').any(|builtin| builtin == word)
         || find_program(Path::new(word), path).is_ok()
 }
