@@ -70,11 +70,10 @@ groups:
   - name: tenure-work
     rules:
       - alert: JobFailed
-        # The job has not failed while --attempts is still retrying the slot, unless it timed out.
+        # The verdict decides whether a failure counts. Only "restarting", of a service with the same name, outranks "failed".
         expr: >-
-          max by (job, election, result) (tenure_job_last_result{result=~"failed|lost"})
-          unless on (job, election) (tenure_job_attempt > 1 and tenure_job_running_seconds)
-          or max by (job, election, result) (tenure_job_last_result{result="timed_out"})
+          max by (job, election, result) (tenure_job_last_result{result=~"failed|timed_out|lost"}
+          unless on (job, instance, election) tenure_election_condition{condition!~"failed|restarting"})
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -83,9 +82,11 @@ groups:
       - alert: JobFailingOften
         # JobFailed misses a job whose next run succeeds within a minute. A job that it reported needs no second alert.
         # Unlike increase(), changes() is not misled when a lost run turns out to have succeeded.
+        # A forgotten job ends the alert, but a restart of the store or agent does not.
         expr: >-
           max by (job, election) (changes(tenure_job_failed_runs_total[1h])) >= 3
-          and on (job, election) tenure_job_failed_runs_total
+          and on (job, election) max_over_time(tenure_job_failed_runs_total[2m])
+          unless on (job, election) tenure_election_condition{condition=~"removed|acknowledged"}
           unless on (job, election) max_over_time(ALERTS{alertname="JobFailed", alertstate="firing"}[1h])
         for: 1m
         labels: {severity: warning}
@@ -101,6 +102,13 @@ groups:
         annotations:
           summary: "{{ $labels.election }} is overdue by {{ $value | humanizeDuration }}"
           description: "No run has succeeded within --expect-every, or a wrong clock dated one in the future. See whether one hangs, or none was started: tenure jobs {{ $labels.election }}"
+      - alert: CrontabRejected
+        expr: tenure_cron_last_reload_successful == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has rejected its new crontab"
+          description: "It still runs the previous jobs, and would not start again. Correct the file, and reload it. See the errors: tenure cron FILE --dry-run"
       - alert: ServiceRestarting
         # A single crash counts for one minute, so it does not fire. The range spans the handovers of a crash loop.
         expr: max by (job, election) (max_over_time(tenure_service_restarting[1m])) == 1
@@ -144,17 +152,21 @@ groups:
           description: "Restart the process. If a node's host is permanently lost, add another node: tenure cluster add"
       # Three cases: no node has had recent quorum contact; none has had any since it started, so none reports an age; all
       # nodes are down and the remaining workers cannot connect. Workers of other jobs may use another store.
+      # A target that is down says nothing about the store, unless it is a node. After ten minutes without any target, this
+      # fires all the same, because no other critical alert can.
       - alert: QuorumLost
         expr: >-
           min by (job) (tenure_raft_last_contact_seconds) > 10
           or (max by (job) (time() - process_start_time_seconds and tenure_node_up == 1) > 60
           unless min by (job) (tenure_raft_last_contact_seconds))
-          or max by (job) (tenure_store_up{job=~".*tenure.*"} or up{job=~".*tenure.*"}) == 0
+          or (max by (job) (tenure_store_up{job=~".*tenure.*"} or up{job=~".*tenure.*"}) == 0
+          and on (job) (tenure_store_up or max_over_time(tenure_node_up[15m])
+          or max by (job) (max_over_time(up{job=~".*tenure.*"}[10m])) == 0))
         for: 15s
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has lost its quorum"
-          description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store."
+          description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store. If the store works, no agent can be scraped: start one."
       - alert: QuorumOneFailureFromLoss
         expr: max by (job) (tenure_quorum_failure_tolerance) == 0 and max by (job) (tenure_quorum_voters) > 1
         for: 10m

@@ -199,7 +199,7 @@ tests:
           - exp_labels: {severity: critical, job: t}
             exp_annotations:
               summary: "t has lost its quorum"
-              description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store."
+              description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store. If the store works, no agent can be scraped: start one."
 
   - name: nodes that have heard no quorum since they were started
     interval: 15s
@@ -227,7 +227,7 @@ tests:
           - exp_labels: {severity: critical, job: t}
             exp_annotations:
               summary: "t has lost its quorum"
-              description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store."
+              description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store. If the store works, no agent can be scraped: start one."
       - eval_time: 2m
         alertname: NodeCutOff
         exp_alerts:
@@ -244,6 +244,8 @@ tests:
       - series: 'up{job="tenure-a", instance="n2"}'
         values: '1x4 0x20'
       - series: 'tenure_store_up{job="tenure-a", instance="n1"}'
+        values: '1x4 stale'
+      - series: 'tenure_node_up{job="tenure-a", instance="n1"}'
         values: '1x4 stale'
       - series: 'up{job="tenure-b", instance="n1"}'
         values: '1x4 0x20'
@@ -267,11 +269,11 @@ tests:
           - exp_labels: {severity: critical, job: tenure-a}
             exp_annotations:
               summary: "tenure-a has lost its quorum"
-              description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store."
+              description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store. If the store works, no agent can be scraped: start one."
           - exp_labels: {severity: critical, job: tenure-b}
             exp_annotations:
               summary: "tenure-b has lost its quorum"
-              description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store."
+              description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store. If the store works, no agent can be scraped: start one."
 
   - name: each renewal comes late, and one did
     interval: 5s
@@ -423,24 +425,22 @@ tests:
               summary: The certificate of client web expires in 1d 0h 0m 0s
               description: "Every service that uses it will then stop. Renew the certificate, and copy it to their hosts: tenure certs issue --renew --client web"
 
-  - name: a failed job alerts, unless another attempt is running and the last did not time out
+  - name: a failed job alerts only if its verdict says so
     interval: 5s
     input_series:
-      - series: 'tenure_job_last_result{job="t", instance="n1", election="good", result="succeeded"}'
-        values: '1x40'
-      - series: 'tenure_job_last_result{job="t", instance="n1", election="bad", result="timed_out"}'
-        values: '1x40'
-      - series: 'tenure_job_attempt{job="t", instance="n1", election="bad"}'
-        values: '2x40'
-      - series: 'tenure_job_running_seconds{job="t", instance="n1", election="bad"}'
-        values: '0+5x40'
-      - series: 'tenure_job_last_result{job="t", instance="n1", election="retried", result="failed"}'
-        values: '1x40'
-      - series: 'tenure_job_attempt{job="t", instance="n1", election="retried"}'
-        values: '2x40'
-      - series: 'tenure_job_running_seconds{job="t", instance="n1", election="retried"}'
-        values: '0+5x40'
+      - {series: 'tenure_job_last_result{job="t", election="good", result="succeeded"}', values: '1x40'}
+      - {series: 'tenure_election_condition{job="t", election="good", condition="succeeded"}', values: '1x40'}
+      - {series: 'tenure_job_last_result{job="t", election="bad", result="timed_out"}', values: '1x40'}
+      - {series: 'tenure_election_condition{job="t", election="bad", condition="failed"}', values: '1x40'}
+      - {series: 'tenure_job_last_result{job="t", election="retried", result="failed"}', values: '1x40'}
+      - {series: 'tenure_election_condition{job="t", election="retried", condition="retrying"}', values: '1x40'}
+      - {series: 'tenure_job_last_result{job="t", election="repaired", result="lost"}', values: '1x40'}
+      - {series: 'tenure_election_condition{job="t", election="repaired", condition="acknowledged"}', values: '1x40'}
+      - {series: 'tenure_job_last_result{job="t", election="old", result="failed"}', values: '1x40'}
+      - {series: 'tenure_election_condition{job="t", election="old", condition="removed"}', values: '1x40'}
+      - {series: 'tenure_job_failed_runs_total{job="t", election="old"}', values: '0 1 2 3x40'}
     alert_rule_test:
+      - {eval_time: 90s, alertname: JobFailingOften, exp_alerts: []}
       - eval_time: 90s
         alertname: JobFailed
         exp_alerts:
@@ -518,3 +518,38 @@ tests:
             exp_annotations:
               summary: t omits jobs from its metrics
               description: "A run record is unreadable, or there are more than 1000 jobs. Forget old ones, or name those that matter in the scrape job, under params.election. See which: tenure jobs"
+
+  - name: the only agent may be down for ten minutes
+    interval: 15s
+    input_series:
+      - {series: 'up{job="tenure", instance="agent"}', values: '1x4 0x60'}
+      - {series: 'tenure_store_up{job="tenure", instance="agent"}', values: '1x4 stale'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: QuorumLost, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="QuorumLost", alertstate="firing"})
+        eval_time: 12m
+        exp_samples: [{labels: '{}', value: 1}]
+
+  - name: a job keeps failing often while its store restarts
+    interval: 15s
+    input_series:
+      - {series: 'tenure_job_failed_runs_total{job="t", election="a"}', values: '0 1 2 3x8 stale 3x8'}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="JobFailingOften", alertstate="firing"})
+        eval_time: 210s
+        exp_samples: [{labels: '{}', value: 1}]
+
+  - name: a rejected crontab alerts, unless it is corrected at once
+    interval: 15s
+    input_series:
+      - {series: 'tenure_cron_last_reload_successful{job="t", instance="a"}', values: '1 0x10'}
+      - {series: 'tenure_cron_last_reload_successful{job="t", instance="b"}', values: '1 0 1x10'}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: CrontabRejected
+        exp_alerts:
+          - exp_labels: {severity: warning, job: t, instance: a}
+            exp_annotations:
+              summary: a has rejected its new crontab
+              description: "It still runs the previous jobs, and would not start again. Correct the file, and reload it. See the errors: tenure cron FILE --dry-run"
