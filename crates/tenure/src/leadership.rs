@@ -20,6 +20,7 @@ use tokio::sync::{mpsc::UnboundedSender, oneshot};
 
 use crate::{
     Error,
+    events::{Event, EventKind},
     lease_worker::{SettingWrite, WorkerCommand},
     shared::ElectorState,
     system,
@@ -368,6 +369,16 @@ impl Leadership {
     /// Resigns. The work must have stopped. Same as dropping the value.
     pub fn resign(self) {
         self.shared.set_ticket_issued(false);
+    }
+
+    /// Ends the tenure as stalled, for work in another process. Call it just before the release.
+    #[doc(hidden)]
+    pub fn mark_stalled(&self) {
+        if self.tenure.mark_stalled(system::moment()) {
+            let (election, candidate) = (self.election().clone(), self.candidate().clone());
+            let (kind, token) = (EventKind::Stalled, Some(self.token()));
+            self.shared.events.emit(Event { kind, election, candidate, token });
+        }
     }
 
     /// Transfers leadership to a candidate, and keeps this process in the queue. The work must have

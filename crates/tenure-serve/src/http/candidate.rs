@@ -299,6 +299,9 @@ impl CandidateTask {
             let result = self.registration.lock().result.take();
             recorder.finish(result.filter(|_| !is_service), elector).await;
             service.finish(result.map_or(ServiceEnd::Stopped, ReportedResult::service_end)).await;
+            if matches!(end_reason, Wakeup::ChecksStopped) {
+                leadership.mark_stalled();
+            }
             leadership.resign();
         }
         next_step
@@ -332,7 +335,9 @@ impl CandidateTask {
         let mut status = self.registration.lock();
         if has_ticket && !has_stopped && !status.has_stopped {
             let CandidateRequest { election, id, .. } = &self.request;
-            tracing::info!(%election, %id, "leader disconnected; its lease expires unless it resumes on another port");
+            let is_frozen = matches!(end_reason, Wakeup::ChecksStopped);
+            let cause = if is_frozen { "froze or is unreachable" } else { "disconnected" };
+            tracing::info!(%election, %id, "leader {cause}; its lease expires unless it resumes on another port");
             return NextStep::Abandon;
         }
         status.lead = None;

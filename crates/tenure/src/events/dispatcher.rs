@@ -209,7 +209,8 @@ fn message(kind: &EventKind) -> String {
         EventKind::Resigned => "released leadership".into(),
         EventKind::Lost(loss) => format!("lost leadership: {}", describe_loss(*loss)),
         EventKind::Stalled => {
-            "lost leadership: the work did not call Lead::check within its stall_after".into()
+            "lost leadership: the work froze, and made no check within stall_after or hang_ms"
+                .into()
         }
         EventKind::ErrorDropped { of_type } => format!(
             "the work ended with an error ({of_type}) after its leadership had ended; the error is \
