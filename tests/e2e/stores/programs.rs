@@ -10,6 +10,7 @@ use std::{
 
 use serde_json::Value;
 use tenure::{Elector, Error, blocking::wait};
+use tenure_test_support::wait_until;
 use tenure_testkit::servers::{Postgres, Redis};
 
 use super::services::start_agent;
@@ -90,9 +91,7 @@ fn assert_port_records_services(url: &str, dir: &Path) {
     assert_eq!(series("tenure_election_has_leader{election=\"down\"}").unwrap(), "0");
     lead(&web, "done", "", "&result=ok", || {});
     assert_eq!(work(url, "done"), Value::Null);
-    if !url.starts_with("tenure:") {
-        assert_eq!(series("tenure_election_has_leader{election=\"done\"}"), None);
-    }
+    assert_eq!(series("tenure_election_has_leader{election=\"done\"}"), None);
     lead(&web, "attempt", "&wait_ms=30000", "", || {});
     assert_ne!(work(url, "attempt")["kind"], "service");
 }
@@ -130,4 +129,15 @@ fn on_redis() {
     let url = server.url_for(Duration::from_secs(4));
     assert_library_records_services(&url);
     assert_port_records_services(&url, dir.path());
+}
+
+#[test]
+fn frozen_program_is_not_logged_as_resigned() {
+    let (server, dir) = (Postgres::start(&[]).unwrap(), tempfile::tempdir().unwrap());
+    let (agent, web) = start_agent(&server.url(), dir.path());
+    web.wait_for_status("/readyz", 200);
+    let _frozen = web.send("PUT /v1/elections/web/candidates/a?checks=true&ttl_ms=4000", "", "");
+    wait_until("the stall", || agent.stderr().contains("event=stalled"));
+    tenure("lock web -- true").url(&server.url()).ok();
+    assert!(!agent.stderr().contains("resigned"), "{}", agent.stderr());
 }

@@ -6,6 +6,7 @@ use hyper::{Response, StatusCode, header::HeaderMap};
 use tenure::Elector;
 use tenure_core::{
     ElectionName, View,
+    partitions::count_name,
     work::{ServiceState, ServiceStatus},
 };
 use tenure_quorum::{clock, wire::JobQuery};
@@ -16,7 +17,7 @@ use super::{
     jobs,
     problem::Problem,
     render,
-    source::{self, ElectionSource},
+    source::{self, ElectionSource, SharedSource},
     state::ServerState,
     target::{RequestTarget, parse},
 };
@@ -79,6 +80,9 @@ pub(super) async fn handle(
         }
         read_elections(state, &requested_elections, &mut snapshot).await?;
         read_jobs(state, &requested_elections, &mut snapshot).await;
+        for name in &requested_elections {
+            read_partitions(&state.source, name, &mut snapshot).await;
+        }
         Some(())
     };
     let (read, can_commit) = tokio::join!(
@@ -94,6 +98,8 @@ pub(super) async fn handle(
     }
     // An outage has its own alert.
     snapshot.omits_jobs &= snapshot.is_store_up;
+    // On an external store, the event hub follows only this process's own elections.
+    snapshot.view_counts[0] = snapshot.view_counts[0].max(count_views(&snapshot.elections)[0]);
     snapshot.own_service = own_service(state, &snapshot);
     let (content_type, text) = negotiate_format(headers, state.metrics.render(&snapshot));
     Ok(full_response(StatusCode::OK, content_type, text))
@@ -131,6 +137,7 @@ async fn read_store(
     snapshot: &mut ScrapeSnapshot,
 ) -> Option<()> {
     snapshot.jobs = source::list_store(elector).await.ok()?;
+    snapshot.view_counts = count_views(&snapshot.jobs);
     let is_service = |entry: &&Assessment| match entry.kind {
         Kind::Service => true,
         Kind::Partitioned(_) => entry.condition != Condition::Idle,
@@ -149,6 +156,41 @@ async fn read_store(
     }
     let query = job_query(snapshot);
     snapshot.omits_jobs = jobs::select(&mut snapshot.jobs, &query, MAX_JOB_PAGES);
+    Some(())
+}
+
+/// The numbers of led, vacant and unknown elections.
+fn count_views(list: &[Assessment]) -> [usize; 3] {
+    let mut counts = [0; 3];
+    for entry in list.iter().filter(|entry| entry.is_listed) {
+        match entry.view() {
+            View::Led(_) => counts[0] += 1,
+            View::Vacant => counts[1] += 1,
+            View::Unknown => counts[2] += 1,
+        }
+    }
+    counts
+}
+
+/// If a requested name has partitions, replaces its entry by the verdict on all, and adds them.
+async fn read_partitions(
+    source: &SharedSource,
+    name: &ElectionName,
+    snapshot: &mut ScrapeSnapshot,
+) -> Option<()> {
+    let elections = &mut snapshot.elections;
+    let own = elections.iter().find(|entry| entry.name() == name && entry.kind != Kind::Job)?;
+    // A list may scan the whole store, so a job or a plain leader does without.
+    if *own.view() != View::Vacant {
+        source.view(&count_name(name.as_str()).ok()?).await.ok()?.view.leader()?;
+    }
+    let (mut list, _) = source.assess_page(name.as_str(), None).await.ok()?;
+    list.first().filter(|entry| entry.name() == name)?.kind.coverage()?;
+    list.retain(|it| it.service.as_ref().unwrap_or(it.name()) == name && it.kind != Kind::Internal);
+    list.sort_by_key(|entry| (entry.name() != name, !entry.is_problem()));
+    list.truncate(1 + MAX_LABELED_ELECTIONS.saturating_sub(elections.len()));
+    elections.retain(|known| list.iter().all(|entry| entry.name() != known.name()));
+    elections.extend(list);
     Some(())
 }
 

@@ -62,12 +62,15 @@ pub(super) fn add_elections(scrape: &mut Scrape, snapshot: &ScrapeSnapshot) {
             paused.get_or_create(&own).set(entry.summary.paused.into());
         }
         let is_intermittent = matches!(entry.kind, Kind::Job | Kind::Lock);
+        let has_service = entry.summary.work.as_ref().is_some_and(|work| work.service.is_some());
         let is_led = match (entry.view(), entry.kind) {
             // An unknown view has no series: it must not look like a vacancy.
             _ if entry.condition == Condition::Unknown => None,
             (_, Kind::Partitioned(coverage)) => Some(coverage.leaderless == 0),
             (View::Led(_), _) => Some(true),
             _ if is_intermittent && entry.candidates().unwrap_or(0) == 0 => None,
+            // It has finished. A service that should still run is stopped, and not idle.
+            _ if has_service && entry.condition == Condition::Idle => None,
             _ => Some(false),
         };
         if let Some(is_led) = is_led {
