@@ -244,3 +244,24 @@ fn page_claims_no_elections_only_when_the_server_says_so() {
     let page = browser.eval("document.body.innerText").to_string();
     assert!(page.contains("Loading") && !page.contains("No elections yet"), "{page}");
 }
+
+#[test]
+fn list_shows_whole_names_and_only_the_runs_of_its_window() {
+    let spec = ClusterSpec::new(1).with_ttl(Duration::from_secs(15));
+    let cluster = spec.with_args("--http=127.0.0.1:0").start();
+    crate::cli::work_views::wait_for_work_reports(&|args| cluster.tenure(args));
+    cluster.tenure("run shop/send-abandoned-cart-reminders --once-per v1 -- true").ok();
+    let mut browser = Browser::open(&HttpClient::of(&cluster, "n1").url("/"));
+    let laptop = json!({ "width": 1280, "height": 720, "deviceScaleFactor": 1, "mobile": false });
+    browser.call("Emulation.setDeviceMetricsOverride", &laptop);
+    for (page, text) in [("#/jobs", "Last success"), ("#/", "Longest gap")] {
+        browser.eval(&format!("location.hash = {}", json!(page)));
+        browser.wait_for_text(text);
+        browser.wait_until("document.querySelector('td .runs i')");
+        browser.wait_until(
+            "[...document.querySelectorAll('td.name')].every((it) => it.scrollWidth <= it.clientWidth)",
+        );
+    }
+    browser.eval("const nextYear = Date.now() + 365 * 86_400_000; Date.now = () => nextYear");
+    browser.wait_until("document.querySelector('td .runs:empty')");
+}

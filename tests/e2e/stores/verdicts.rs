@@ -100,7 +100,9 @@ fn assert_situation(situation: Situation, url: &str, web: &HttpClient, browser: 
     });
     let labels = format!(r#"kind="{kind}",condition="{condition}",severity="{severity}""#);
     let series = format!(r#"tenure_election_condition{{election="{name}",{labels}}} 1"#);
-    expect("/metrics", || web.get("/metrics").text, |metrics| metrics.contains(&series));
+    for path in ["/metrics", &format!("/metrics?election={name}")] {
+        expect(path, || web.get(path).text, |metrics| metrics.contains(&series));
+    }
 }
 
 fn assert_views_agree(url: &str, dir: &Path) {
@@ -128,7 +130,7 @@ fn assert_views_agree(url: &str, dir: &Path) {
     wait_for_verdict(url, "--all", "CRITICAL", "7 problems among 9 ");
     assert_eq!(row(&run("ls").out, "lock"), "");
     assert_eq!(run("status lock --json").json()["health"]["severity"], "ok");
-    assert!(row(browser.eval(ROWS_JS).as_str().unwrap(), "lock").ends_with(" quiet"));
+    assert!(!row(browser.eval(ROWS_JS).as_str().unwrap(), "lock").ends_with(" ill"));
     assert!(!web.get("/metrics").text.contains(r#"has_leader{election="lock"}"#));
     python.request_stop(Signal::TERM);
     assert!(browser.errors().iter().all(|error| error.contains("501")), "{:?}", browser.errors());
@@ -187,4 +189,33 @@ fn on_redis() {
     browser.wait_for_text("The store is not responding");
     drop(agent);
     browser.wait_for_text("The server is not responding");
+}
+
+#[test]
+fn agent_exports_the_leaders_of_partitions() {
+    let (postgres, dir) = (Postgres::start(&[]).unwrap(), tempfile::tempdir().unwrap());
+    let _mail = start(&postgres.url(), dir.path(), "mail", "--partitions 2", SLEEPER);
+    let (_agent, web) = start_agent(&postgres.url(), dir.path());
+    let is_led = |metrics: &str| {
+        metrics.contains(r#"tenure_election_has_leader{election="mail"} 1"#)
+            && !metrics.contains(r#"tenure_elections{view="led"} 0"#)
+    };
+    for path in ["/metrics", "/metrics?election=mail"] {
+        expect(path, || web.get(path).text, is_led);
+    }
+}
+
+#[test]
+fn forgotten_job_leaves_top_and_the_dashboard() {
+    let (postgres, dir) = (Postgres::start(&[]).unwrap(), tempfile::tempdir().unwrap());
+    let run = |args: &str| tenure(args).url(&postgres.url()).ok().out;
+    run("run kept --once-per v1 -- true");
+    run("run retired --once-per v1 -- true");
+    let (_agent, web) = start_agent(&postgres.url(), dir.path());
+    let mut browser = Browser::open(&web.url("/"));
+    browser.wait_for_text("retired");
+    run("forget retired");
+    let is_gone = |table: &str| table.contains("kept") && !table.contains("retired");
+    expect("the dashboard", || browser.eval(ROWS_JS).to_string(), is_gone);
+    expect("top", || run("top --once"), is_gone);
 }

@@ -148,7 +148,9 @@ impl DataSource {
         let mut list = Vec::new();
         for reader in &self.readers {
             let Some(client) = reader.client() else {
-                list.extend(reader.list(&self.prefix).await?);
+                // A store keeps the name of forgotten work for the sake of its token.
+                let all = reader.list(&self.prefix).await?.into_iter();
+                list.extend(all.filter(|entry| entry.condition != Condition::Idle));
                 continue;
             };
             // One page is enough to refresh every second.

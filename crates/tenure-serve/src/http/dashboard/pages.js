@@ -39,7 +39,7 @@ function leaderOf(election) {
   if (!leader && lastRun && isJob(election.election)) return el('span', { class: 'quiet', title: `ran on ${lastRun.host}` }, '○ ', elapsed(lastRun.started), ` ago on ${lastRun.host}`);
   if (!leader) return el('span', { class: 'quiet' }, !model.conditions.size || healthOf(election.election)?.kind === 'service' ? '○ no leader' : ['○ idle', lastEnd(election)].flat());
   const value = leader.value && leader.value !== leader.id ? leader.value : null;
-  return el('span', { title: value ? `${leader.id}: ${value}` : leader.id }, el('span', { class: 'dot' }, '●'), ` ${leader.id}`, value && el('span', { class: 'value' }, ` ${value}`));
+  return el('span', { title: `${leader.id}${value ? `: ${value}` : ''}, token ${leader.token}` }, el('span', { class: 'dot' }, '●'), ` ${leader.id}`, value && el('span', { class: 'value' }, ` ${value}`));
 }
 
 const paused = () => el('span', { class: 'bad' }, '❚❚ paused');
@@ -89,6 +89,9 @@ const partitionsOf = (name) => [...model.elections.values()].filter(({ election 
 /** Whether the election, or one of its partitions, has a leader. @param {string} name */
 const isLed = (name) => Boolean(healthOf(name)?.partitions?.led || model.elections.get(name)?.leader);
 
+/** An external store keeps the name of forgotten work for the sake of its token. @param {string} name */
+const isUnused = (name) => model.onlyLeases && !model.storeError && !isLed(name) && (healthOf(name)?.condition ?? 'idle') === 'idle';
+
 /** @param {string} name */
 function needsAttention(name) {
   const election = model.elections.get(name);
@@ -134,7 +137,7 @@ function partitionsRow(name, begin, draw) {
   return { kind: needsAttention(name) ? 'ill' : leaders.length ? undefined : 'quiet', cells: [
     el('a', { href: '#/', title: 'Show each partition', onclick: expand }, `${name}/…`),
     leaders.length ? el('span', { title: leaders.join(', ') }, el('span', { class: 'dot' }, '●'), ` ${leaders.join(', ')}`) : el('span', { class: 'quiet' }, '○ no leader'),
-    workState(name), '–', '–', '–', '–', null, longestGap(detailsOf(partitions), begin),
+    workState(name), '–', '–', '–', null, longestGap(detailsOf(partitions), begin),
   ] };
 }
 
@@ -149,11 +152,10 @@ function electionRow(election, window) {
     el('a', { href: electionUrl(name), title: name }, name),
     el('span', {}, election.paused && [paused(), ' '], leaderOf(election)),
     isKnown && workState(name) || '–',
-    election.leader?.token ?? '–',
     election.leader ? elapsed(election.leader.since) : '–',
     leaseStatus(election),
     election.candidates && !isQuiet ? Math.max(0, election.candidates - (election.leader ? 1 : 0)) : '–',
-    model.jobs.has(name) ? runCells(name, RUNS_IN_LIST) : details[0] && historyTimeline(details[0], window),
+    model.jobs.has(name) ? runCells(name, RUNS_IN_LIST, window.begin) : details[0] && historyTimeline(details[0], window),
     isJob(name) ? '–' : longestGap(details, window.begin),
   ] };
 }
@@ -163,7 +165,7 @@ export function electionsPage({ loadDetail, loadRuns, draw }) {
   const sortKey = (/** @type {string} */ name) => (needsAttention(name) ? SEVERITIES.indexOf(healthOf(name)?.severity) : SEVERITIES.length + Number(!isLed(name)));
   const names = [...new Set([...model.elections.keys(), ...[...model.conditions.keys()].filter((name) => healthOf(name)?.partitions)])];
   names.sort((a, b) => sortKey(a) - sortKey(b) || (a < b ? -1 : 1));
-  const all = names.filter((name) => !healthOf(name)?.service);
+  const all = names.filter((name) => !healthOf(name)?.service && !isUnused(name));
   // A filter also finds single partitions.
   const matching = model.filter ? names.filter((name) => name.includes(model.filter) && healthOf(name)?.kind !== 'internal') : all;
   const found = matching.filter((name) => !model.onlyProblems || needsAttention(name));
@@ -174,7 +176,8 @@ export function electionsPage({ loadDetail, loadRuns, draw }) {
     loadDetail(election);
     loadRuns(election);
   }
-  const window = windowFor(detailsOf(withTimeline.filter(({ election }) => !model.jobs.has(election))));
+  const timelines = detailsOf(withTimeline.filter(({ election }) => !model.jobs.has(election)));
+  const window = timelines.length || !model.jobs.size ? windowFor(timelines) : { begin: 0, name: 'Recent runs' };
   const rows = shown.map((name) => {
     const election = ownElection(name);
     return election ? electionRow(election, window) : partitionsRow(name, window.begin, draw);
@@ -183,9 +186,9 @@ export function electionsPage({ loadDetail, loadRuns, draw }) {
     oninput: (/** @type {any} */ event) => { model.filter = event.target.value; draw(); } });
   const problemsCheckbox = el('input', { type: 'checkbox', checked: model.onlyProblems, onchange: (/** @type {any} */ event) => { model.onlyProblems = event.target.checked; draw(); } });
   /** @type {[string, string][]} */
-  const headers = [['Election', 'name'], ['Leader', 'name'], ['Work', 'work'], ['Token', 'short'], ['For', 'short'], ['Lease', 'short'], ['Waiting', 'short'], [window.name, 'wide'], ['Longest gap', 'short']];
+  const headers = [['Election', 'name'], ['Leader', 'name'], ['Work', 'work'], ['For', 'short'], ['Lease', 'short'], ['Waiting', 'short'], [window.name, 'wide'], ['Longest gap', 'short']];
   const more = found.length > shown.length && el('p', {}, el('button', { onclick: () => { model.rows += 200; draw(); } }, `Show more: ${found.length - shown.length} remaining`));
-  const emptyMessage = all.length ? 'No election matches.' : model.storeError ? 'The elections are unknown.' : !model.isEmpty ? 'Loading …' : ['No elections yet. Start one with: ', el('code', {}, commandLine('tenure campaign NAME'))];
+  const emptyMessage = all.length ? 'No election matches.' : model.storeError ? 'The elections are unknown.' : names.length && !model.jobsError ? 'No election is in use.' : !model.isEmpty ? 'Loading …' : ['No elections yet. Start one with: ', el('code', {}, commandLine('tenure campaign NAME'))];
   return [el('h1', {}, 'Elections'), summary(all),
     el('div', { class: 'tools' }, search, el('label', {}, problemsCheckbox, ' unhealthy only'),
       el('span', { class: 'quiet' }, (model.filter || model.onlyProblems) && `${found.length} found`)),

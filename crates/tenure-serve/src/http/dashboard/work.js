@@ -18,7 +18,7 @@ const FAILURE_SHOWN_MS = 86_400_000;
 const RESULT_SYMBOLS = { succeeded: '', running: '▸', failed: '✕', timed_out: 'T', lost: '?' };
 
 /** The same for conditions. Other problems get a triangle. @type {Record<string, string>} */
-const CONDITION_SYMBOLS = { succeeded: '✓', restarting: '↻', restarted: '↻', failed: '✕', stopped: '✕', leaderless: '✕', unreadable: '✕' };
+const CONDITION_SYMBOLS = { succeeded: '✓', restarting: '↻', restarted: '↻', retrying: '↻', failed: '✕', stopped: '✕', leaderless: '✕', unreadable: '✕' };
 
 /** @param {{exit_code?: number | null, signal?: number | null}} exit */
 const exitStatus = ({ exit_code: code, signal }) => (signal != null ? `signal ${signal}` : code != null ? `code ${code}` : null);
@@ -53,10 +53,12 @@ function state(health, details) {
 function jobDetails(job) {
   const run = job.last_run;
   if (!run) return [job.error];
+  if (job.removed_at) return [[elapsed(job.removed_at), ' ago']];
   if (job.has_future_run) return ['ran in the future: see tenure explain slot'];
   if (job.health.condition === 'overdue') return [['by ', elapsed(job.overdue_at ?? '')], run.result === 'running' && 'still running'];
   if (run.result === 'running') return [job.health.condition === 'running' ? ['for ', elapsed(run.started)] : 'running again'];
-  return [resultText(run).replace(job.health.label, '').trim()];
+  if (job.state === 'retrying') return [job.retry_at && `at ${new Date(job.retry_at).toLocaleTimeString()}`, exitStatus(run) ?? resultText(run)];
+  return [resultText(run).replace(job.health.label, '').trim(), job.retry_at && `retry due at ${new Date(job.retry_at).toLocaleTimeString()}`];
 }
 
 /** @param {Service} service @param {import('./model.js').Health} health */
@@ -75,12 +77,14 @@ export function workState(name) {
   if (!health || !isProblem(health) && ['election', 'internal'].includes(health.kind)) return null;
   const { led, healthy, total } = health.partitions ?? {};
   if (health.partitions) return state(health, [isProblem(health) ? `(${healthy} of ${total} partitions are healthy)` : `(${led} of ${total} partitions have a leader)`]);
-  return state(health, work ? serviceDetails(work, health) : job ? jobDetails(job) : []);
+  // The two lists come from separate requests, between which a run may start or end.
+  const isOutdated = !isProblem(health) && job?.health.condition !== health.condition;
+  return state(health, work ? serviceDetails(work, health) : job && !isOutdated ? jobDetails(job) : []);
 }
 
-/** One cell per run, the latest on the right. @param {string} name @param {number} [count] */
-export function runCells(name, count = MAX_RUNS) {
-  const runs = model.runs.get(name)?.runs.slice(-count) ?? [];
+/** One cell per run, the latest on the right. @param {string} name @param {number} [count] @param {number} [begin] omits the runs that ended earlier */
+export function runCells(name, count = MAX_RUNS, begin = 0) {
+  const runs = model.runs.get(name)?.runs.filter((run) => run.result === 'running' || Date.parse(run.ended ?? run.started) >= begin).slice(-count) ?? [];
   const label = `${runs.length} runs, of which ${runs.filter(hasFailed).length} failed`;
   return el('div', { class: 'runs', role: 'img', 'aria-label': label }, runs.map((run) => el('i', { class: run.result, title: describe(run) }, RESULT_SYMBOLS[run.result])));
 }
@@ -105,7 +109,7 @@ export function jobsPage(loadRuns) {
   if (model.jobsError) return [title, el('p', { class: 'quiet' }, model.jobsError)];
   if (!jobs.length) return [title, el('p', { class: 'quiet' }, 'No runs are recorded. Once all nodes and hosts have 0.1.3 or later, record one with: ', el('code', {}, `${commandLine('tenure run NAME --once-per 1d')} -- COMMAND`))];
   jobs.slice(0, MAX_CHARTS).forEach((job) => loadRuns(job.election));
-  const count = (/** @type {Job['state']} */ state) => jobs.filter((job) => job.state === state).length;
+  const count = (/** @type {string} */ state) => jobs.filter((job) => job.state === state).length;
   // Problems are listed first, so a truncated list that reaches a success has all of them.
   const hasAllProblems = !model.hasMoreJobs || count('succeeded') > 0;
   const alertStat = (/** @type {string} */ name, /** @type {number} */ number) => number > 0 && stat(name, el('span', { class: 'bad' }, !hasAllProblems && 'at least ', number));
@@ -114,13 +118,14 @@ export function jobsPage(loadRuns) {
     const run = job.last_run;
     const runs = model.runs.get(job.election)?.runs ?? [];
     return { kind: isProblem(job.health) ? 'ill' : undefined, cells: [
-      el('a', { href: electionUrl(job.election), title: job.election }, job.election), state(job.health, [...jobDetails(job), job.failed_runs && !isProblem(job.health) && `${job.failed_runs} failed before`, job.missed_ticks && `${job.missed_ticks} missed`, job.paused && job.health.condition !== 'paused' && 'paused']),
+      el('a', { href: electionUrl(job.election), title: job.election }, job.election), state(job.health, [...jobDetails(job), job.failed_runs && run && !hasFailed(run) && !isProblem(job.health) && `${job.failed_runs} failed before`, job.missed_ticks && `${job.missed_ticks} missed`, job.paused && job.health.condition !== 'paused' && 'paused']),
       runs.length > 0 && el('div', { class: 'history' }, durationBars(runs).chart, runCells(job.election)),
       run?.host ?? '–', run ? timestamp(run.started) : '–', formatDuration(run?.duration_ms), run ? lastSuccess(job) : '–',
     ] };
   });
   return [title,
-    el('dl', {}, alertStat('Failed', count('failed')), alertStat('Overdue', count('overdue')), stat('Running', atLeast, count('running')), stat('Succeeded', atLeast, count('succeeded'))),
+    el('dl', {}, alertStat('Failed', count('failed')), alertStat('Overdue', count('overdue')), stat('Running', atLeast, count('running')), stat('Succeeded', atLeast, count('succeeded')),
+      ['Retrying', 'Acknowledged', 'Removed'].map((name) => count(name.toLowerCase()) > 0 && stat(name, atLeast, count(name.toLowerCase())))),
     model.hasMoreJobs && el('p', { class: 'quiet' }, `Only ${jobs.length} jobs are shown, failed and overdue ones first. To list all: `, el('code', {}, commandLine('tenure jobs'))),
     table([['Job', 'name'], ['Result', 'work'], ['Recent runs', 'wide'], ['Host', 'name'], ['Started', 'short'], ['Took', 'short'], ['Last success', 'short']], rows, 'jobs'),
     legend()];
