@@ -169,6 +169,16 @@ impl Reader {
         }
     }
 
+    /// How much longer PostgreSQL or Redis elects nobody, after it may have lost leases.
+    pub(crate) async fn grace_period(&self) -> Option<Duration> {
+        let Self::Store { elector, profile, timeout } = self else { return None };
+        // Nothing else can delay an election that nobody uses.
+        let unused = ElectionName::new("tenure/unused").ok().filter(|_| profile.has_controls)?;
+        let read = elector.with_backend(|store| async move { store.look(vec![unused]).await });
+        let state = tokio::time::timeout(*timeout, read).await.ok()?.ok()?.pop()?;
+        state.again.filter(|left| !left.is_zero())
+    }
+
     /// Whether instances publish a partition count that this user may read.
     async fn has_partitions(&self, name: &ElectionName) -> bool {
         let Ok(count) = count_name(name.as_str()) else { return false };

@@ -1,11 +1,14 @@
--- How elections stand. KEYS: lease, record, lease, record, ...
+-- How elections stand. KEYS: witness, longest, lease, record, lease, record, ...
 -- Gives the clock, then for each election: token, lease, again in ms (-1: nothing to wait for).
 local time = redis.call('TIME')
 local answer = { tonumber(time[1]) * 1000000 + tonumber(time[2]) }
-for at = 1, #KEYS, 2 do
+-- A vacancy lasts at least as long as the grace period.
+local since, longest = redis.call('HGET', KEYS[1], 'since'), tonumber(redis.call('GET', KEYS[2]) or 0)
+local grace = math.min(longest, math.ceil(((since or 0) - answer[1]) / 1000 + longest))
+for at = 3, #KEYS, 2 do
   local lease = redis.call('GET', KEYS[at])
   local token = tonumber(redis.call('HGET', KEYS[at + 1], 'token'))
-  local again = -1
+  local again = grace > 0 and grace or -1
   if lease then
     again = redis.call('PTTL', KEYS[at])
     -- One without an end is nothing to wait for.

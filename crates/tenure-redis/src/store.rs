@@ -330,6 +330,7 @@ impl RedisStore {
     ) -> Result<Vec<Holding>, StoreError> {
         let conn = self.manager.wait_connected().await?;
         let mut script = self.scripts.read_elections.prepare_invoke();
+        script.key(self.keys.server_run()).key(self.keys.max_ttl());
         for election in &elections {
             script.key(self.keys.lease(election)).key(self.keys.record(election));
         }

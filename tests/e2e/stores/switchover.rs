@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use tenure_test_support::wait_until;
 use tenure_testkit::servers::{Postgres, Redis, Sentinels};
 
-use super::services::{start_agent, wait_for_store_up};
+use super::services::{start, start_agent, wait_for_store_up};
 use crate::support::{
     journal::Journal,
     process::{Process, program},
@@ -191,4 +191,22 @@ fn cause_of_a_redis_grace_period_is_logged() {
     assert!(log().contains("was restarted"));
     redis.cli(&["FLUSHALL"]).unwrap();
     assert!(log().contains("has lost its data"));
+}
+
+#[test]
+fn status_names_the_grace_period() {
+    let dir = tempfile::tempdir().unwrap();
+    let is_named = |url: &str| tenure("status web").url(url).run().out.contains("grace period");
+    let redis = Redis::start(dir.path(), &[]).unwrap();
+    let url = format!("{}?longest=10m", redis.url());
+    assert!(!is_named(&url), "only a candidate starts it");
+    let _waiting = start(&url, dir.path(), "web", "", SLEEPER);
+    wait_until("the grace period", || is_named(&redis.url()));
+
+    let server = Postgres::start(&[]).unwrap();
+    tenure("lock web -- true").url(&server.url()).ok();
+    assert!(!is_named(&server.url()));
+    server.sql("UPDATE tenure_lease_line SET lineage = 'former', longest_ms = 600000").unwrap();
+    let _waiting = start(&server.url(), dir.path(), "web", "", SLEEPER);
+    wait_until("the grace period", || is_named(&server.url()));
 }

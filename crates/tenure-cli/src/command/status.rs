@@ -90,6 +90,13 @@ pub(crate) async fn run(args: &StatusArgs, global: &GlobalArgs, output: Output) 
         let own = standalone.is_none().then(|| to_text(&entry, detail.as_ref(), now, styler));
         let holders = holders.as_ref().map(|holders| holders.to_text(now, styler));
         own.into_iter().chain(holders).try_for_each(|text| output.data(&text))?;
+        if *entry.view() == View::Vacant
+            && let Some(left) = reader.grace_period().await.map(time::span)
+        {
+            let note =
+                format!("the store elects nobody for another {left}: it is in its grace period");
+            output.data(&format!("  {} (tenure explain grace)", styler.warning(note)))?;
+        }
     }
     Ok(match standalone.map_or(entry.view(), Holders::view) {
         View::Led(_) => Exit::Success,
