@@ -16,6 +16,7 @@ use tenure_core::{
     ElectionName, View,
     backend::StoreProfile,
     partitions::{count_name, partition_name},
+    work::JobUpdate,
 };
 use tenure_quorum::{clock, wire::ElectionDetail};
 use tenure_serve::health::{self, Assessment, Condition};
@@ -165,6 +166,19 @@ impl Reader {
                 let sighting = store::read_leader(elector, name, false, Some(*timeout)).await?;
                 let read = health::store::read_with_detail(elector, name, sighting).await;
                 read.map_err(|error| to_failure(&error))
+            }
+        }
+    }
+
+    pub(crate) async fn update_job(&self, name: &ElectionName, update: JobUpdate) -> CliResult<()> {
+        match self {
+            Self::Nodes(client) => client.update_job(name.clone(), update).await,
+            Self::Store { elector, .. } => {
+                elector.update_job(name.clone(), update).await.map_err(|error| {
+                    let advice =
+                        "check that the store is running, and that this user may write to it";
+                    Failure::new(Exit::Unavailable, "cannot write the run record", error, advice)
+                })
             }
         }
     }

@@ -10,7 +10,8 @@ use tenure_command::output::{
 use tenure_core::{
     WallTime,
     work::{
-        FailureHistory, FailureReason, Job, JobHealth, Run, RunResult, ServiceState, ServiceStatus,
+        FailureHistory, FailureReason, Job, JobHealth, JobState, Run, RunResult, ServiceState,
+        ServiceStatus,
     },
 };
 use tenure_serve::{
@@ -100,7 +101,7 @@ fn describe_job(job: &Job, now: WallTime) -> String {
     let text = match run.result {
         RunResult::Running => {
             let elapsed = time::span(now.since(run.started));
-            match job.failed_run() {
+            match job.last_finished().filter(|_| job.state(now) == JobState::Failed) {
                 Some(failed) => format!("{}, running again for {elapsed}", failed.result),
                 None => format!("{prefix}running for {elapsed}"),
             }
@@ -108,10 +109,30 @@ fn describe_job(job: &Job, now: WallTime) -> String {
         RunResult::Succeeded if is_overdue => {
             format!("{prefix}last success {}", format_age(run, now))
         }
-        RunResult::Failed(Some(_)) => format!("{}, {}", run.result, format_age(run, now)),
-        result => format!("{result} {}", format_age(run, now)),
+        RunResult::Failed(Some(_)) => format!("{prefix}{}, {}", run.result, format_age(run, now)),
+        result => format!("{prefix}{result} {}", format_age(run, now)),
     };
-    text + &run_notes(run) + &missed_note(job, now)
+    with_state(job, text + &run_notes(run), now) + &missed_note(job, now)
+}
+
+/// Adds to the last run's result what that does not say about the job.
+pub(crate) fn with_state(job: &Job, result: String, now: WallTime) -> String {
+    let retry = job.retry_at().map(|at| {
+        if at > now {
+            format!("next attempt in {}", time::span(at.since(now)))
+        } else {
+            format!("next attempt was due {} ago", time::span(now.since(at)))
+        }
+    });
+    match (job.state(now), job.removed_at(), retry) {
+        (_, Some(at), _) => {
+            format!("removed from its crontab {} ago, last run {result}", time::span(now.since(at)))
+        }
+        (JobState::Acknowledged, ..) => format!("acknowledged, last run {result}"),
+        (JobState::Retrying, _, Some(retry)) => format!("retrying, {retry}, last run {result}"),
+        (_, _, Some(retry)) => format!("{result}, {retry}"),
+        _ => result,
+    }
 }
 
 /// A suffix that says how many ticks were missed, if any.

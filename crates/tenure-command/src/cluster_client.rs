@@ -9,8 +9,9 @@ use std::{
 };
 
 use tenure_core::{
-    ElectionName, NodeName, Sighting, View,
+    ElectionName, NodeName, Sighting, Token, View,
     ledger::{Command, Outcome as LedgerOutcome, Refusal},
+    work::{JobUpdate, WorkReport},
 };
 use tenure_quorum::{
     client::{Client, ClientError, ClientOptions, Endpoint, Watch, WatchEvent},
@@ -231,6 +232,15 @@ impl ClusterClient {
     /// Executes a ledger command.
     pub async fn command(&self, command: Command) -> CliResult<LedgerOutcome> {
         self.write(WriteRequest::Command(command)).await
+    }
+
+    /// Changes what is expected of a job.
+    pub async fn update_job(&self, job: ElectionName, update: JobUpdate) -> CliResult<()> {
+        let report = self.client.report(job, Token::default(), WorkReport::Update(update));
+        match with_timeout(self.timeout, report).await?.map_err(|error| client_failure(&error))? {
+            LedgerOutcome::Refused(refusal) => Err(refusal_failure(&refusal)),
+            _ => Ok(()),
+        }
     }
 
     /// Watches elections for leader changes.

@@ -18,6 +18,7 @@ mod flags;
 mod names;
 mod parser;
 mod reader;
+mod reconciler;
 mod start;
 #[cfg(test)]
 mod tests;

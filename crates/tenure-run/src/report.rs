@@ -81,6 +81,9 @@ pub(crate) enum Event {
         /// The slot is a name that never changes.
         #[serde(skip)]
         is_constant: bool,
+        /// The requested name, if it is older than `slot` and has succeeded.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        own_slot: Option<String>,
         /// The description of the earlier run, for the message.
         #[serde(skip)]
         description: String,
@@ -93,6 +96,9 @@ pub(crate) enum Event {
     SlotUndone {
         slot: String,
         slot_token: Token,
+        /// The advice for replicas that share a command line.
+        #[serde(skip)]
+        next: Option<String>,
         /// The description of the earlier run, for the message.
         #[serde(skip)]
         description: String,

@@ -126,7 +126,7 @@ pub(crate) async fn serve(
             }
             StoreCommand::Release { .. } => campaigner.leave_queues().await,
             StoreCommand::ReadSlot => _ = campaigner.report_settled_slot().await,
-            StoreCommand::Finished(_) => {}
+            StoreCommand::Finished(..) => {}
         }
     }
     observer_task.abort();

@@ -32,6 +32,7 @@ use tenure_command::{
     error::{CliResult, Failure},
     output::{Output, queue, time},
 };
+use tenure_core::work::RunResult;
 use tenure_quorum::clock;
 
 use self::{
@@ -75,7 +76,7 @@ struct Supervisor {
     /// With `--wait-children`: how the command exited, while its descendants still run.
     deferred_exit: Option<End>,
     /// `--on-failure` waits for the release, so that it finds the result recorded.
-    pending_failure: Option<HookContext>,
+    pending_failures: Vec<HookContext>,
     exit_code: Option<u8>,
 }
 
@@ -160,7 +161,7 @@ impl Supervisor {
             workload: Workload { lease, children, addresses, front, safeguards, failure: None },
             tick: TickState::default(),
             deferred_exit: None,
-            pending_failure: None,
+            pending_failures: Vec::new(),
             exit_code: None,
         })
     }
@@ -243,9 +244,10 @@ impl Supervisor {
         while let Some(effect) = self.machine.poll() {
             self.execute(effect);
         }
-        let is_released = self.machine.phase() != Phase::Releasing;
-        if let Some(context) = self.pending_failure.take_if(|_| is_released) {
-            self.workload.children.queue_hook(context);
+        if self.machine.phase() != Phase::Releasing {
+            for context in self.pending_failures.drain(..) {
+                self.workload.children.queue_hook(context);
+            }
         }
         self.publish_status();
     }
@@ -353,16 +355,23 @@ impl Supervisor {
         self.workload.clear(&self.machine, self.tenure.token);
         // The last state of this tenure goes to the store before the release.
         self.publish_status();
+        let (end, ended_at) = self.end_run();
+        self.report_failures(end);
         let cause = self.machine.cause();
         if let Some(token) = self.tenure.token {
             self.event_log.emit(&Event::Demoted { token: Some(token) });
             if self.machine.steps_aside() {
                 self.workload.failure = None;
+                // Other instances may have made the earlier attempts.
+                let backoff =
+                    self.tenure.retry_policy.backoff().filter(|_| end.result != RunResult::Lost);
                 self.event_log.emit(&Event::SteppingAside {
                     token,
                     reason: cause.unwrap_or(StopCause::Exited),
                     code: self.machine.exit_status().map(End::code),
-                    pause_ms: time::millis(self.machine.step_aside_delay()),
+                    pause_ms: time::millis(
+                        self.machine.step_aside_delay().max(backoff.unwrap_or_default()),
+                    ),
                 });
             }
             match cause {
@@ -381,15 +390,13 @@ impl Supervisor {
                 self.workload.children.queue_hook(self.hook_context("loss", false));
             }
         }
-        let end = self.tenure.run_end(&self.machine);
-        self.pending_failure = self.final_failure(end).or(self.pending_failure.take());
         self.tenure.token = None;
         self.eligibility.accept_tx = None;
         if !self.candidacy.is_connected {
             // Nothing is held, and the store thread may be busy connecting for a while.
             return self.handle(Input::Released);
         }
-        self.send_command(StoreCommand::Release { stay_queued, end });
+        self.send_command(StoreCommand::Release { stay_queued, end, ended_at });
     }
 
     fn send_command(&mut self, command_pid: StoreCommand) {

@@ -16,9 +16,9 @@ use serde_json::{Value, json};
 use tenure_core::{
     ElectionName, Revision, Sighting, View, WallTime,
     backend::Marks,
-    work::{Job, JobHealth, ServiceState, Work},
+    work::{Job, JobHealth, JobState, ServiceState, Work},
 };
-use tenure_quorum::wire::ElectionSummary;
+use tenure_quorum::{clock, wire::ElectionSummary};
 
 use crate::{
     json::with,
@@ -126,12 +126,26 @@ impl Assessment {
         with(job.unwrap_or_default(), json!({ "health": self.to_json() }))
     }
 
+    /// The condition's name in JSON and metrics, and its label. [`Condition`] is released, so it
+    /// counts a retrying job as running, and an acknowledged or removed one as succeeded.
+    pub fn condition_names(&self, now: WallTime) -> (&'static str, &'static str) {
+        let is_healthy = matches!(self.condition, Condition::Running | Condition::Succeeded);
+        let job = self.work(now).and_then(WorkView::job).filter(|_| is_healthy);
+        match job.map(|job| job.state(now)) {
+            Some(it @ (JobState::Retrying | JobState::Acknowledged | JobState::Removed)) => {
+                (it.as_str(), it.as_str())
+            }
+            _ => (self.condition.as_str(), self.condition.label()),
+        }
+    }
+
     /// The verdict.
     pub fn to_json(&self) -> Value {
+        let (condition, label) = self.condition_names(clock::wall_time());
         json!({
             "kind": self.kind.as_str(),
-            "condition": self.condition.as_str(),
-            "label": self.condition.label(),
+            "condition": condition,
+            "label": label,
             "severity": self.condition.severity().as_str(),
             "service": self.service,
             "partitions": self.kind.coverage(),

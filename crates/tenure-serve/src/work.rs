@@ -162,17 +162,11 @@ fn service(status: &ServiceStatus, failures: &FailureHistory, now: WallTime) -> 
 }
 
 fn job_summary(job: &Job, now: WallTime) -> Value {
-    let state = match job.health(now) {
-        JobHealth::Failed => "failed",
-        JobHealth::Overdue => "overdue",
-        JobHealth::Running => "running",
-        JobHealth::Succeeded => "succeeded",
-    };
     let gaps = job.gaps().iter().map(
         |gap| json!({ "first": rfc3339(gap.first), "last": rfc3339(gap.last), "count": gap.count }),
     );
     json!({
-        "state": state,
+        "state": job.state(now).as_str(),
         "last_run": summary_run(job).map(|last| run(last, now)),
         "backfill": job.last_run().filter(|last| last.is_backfill).map(|last| run(last, now)),
         "last_success": job.last_success().map(|last| run(last, now)),
@@ -182,6 +176,8 @@ fn job_summary(job: &Job, now: WallTime) -> Value {
         "missed_ticks": job.missed_ticks(),
         "gaps": gaps.collect::<Value>(),
         "overdue_at": job.overdue_at().map(rfc3339),
+        "retry_at": job.retry_at().map(rfc3339),
+        "removed_at": job.removed_at().map(rfc3339),
         "has_future_run": job.future_run(now).is_some(),
     })
 }

@@ -31,10 +31,10 @@ use std::sync::Arc;
 #[cfg(has = "client")]
 use tenure_core::ledger::{Outcome, Refusal};
 pub use tenure_core::work::{
-    Deadline, ExitStatus, FailureHistory, FailureReason, Job, JobHealth, Run, RunReason, RunResult,
-    ServiceFailure, ServiceState, ServiceStatus, Work, WorkReport,
+    Deadline, ExitStatus, FailureHistory, FailureReason, Job, JobHealth, JobState, Run, RunReason,
+    RunResult, ServiceFailure, ServiceState, ServiceStatus, Work, WorkReport,
 };
-use tenure_core::{ElectionName, backend::StoreError};
+use tenure_core::{ElectionName, backend::StoreError, work::JobUpdate};
 #[cfg(has = "client")]
 use tenure_quorum::{client::ClientError, wire::JobQuery};
 use tokio::sync::oneshot;
@@ -94,6 +94,26 @@ impl Elector {
         }
     }
 
+    /// Changes what is expected of a job, without leading. Safe to repeat.
+    #[doc(hidden)]
+    pub async fn update_job(&self, election: ElectionName, update: JobUpdate) -> Result<(), Error> {
+        let report = WorkReport::Update(update);
+        match self.store() {
+            #[cfg(has = "client")]
+            StoreHandle::Quorum(client) => {
+                to_result(client.report(election, crate::Token::default(), report).await)
+                    .map_err(Error::Work)
+            }
+            StoreHandle::Store(backend, ..) => {
+                let backend = Arc::clone(backend);
+                self.run_on_worker(async move {
+                    store::write(&*backend, election, report).await.map_err(Error::Work)
+                })
+                .await
+            }
+        }
+    }
+
     /// All jobs whose name has this prefix, in the order of their names. A job whose record is
     /// unreadable is listed with that error. At a quorum, each job has only two recent runs.
     ///
@@ -149,13 +169,7 @@ pub(crate) async fn send_report(
     }
     match store {
         #[cfg(has = "client")]
-        StoreHandle::Quorum(client) => match client.report(election, token, report).await {
-            Ok(Outcome::Refused(Refusal::Later { why })) => Err(StoreError::Unavailable { why }),
-            Ok(Outcome::Refused(refusal)) => Err(StoreError::Refused { why: refusal.to_string() }),
-            Ok(_) => Ok(()),
-            Err(ClientError::Refused { why: reason }) => Err(StoreError::Refused { why: reason }),
-            Err(error) => Err(StoreError::Unavailable { why: error.to_string() }),
-        },
+        StoreHandle::Quorum(client) => to_result(client.report(election, token, report).await),
         StoreHandle::Store(backend, ..) => match report {
             WorkReport::Service(_) | WorkReport::ServiceFailure(_) => {
                 let keeps_history = backend.controls().is_some();
@@ -170,5 +184,16 @@ pub(crate) async fn send_report(
             }
             _ => store::write(&*backend, election, report).await,
         },
+    }
+}
+
+#[cfg(has = "client")]
+fn to_result(response: Result<Outcome, ClientError>) -> Result<(), StoreError> {
+    match response {
+        Ok(Outcome::Refused(Refusal::Later { why })) => Err(StoreError::Unavailable { why }),
+        Ok(Outcome::Refused(refusal)) => Err(StoreError::Refused { why: refusal.to_string() }),
+        Ok(_) => Ok(()),
+        Err(ClientError::Refused { why: reason }) => Err(StoreError::Refused { why: reason }),
+        Err(error) => Err(StoreError::Unavailable { why: error.to_string() }),
     }
 }

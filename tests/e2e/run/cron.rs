@@ -3,6 +3,7 @@
 mod failures;
 mod files;
 mod output;
+mod routine;
 mod scheduler;
 
 use std::{

@@ -64,7 +64,8 @@ pub(crate) struct CheckArgs {
     /// Like --all, for the names that start with this
     #[arg(long, value_name = "TEXT", conflicts_with = "elections")]
     prefix: Option<String>,
-    /// Warn when fewer candidates than this wait to succeed the leader
+    /// Warn when fewer candidates than this wait to succeed the leader. With --all, this and
+    /// --changes apply to each service without partitions
     #[arg(long, value_name = "N", requires = "elections")]
     standbys: Option<u32>,
     /// Warn when more tenures than this ended within --within. Must be below 32, and on

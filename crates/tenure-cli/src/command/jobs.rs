@@ -40,11 +40,13 @@ const NOT_UPGRADED: &str = "the cluster keeps no run records until all its nodes
     &[
         ("tenure jobs", "one row per job"),
         ("tenure jobs nightly", "its runs, the latest first"),
+        ("tenure jobs nightly --acknowledge", "end its alarm after a repair by hand"),
         ("tenure jobs --prefix eu/ --json", "one JSON array"),
     ],
     &client_exits(&[
         (Exit::Success, "listed, whatever the results; `tenure check NAME` evaluates them"),
         (Exit::NotFound, "no such job"),
+        (Exit::Conflict, "the job cannot be acknowledged"),
     ]),
 ))]
 pub(crate) struct JobsArgs {
@@ -53,12 +55,15 @@ pub(crate) struct JobsArgs {
     /// List only jobs whose name starts with this
     #[arg(long, value_name = "PREFIX", conflicts_with = "name")]
     prefix: Option<String>,
+    /// End the alarm for a failed or overdue job. The next failure or missed tick raises it again
+    #[arg(long, requires = "name", conflicts_with = "prefix")]
+    acknowledge: bool,
 }
 
 /// Runs the command.
 pub(crate) async fn run(args: &JobsArgs, global: &GlobalArgs, output: Output) -> CliResult {
     match &args.name {
-        Some(name) => show_one(name, global, output).await?,
+        Some(name) => show_one(name, args.acknowledge, global, output).await?,
         None => show_all(args.prefix.as_deref().unwrap_or_default(), global, output).await?,
     }
     Ok(Exit::Success)
@@ -108,10 +113,20 @@ fn ensure_current(entry: &Assessment) -> CliResult<()> {
     if *entry.view() == View::Unknown { Err(no_quorum_failure(reason)) } else { Ok(()) }
 }
 
-async fn show_one(name: &ElectionName, global: &GlobalArgs, output: Output) -> CliResult<()> {
+async fn show_one(
+    name: &ElectionName,
+    acknowledges: bool,
+    global: &GlobalArgs,
+    output: Output,
+) -> CliResult<()> {
     let target = targets::resolve(name, global).await?;
-    let (entry, _) = Reader::open(&target, false, global).await?.read_own(name).await?;
+    let reader = Reader::open(&target, false, global).await?;
+    let (mut entry, _) = reader.read_own(name).await?;
     ensure_current(&entry)?;
+    if acknowledges && let Some(job) = entry.job() {
+        acknowledge(&reader, name, job, output).await?;
+        entry = reader.read_own(name).await?.0;
+    }
     let record = entry.job().ok_or_else(|| {
         let reason =
             "no run was recorded under this name; hosts and nodes before 0.1.3 record none";
@@ -126,6 +141,31 @@ async fn show_one(name: &ElectionName, global: &GlobalArgs, output: Output) -> C
     match record {
         Ok(job) => output.data(&runs_table(&entry, job, now, output.styler())),
         Err(error) => output.data(&escape_invisible(error)),
+    }
+}
+
+async fn acknowledge(
+    reader: &Reader,
+    name: &ElectionName,
+    job: Result<&Job, &str>,
+    output: Output,
+) -> CliResult<()> {
+    let now = clock::wall_time();
+    let refuse = |reason: &str, advice: &str| {
+        Err(Failure::new(Exit::Conflict, format!("cannot acknowledge {name}"), reason, advice))
+    };
+    match job {
+        Err(error) => refuse(error, &format!("tenure forget {name}")),
+        Ok(job) if job.future_run(now).is_some() => {
+            refuse("a run in the future blocks the job", "tenure explain slot")
+        }
+        Ok(job) if job.health(now).is_problem() => {
+            reader.update_job(name, job.acknowledgement(now)).await
+        }
+        Ok(_) => {
+            output.info("nothing to acknowledge: the job raises no alarm");
+            Ok(())
+        }
     }
 }
 
@@ -149,9 +189,8 @@ fn jobs_table(jobs: &[Assessment], now: WallTime, styler: Styler) -> String {
                 styler.bad("overdue, running")
             }
             JobHealth::Overdue => styler.bad("overdue"),
-            JobHealth::Failed | JobHealth::Running | JobHealth::Succeeded => {
-                format_result(run, styler)
-            }
+            JobHealth::Failed => format_result(run, styler),
+            JobHealth::Running | JobHealth::Succeeded => format_result(run, Styler::default()),
         };
         vec![
             name.to_string(),
@@ -159,7 +198,7 @@ fn jobs_table(jobs: &[Assessment], now: WallTime, styler: Styler) -> String {
             time::format_utc(run.started, now),
             duration(run, now),
             last_success(job, now),
-            result
+            work::with_state(job, result, now)
                 + &failed_note(job, now)
                 + &work::missed_note(job, now)
                 + &paused_note(entry, styler),
@@ -173,8 +212,10 @@ fn runs_table(entry: &Assessment, job: &Job, now: WallTime, styler: Styler) -> S
     let state = work::describe_work(WorkView::Job(job), now);
     let state = if entry.is_problem() { styler.bad(state) } else { state };
     let state = state + &failed_note(job, now) + &paused_note(entry, styler);
-    let expected =
-        job.expect_every().map(|every| format!("   expected every {}", time::span(every)));
+    let expected = job
+        .overdue_at()
+        .and(job.expect_every())
+        .map(|every| format!("   expected every {}", time::span(every)));
     let row = |run: &Run| {
         let slot = Some(run.slot.as_str()).filter(|slot| !slot.is_empty());
         vec![

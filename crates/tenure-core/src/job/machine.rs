@@ -1,11 +1,12 @@
 //! The steps of a run: read both records, take the slot, record the start, record the result.
 
-use alloc::{borrow::ToOwned, string::String};
+use alloc::{borrow::ToOwned, boxed::Box, string::String};
 use core::{mem, time::Duration};
 
 use super::{
     Decision, JobSpec, Mode, Recorder, RunEnd, Schedule, Skip, SkipReason, SlotHolder, Start,
     StartError, Wait,
+    follow_up::{History, RetryPolicy},
     plan::{Memory, Plan, Planner},
     record::{EncodedRecords, MIN_SLOT, RunStatus, SlotRecord},
     requests::{Machine, Now, Request, Requests, Response, Step},
@@ -57,6 +58,8 @@ struct Tenure {
     is_first_run: bool,
     /// The fingerprint to record with the run.
     schedule: Option<u32>,
+    history: History,
+    retry_policy: RetryPolicy,
 }
 
 impl Tenure {
@@ -73,6 +76,8 @@ impl Tenure {
             gap: None,
             is_first_run: false,
             schedule: None,
+            history: History::default(),
+            retry_policy: RetryPolicy::default(),
         }
     }
 }
@@ -137,6 +142,19 @@ impl JobMachine {
         self.tenure = Tenure::new(token, ttl);
     }
 
+    /// After [`Decision::Start`]: what [`JobMachine::finish`] records about a retry.
+    #[must_use]
+    pub fn retry_policy(&self) -> RetryPolicy {
+        self.tenure.retry_policy
+    }
+
+    /// After [`Decision::Start`]: the last run of an earlier slot whose retry has not come. That
+    /// slot has now failed for good, and only this tenure reports it.
+    #[must_use]
+    pub fn abandoned_run(&self) -> Option<&Run> {
+        self.tenure.history.abandoned.as_ref()
+    }
+
     /// How long to stay out of the election after [`Decision::Wait`].
     #[must_use]
     pub fn wait_time(&self, now: Moment) -> Duration {
@@ -175,7 +193,7 @@ impl JobMachine {
             self.spec.start_failure.map_or(end.result, |code| RunResult::Failed(Some(code)));
         let run = run.filter(|_| result != RunResult::Lost);
         let report =
-            run.map(|run| self.report(Run { reason: end.reason, ..run.finish(result, now) }));
+            run.map(|run| self.report(Run { reason: end.reason, ..run.finish(result, now) }, now));
         // A result goes to the run record first, because the next leader copies it from there.
         let mut writes = [report, text.map(Request::TakeSlot)];
         if !has_started {
@@ -198,7 +216,9 @@ impl JobMachine {
         }
     }
 
-    fn report(&self, run: Run) -> Request {
+    fn report(&self, mut run: Run, now: WallTime) -> Request {
+        let Tenure { history, retry_policy, .. } = &self.tenure;
+        run.follow_up = history.follow_up(&self.spec, *retry_policy, &run, now).map(Box::new);
         let deadline = self.scheduled_deadline(&run).unwrap_or(self.spec.deadline);
         Request::Report(WorkReport::JobRun { run, deadline })
     }
@@ -279,6 +299,11 @@ impl JobMachine {
         let plan = planner.plan(now.wall);
         self.tenure.gap = planner.gap(&plan);
         self.tenure.schedule = planner.schedule(&plan);
+        let job_before =
+            records.1.filter(|_| !matches!(&plan, Plan::Extra(start) if start.is_backfill));
+        self.tenure.history = job_before
+            .map(|job| History::new(job, matches!(plan, Plan::Retry(..))))
+            .unwrap_or_default();
         self.tenure.is_first_run = matches!(job, Ok(None));
         let (start, names, delay, is_retry) = match (plan, job) {
             // The ticks that were missed before this one would go unreported.
@@ -352,10 +377,11 @@ impl JobMachine {
             Run::start(&start.slot, start.attempt, &self.spec.host, self.tenure.token, now.wall);
         let run = Run { is_backfill: start.is_backfill, schedule: self.tenure.schedule, ..run };
         self.tenure.run = Some(run.clone());
+        self.tenure.retry_policy = RetryPolicy::new(&self.spec, &start);
         if !can_start {
             return failed(StartError::CannotStart);
         }
-        self.send(self.report(run), Phase::RecordingStart(start))
+        self.send(self.report(run, now.wall), Phase::RecordingStart(start))
     }
 
     fn on_taken(&mut self, start: Start, slot: &Slot, now: Now) -> Phase {

@@ -10,6 +10,7 @@
 
 mod calendar;
 mod describe;
+mod follow_up;
 mod machine;
 mod missed;
 mod order;
@@ -25,6 +26,7 @@ mod tests;
 mod types;
 
 pub use calendar::Calendar;
+pub use follow_up::RetryPolicy;
 pub use machine::JobMachine;
 pub use record::{has_failed, is_later_slot, unrecorded_success};
 pub use recorder::{Recorded, Recorder};

@@ -197,11 +197,12 @@ impl<'a> Planner<'a> {
             (Position::Same, _) => self.extra(false),
             (Position::Older, Mode::Scheduled) => {
                 match self.recorded_success(self.request.name()) {
-                    // An older name is an older version of the job, whose caller must hear of that.
-                    Some(holder) if self.request.cadence != Cadence::Named => {
-                        Plan::Skip(Skip { reason: SkipReason::Done, holder })
+                    // An older name is an older release, whose caller must hear of the newest.
+                    Some(_) if self.request.cadence == Cadence::Named => {
+                        self.skip(SkipReason::Done)
                     }
-                    _ => self.skip(SkipReason::Superseded),
+                    Some(holder) => Plan::Skip(Skip { reason: SkipReason::Done, holder }),
+                    None => self.skip(SkipReason::Superseded),
                 }
             }
             (Position::Older, _) | (_, Mode::Rerun) => self.extra(true),
@@ -255,12 +256,21 @@ impl<'a> Planner<'a> {
             (Some((_, attempt)), _) => retry(*attempt, Duration::ZERO),
             (_, Mode::Again) => retry(1, Duration::ZERO),
             (_, Mode::Rerun | Mode::RerunFailed) => retry(count.saturating_add(1), Duration::ZERO),
+            _ if self.is_out_of_time() => self.skip(SkipReason::Unfinished),
             _ if count < self.spec.max_attempts => retry(count + 1, self.remaining_backoff(now)),
             _ if self.request.counts_starts() && self.memory.attempted.is_none() => {
                 self.skip(SkipReason::Done)
             }
             _ => self.skip(SkipReason::Unfinished),
         }
+    }
+
+    /// Whether the last attempt was declared final. That binds a host whose clock is behind, too.
+    fn is_out_of_time(&self) -> bool {
+        let last = self.job.and_then(Job::follow_up);
+        last.is_some_and(|(token, follow_up)| {
+            token == self.holder.token && follow_up.is_out_of_time
+        })
     }
 
     fn remaining_backoff(&self, now: WallTime) -> Duration {
@@ -273,9 +283,7 @@ impl<'a> Planner<'a> {
         };
         match self.attempts().find(is_certain) {
             Some(Run { ended: Some(ended), attempt, result, .. }) if *result != RunResult::Lost => {
-                let (min, max) = self.spec.backoff;
-                let factor = 2u32.saturating_pow(u32::from(attempt.saturating_sub(1)));
-                min.saturating_mul(factor).min(max).saturating_sub(now.since(*ended))
+                self.spec.backoff_after(*attempt).saturating_sub(now.since(*ended))
             }
             _ => Duration::ZERO,
         }

@@ -8,6 +8,7 @@
 //! beyond [`MAX_FRESH`] or [`MAX_IN_FLIGHT`].
 //! **Invariant:** a pending tick that ends is reported, unless it is known to have been taken.
 
+mod reconcile;
 mod tick;
 mod types;
 

@@ -9,7 +9,7 @@ use super::{
     order,
     record::SlotRecord,
 };
-use crate::{Value, WallTime};
+use crate::{ElectionName, Value, WallTime};
 
 /// Maximum time from startup to election when there is no other leader.
 const MAX_ELECTION_DELAY: Duration = Duration::from_secs(1);
@@ -59,6 +59,7 @@ pub(super) struct Tick {
     pub(super) expires_at: WallTime,
     /// The tick passed before its scheduler started.
     pub(super) is_catch_up: bool,
+    pub(super) crontab: Option<ElectionName>,
 }
 
 /// Where the requested slot lies, relative to the recorded one.
@@ -113,7 +114,8 @@ impl SlotRequest {
     pub fn tick(schedule: Schedule, started_at: WallTime) -> Self {
         let at = schedule.tick_for(started_at);
         let name = schedule.zone.to_rfc3339(at);
-        let tick = Tick { at, expires_at: schedule.next(at), schedule, is_catch_up: false };
+        let tick =
+            Tick { at, expires_at: schedule.next(at), schedule, is_catch_up: false, crontab: None };
         Self::new(Cadence::Tick(tick), at, name)
     }
 
@@ -124,6 +126,15 @@ impl SlotRequest {
         if let Cadence::Tick(tick) = &mut self.cadence {
             tick.expires_at = tick.expires_at.min(tick.at.after(max_delay));
             tick.is_catch_up = is_catch_up;
+        }
+        self
+    }
+
+    /// Names the crontab that schedules this tick.
+    #[must_use]
+    pub fn with_crontab(mut self, crontab: Option<ElectionName>) -> Self {
+        if let Cadence::Tick(tick) = &mut self.cadence {
+            tick.crontab = crontab;
         }
         self
     }
@@ -217,7 +228,8 @@ impl SlotRequest {
     }
 
     /// Whether this slot is older than a run's.
-    pub(super) fn precedes(&self, label: &str) -> bool {
+    #[must_use]
+    pub fn precedes(&self, label: &str) -> bool {
         match (&self.cadence, calendar::parse(label)) {
             (Cadence::Period { start, .. } | Cadence::Tick(Tick { at: start, .. }), at) => {
                 at > Some(*start)

@@ -1,5 +1,7 @@
 //! Runs the job machine against two records in memory.
 
+#[cfg(feature = "cron")]
+mod alarms;
 mod rules;
 mod slots;
 #[cfg(feature = "cron")]

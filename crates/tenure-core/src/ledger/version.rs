@@ -23,7 +23,7 @@ impl Versions {
     /// Assumed for a peer that advertises no range. Every new cluster starts at this version.
     pub const FIRST: Self = Self { least: 1, most: 1 };
     /// The versions that this build supports.
-    pub const SUPPORTED: Self = Self { least: 1, most: 7 };
+    pub const SUPPORTED: Self = Self { least: 1, most: 8 };
     /// From this version on, the ledger keeps the runs of jobs and the state of services.
     pub const WORK_REPORTS: u16 = 4;
     /// From this version on, runs have reasons and may be backfills, a job keeps its deadline, idle
@@ -35,6 +35,8 @@ impl Versions {
     pub(super) const END_CAUSES: u16 = 6;
     /// From this version on, a job counts the failed runs that it drops from its record.
     pub(super) const FAILED_RUNS: u16 = 7;
+    /// From this version on, a job records its retry and its crontab, and can be acknowledged or removed.
+    pub const FOLLOW_UPS: u16 = 8;
     /// From this version on, a campaign key may contain a negative lease id with a sign.
     pub(super) const SIGNED_LEASE_IDS: u16 = 3;
     /// From this version on, idle elections with a claimed slot are dropped last.
@@ -64,6 +66,7 @@ impl WorkReport {
             Self::JobRun { run, deadline: _ } => min_version_of(run).max(Versions::JOB_RUNS),
             Self::ServiceFailure(_) => Versions::JOB_RUNS,
             Self::Gap(_) => Versions::SCHEDULES,
+            Self::Update(_) => Versions::FOLLOW_UPS,
         }
     }
 }
@@ -81,8 +84,10 @@ fn min_version_of(run: &Run) -> u16 {
         reason,
         is_backfill,
         schedule,
+        follow_up,
     } = run;
     match (schedule, reason, is_backfill) {
+        _ if follow_up.is_some() => Versions::FOLLOW_UPS,
         (Some(_), _, _) => Versions::SCHEDULES,
         (None, None, false) => Versions::WORK_REPORTS,
         (None, _, _) => Versions::JOB_RUNS,

@@ -6,6 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 
 use super::{
     ExitStatus, FailedRuns, MergeRules,
+    expectations::{Expectations, FollowUp},
     gaps::{Gap, Gaps},
 };
 use crate::{Token, Value, WallTime};
@@ -119,8 +120,12 @@ impl Deadline {
     /// start. The next run may be late, and take twice as long.
     #[must_use]
     pub fn for_next_tick(interval: Duration, duration: Duration) -> Self {
-        let grace = (interval / 2).clamp(Duration::from_secs(60), Duration::from_secs(2 * 3600));
-        Self::Every(interval + duration + grace)
+        Self::Every(interval + Self::slack(interval, duration).saturating_sub(duration))
+    }
+
+    /// The time from a tick to its deadline.
+    pub(crate) fn slack(interval: Duration, duration: Duration) -> Duration {
+        2 * duration + (interval / 2).clamp(Duration::from_secs(60), Duration::from_secs(2 * 3600))
     }
 
     /// The new value of [`Job::expect_every`], given the recorded one.
@@ -162,6 +167,10 @@ pub struct Run {
     /// A fingerprint of the job's schedule and time zone, if it has a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<u32>,
+    /// Only in a report: the job keeps that of its latest run.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follow_up: Option<Box<FollowUp>>,
 }
 
 impl Run {
@@ -182,6 +191,7 @@ impl Run {
             reason: None,
             is_backfill: false,
             schedule: None,
+            follow_up: None,
         }
     }
 
@@ -231,7 +241,7 @@ pub(super) fn truncate_text(text: &str) -> Value {
 /// Whether a job needs attention. Problems sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum JobHealth {
-    /// The last finished run failed, timed out or was lost: see [`Job::failed_run`].
+    /// The last finished run failed, timed out or was lost, and is not being retried.
     Failed,
     /// There was no success for longer than expected. A run that hangs is overdue, too, and so is
     /// a job with a [run in the future](Job::future_run).
@@ -267,6 +277,8 @@ pub struct Job {
     /// The failures among the runs that were dropped from `runs`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     dropped: Option<Box<FailedRuns>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) expectations: Option<Box<Expectations>>,
 }
 
 impl Job {
@@ -277,8 +289,16 @@ impl Job {
     pub const MIN_RUNS: usize = 2;
 
     pub(super) fn new(first_started: WallTime) -> Self {
-        let (runs, gaps, dropped) = (Vec::new(), None, None);
-        Self { runs, last_success: None, expect_every: None, first_started, gaps, dropped }
+        let (runs, gaps, dropped, expectations) = (Vec::new(), None, None, None);
+        Self {
+            runs,
+            last_success: None,
+            expect_every: None,
+            first_started,
+            gaps,
+            dropped,
+            expectations,
+        }
     }
 
     /// The runs, oldest first.
@@ -342,16 +362,19 @@ impl Job {
         self.last_success.as_ref()
     }
 
+    /// How long the last success took.
+    pub(crate) fn usual_duration(&self) -> Duration {
+        self.last_success().and_then(|run| run.duration(run.started)).unwrap_or_default()
+    }
+
     /// The expected time between successes, as it was last declared.
     #[must_use]
     pub fn expect_every(&self) -> Option<Duration> {
         self.expect_every
     }
 
-    /// When the job becomes overdue: [`Job::expect_every`] after the end of the last success or,
-    /// if there was none, after the start of the first run.
-    #[must_use]
-    pub fn overdue_at(&self) -> Option<WallTime> {
+    /// The deadline that follows from the last success alone.
+    pub(super) fn base_deadline(&self) -> Option<WallTime> {
         let counted_from = self.last_success.as_ref().and_then(|run| run.ended);
         let counted_from = counted_from.unwrap_or(self.first_started);
         Some(counted_from.after(self.expect_every?))
@@ -368,7 +391,8 @@ impl Job {
     /// [`Job::overdue_at`], or a time that has passed if there is a [`Job::future_run`].
     #[must_use]
     pub fn effective_overdue_at(&self, now: WallTime) -> Option<WallTime> {
-        self.future_run(now).map(|_| now.before(MAX_CLOCK_SKEW)).or(self.overdue_at())
+        let future_run = self.future_run(now).filter(|_| self.removed_at().is_none());
+        future_run.map(|_| now.before(MAX_CLOCK_SKEW)).or(self.overdue_at())
     }
 
     /// Whether [`Job::effective_overdue_at`] has passed.
@@ -380,6 +404,7 @@ impl Job {
     /// The last finished run, if it did not succeed. It still counts during the next run, or a job
     /// whose runs fail back to back would look healthy. Only a retry of its slot suspends it, and
     /// not after a timeout: a job that hangs spends nearly all its time in such retries.
+    /// This looks only at the runs; [`Job::state`] says whether the failure needs attention.
     #[must_use]
     pub fn failed_run(&self) -> Option<&Run> {
         let last = self.last_regular_run()?;
@@ -389,17 +414,6 @@ impl Job {
             RunResult::Failed(_) | RunResult::Lost => !is_retrying,
             RunResult::TimedOut => true,
         })
-    }
-
-    /// The job's health at `now`.
-    #[must_use]
-    pub fn health(&self, now: WallTime) -> JobHealth {
-        match self.last_regular_run().map(|run| run.result) {
-            _ if self.failed_run().is_some() => JobHealth::Failed,
-            _ if self.is_overdue(now) => JobHealth::Overdue,
-            Some(RunResult::Running) => JobHealth::Running,
-            _ => JobHealth::Succeeded,
-        }
     }
 
     /// Whether monitoring must report the job. A pause excuses a missing run, but not a failed one.
@@ -413,8 +427,7 @@ impl Job {
     /// failure, even one that is being retried.
     #[must_use]
     pub fn may_alert(&self, now: WallTime) -> bool {
-        self.is_overdue(now)
-            || self.last_finished().is_some_and(|run| run.result != RunResult::Succeeded)
+        self.is_overdue(now) || (self.unrepaired_run().is_some() && self.removed_at().is_none())
     }
 
     /// Records that the tenure with this token has ended. If its run has no result, the run is
@@ -427,7 +440,8 @@ impl Job {
         }
     }
 
-    pub(super) fn record(&mut self, mut run: Run, deadline: Deadline) {
+    /// Returns false if the record knew as much about this run.
+    pub(super) fn merge_run(&mut self, mut run: Run, deadline: Deadline) -> bool {
         // Share the host's text between runs, to save memory.
         if let Some(earlier) = self.runs.iter().find(|earlier| earlier.host == run.host) {
             run.host = earlier.host.clone();
@@ -442,7 +456,7 @@ impl Job {
         let position = self.runs.binary_search_by_key(&run.token, |known| known.token);
         if position.is_ok_and(|index| self.runs[index].result.certainty() >= run.result.certainty())
         {
-            return;
+            return false;
         }
         if run.result == RunResult::Succeeded
             && !run.is_backfill
@@ -461,6 +475,7 @@ impl Job {
         for run in earlier.filter(|run| run.result == RunResult::Running) {
             run.result = RunResult::Lost;
         }
+        true
     }
 
     /// Drops the oldest runs until `count` are left, or only those that `rules` protect.
@@ -505,6 +520,6 @@ impl Job {
         let protected = [self.last_run(), self.last_finished()];
         let (runs, dropped) = self.latest_runs(Self::MIN_RUNS, &protected);
         let (last_success, gaps) = (self.last_success.clone(), self.gaps.clone());
-        Self { runs, last_success, gaps, dropped, ..*self }
+        Self { runs, last_success, gaps, dropped, expectations: self.expectations.clone(), ..*self }
     }
 }

@@ -7,6 +7,7 @@
 //! **Invariant:** merging is idempotent, and a late report never replaces a newer one.
 
 mod downtime;
+mod expectations;
 mod failed_runs;
 mod failures;
 mod gaps;
@@ -15,17 +16,20 @@ mod service;
 mod tenures;
 #[cfg(test)]
 mod tests;
+mod verdict;
 
 use alloc::vec::Vec;
 use core::{fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 
 pub use downtime::{Downtime, EndCause};
+pub use expectations::{FollowUp, JobUpdate};
 pub use failed_runs::FailedRuns;
 pub use failures::{FailureHistory, FailureReason, ServiceFailure};
 pub use gaps::Gap;
 pub use job::{Deadline, Job, JobHealth, Run, RunReason, RunResult};
 pub use service::{ServiceState, ServiceStatus};
+pub use verdict::JobState;
 
 use crate::{Token, Value, WallTime};
 
@@ -87,6 +91,9 @@ pub enum WorkReport {
     ServiceFailure(ServiceFailure),
     /// Ticks of a job were missed. A cluster below version 6 refuses this report.
     Gap(Gap),
+    /// A change that needs no tenure. A cluster below version 8 refuses this report.
+    #[doc(hidden)]
+    Update(JobUpdate),
 }
 
 impl WorkReport {
@@ -95,8 +102,22 @@ impl WorkReport {
     pub fn run(&self) -> Option<&Run> {
         match self {
             Self::Run { run, .. } | Self::JobRun { run, .. } => Some(run),
-            Self::Service(_) | Self::ServiceFailure(_) | Self::Lock | Self::Gap(_) => None,
+            Self::Service(_)
+            | Self::ServiceFailure(_)
+            | Self::Lock
+            | Self::Gap(_)
+            | Self::Update(_) => None,
         }
+    }
+
+    /// The report for a cluster of version 7, which knows no follow-ups. `None` for an update.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_version_7(mut self) -> Option<Self> {
+        if let Self::Run { run, .. } | Self::JobRun { run, .. } = &mut self {
+            run.follow_up = None;
+        }
+        (!matches!(self, Self::Update(_))).then_some(self)
     }
 
     /// The report for a cluster of version 5, which knows no schedules. `None` for a gap.
@@ -106,7 +127,7 @@ impl WorkReport {
         if let Self::Run { run, .. } | Self::JobRun { run, .. } = &mut self {
             run.schedule = None;
         }
-        (!matches!(self, Self::Gap(_))).then_some(self)
+        self.for_version_7().filter(|report| !matches!(report, Self::Gap(_)))
     }
 
     /// The report for a cluster of version 4, given the job's [`Job::expect_every`] there. The
@@ -119,11 +140,11 @@ impl WorkReport {
             Self::Run { run, expect_every } => (run, expect_every.or(recorded)),
             Self::JobRun { run, deadline } => (run, deadline.resolve(recorded)),
             Self::Service(_) | Self::Lock => return Some(self),
-            Self::ServiceFailure(_) | Self::Gap(_) => return None,
+            Self::ServiceFailure(_) | Self::Gap(_) | Self::Update(_) => return None,
         };
         // Without its reason, a failed start with a slot would count as an attempt at that slot.
         let slot = if run.took_slot() { run.slot.clone() } else { Value::default() };
-        let run = Run { slot, reason: None, schedule: None, ..run };
+        let run = Run { slot, reason: None, schedule: None, follow_up: None, ..run };
         (!run.is_backfill).then_some(Self::Run { run, expect_every })
     }
 
@@ -138,7 +159,7 @@ impl WorkReport {
             Self::ServiceFailure(failure) => {
                 failure.token == token && failure.id.as_str().len() <= Run::MAX_TEXT_LEN
             }
-            Self::Lock | Self::Gap(_) => true,
+            Self::Lock | Self::Gap(_) | Self::Update(_) => true,
         }
     }
 }
@@ -213,6 +234,11 @@ impl Work {
             }
             WorkReport::ServiceFailure(failure) => self.failures.record(failure),
             WorkReport::Gap(gap) => self.job.iter_mut().for_each(|job| job.record_gap(gap)),
+            WorkReport::Update(update) => {
+                if let Some(job) = &mut self.job {
+                    job.update(update);
+                }
+            }
             WorkReport::Lock => self.is_lock = true,
         }
     }

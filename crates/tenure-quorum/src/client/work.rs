@@ -36,8 +36,13 @@ impl Client {
                 return Err(version_error(&cluster, "records no service failures"));
             }
             report = report
-                .for_version_5()
-                .ok_or_else(|| version_error(&cluster, "records no missed ticks"))?;
+                .for_version_7()
+                .ok_or_else(|| version_error(&cluster, "cannot acknowledge or remove jobs"))?;
+            if cluster.status.version < Versions::SCHEDULES {
+                report = report
+                    .for_version_5()
+                    .ok_or_else(|| version_error(&cluster, "records no missed ticks"))?;
+            }
             if cluster.status.version < Versions::JOB_RUNS {
                 let downgraded = report.for_version_4(self.recorded_deadline(&election).await?);
                 report =

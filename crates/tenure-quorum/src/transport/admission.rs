@@ -10,6 +10,7 @@ use tenure_core::{
             Condition, KeyRange, Operation, Property, Put, Relation, SessionBinding, Transaction,
         },
     },
+    work::{JobUpdate, WorkReport},
 };
 use tenure_replica::{MemberRequest, WriteRequest};
 
@@ -214,6 +215,7 @@ fn requires_operator(request: &ClientRequest) -> bool {
                 | Command::Pause { .. }
                 | Command::Resume { .. }
                 | Command::Forget { .. }
+                | Command::Report { report: WorkReport::Update(JobUpdate::Acknowledge { .. }), .. }
                 | Command::LimitRecords(_)
                 | Command::Member(_)
         ),

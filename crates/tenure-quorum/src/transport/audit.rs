@@ -13,6 +13,7 @@ use tenure_core::{
         Command, Outcome, Refusal,
         records::{Condition, Operation},
     },
+    work::{JobUpdate, WorkReport},
 };
 use tenure_replica::{MemberRequest, WriteRequest};
 
@@ -180,6 +181,11 @@ fn describe(request: &ClientRequest) -> Option<(&'static str, String)> {
         Command::LiftBan { election, .. } => ("unban", election.to_string()),
         Command::Pause { election } => ("pause", election.to_string()),
         Command::Resume { election } => ("resume", election.to_string()),
+        Command::Report {
+            election,
+            report: WorkReport::Update(JobUpdate::Acknowledge { .. }),
+            ..
+        } => ("acknowledge", election.to_string()),
         Command::Forget { election } => ("forget", election.to_string()),
         Command::LimitRecords(limits) => ("config limit", format!("{limits:?}")),
         Command::Member(change) => ("change members", format!("{change:?}")),

@@ -47,7 +47,7 @@ pub struct CronArgs {
     #[arg(long, num_args = 1..=2, value_names = ["JOB", "SLOT"], conflicts_with = "dry_run",
           action = clap::ArgAction::Set)]
     pub(super) rerun: Vec<String>,
-    /// Run a job now, once no other run is in progress. This takes no tick, and sets no deadline
+    /// Run a job now, once no other run is in progress. This takes no tick, and moves no deadline
     #[arg(long, value_name = "JOB", conflicts_with_all = ["dry_run", "rerun"])]
     pub(super) run: Option<String>,
     #[command(flatten)]

@@ -22,8 +22,9 @@ use tenure_command::{
 use tenure_core::{
     ElectionName, WallTime,
     backend::StoreError,
-    job::scheduler::{Action, Effect, JobView, Progress, Scheduler},
+    job::scheduler::{Action, Cause, Effect, JobView, Progress, Scheduler},
     timing::Drift,
+    work::Job,
 };
 use tenure_quorum::clock;
 use tenure_serve::http::Leads;
@@ -42,6 +43,7 @@ use super::{
     file_watch::{self, Content, FileWatch},
     names,
     reader::Reader,
+    reconciler::Reconciler,
     start::{Reason, Start, Tick},
     tick_log::{TickLog, notice},
     versions::Versions,
@@ -49,7 +51,6 @@ use super::{
 use crate::{
     launch::NOT_FOUND,
     machine::{End, FAILED, SIGNAL_DEBOUNCE, STOP_SIGNALS},
-    preempt::AbortOnDrop,
     process_tree::{self, WaitResult},
     scheduled_tick::ProgressPipe,
     signals::{CANCEL_SIGNAL, SignalReader},
@@ -74,14 +75,16 @@ struct Daemon<'a> {
     file_watch: Option<FileWatch>,
     /// Tells the HTTP port which jobs to export.
     leads: Leads,
-    /// The task that reads [`Self::versions`], until it has ended.
-    versions_read: JoinSet<Versions>,
+    /// The task that lists the store's jobs after a load, until it has ended.
+    listing: JoinSet<Vec<(ElectionName, Job)>>,
     versions: Versions,
     /// The starts that catch up on a tick, and wait for that task.
     deferred: Vec<Effect>,
     /// The latest tick of each job that this replica could not start.
     failed_starts: BTreeMap<ElectionName, WallTime>,
-    keepalive: Option<AbortOnDrop>,
+    reconciler: Reconciler,
+    /// Its tasks for the present file.
+    reconciliations: JoinSet<()>,
     boot: BootProcesses,
     signals: &'a SignalReader,
     crontab: Crontab,
@@ -130,11 +133,16 @@ pub(super) fn run(args: &CronArgs, source: &Source<'_>, store: &StoreTarget) -> 
             output,
             file_watch: args.watch.then(|| FileWatch::new(content)),
             leads,
-            versions_read: JoinSet::new(),
+            listing: JoinSet::new(),
             versions: Versions::default(),
             deferred: Vec::new(),
             failed_starts: BTreeMap::new(),
-            keepalive: None,
+            reconciler: Reconciler {
+                reader: reader.clone(),
+                crontab: source.app.as_ref().and_then(|app| app.parse().ok()),
+                output,
+            },
+            reconciliations: JoinSet::new(),
             boot: BootProcesses::start(&crontab, signals.original_mask())?,
             signals: &signals,
             crontab: Crontab::default(),
@@ -183,7 +191,8 @@ impl Daemon<'_> {
                     }
                     self.scheduler.on_read(id, view, clock::moment(), clock::wall_time());
                 }
-                Some(versions) = self.versions_read.join_next() => self.on_versions(versions?),
+                Some(jobs) = self.listing.join_next() => self.on_listed(jobs?),
+                Some(result) = self.reconciliations.join_next() => result?,
                 Some(watch) = self.watches.join_next() => {
                     if let Ok(name) = watch {
                         self.scheduler.on_change(&name);
@@ -232,6 +241,9 @@ impl Daemon<'_> {
             }
         }
         for name in removed.into_keys() {
+            if self.reconciler.crontab.is_none() {
+                self.reconciler.advise_forget(name, "this crontab has no --name");
+            }
             self.scheduler.remove(name);
             self.failed_starts.remove(name);
             self.latest_watches.remove(name).inspect(AbortHandle::abort);
@@ -240,27 +252,30 @@ impl Daemon<'_> {
             self.crontab.entries.iter().map(|entry| entry.job.name.clone()).collect();
         let jobs = human::count(names.len(), "job");
         notice(self.output, Ok(format!("loaded {jobs} from {}", self.source.path.display())));
-        self.leads.set_jobs(names.clone());
-        let keep_alive = |name| self.reader.clone().keep_alive(name, self.output);
-        self.keepalive = names.first().cloned().map(keep_alive).map(tokio::spawn).map(AbortOnDrop);
-        self.versions_read = JoinSet::new();
-        if let Some(app) = &self.source.app {
-            let (reader, prefix) = (self.reader.clone(), format!("{app}/"));
-            self.versions_read.spawn(async move {
-                Versions::new(&prefix, &names.into_iter().collect(), reader.jobs(&prefix).await)
-            });
+        self.leads.set_jobs(names);
+        (self.reconciliations, self.listing) = (JoinSet::new(), JoinSet::new());
+        let entries = self.crontab.entries.iter().map(|entry| entry.job.clone()).collect();
+        self.reconciliations.spawn(self.reconciler.clone().poll(entries));
+        if self.source.app.is_some() {
+            self.listing.spawn(self.reader.clone().jobs());
         }
     }
 
-    fn on_versions(&mut self, versions: Versions) {
-        // An edited entry is a new job, and the old one would become overdue.
-        for name in &versions.orphans {
-            let advice = format!(
-                "{name} is no longer in the file; once no replica runs it, retire it with: tenure forget {name}"
-            );
-            notice(self.output, Err(advice));
+    fn on_listed(&mut self, jobs: Vec<(ElectionName, Job)>) {
+        let entries: BTreeMap<_, _> =
+            self.crontab.entries.iter().map(|it| (it.job.name.clone(), &it.job)).collect();
+        let mut present = Vec::new();
+        for (name, job) in &jobs {
+            let view = || JobView { job: Some(job.clone()), ..JobView::default() };
+            if let Some(&entry) = entries.get(name) {
+                present.push((entry.clone(), view()));
+            } else if self.reconciler.owns(name, job) {
+                self.reconciliations.spawn(self.reconciler.clone().retire(name.clone(), view()));
+            }
         }
-        self.versions = versions;
+        self.reconciliations.spawn(self.reconciler.clone().declare_all(present));
+        let prefix = format!("{}/", self.source.app.as_deref().unwrap_or_default());
+        self.versions = Versions::new(&prefix, &entries.into_keys().collect(), jobs);
         std::mem::take(&mut self.deferred).into_iter().for_each(|effect| self.execute(effect));
     }
 
@@ -296,7 +311,7 @@ impl Daemon<'_> {
                     .inspect(AbortHandle::abort);
             }
             (action @ Action::Start { is_catch_up: true, .. }, _)
-                if !self.versions_read.is_empty()
+                if !self.listing.is_empty()
                     && names::is_derived(command::base_name(name.as_str())) =>
             {
                 self.deferred.push(Effect { name, tick, action });
@@ -315,6 +330,7 @@ impl Daemon<'_> {
                     is_catch_up,
                     stays_queued,
                     has_failed_to_start: self.failed_starts.get(&name) == Some(&tick),
+                    crontab: self.reconciler.crontab.clone(),
                     scheduler_pid: std::process::id(),
                     signal_mask: self.signals.original_mask(),
                     addresses: tenure_tls::dns::known_addresses(),
@@ -337,7 +353,13 @@ impl Daemon<'_> {
                     }
                 }
             }
-            (Action::Delay(cause), Some(entry)) => self.log.delayed(entry, tick, cause),
+            (Action::Delay(cause), Some(entry)) => {
+                if cause == Cause::Paused {
+                    let (reconciler, job) = (self.reconciler.clone(), entry.job.clone());
+                    self.reconciliations.spawn(async move { _ = reconciler.check(&job).await });
+                }
+                self.log.delayed(entry, tick, cause);
+            }
             (Action::GiveUp(cause), Some(entry)) => self.log.given_up(entry, tick, &cause),
         }
     }
@@ -367,7 +389,7 @@ impl Daemon<'_> {
 
     /// Reports the ticks that no replica is known to have taken.
     async fn stop_scheduler(&mut self) {
-        self.reads = JoinSet::new();
+        (self.reads, self.reconciliations) = (JoinSet::new(), JoinSet::new());
         self.scheduler.stop();
         self.run_effects();
         let deadline = time::Instant::now() + FINAL_READ_TIMEOUT;

@@ -1,4 +1,4 @@
-//! The one connection through which `tenure cron` reads the store.
+//! The one connection of `tenure cron` itself to the store.
 
 use std::time::Duration;
 
@@ -7,12 +7,14 @@ use tenure_command::{
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     log::outage,
-    output::Output,
     store::candidate_builder,
 };
 use tenure_core::{
-    ElectionName, Span, Token, backend::StoreError, job::scheduler::JobView, timing::Drift,
-    work::Job,
+    ElectionName, Span, Token,
+    backend::StoreError,
+    job::scheduler::JobView,
+    timing::Drift,
+    work::{Job, JobUpdate},
 };
 use tokio::{
     sync::watch,
@@ -24,9 +26,6 @@ use crate::store::StoreTarget;
 
 const STORE_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
-/// How often the store is read between ticks. That finds an outage, and keeps a proxy from silently
-/// dropping an idle connection, which would delay the next tick.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Limits the rate of reads while a watch fails, or disagrees with them.
 const MIN_WATCH_TIME: Duration = Duration::from_millis(250);
 
@@ -80,26 +79,23 @@ impl Reader {
         view.map_err(|_| StoreError::Unavailable { why })?
     }
 
-    /// Reads this job from time to time. Never returns.
-    pub(super) async fn keep_alive(self, name: ElectionName, output: Output) {
-        let check = || async {
-            match self.clone().read(name.clone()).await {
-                Err(StoreError::Unavailable { why }) if !output.json => Err(Some(why)),
-                _ => Ok(()),
-            }
-        };
-        outage::poll(KEEPALIVE_INTERVAL, check).await;
+    pub(super) async fn update(
+        &self,
+        name: &ElectionName,
+        update: JobUpdate,
+    ) -> Result<(), tenure::Error> {
+        self.elector().map_err(tenure::Error::Work)?.update_job(name.clone(), update).await
     }
 
-    /// The jobs whose names have this prefix, once the store responds. Empty if it refuses to list them.
-    pub(super) async fn jobs(mut self, prefix: &str) -> Vec<(ElectionName, Job)> {
+    /// All jobs, once the store responds. Empty if it refuses to list them.
+    pub(super) async fn jobs(mut self) -> Vec<(ElectionName, Job)> {
         // A store that refuses the connection also refuses every start.
         let Ok(Ok(elector)) = self.elector.wait_for(Result::is_ok).await.map(|it| it.clone())
         else {
             return Vec::new();
         };
         loop {
-            match elector.jobs(prefix).await {
+            match elector.jobs("").await {
                 Err(error) if error.is_retryable() => sleep(RECONNECT_DELAY).await,
                 Err(_) => return Vec::new(),
                 Ok(jobs) => {

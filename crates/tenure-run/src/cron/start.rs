@@ -55,6 +55,7 @@ pub(super) struct Tick {
     pub(super) is_catch_up: bool,
     pub(super) stays_queued: bool,
     pub(super) has_failed_to_start: bool,
+    pub(super) crontab: Option<ElectionName>,
     pub(super) scheduler_pid: u32,
     pub(super) signal_mask: u64,
     /// What the scheduler has resolved, in case the name server is down.
@@ -129,7 +130,8 @@ impl Start {
                 options.tick = Some(ScheduledTick {
                     next: schedule.next(tick.at),
                     request: SlotRequest::tick(schedule, tick.at)
-                        .with_max_delay(max_delay, tick.is_catch_up),
+                        .with_max_delay(max_delay, tick.is_catch_up)
+                        .with_crontab(tick.crontab),
                     stays_queued: tick.stays_queued,
                     has_failed_to_start: tick.has_failed_to_start,
                     id: tick.id,

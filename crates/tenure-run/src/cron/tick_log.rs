@@ -91,6 +91,7 @@ impl TickLog {
                 slot_token: Token::default(),
                 taken_by_self: false,
                 is_constant: false,
+                own_slot: None,
                 description,
                 rerun: format!("--rerun {} {}", job.name, job.schedule.format(tick)),
             },

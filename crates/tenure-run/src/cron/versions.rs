@@ -16,9 +16,7 @@ use super::names;
 /// The jobs of one application that have derived names.
 #[derive(Debug, Default)]
 pub(super) struct Versions {
-    /// Those that are not in this version of the file.
-    pub(super) orphans: Vec<ElectionName>,
-    /// When the latest run of any of them began.
+    /// When the latest run began of any that is not in this version of the file.
     other_started_at: Option<WallTime>,
     /// When each of the others last ran.
     active_at: BTreeMap<ElectionName, WallTime>,
@@ -43,7 +41,6 @@ impl Versions {
             } else {
                 let started_at = job.runs().iter().map(|run| run.started).max();
                 versions.other_started_at = versions.other_started_at.max(started_at);
-                versions.orphans.push(name);
             }
         }
         versions

@@ -167,12 +167,15 @@ impl Event {
                     rerun, "job is incomplete: this instance lost leadership while it ran"
                 );
             }
+            Self::SlotTaken { slot: latest, own_slot: Some(slot), .. } => {
+                warn!(target: NOTICE, slot, latest, "skipping run: this slot has succeeded, but a later one was already claimed");
+            }
             Self::SlotTaken { description, is_constant: true, .. } => {
                 warn!(target: NOTICE, "skipping run: {description}; this name never changes, so give --once-per a duration such as 1d, or a name that increases");
             }
             Self::SlotTaken { description, .. } if !is_tick => info!("skipping run: {description}"),
-            Self::SlotUndone { description, rerun, .. } => {
-                warn!(target: NOTICE, rerun, detail = description, "skipping run: an earlier run did not succeed");
+            Self::SlotUndone { description, next, rerun, .. } => {
+                warn!(target: NOTICE, next, rerun, detail = description, "skipping run: an earlier run did not succeed");
             }
             Self::SlotAgain { slot, requested_slot, .. } => {
                 info!(slot = requested_slot, latest = slot, "running slot again (--again)");

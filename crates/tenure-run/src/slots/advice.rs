@@ -1,5 +1,6 @@
 //! The command lines that messages suggest for a blocked or failed slot.
 
+use super::OncePer;
 use crate::settings::Settings;
 
 /// How to replace a slot that blocks the job. `tenure cron` has no `--again`, so an empty run moves
@@ -13,6 +14,14 @@ pub(crate) fn unblock_advice(Settings { options, election, .. }: &Settings) -> S
         "run this on the same store: \
          tenure run {election} --once-per 1s --again -- true && tenure forget {election} --yes"
     )
+}
+
+/// How to repeat a named slot after this attempt. Replicas share the command line of a migration, and
+/// each would obey `--rerun`.
+pub(crate) fn replica_advice(settings: &Settings, attempt: u16) -> Option<String> {
+    let is_named = matches!(settings.options.candidate.once_per, Some(OncePer::Name(_)));
+    let attempts = attempt.saturating_add(1);
+    is_named.then(|| format!("set --attempts {attempts} on all replicas, and one runs it again"))
 }
 
 /// The flag that reruns this slot, quoted for a shell.

@@ -320,12 +320,14 @@ impl Campaigner {
             tokio::select! {
                 biased;
                 command = command => match command {
-                    Some(StoreCommand::Release { stay_queued, end }) => {
+                    Some(StoreCommand::Release { stay_queued, end, ended_at }) => {
                         // Do this before the release, so that the next leader sees the result.
-                        self.job.finish(&leadership, end).await;
+                        self.job.finish(&leadership, end, ended_at).await;
                         break stay_queued;
                     }
-                    Some(StoreCommand::Finished(end)) => self.job.finish(&leadership, end).await,
+                    Some(StoreCommand::Finished(end, ended_at)) => {
+                        self.job.finish(&leadership, end, ended_at).await;
+                    }
                     Some(StoreCommand::Campaign { .. } | StoreCommand::ReadSlot) => {}
                     // The supervisor is exiting without a release, so the lease must expire by
                     // itself. The code after this loop would release it.

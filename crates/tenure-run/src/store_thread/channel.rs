@@ -10,8 +10,9 @@ use std::{
 use rustix::event::{EventfdFlags, eventfd};
 use tenure_command::error::Failure;
 use tenure_core::{
-    CandidateId, ElectionName, Sighting, Token,
-    job::{RunEnd, Skip, Start, StartError},
+    CandidateId, ElectionName, Sighting, Token, WallTime,
+    job::{RetryPolicy, RunEnd, Skip, Start, StartError},
+    work::Run,
 };
 use tokio::{
     sync::{mpsc::UnboundedSender, oneshot},
@@ -43,7 +44,9 @@ pub(crate) enum StoreEvent {
     /// This process has begun to take the slot as the leader, or has to wait and contend again.
     Claiming(bool),
     /// The coming tenure is this run of a job.
-    RunStarting(Start),
+    RunStarting(Start, RetryPolicy),
+    /// That run ends the wait for a retry of this one, which is of an earlier slot.
+    RunAbandoned(Run),
     /// The run must not start.
     RunRefused(StartError),
     /// The next attempt is due after this long.
@@ -85,9 +88,9 @@ pub(crate) enum StoreCommand {
     /// While out of the queue: report it if another instance has run the slot.
     ReadSlot,
     /// The command of a job has exited by itself.
-    Finished(RunEnd),
+    Finished(RunEnd, WallTime),
     /// The work has stopped. With `stay_queued`, keep the queue position.
-    Release { stay_queued: bool, end: RunEnd },
+    Release { stay_queued: bool, end: RunEnd, ended_at: WallTime },
 }
 
 /// Sends commands to the store thread.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tenure::{Elector, Lead, job::driver::JobDriver};
 use tenure_core::{
-    CandidateId,
+    CandidateId, WallTime,
     job::{Decision, JobMachine, Recorded, RunEnd, SkipReason, StartError, Wait},
     work::RunReason,
 };
@@ -84,7 +84,11 @@ impl JobRunner {
                 if !start.slot.is_empty() && !start.has_attempts_left && !start.is_backfill {
                     self.shm.record_slot_taken(lead.token());
                 }
-                self.events.send(StoreEvent::RunStarting(start));
+                let machine = self.driver.machine();
+                self.events.send(StoreEvent::RunStarting(start, machine.retry_policy()));
+                if let Some(run) = machine.abandoned_run() {
+                    self.events.send(StoreEvent::RunAbandoned(run.clone()));
+                }
                 Ok(elected)
             }
             Decision::Skip(skip) => {
@@ -108,8 +112,8 @@ impl JobRunner {
     }
 
     /// Records the end of the run, if one is open.
-    pub(super) async fn finish(&mut self, lead: &Lead, end: RunEnd) {
-        let Recorded { run, mut slot } = self.driver.finish(lead, end).await;
+    pub(super) async fn finish(&mut self, lead: &Lead, end: RunEnd, ended_at: WallTime) {
+        let Recorded { run, mut slot } = self.driver.finish_at(lead, end, ended_at).await;
         if let Some(result) = slot.take_if(|_| end.reason == Some(RunReason::StartFailed)) {
             self.events.send(StoreEvent::SlotRolledBack(result.map_err(|error| error.to_string())));
         }

@@ -13,7 +13,10 @@ use crate::{
     options::RestartArgs,
     report::Event,
     settings::Settings,
-    slots::{self, OncePer, advice::rerun_flag},
+    slots::{
+        self, OncePer,
+        advice::{replica_advice, rerun_flag},
+    },
 };
 
 /// Prints the final messages. `failure` is the error that prevented a start.
@@ -79,8 +82,14 @@ pub(super) fn early_exit_message(
         }
         // The rollback of the slot has its own message.
         Some(_) if !tenure.has_started => "start it again",
-        Some(run) if run.has_attempts_left && !is_overtaken => "the next instance will retry it",
-        Some(run) => &format!("to repeat it, add {}", rerun_flag(settings, &run.slot)),
+        Some(_) if tenure.retry_at.is_some() && !is_overtaken => "the next instance will retry it",
+        Some(run) => {
+            let advice = format!("to repeat it, add {}", rerun_flag(settings, &run.slot));
+            let on_replicas = replica_advice(settings, run.attempt).filter(|_| !run.is_backfill);
+            &on_replicas
+                .map(|first| format!("{first}; by hand on one host, {advice}"))
+                .unwrap_or(advice)
+        }
         // The user configured this behaviour.
         None if tenure.run.is_some() || on_lost.is_some() || lost_code.is_some() => "",
         // The parent process starts another holder.
@@ -104,13 +113,27 @@ pub(super) fn slot_outcome(
     let once_per = &settings.options.candidate.once_per;
     let is_constant =
         matches!(once_per, Some(OncePer::Name(name)) if slots::is_constant(name.as_str()));
+    let is_outdated = matches!(once_per, Some(OncePer::Name(_))) && request.precedes(&slot);
+    let own_slot = is_outdated.then(|| request.name().to_owned());
     Some(match reason {
         _ if taken_by_self || *reason == SkipReason::Done => (
-            Event::SlotTaken { slot, slot_token, taken_by_self, is_constant, description, rerun },
+            Event::SlotTaken {
+                slot,
+                slot_token,
+                taken_by_self,
+                is_constant,
+                own_slot,
+                description,
+                rerun,
+            },
             if taken_by_self { Input::SlotLost } else { Input::SlotDone },
         ),
         SkipReason::Unfinished => {
-            (Event::SlotUndone { slot, slot_token, description, rerun }, Input::SlotSuperseded)
+            let next = replica_advice(settings, settings.job.max_attempts);
+            (
+                Event::SlotUndone { slot, slot_token, description, next, rerun },
+                Input::SlotSuperseded,
+            )
         }
         _ => {
             let later = slot;

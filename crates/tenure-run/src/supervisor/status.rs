@@ -1,6 +1,7 @@
 //! The state of the work as others see it: on this process's HTTP ports, and in the store.
 
 use tenure_core::{
+    WallTime,
     job::RunEnd,
     work::{RunResult, ServiceStatus},
 };
@@ -9,7 +10,7 @@ use tenure_quorum::clock;
 use super::Supervisor;
 use crate::{
     environment::{FAILURE_EVENT, HookContext},
-    machine::{FAILED, Phase, StopCause},
+    machine::{FAILED, Input, Phase, StopCause},
     store_thread::StoreCommand,
 };
 
@@ -57,15 +58,43 @@ impl Supervisor {
         (last != Some(&status)).then_some(ServiceStatus { sequence, ..status })
     }
 
+    /// Returns how and when the run ended. The job machine records the retry that follows from both.
+    pub(super) fn end_run(&mut self) -> (RunEnd, WallTime) {
+        let (end, now) = (self.tenure.run_end(&self.machine), clock::wall_time());
+        if self.tenure.token.is_some() && self.tenure.result.is_none() {
+            self.tenure.retry_at = self.tenure.retry_policy.retry_at(end.result, now);
+        }
+        (end, now)
+    }
+
+    /// At a release: gives up the slots that have failed for good, and prepares their `--on-failure`.
+    pub(super) fn report_failures(&mut self, end: RunEnd) {
+        if let Some(run) = self.tenure.abandoned_run.take() {
+            let slot = run.slot.as_str();
+            tracing::warn!(slot, host = %run.host, "an earlier slot has failed, and its retry did not start in time");
+            let context = HookContext {
+                token: Some(run.token),
+                attempt: Some((slot.to_owned(), run.attempt)),
+                reason: Some(StopCause::SlotSuperseded.as_str()),
+                ..HookContext::new(FAILURE_EVENT, self.tenure.election.clone())
+            };
+            self.pending_failures.push(context.into_failure(run.result));
+        }
+        if let Some(context) = self.final_failure(end) {
+            self.pending_failures.push(context);
+            if self.tenure.has_started {
+                self.machine.handle(Input::AttemptsLeft(false), clock::moment());
+            }
+        }
+    }
+
     /// The context for `--on-failure`, if this tenure's run has failed and is not tried again.
-    pub(super) fn final_failure(&self, end: RunEnd) -> Option<HookContext> {
+    fn final_failure(&self, end: RunEnd) -> Option<HookContext> {
         use StopCause::{Exited, PromoteFailed, StartFailed};
-        let run = self.tenure.run.as_ref().filter(|_| self.tenure.token.is_some())?;
+        self.tenure.run.as_ref().and(self.tenure.token)?;
         let tick = self.settings.options.tick.as_ref();
         let is_final = if self.tenure.has_started {
-            // No attempt starts after the next tick.
-            let retry_at = clock::wall_time().after(self.machine.step_aside_delay());
-            !run.has_attempts_left || tick.is_some_and(|tick| retry_at >= tick.next)
+            self.tenure.retry_at.is_none()
         } else {
             let has_failed =
                 matches!(self.machine.cause(), Some(Exited | PromoteFailed | StartFailed(FAILED)));
@@ -84,14 +113,14 @@ impl Supervisor {
         if !has_exited || self.tenure.result.is_some() {
             return;
         }
-        let end = self.tenure.run_end(&self.machine);
+        let (end, ended_at) = self.end_run();
         self.tenure.result = Some(end.result);
         if let Some(token) = self.tenure.token.filter(|_| end.result == RunResult::Succeeded) {
             // Do this before the release, because this same instance may be elected next.
             self.workload.safeguards.shm.record_slot_done(token);
         }
         if self.tenure.run.is_some() {
-            self.send_command(StoreCommand::Finished(end));
+            self.send_command(StoreCommand::Finished(end, ended_at));
         }
     }
 }

@@ -9,7 +9,7 @@ use tenure_command::{
 };
 use tenure_core::{
     ElectionName, Sighting, Token, View,
-    job::{Mode, Start, scheduler::Progress},
+    job::{Mode, RetryPolicy, Start, scheduler::Progress},
 };
 use tenure_quorum::clock;
 
@@ -76,7 +76,8 @@ impl Supervisor {
             // The release is under way, and this instance must not keep the tenure's lock.
             StoreEvent::Elected(..) if self.machine.cause() == Some(StopCause::Ineligible) => {}
             StoreEvent::Elected(election, token, lock) => self.on_elected(election, token, lock),
-            StoreEvent::RunStarting(run) => self.on_run_starting(run),
+            StoreEvent::RunStarting(run, policy) => self.on_run_starting(run, policy),
+            StoreEvent::RunAbandoned(run) => self.tenure.abandoned_run = Some(run),
             StoreEvent::Claiming(is_claiming) => {
                 self.tick.claim = if is_claiming { Claim::InProgress } else { Claim::Ended }
             }
@@ -146,7 +147,8 @@ impl Supervisor {
         self.handle(Input::Elected(self.workload.lease.deadline().unwrap_or_default()));
     }
 
-    fn on_run_starting(&mut self, run: Start) {
+    fn on_run_starting(&mut self, run: Start, retry_policy: RetryPolicy) {
+        self.tenure.retry_policy = retry_policy;
         let max_attempts = self.settings.job.max_attempts;
         self.event_log.attempt = (max_attempts > 1).then_some(run.attempt);
         if run.attempt > 1 && self.settings.job.mode == Mode::Scheduled {

@@ -2,9 +2,9 @@
 
 use tenure_command::output::time;
 use tenure_core::{
-    CandidateId, ElectionName, Token,
-    job::{RunEnd, Start},
-    work::{FailureReason, RunReason, RunResult, ServiceFailure},
+    CandidateId, ElectionName, Token, WallTime,
+    job::{RetryPolicy, RunEnd, Start},
+    work::{FailureReason, Run, RunReason, RunResult, ServiceFailure},
 };
 use tenure_quorum::clock;
 
@@ -29,6 +29,11 @@ pub(super) struct TenureState {
     pub(super) had_leftovers: bool,
     /// The current or last run, if the command is a job.
     pub(super) run: Option<Start>,
+    pub(super) retry_policy: RetryPolicy,
+    /// When that run is to be retried, once it has ended.
+    pub(super) retry_at: Option<WallTime>,
+    /// The run of an earlier slot whose failure this tenure reports.
+    pub(super) abandoned_run: Option<Run>,
     /// The command's result, once it has been sent to the store thread.
     pub(super) result: Option<RunResult>,
     /// The kernel's refusal to deliver a signal has been reported.
@@ -57,6 +62,9 @@ impl TenureState {
             has_started: false,
             had_leftovers: false,
             run: None,
+            retry_policy: RetryPolicy::default(),
+            retry_at: None,
+            abandoned_run: None,
             result: None,
             kill_denial_reported: false,
             reported_restarts: 0,

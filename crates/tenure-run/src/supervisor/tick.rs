@@ -62,7 +62,7 @@ impl Supervisor {
     pub(super) fn report_exit(&mut self, code: u8) {
         use StopCause::{SlotDone, SlotLost, SlotSuperseded, TimedOut};
         let run = self.tenure.run.as_ref().filter(|_| self.tenure.has_started);
-        if run.is_some_and(|run| code == 0 || !run.has_attempts_left)
+        if (run.is_some() && (code == 0 || self.tenure.retry_at.is_none()))
             || matches!(self.machine.cause(), Some(SlotDone | SlotLost | SlotSuperseded | TimedOut))
         {
             self.report_progress(Progress::Settled);

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 use tenure_core::{
-    ElectionName,
+    ElectionName, WallTime,
     backend::{Slot, StoreError},
     job::{
         self, Decision, JobMachine, Machine, Now, Recorded, Recorder, Request, Response, RunEnd,
@@ -58,7 +58,18 @@ impl JobDriver {
 
     /// Records how the work ended, if a run is open. Call this before releasing the tenure.
     pub async fn finish(&mut self, lead: &Lead, end: RunEnd) -> Recorded {
-        drive(&self.elector, lead, &mut self.machine.finish(end, system::wall_time())).await
+        self.finish_at(lead, end, system::wall_time()).await
+    }
+
+    /// Like [`JobDriver::finish`], for work that ended at this time.
+    pub async fn finish_at(&mut self, lead: &Lead, end: RunEnd, at: WallTime) -> Recorded {
+        drive(&self.elector, lead, &mut self.machine.finish(end, at)).await
+    }
+
+    /// The machine, for what it has decided about the run that starts.
+    #[must_use]
+    pub fn machine(&self) -> &JobMachine {
+        &self.machine
     }
 
     /// Waits until it is time to contend again. Cancel safe.

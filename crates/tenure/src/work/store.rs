@@ -43,14 +43,14 @@ pub(super) async fn write(
     election: ElectionName,
     report: WorkReport,
 ) -> Result<(), StoreError> {
-    let is_gap = matches!(report, WorkReport::Gap(_));
-    if report.run().is_none() && !is_gap {
+    let needs_job = matches!(report, WorkReport::Gap(_) | WorkReport::Update(_));
+    if report.run().is_none() && !needs_job {
         return Ok(());
     }
     with_timeout(async {
         for _ in 0..MAX_ATTEMPTS {
             let stored = backend.run_record(election.clone()).await?;
-            if is_gap && stored.is_none() {
+            if needs_job && stored.is_none() {
                 // The job was forgotten meanwhile.
                 return Ok(());
             }

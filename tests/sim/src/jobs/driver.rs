@@ -10,11 +10,12 @@ use tenure_core::{
         self, Decision, JobMachine, JobSpec, Machine, Now, Recorder, Request, Response, RunEnd,
         Skip, SkipReason, StartError, Step, Wait,
     },
-    work::{Job, RunResult},
+    work::{Job, RunReason, RunResult},
 };
 
 use super::{
-    Operation, Purpose, Reply, Simulation, people::AdminStep, wall_time, workload::INTERRUPTED,
+    JobMutant, Operation, Purpose, Reply, Simulation, people::AdminStep, wall_time,
+    workload::INTERRUPTED,
 };
 use crate::Kind;
 
@@ -176,7 +177,10 @@ impl Simulation {
             (state, reply) => {
                 instance.state = state;
                 let response = match reply {
-                    Reply::Records(records) => Ok(Response::Runs(records.job)),
+                    Reply::Records(records) => {
+                        self.rules.on_runs_read(instance.token);
+                        Ok(Response::Runs(records.job))
+                    }
                     Reply::Slot(slot) => Ok(Response::Slot(slot)),
                     Reply::Done => Ok(Response::Reported),
                     Reply::Failed(error) => Err(error),
@@ -310,8 +314,13 @@ impl Simulation {
                 if instance.is_catch_up() {
                     self.rules.check_catch_up(token);
                 }
+                if let Some(run) = instance.machine.abandoned_run()
+                    && self.mutant != Some(JobMutant::AbandonedUnreported)
+                {
+                    self.rules.on_hook(token, run.token);
+                }
+                self.rules.check_hook(token);
                 let (end, duration) = self.pick_work();
-                instance.retries = start.has_attempts_left;
                 instance.state = State::Working(end);
                 self.aim_fault(instance.host, Kind::AtWork);
                 self.sleep(instance, Duration::from_nanos(duration));
@@ -340,7 +349,13 @@ impl Simulation {
         self.log(instance.host, || format!("ends with {end:?}"));
         self.rules.on_ended(instance.token, end, now);
         instance.end = Some((self.world.now(), end));
-        instance.retries &= end.result != RunResult::Succeeded && end != RunEnd::NOT_STARTED;
+        if end.result != RunResult::Succeeded && end.reason != Some(RunReason::StartFailed) {
+            instance.retries =
+                instance.machine.retry_policy().retry_at(end.result, now.wall).is_some();
+            if !instance.retries || self.mutant == Some(JobMutant::HookBeforeRetry) {
+                self.rules.on_hook(instance.token, instance.token);
+            }
+        }
         let recorder = instance.machine.finish(self.mutate_end(end), now.wall);
         instance.state = State::Recording(recorder.into());
         self.poll(instance);

@@ -47,6 +47,16 @@ mutants! {
     AlwaysCatchesUp = "always-catches-up" by "no_invented_past",
     /// A tick that has waited starts however late it is.
     TickNeverExpires = "tick-never-expires" by "tick_in_window",
+    /// The record does not say that a retry is due.
+    RetryUnrecorded = "retry-unrecorded" by "no_false_alarm",
+    /// The last attempt promises a retry, too.
+    FinalFailureRetrying = "final-failure-retrying" by "failure_reported",
+    /// The deadline of a schedule counts from an extra run.
+    ExtraRunMovesDeadline = "extra-run-moves-deadline" by "overdue_reported",
+    /// No hook runs for a slot whose retry did not come.
+    AbandonedUnreported = "abandoned-unreported" by "hook_once",
+    /// The hook runs after every attempt.
+    HookBeforeRetry = "hook-before-retry" by "hook_once",
 }
 
 impl Simulation {
@@ -114,6 +124,12 @@ impl Simulation {
             (mutant, Operation::Report(_, WorkReport::JobRun { run, .. })) => match mutant {
                 JobMutant::AttemptsNotCounted => run.attempt = 1,
                 JobMutant::BackfillResetsDeadline => run.is_backfill = false,
+                JobMutant::RetryUnrecorded => run.follow_up.as_mut()?.retry_at = None,
+                JobMutant::FinalFailureRetrying => {
+                    _ = run.follow_up.as_mut()?.retry_at.get_or_insert(run.ended?)
+                }
+
+                JobMutant::ExtraRunMovesDeadline => run.follow_up.as_mut()?.next_deadline = None,
                 _ => {}
             },
             _ => {}

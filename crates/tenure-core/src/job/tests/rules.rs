@@ -155,7 +155,7 @@ fn backfills_change_neither_the_newest_slot_nor_its_attempts() {
         let start = store.run(&rerun(line.clone(), &format!("2026-12-{past}")), &day(28), OK);
         assert_eq!(start.unwrap().slot, format!("2026-12-{past}T00:00:00.000Z"));
     }
-    assert_eq!((store.text(), store.job().health(store.wall())), (text, JobHealth::Failed));
+    assert_eq!((store.text(), store.job().health(store.wall())), (text, JobHealth::Running));
     assert_eq!(store.run(&line, &day(28), OK).unwrap().attempt, 3);
 }
 

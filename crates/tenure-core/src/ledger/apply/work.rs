@@ -17,6 +17,10 @@ impl Applier<'_> {
         report: WorkReport,
     ) -> CommandResult {
         let election = self.election(name)?;
+        if let WorkReport::Update(_) = report {
+            self.ledger.update_work(name, |work| work.apply(report, Job::MAX_RUNS));
+            return Ok(Outcome::Done);
+        }
         let current_token = election.token();
         let latest_token = current_token.or(election.history().next_back().map(|past| past.token));
         let ended_at = election.past_tenure(token).map(|past| past.ended);

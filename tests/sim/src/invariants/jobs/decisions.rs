@@ -110,8 +110,7 @@ impl JobRules {
         if !is_known || !last.has_run() || last.is_forgotten || last.is_erased {
             return;
         }
-        let (min, max) = self.config.backoff;
-        let backoff = (1..attempt).fold(min, |delay, _| max.min(2 * delay));
+        let backoff = self.backoff_after(attempt);
         let waited = self.now - end.at;
         // A clock may be a tenth too fast.
         if waited + self.config.max_skew < backoff * 9 / 10 {
@@ -120,6 +119,11 @@ impl JobRules {
                 format!("token {token} runs {waited} ms after {earlier} failed, not {backoff} ms");
             self.fail("attempts_spaced", message);
         }
+    }
+
+    pub(super) fn backoff_after(&self, attempt: u16) -> u64 {
+        let (min, max) = self.config.backoff;
+        (1..attempt).fold(min, |delay, _| max.min(2 * delay))
     }
 
     fn check_wait(&mut self, token: Token) {
@@ -147,7 +151,11 @@ impl JobRules {
             }
             (Purpose::Slot(Mode::Scheduled, slot), SkipReason::Unfinished) => {
                 let attempts = all.filter(|other| other.may_hold_slot() && other.may_be_for(slot));
-                attempts.count() >= usize::from(self.config.max_attempts)
+                let is_final = |it: &Tenure| {
+                    it.is_scheduled() && it.has_run() && self.promised_retry(it).is_none()
+                };
+                attempts.clone().any(is_final)
+                    || attempts.count() >= usize::from(self.config.max_attempts)
             }
             (Purpose::Interval, SkipReason::Done | SkipReason::Unfinished) => {
                 all.any(Tenure::may_hold_slot)

@@ -10,11 +10,13 @@
 //! | 6 | `true_record`, `due_slot_runs` |
 //! | 7 | `vacancy` |
 //! | 8 | `overdue_reported` |
+//! | alarms | `no_false_alarm`, `failure_reported`, `hook_once` |
 //! | schedules | `tick_in_window`, `missed_reported`, `no_invented_past` |
 //!
 //! Exit codes and messages (rules 1 and 2), whether a plain run counts as a job (5) and cut lists
 //! (8) are decided outside the simulated code. Each other exemption is stated at its check.
 
+mod alarms;
 mod decisions;
 mod records;
 mod ticks;
@@ -23,7 +25,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_core::{
-    Moment, Token,
+    Moment, Token, WallTime,
     job::{Mode, Now, RunEnd},
     work::{Deadline, RunReason, RunResult},
 };
@@ -65,6 +67,10 @@ struct Tenure {
     slot_stored_at: Option<u64>,
     /// The store has acknowledged its last report.
     has_reported: bool,
+    /// It could read the run record. A new period or name also starts without that.
+    has_read_runs: bool,
+    /// The tenure that called `--on-failure` for its run.
+    reported_by: Option<Token>,
     /// The run record was removed during or after it.
     is_forgotten: bool,
     /// The store has dropped its writes, or may have let it overlap with another tenure.
@@ -77,6 +83,7 @@ struct Ended {
     at: u64,
     /// By the clock of its host.
     moment: Moment,
+    wall: WallTime,
 }
 
 impl Tenure {
@@ -185,7 +192,8 @@ impl JobRules {
     }
 
     pub(crate) fn on_ended(&mut self, token: Token, how: RunEnd, now: Now) {
-        self.tenure(token).end = Some(Ended { how, at: self.now, moment: now.moment });
+        self.tenure(token).end =
+            Some(Ended { how, at: self.now, moment: now.moment, wall: now.wall });
     }
 
     pub(crate) fn on_released(&mut self, token: Token) {

@@ -8,7 +8,7 @@ use tenure_core::{
     work::{Deadline, Job, Run, RunResult},
 };
 
-use super::JobRules;
+use super::{JobRules, Tenure};
 use crate::{
     jobs::{Purpose, Records, nanos, wall_time},
     world::MS,
@@ -85,6 +85,7 @@ impl JobRules {
         if let Some(job) = records.job.as_ref().filter(|_| records.job != previous.job) {
             job.runs().iter().chain(job.last_success()).for_each(|run| self.check_run(run));
             self.check_gaps(job);
+            self.check_verdict(job);
             self.check_deadline(previous.job.as_ref(), job);
         }
         if let Some(job) = records.job.as_ref().filter(|_| !records.is_paused) {
@@ -155,7 +156,28 @@ impl JobRules {
         let created_at = *self.created_at.get_or_insert(self.now);
         let Some(deadline) = self.deadline else { return };
         let successes = self.tenures.values().filter(|run| run.has_succeeded() && !run.is_backfill);
-        let since = successes.filter_map(|run| Some(run.end?.at)).fold(created_at, u64::max);
+        // An extra run only repairs the latest tick, unless it declares a deadline.
+        let latest_tick =
+            self.tenures.values().rfind(|run| run.slot.is_some() && run.start_stored_at.is_some());
+        let mut successes: Vec<_> = successes.collect();
+        if let Some(tick) = latest_tick.filter(|it| {
+            self.config.has_schedule()
+                && it.is_scheduled()
+                && it.is_known_at(self.now)
+                && it.has_succeeded()
+        }) {
+            let later = || self.tenures.values().filter(|run| run.elected_at > tick.elected_at);
+            let is_extra = |run: &Tenure| {
+                run.mode.is_none()
+                    && run.deadline == Deadline::Unchanged
+                    && tick.is_known_at(run.elected_at)
+            };
+            if later().filter(|run| run.start_stored_at.is_some()).all(is_extra) {
+                successes.retain(|run| run.elected_at <= tick.elected_at);
+            }
+        }
+        let since =
+            successes.into_iter().filter_map(|run| Some(run.end?.at)).fold(created_at, u64::max);
         let due_at = since + nanos(deadline) + self.config.max_skew + MS;
         if !job.needs_attention(false, wall_time(due_at)) {
             let message = format!("the job would not be reported at {} ms", due_at / MS);

@@ -10,11 +10,13 @@ use super::{JobRules, Tenure};
 use crate::jobs::Cadence;
 
 impl JobRules {
+    pub(super) fn next_tick(&self, slot: u64) -> u64 {
+        self.config.start_of(slot + if self.config.is_tick(slot + 1) { 1 } else { 2 })
+    }
+
     /// No wall clock is behind the true time.
     pub(super) fn check_window(&mut self, token: Token, slot: u64) {
-        let next_tick =
-            self.config.start_of(slot + if self.config.is_tick(slot + 1) { 1 } else { 2 });
-        if self.config.has_schedule() && self.tenures[&token].elected_at >= next_tick {
+        if self.config.has_schedule() && self.tenures[&token].elected_at >= self.next_tick(slot) {
             self.fail(
                 "tick_in_window",
                 format!("token {token} runs slot {slot} after the next tick"),

@@ -1,0 +1,79 @@
+//! Keeps what monitoring expects of a job in line with its crontab.
+//!
+//! Replicas do not know of each other, and have different files during a deploy. So a replica that
+//! loads a file marks the missing jobs as removed, and a run on any other replica undoes that.
+//!
+//! **Invariant:** only a living replica removes a job. If all are down, their jobs become overdue.
+
+use core::time::Duration;
+
+use super::{CronJob, JobView};
+use crate::{
+    ElectionName, WallTime,
+    job::Schedule,
+    work::{Deadline, JobUpdate},
+};
+
+/// A replica that still has a job this long after its removal is not being replaced, and restores it.
+const MAX_DEPLOY_TIME: Duration = Duration::from_secs(600);
+/// If no replica has started a tick within this time, none has the job.
+const MAX_START_DELAY: Duration = Duration::from_secs(5);
+/// The same, for a job with a tight deadline.
+const MIN_START_DELAY: Duration = Duration::from_secs(1);
+/// How long before its deadline a job is removed at the latest.
+const DEADLINE_MARGIN: Duration = Duration::from_secs(10);
+const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+impl JobView {
+    /// The update for a job that this replica has. `is_loading` means that it has just read the file.
+    #[must_use]
+    pub fn reconcile(
+        &self,
+        entry: &CronJob,
+        crontab: Option<&ElectionName>,
+        is_loading: bool,
+        now: WallTime,
+    ) -> Option<JobUpdate> {
+        let job = self.job.as_ref().filter(|_| self.holder.is_none())?;
+        if !is_loading && job.removed_at().is_some_and(|at| now.since(at) < MAX_DEPLOY_TIME) {
+            return None;
+        }
+        let (schedule, next) = (entry.schedule.fingerprint, entry.schedule.next(now));
+        let slack = Deadline::slack(next.since(entry.schedule.latest(now)), job.usual_duration());
+        let deadline = (next != Schedule::NEVER).then(|| next.after(slack));
+        // In these cases no run is owed before the next tick.
+        let is_excused = job.removed_at().is_some()
+            || (job.schedule().is_some_and(|known| known != schedule) && !job.is_overdue(now))
+            || (self.is_paused && job.overdue_at().is_some_and(|at| Some(at) < deadline));
+        let is_adopted = job.crontab() != crontab && (is_loading || job.crontab().is_none());
+        let (crontab, deadline) = (crontab.cloned(), deadline.filter(|_| is_excused));
+        (is_excused || is_adopted).then_some(JobUpdate::Schedule { crontab, schedule, deadline })
+    }
+
+    /// The update for a job that this replica's crontab no longer has, and when to read it again.
+    /// `None` if it was forgotten.
+    #[must_use]
+    pub fn reconcile_missing(
+        &self,
+        is_loading: bool,
+        now: WallTime,
+    ) -> Option<(Option<JobUpdate>, Duration)> {
+        let job = self.job.as_ref()?;
+        let next_tick = job.follow_up().and_then(|(_, follow_up)| follow_up.next_tick);
+        let unused_at = next_tick.map(|at| at.after(MAX_START_DELAY));
+        // A job that has failed may be overdue long before its next tick.
+        let alarm_at = job.overdue_at().filter(|at| Some(*at) > next_tick);
+        let limits = unused_at.into_iter().chain(alarm_at.map(|at| at.before(DEADLINE_MARGIN)));
+        let remaining = limits
+            .min()
+            .max(next_tick.map(|at| at.after(MIN_START_DELAY)))
+            .unwrap_or(now)
+            .since(now);
+        // The longer ago the removal, the less likely it is that another replica undoes it.
+        let backoff = job.removed_at().map(|at| now.since(at) / 4).unwrap_or_default();
+        let is_unused = is_loading || (remaining.is_zero() && self.holder.is_none());
+        let update = JobUpdate::Remove { token: job.last_run()?.token, at: now };
+        let update = (is_unused && job.removed_at().is_none()).then_some(update);
+        Some((update, remaining.max(backoff).max(MIN_CHECK_INTERVAL)))
+    }
+}

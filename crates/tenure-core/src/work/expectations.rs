@@ -1,0 +1,196 @@
+//! What is expected of a job next: a retry, a tick, or nothing at all.
+//!
+//! **Invariant:** each field names the run or deadline that it refers to, and is ignored once that
+//! has been replaced. An older version adds runs to a store's record, and keeps these fields unchanged.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Deadline, Job, Run, RunResult};
+use crate::{ElectionName, Token, WallTime};
+
+/// What the job machine has decided follows a run. A run that is lost keeps the one from its start.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FollowUp {
+    /// When the next attempt is due. Without one, a failure is final.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retry_at: Option<WallTime>,
+    /// The deadline that leaves time for that attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retry_deadline: Option<WallTime>,
+    /// Attempts are left, but the next tick comes first.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_out_of_time: bool,
+    /// The schedule's next tick.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_tick: Option<WallTime>,
+    /// The deadline of that tick, which applies once this one has succeeded or was repaired.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_deadline: Option<WallTime>,
+    /// The crontab that schedules the job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crontab: Option<ElectionName>,
+}
+
+/// A change to what is expected of a job. It needs no tenure, and never decides whether the job runs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum JobUpdate {
+    /// A person has repaired the job.
+    Acknowledge {
+        /// The last finished run that the person saw.
+        token: Token,
+        /// The job is not overdue before this.
+        deadline: Option<WallTime>,
+    },
+    /// The job's crontab no longer has it.
+    Remove {
+        /// The last run. A later one brings the job back.
+        token: Token,
+        /// The time of the removal.
+        at: WallTime,
+    },
+    /// A crontab has the job.
+    Schedule {
+        /// Its name.
+        crontab: Option<ElectionName>,
+        /// The fingerprint of the job's schedule there.
+        schedule: u32,
+        /// The job is not overdue before this.
+        deadline: Option<WallTime>,
+    },
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Expectations {
+    /// Of the latest run for a slot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    follow_up: Option<(Token, FollowUp)>,
+    /// The latest run that was followed by something other than a promised retry. Unless it succeeded,
+    /// its alarm lasts through the attempts of later slots.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) last_final: Option<Token>,
+    /// The deadline that follows from the last success, and the one that applies instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    deadline: Option<(WallTime, WallTime)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    acknowledged: Option<Token>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    removed: Option<(Token, WallTime)>,
+    /// This outlasts the runs of an older version, which are from the same crontab during an upgrade.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    crontab: Option<ElectionName>,
+    /// The schedule that a crontab has declared since the latest follow-up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    schedule: Option<u32>,
+}
+
+impl Job {
+    /// The follow-up of the latest run for a slot, with that run's token.
+    pub(crate) fn follow_up(&self) -> Option<(Token, &FollowUp)> {
+        let (token, follow_up) = self.expectations.as_ref()?.follow_up.as_ref()?;
+        let is_replaced = self.runs().iter().any(|run| run.token > *token && run.took_slot());
+        (!is_replaced).then_some((*token, follow_up))
+    }
+
+    /// When the job becomes overdue: [`Job::expect_every`] after the end of the last success or,
+    /// if there was none, after the start of the first run. With a schedule, an extra run does not
+    /// count. An acknowledgement postpones the time, and a removed job has none.
+    #[must_use]
+    pub fn overdue_at(&self) -> Option<WallTime> {
+        let base = self.base_deadline().filter(|_| self.removed_at().is_none())?;
+        let moved = self.expectations.as_ref().and_then(|it| it.deadline);
+        Some(moved.filter(|(from, _)| *from == base).map_or(base, |(_, to)| to))
+    }
+
+    /// When the job was removed from its crontab, unless it has run since.
+    #[must_use]
+    pub fn removed_at(&self) -> Option<WallTime> {
+        let (token, at) = self.expectations.as_ref()?.removed?;
+        self.last_regular_run().is_none_or(|run| run.token <= token).then_some(at)
+    }
+
+    /// The name of the crontab that last scheduled the job.
+    #[must_use]
+    pub fn crontab(&self) -> Option<&ElectionName> {
+        self.expectations.as_ref()?.crontab.as_ref()
+    }
+
+    /// The fingerprint of the schedule that the deadline follows.
+    pub(crate) fn schedule(&self) -> Option<u32> {
+        let declared = self.expectations.as_ref().and_then(|it| it.schedule);
+        declared.or_else(|| self.runs().iter().rev().find_map(|run| run.schedule))
+    }
+
+    pub(super) fn is_acknowledged(&self, token: Token) -> bool {
+        self.expectations.as_ref().is_some_and(|it| it.acknowledged >= Some(token))
+    }
+
+    pub(super) fn update(&mut self, update: JobUpdate) {
+        let expectations = self.expectations.get_or_insert_default();
+        match update {
+            JobUpdate::Acknowledge { token, deadline } => {
+                expectations.acknowledged = expectations.acknowledged.max(Some(token));
+                self.postpone(deadline);
+            }
+            JobUpdate::Remove { token, at } => {
+                expectations.removed = expectations.removed.max(Some((token, at)));
+            }
+            JobUpdate::Schedule { crontab, schedule, deadline } => {
+                expectations.removed = None;
+                (expectations.crontab, expectations.schedule) = (crontab, Some(schedule));
+                self.postpone(deadline);
+            }
+        }
+    }
+
+    /// Records a run. Only the latest follow-up is kept, apart from its run.
+    pub(super) fn record(&mut self, mut run: Run, deadline: Deadline) {
+        let (follow_up, previous_deadline) = (run.follow_up.take(), self.overdue_at());
+        let (token, has_succeeded) = (run.token, run.result == RunResult::Succeeded);
+        let is_extra = run.slot.as_str().is_empty() && deadline == Deadline::Unchanged;
+        let last_final = self.final_before(&run);
+        if !self.merge_run(run, deadline)
+            || self.last_regular_run().map(|it| it.token) != Some(token)
+        {
+            return;
+        }
+        if let Some(mut follow_up) = follow_up {
+            self.postpone(follow_up.retry_deadline);
+            let expectations = self.expectations.get_or_insert_default();
+            (expectations.crontab, expectations.schedule) = (follow_up.crontab.take(), None);
+            expectations.last_final = expectations.last_final.max(last_final);
+            expectations.follow_up = Some((token, *follow_up));
+        } else if !is_extra {
+            self.expectations.iter_mut().for_each(|it| it.follow_up = None);
+        } else if has_succeeded && let Some(next) = self.next_deadline() {
+            // This repairs the latest tick that has run. The one after it is still due.
+            self.set_deadline(previous_deadline.max(Some(next)));
+        }
+    }
+
+    /// The latest run, if `next` is new and is not its retry.
+    fn final_before(&self, next: &Run) -> Option<Token> {
+        let last = self.last_regular_run().filter(|last| last.token < next.token)?;
+        // An older version has not said whether it retries.
+        let was_promised =
+            self.follow_up().is_none_or(|(token, it)| token == last.token && it.retry_at.is_some());
+        let is_retry = was_promised && (next.attempt > 1 || next.slot == last.slot);
+        (!is_retry).then_some(last.token)
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<WallTime> {
+        self.follow_up()?.1.next_deadline
+    }
+
+    fn postpone(&mut self, deadline: Option<WallTime>) {
+        if deadline > self.overdue_at() {
+            self.set_deadline(deadline);
+        }
+    }
+
+    fn set_deadline(&mut self, deadline: Option<WallTime>) {
+        self.expectations.get_or_insert_default().deadline = self.base_deadline().zip(deadline);
+    }
+}

@@ -1,0 +1,126 @@
+//! Whether a job needs a person.
+//!
+//! **Invariant:** nothing here predicts a retry. The job machine decides that, and records it.
+
+use core::time::Duration;
+
+use super::{Job, JobHealth, JobUpdate, Run, RunResult};
+use crate::{Token, WallTime};
+
+/// How late a retry may start. That covers a deploy, and the lease of a host that has died.
+const RETRY_GRACE: Duration = Duration::from_secs(60);
+
+/// The verdict on a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JobState {
+    /// A run has failed for good, or its retry has not come, and none has succeeded since.
+    Failed,
+    /// See [`JobHealth::Overdue`].
+    Overdue,
+    /// A run is in progress.
+    Running,
+    /// The last run has failed, and its retry is not late.
+    Retrying,
+    /// A person has ended the alarm, and the job has not run since.
+    Acknowledged,
+    /// The job's crontab no longer has it.
+    Removed,
+    /// The last run succeeded.
+    Succeeded,
+}
+
+impl JobState {
+    /// One lower-case word.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Failed => "failed",
+            Self::Overdue => "overdue",
+            Self::Running => "running",
+            Self::Retrying => "retrying",
+            Self::Acknowledged => "acknowledged",
+            Self::Removed => "removed",
+            Self::Succeeded => "succeeded",
+        }
+    }
+}
+
+impl Job {
+    /// The job's state at `now`.
+    #[must_use]
+    pub fn state(&self, now: WallTime) -> JobState {
+        match self.last_regular_run() {
+            _ if self.removed_at().is_some() => JobState::Removed,
+            _ if self.has_failed_for_good(now) => JobState::Failed,
+            _ if self.is_overdue(now) => JobState::Overdue,
+            Some(run) if run.result == RunResult::Running => JobState::Running,
+            Some(run) if self.is_acknowledged(run.token) => JobState::Acknowledged,
+            Some(run) if run.result != RunResult::Succeeded => JobState::Retrying,
+            _ => JobState::Succeeded,
+        }
+    }
+
+    /// [`Job::state`] with fewer cases: a job that is retrying counts as running, and one that was
+    /// acknowledged or removed as succeeded.
+    #[must_use]
+    pub fn health(&self, now: WallTime) -> JobHealth {
+        match self.state(now) {
+            JobState::Failed => JobHealth::Failed,
+            JobState::Overdue => JobHealth::Overdue,
+            JobState::Running | JobState::Retrying => JobHealth::Running,
+            JobState::Acknowledged | JobState::Removed | JobState::Succeeded => {
+                JobHealth::Succeeded
+            }
+        }
+    }
+
+    /// When the retry of the last finished run is or was due, if it has not started.
+    #[must_use]
+    pub fn retry_at(&self) -> Option<WallTime> {
+        let run = self.unrepaired_run()?;
+        let (_, follow_up) = self.follow_up().filter(|(token, _)| *token == run.token)?;
+        // A lost run is retried at once.
+        Some(follow_up.retry_at?.max(run.ended.unwrap_or(run.started)))
+    }
+
+    /// The last finished run, unless it succeeded or was acknowledged.
+    pub(crate) fn unrepaired_run(&self) -> Option<&Run> {
+        self.last_finished().filter(|run| !self.is_repaired(run.token))
+    }
+
+    fn is_repaired(&self, token: Token) -> bool {
+        self.is_acknowledged(token) || self.last_success().is_some_and(|run| run.token >= token)
+    }
+
+    fn has_failed_for_good(&self, now: WallTime) -> bool {
+        let Some(failed) = self.unrepaired_run() else { return false };
+        let last_final = self.expectations.as_ref().and_then(|it| it.last_final);
+        match self.follow_up().filter(|(token, _)| *token >= failed.token) {
+            // The run has no slot, or is from an older version.
+            None => self.failed_run().is_some(),
+            Some(_) if last_final.is_some_and(|it| !self.is_repaired(it)) => true,
+            // The retry is in progress.
+            Some((token, _)) if token > failed.token => false,
+            Some(_) => self.retry_at().is_none_or(|at| now > at.after(RETRY_GRACE)),
+        }
+    }
+
+    /// The update that ends the job's present alarm.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn acknowledgement(&self, now: WallTime) -> JobUpdate {
+        let next = self.next_deadline().and_then(|next| self.overdue_at().max(Some(next)));
+        let deadline = self.expect_every().map(|period| match next {
+            None => now.after(period),
+            Some(next) if next > now => next,
+            // Ticks were missed, and the record does not have the schedule.
+            Some(next) => {
+                let periods = now.since(next).as_micros() / period.as_micros().max(1) + 1;
+                next.after(period.saturating_mul(periods.try_into().unwrap_or(u32::MAX)))
+            }
+        });
+        let token = self.last_finished().map(|run| run.token).unwrap_or_default();
+        JobUpdate::Acknowledge { token, deadline }
+    }
+}

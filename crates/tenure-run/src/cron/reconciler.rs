@@ -1,0 +1,119 @@
+//! Tells the store which jobs the crontab has, so that a deploy or a pause raises no alarm.
+//! [`JobView::reconcile`] and [`JobView::reconcile_missing`] decide what to write.
+
+use std::{
+    sync::atomic::{AtomicUsize, Ordering},
+    time::Duration,
+};
+
+use tenure::Error;
+use tenure_command::{log::outage, output::Output};
+use tenure_core::{
+    ElectionName,
+    backend::StoreError,
+    job::scheduler::{CronJob, JobView},
+    work::Job,
+};
+use tenure_quorum::clock;
+use tokio::time::sleep;
+
+use super::{names, reader::Reader, tick_log::notice};
+
+/// How often the store is read between ticks. That also finds an outage, and keeps a proxy from
+/// silently dropping an idle connection, which would delay the next tick.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Clone)]
+pub(super) struct Reconciler {
+    pub(super) reader: Reader,
+    pub(super) crontab: Option<ElectionName>,
+    pub(super) output: Output,
+}
+
+impl Reconciler {
+    /// Whether this crontab has scheduled the job. Of an older version's jobs, only a derived name says so.
+    pub(super) fn owns(&self, name: &ElectionName, job: &Job) -> bool {
+        self.crontab.as_ref().is_some_and(|own| match job.crontab() {
+            Some(crontab) => crontab == own,
+            None => name.as_str().strip_prefix(&format!("{own}/")).is_some_and(names::is_derived),
+        })
+    }
+
+    /// Checks the file's jobs in turn. Never returns, unless there are none.
+    pub(super) async fn poll(self, entries: Vec<CronJob>) {
+        let count = AtomicUsize::new(0);
+        let check = || async {
+            match self.check(&entries[count.fetch_add(1, Ordering::Relaxed) % entries.len()]).await
+            {
+                Err(StoreError::Unavailable { why }) if !self.output.json => Err(Some(why)),
+                _ => Ok(()),
+            }
+        };
+        if !entries.is_empty() {
+            outage::poll(POLL_INTERVAL, check).await;
+        }
+    }
+
+    pub(super) async fn check(&self, entry: &CronJob) -> Result<(), StoreError> {
+        let view = self.reader.clone().read(entry.name.clone()).await?;
+        self.declare(entry, &view, false).await;
+        Ok(())
+    }
+
+    /// Declares the jobs of a file that was just loaded, one at a time, so that ticks are not delayed.
+    pub(super) async fn declare_all(self, entries: Vec<(CronJob, JobView)>) {
+        for (entry, view) in entries {
+            self.declare(&entry, &view, true).await;
+        }
+    }
+
+    /// After a failed write, [`Self::poll`] tries again.
+    async fn declare(&self, entry: &CronJob, view: &JobView, is_loading: bool) {
+        let update = view.reconcile(entry, self.crontab.as_ref(), is_loading, clock::wall_time());
+        if let Some(update) = update
+            && self.reader.update(&entry.name, update).await.is_ok()
+            && view.job.as_ref().is_some_and(|job| job.removed_at().is_some())
+        {
+            notice(self.output, Ok(format!("restored job {}, which had been removed", entry.name)));
+        }
+    }
+
+    /// Removes a job that is not in the file, and does so again if another replica was still running it.
+    pub(super) async fn retire(self, name: ElectionName, mut view: JobView) {
+        let mut is_loading = true;
+        while view.job.as_ref().is_some_and(|job| self.owns(&name, job))
+            && let Some((update, mut delay)) =
+                view.reconcile_missing(is_loading, clock::wall_time())
+        {
+            if let Some(update) = update {
+                match self.reader.update(&name, update).await {
+                    Ok(()) => {
+                        let text = format!(
+                            "removed job {name}: it is no longer in the file, and raises no alarm unless it runs again; to drop its history: tenure forget {name}"
+                        );
+                        notice(self.output, Err(text));
+                    }
+                    Err(Error::Work(StoreError::Refused { why })) => {
+                        return self.advise_forget(&name, &why);
+                    }
+                    Err(_) => delay = POLL_INTERVAL,
+                }
+            }
+            is_loading = false;
+            sleep(delay).await;
+            view = loop {
+                match self.reader.clone().read(name.clone()).await {
+                    Ok(view) => break view,
+                    Err(_) => sleep(POLL_INTERVAL).await,
+                }
+            };
+        }
+    }
+
+    pub(super) fn advise_forget(&self, name: &ElectionName, reason: &str) {
+        let advice = format!(
+            "{name} is no longer in the file, but {reason}; once no replica runs it, retire it with: tenure forget {name}"
+        );
+        notice(self.output, Err(advice));
+    }
+}
