@@ -234,6 +234,32 @@ impl crate::partitions::PartitionCount {
     }
 }
 
+impl PartitionBalancer {
+    #[deprecated = "use `observe_seat_value`"]
+    pub fn observe_seat(
+        &mut self,
+        seat: u32,
+        participant: Option<(CandidateId, crate::partitions::Capacity)>,
+    ) {
+        self.observe_seat_value(seat, participant.map(|(id, capacity)| (id, capacity.to_value())));
+    }
+
+    #[deprecated = "use `set_leader`"]
+    pub fn observe_leader(
+        &mut self,
+        partition: u32,
+        leader: Option<(CandidateId, crate::Token)>,
+        _now: Moment,
+    ) {
+        self.set_leader(partition, leader.map(|(id, _)| id));
+    }
+
+    #[deprecated = "always false: a participant whose work fails keeps its seat"]
+    pub fn stands_aside(&mut self, _now: Moment) -> bool {
+        false
+    }
+}
+
 #[doc(hidden)]
 impl PartitionBalancer {
     #[deprecated = "renamed to `count_to_publish`"]

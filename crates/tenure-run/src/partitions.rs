@@ -52,7 +52,7 @@ use crate::{
     signals::is_read_by,
     store_thread::warn_if_both_forms_run,
 };
-use checks::FailingChecks;
+use checks::{FailingChecks, ReadyCheck};
 use probes::Probes;
 use signals::{SignalRequest, Signals};
 
@@ -176,8 +176,9 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
     let name = settings.election.clone();
     let monitoring = &settings.options.monitoring;
     let mut event_log = EventLog::start(name, id.clone(), std::process::id(), monitoring, output)?;
+    let mut ready_check = ReadyCheck::start(&settings, &id)?;
     tokio::select! {
-        ready = checks::wait_until_ready(&settings, &id, &mut event_log) => ready?,
+        () = ready_check.wait_until_ready(&mut event_log) => {}
         () = signals.stopped() => {
             event_log.finish();
             return Ok(Exit::Success.code());
@@ -213,7 +214,8 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
         if settings.options.monitoring.notify == Notify::Off { Notify::Off } else { Notify::Auto };
     let manager = ServiceManager::from_env(mode)?;
     manager.notify("READY=1\nSTATUS=balancing partitions");
-    let is_forced = coordinator.run(&mut signals, manager).await.map_err(to_failure)?;
+    let is_forced =
+        coordinator.run(&mut signals, manager, ready_check).await.map_err(to_failure)?;
     if is_forced && has_no_children {
         reap_all_children().await.map_err(|error| io_failure("cannot handle signals", &error))?;
     }
@@ -229,6 +231,7 @@ impl Coordinator {
         &mut self,
         signals: &mut Signals,
         mut manager: ServiceManager,
+        mut ready_check: ReadyCheck,
     ) -> Result<bool, Error> {
         let mut failing_checks = FailingChecks::default();
         let mut report_timer = tokio::time::interval(self.check_interval);
@@ -263,6 +266,9 @@ impl Coordinator {
                     for action in actions? {
                         self.apply(&action);
                     }
+                }
+                Some(is_ready) = ready_check.changed(&mut self.event_log) => {
+                    self.shares.set_ready(is_ready);
                 }
                 Some((partition, passed)) = self.check_results.recv() => {
                     failing_checks.record(partition, passed);

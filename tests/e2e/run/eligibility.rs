@@ -246,7 +246,7 @@ fn each_partition_runs_where_it_has_a_copy() {
 }
 
 #[test]
-fn instance_without_a_seat_leads_a_partition_that_only_it_can() {
+fn spare_instance_leads_a_partition_that_only_it_can() {
     let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let url = format!("file://{}/elections", dir.path().display());
@@ -261,9 +261,9 @@ fn instance_without_a_seat_leads_a_partition_that_only_it_can() {
             tenure(&format!("leader {DEMO}/seat/{seat}")).url(&url).run().code == Some(0)
         });
     }
-    let unseated = start("c", 1);
-    unseated.wait_for_output("leads 1");
-    seated.iter().chain([&unseated]).for_each(|it| _ = it.process.request_stop(Signal::TERM));
+    let spare = start("c", 1);
+    spare.wait_for_output("leads 1");
+    seated.iter().chain([&spare]).for_each(|it| _ = it.process.request_stop(Signal::TERM));
 }
 
 #[test]

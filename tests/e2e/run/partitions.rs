@@ -9,7 +9,7 @@ use crate::support::{
     DEMO,
     cluster::ClusterSpec,
     cluster_limit::ClusterPermit,
-    journal::{Entry, Journal},
+    journal::Journal,
     ports::free_address,
     process::{PidFd, children, program, program_at},
     prometheus::poll_until,
@@ -146,6 +146,10 @@ fn an_instance_that_is_not_ready_takes_no_share() {
     wait_for_starts(&journal, &third, PARTITIONS / 2);
     fs::write(&ready, "").unwrap();
     wait_for_starts(&journal, &unready, 1);
+    // Regression: the check was not repeated once it had passed.
+    let position = journal.lines().len();
+    fs::remove_file(&ready).unwrap();
+    unready.wait_from(position, "refused");
     for wrapper in [&first, &unready, &third] {
         wrapper.process.request_stop(Signal::TERM);
     }
@@ -172,13 +176,7 @@ fn failing_instance_loses_its_share_until_needed() {
     let broken = start("w1", &script);
     broken.wait_for_output("tries");
     let mut healthy = start("w2", SLEEPER);
-    wait_for_starts(&journal, &healthy, PARTITIONS / 2);
-    // Losing the share takes longer than one journal timeout, so wait for progress line by line.
-    let mut seen = 0;
-    while healthy.events().iter().filter(|line| line.text("text") == "runs").count() < PARTITIONS {
-        let has_new_lines = |lines: &[Entry]| (lines.len() > seen).then_some(lines.len());
-        seen = journal.wait_until("another try", has_new_lines);
-    }
+    wait_for_starts(&journal, &healthy, PARTITIONS);
     fs::write(&fixed_marker, "").unwrap();
     healthy.process.kill();
     wait_for_starts(&journal, &broken, PARTITIONS);
@@ -202,12 +200,18 @@ fn partition_that_fails_on_one_instance_moves() {
     let script =
         format!("ln -s $TENURE_PARTITION {broken}; {is_broken} && echo fails && exit 1; {SLEEPER}");
     let _failing = start("w2", &script);
-    // This takes longer than one journal timeout.
-    let mut seen = 0;
-    while !healthy.events().iter().any(|line| line.text("text") == "rescued") {
-        let has_new_lines = |lines: &[Entry]| (lines.len() > seen).then_some(lines.len());
-        seen = journal.wait_until("another try", has_new_lines);
-    }
+    healthy.wait_for_output("rescued");
+}
+
+/// Regression: there were only as many seats as partitions, so the spare had none.
+#[test]
+fn spare_replaces_a_broken_instance() {
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
+    let args = format!("{FAST_TIMINGS} --forever --partitions 1 --settle 1h");
+    let broken = Wrapper::spawn(dir.path(), &journal, "w1", DEMO, &args, "echo fails; exit 1");
+    broken.wait_for_output("fails");
+    Wrapper::spawn(dir.path(), &journal, "w2", DEMO, &args, SLEEPER).wait_for_output("runs");
 }
 
 /// The same work item may belong to partition 1 of 2 and to partition 2 of 3.

@@ -73,6 +73,10 @@ impl PartitionCount {
         self.has_joined
     }
 
+    pub(super) fn is_published(&self) -> bool {
+        self.leader == CountLeader::Ours
+    }
+
     /// Whether a different count is in effect. If so, nothing may be led or contended for.
     #[must_use]
     pub fn is_foreign(&self) -> bool {

@@ -12,18 +12,22 @@
 
 mod count;
 mod eligible;
-mod health;
+mod failures;
+mod membership;
+mod partition;
 mod plan;
+mod seating;
 mod sharing;
-mod standby;
 
 use alloc::{
     format,
     string::{String, ToString},
 };
+use core::time::Duration;
 
 pub use count::PartitionCount;
 pub use eligible::EligibleSet;
+pub use membership::{Claim, Membership};
 pub use plan::{Capacity, plan};
 pub use sharing::{Action, PartitionBalancer};
 
@@ -40,6 +44,9 @@ pub const MAX_PARTITIONS: u32 = 4096;
 /// How often in a row an eligibility check must pass after a relapse, before its instance displaces
 /// a leader. Otherwise a flapping check would keep stopping healthy work.
 pub const PROBATION_CHECKS: u32 = 15;
+
+/// The delay before failed work or a refused claim is retried.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The election of a partition: `orders/7`.
 ///
@@ -65,7 +72,7 @@ pub fn count_name(family: &str) -> Result<ElectionName, NameError> {
     ElectionName::new(format!("{family}/count"))
 }
 
-/// The number of seats. Participants beyond the partition count would have nothing to lead.
+/// The initial number of seats. Releases up to 0.1.7 observe no others.
 #[must_use]
 pub fn seats(partitions: u32) -> u32 {
     partitions.min(MAX_SEATS)

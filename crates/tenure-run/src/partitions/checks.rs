@@ -18,7 +18,8 @@ use tenure_core::CandidateId;
 use tokio::{
     io::AsyncReadExt,
     process::{Child, Command},
-    sync::mpsc::UnboundedSender,
+    sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
+    task::JoinSet,
     time::{Instant, sleep_until, timeout_at},
 };
 
@@ -60,32 +61,54 @@ impl CheckPermit {
     }
 }
 
-/// Waits until `--ready-check` succeeds. Each partition's process runs the check too, but that is
-/// too late: once this instance has joined the group, other instances hand over partitions that
-/// would then have no leader.
-///
-/// Cancel safety: a running check is killed.
-pub(super) async fn wait_until_ready(
-    settings: &Settings,
-    id: &CandidateId,
-    event_log: &mut EventLog,
-) -> CliResult<()> {
-    // The check may expect `$TENURE_PARTITION` to be set.
-    let settings = settings.clone().for_partition(0)?;
-    let Some(check) = &settings.hooks.ready_check else { return Ok(()) };
-    let mut reported = false;
-    loop {
-        let next_check_at = Instant::now() + settings.options.health.check_interval;
-        let check = run_check(&settings, id, check);
-        let result =
-            timeout_at(next_check_at, check).await.unwrap_or(Ok((End::Signal(9), String::new())));
-        let Some(error) = check_error(result, Instant::now() >= next_check_at) else {
-            return Ok(());
+/// Repeats `--ready-check` for the instance. Each partition's process runs the check too, but that
+/// is too late: the other instances have already left the partition to this one.
+pub(super) struct ReadyCheck {
+    /// The error of each check that has failed.
+    results: UnboundedReceiver<Option<String>>,
+    is_ready: Option<bool>,
+    /// Dropping it kills a running check.
+    _task: JoinSet<()>,
+}
+
+impl ReadyCheck {
+    pub(super) fn start(settings: &Settings, id: &CandidateId) -> CliResult<Self> {
+        // The check may expect `$TENURE_PARTITION` to be set.
+        let (settings, id) = (settings.clone().for_partition(0)?, id.clone());
+        let (results_tx, results) = unbounded_channel();
+        let check = settings.hooks.ready_check.clone();
+        let repeat = |check: Hook| async move {
+            loop {
+                let next_check_at = Instant::now() + settings.options.health.check_interval;
+                let result = timeout_at(next_check_at, run_check(&settings, &id, &check)).await;
+                let result = result.unwrap_or(Ok((End::Signal(9), String::new())));
+                let _ = results_tx.send(check_error(result, Instant::now() >= next_check_at));
+                sleep_until(next_check_at).await;
+            }
         };
-        if !std::mem::replace(&mut reported, true) {
-            event_log.emit(&Event::Refused { reason: format!("--ready-check {error}") });
+        Ok(Self { results, is_ready: None, _task: check.map(repeat).into_iter().collect() })
+    }
+
+    /// Waits until the result changes, and returns whether the check passed. `None` without a check.
+    ///
+    /// Cancel safety: safe.
+    pub(super) async fn changed(&mut self, event_log: &mut EventLog) -> Option<bool> {
+        loop {
+            let error = self.results.recv().await?;
+            match (self.is_ready.replace(error.is_none()), error) {
+                (Some(true), None) | (Some(false), Some(_)) => continue,
+                (None, None) => {}
+                (Some(false), None) => tracing::info!("--ready-check passed"),
+                (_, Some(error)) => {
+                    event_log.emit(&Event::Refused { reason: format!("--ready-check {error}") });
+                }
+            }
+            return self.is_ready;
         }
-        sleep_until(next_check_at).await;
+    }
+
+    pub(super) async fn wait_until_ready(&mut self, event_log: &mut EventLog) {
+        while self.changed(event_log).await == Some(false) {}
     }
 }
 

@@ -1,118 +1,102 @@
-//! A participant's campaigns for its seat and for the partition count.
+//! Runs a participant's campaigns for its seat and for the partition count.
 
-use core::time::Duration;
+use core::{future::poll_fn, task::Poll, time::Duration};
 
-use tenure_core::{CandidateId, ElectionName, Moment, Sighting, Value};
+use tenure_core::partitions::Claim;
 use tokio::task::JoinSet;
 
-use super::Participant;
-use crate::{Campaign, Error, Leadership, system};
+use super::{Participant, drain};
+use crate::{Campaign, Error, Leadership};
 
-/// Delay before retrying a claim that was refused, or replaced by another participant of the same
-/// elector.
-const CLAIM_BACKOFF: Duration = Duration::from_secs(1);
+/// How long to wait for the store to confirm a withdrawal.
+const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A campaign that publishes information to the family: a seat announces a participant, and the
-/// count election announces the number of partitions.
+/// The claims that are pending or held. Dropping one releases it.
+#[derive(Debug, Default)]
+pub(super) struct Claims(Vec<(Claim, Attempt)>);
+
 #[derive(Debug)]
-pub(super) enum ElectionClaim {
-    None,
-    /// A new count waits for the partitions of the previous one.
-    Draining(JoinSet<()>),
-    Drained,
-    Pending(u32, Campaign),
-    Held(u32, Campaign, Leadership),
-    /// The claim was refused, or replaced by another participant of the same elector. An elector
-    /// has one campaign per election, so without a backoff the two would replace each other
-    /// forever. Contains the time of the next attempt.
-    Backoff(Moment),
-    Released,
+enum Attempt {
+    Drain(JoinSet<()>),
+    Campaign(Box<Campaign>, Option<Leadership>),
 }
 
-impl ElectionClaim {
-    pub(super) fn start(
-        number: u32,
+impl Claims {
+    /// Starts the wanted claims, and drops all others.
+    pub(super) fn reconcile(
+        &mut self,
+        wanted: Vec<Claim>,
         participant: &Participant,
-        election: &ElectionName,
-        value: &Value,
-    ) -> Result<Self, Error> {
-        let campaign = participant.candidate(election).value(value.as_str()).start()?;
-        Ok(Self::Pending(number, campaign))
+        max_known_count: u32,
+    ) -> Result<(), Error> {
+        self.0.retain(|(claim, _)| wanted.contains(claim));
+        let campaign = |election, value: &str| {
+            let campaign = participant.candidate(&election).value(value).start()?;
+            Ok::<_, Error>(Attempt::Campaign(Box::new(campaign), None))
+        };
+        for claim in wanted {
+            let attempt = match &claim {
+                _ if self.0.iter().any(|(started, _)| *started == claim) => continue,
+                Claim::Drain => {
+                    let drained = drain::wait(participant.family.clone(), max_known_count);
+                    Attempt::Drain(JoinSet::from_iter([drained]))
+                }
+                Claim::Count(value) => campaign(participant.count_election()?, value.as_str())?,
+                Claim::Seat(seat, value) => {
+                    campaign(participant.seat_election(*seat)?, value.as_str())?
+                }
+            };
+            self.0.push((claim, attempt));
+        }
+        Ok(())
     }
 
-    /// Waits until the claim changes, and returns whether it is now held.
+    /// Waits until a claim changes, and returns whether it is now held. One that fails is dropped.
     ///
     /// Cancel safety: safe.
-    pub(super) async fn changed(&mut self) -> Result<bool, Error> {
-        match self {
-            Self::Pending(_, campaign) => {
-                let elected = campaign.elected().await;
-                *self = match (elected, std::mem::replace(self, Self::None)) {
-                    (Ok(leadership), Self::Pending(number, campaign)) => {
-                        Self::Held(number, campaign, leadership)
-                    }
-                    (Err(Error::Closed), _) => return Err(Error::Closed),
-                    (Err(error), _) => Self::after_error(&error, system::moment()),
-                    _ => Self::None,
-                };
-            }
-            Self::Held(_, _, leadership) => {
-                leadership.lost().await;
-                if let Self::Held(number, campaign, _) = std::mem::replace(self, Self::None) {
-                    // The campaign contends again by itself.
-                    *self = Self::Pending(number, campaign);
-                }
-            }
-            Self::Draining(task) => {
-                task.join_next().await.and_then(Result::ok).ok_or(Error::Closed)?;
-                *self = Self::Drained;
-            }
-            Self::None | Self::Drained | Self::Backoff(_) | Self::Released => {
-                core::future::pending::<()>().await;
-            }
-        }
-        Ok(matches!(self, Self::Held(..)))
+    pub(super) async fn changed(&mut self) -> (Claim, Result<bool, Error>) {
+        let mut changes: Vec<_> = self.0.iter_mut().map(|(_, it)| Box::pin(it.changed())).collect();
+        let (index, result) = poll_fn(move |context| {
+            let polls = changes.iter_mut().map(|change| change.as_mut().poll(context));
+            let mut polls = polls.enumerate().map(|(index, poll)| poll.map(|it| (index, it)));
+            polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+        })
+        .await;
+        let claim = if result.is_ok() { self.0[index].0.clone() } else { self.0.remove(index).0 };
+        (claim, result)
     }
 
-    /// The state after a failed campaign. Another seat might be available, but the same seat may be
-    /// picked and refused again, so back off.
-    fn after_error(error: &Error, now: Moment) -> Self {
-        match error {
-            Error::Left | Error::Refused(_) => Self::Backoff(now + CLAIM_BACKOFF),
-            _ => Self::None,
-        }
+    pub(super) fn release_seats(&mut self) {
+        self.0.retain(|(claim, _)| !matches!(claim, Claim::Seat(..)));
     }
 
-    pub(super) fn retry_at(&self) -> Option<Moment> {
-        match self {
-            Self::Backoff(retry_at) => Some(*retry_at),
-            _ => None,
-        }
-    }
-
-    /// Drops a pending claim if another participant has taken that seat.
-    pub(super) fn on_seat_update(&mut self, seat: u32, sighting: &Sighting, own_id: &CandidateId) {
-        let taken_by_other = sighting.view.leader().is_some_and(|leader| leader.id != *own_id);
-        if taken_by_other && matches!(self, Self::Pending(pending_seat, _) if *pending_seat == seat)
-        {
-            *self = Self::None;
+    /// Releases all claims, and briefly waits for the store to confirm that of the count.
+    pub(super) async fn close(mut self) {
+        self.release_seats();
+        if let Some((_, Attempt::Campaign(campaign, leadership))) = self.0.pop() {
+            drop(leadership);
+            campaign.withdraw(WITHDRAW_TIMEOUT).await;
         }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use tenure_core::ledger::Refusal;
-
-    use super::*;
-
-    /// Regression: a participant that was banned from its seat retried in a tight loop.
-    #[test]
-    fn refused_claim_is_retried_after_backoff() {
-        let election = ElectionName::new("orders/seat/0").expect("a name");
-        let candidate = CandidateId::new("host-a").expect("a name");
-        let refused = Error::Refused(Refusal::Banned { election, candidate });
-        let now = Moment::from_nanos(1);
-        assert_eq!(ElectionClaim::after_error(&refused, now).retry_at(), Some(now + CLAIM_BACKOFF));
+impl Attempt {
+    async fn changed(&mut self) -> Result<bool, Error> {
+        match self {
+            Self::Drain(task) => {
+                task.join_next().await.and_then(Result::ok).ok_or(Error::Closed)?;
+                Ok(true)
+            }
+            Self::Campaign(campaign, held) => {
+                if let Some(leadership) = held {
+                    leadership.lost().await;
+                    // The campaign contends again by itself.
+                    *held = None;
+                } else {
+                    *held = Some(campaign.elected().await?);
+                }
+                Ok(held.is_some())
+            }
+        }
     }
 }

@@ -5,11 +5,17 @@ mod eligibility;
 use alloc::collections::BTreeSet;
 
 use super::*;
-use crate::partitions::health::{STABILITY_WINDOW, STEP_ASIDE_DURATION};
+use crate::partitions::{Claim, Membership, seats};
 use proptest::prelude::*;
 
 const SETTLE: Duration = Duration::from_secs(1);
 const PARTITIONS: u32 = 24;
+const STABILITY_WINDOW: Duration = Duration::from_secs(30);
+const QUARANTINE: Duration = Duration::from_secs(600);
+
+fn index(number: u32) -> usize {
+    number as usize
+}
 
 fn id(number: usize) -> CandidateId {
     CandidateId::new(alloc::format!("m{number}")).expect("a name")
@@ -21,7 +27,6 @@ struct World {
     now: Moment,
     participants: BTreeMap<usize, PartitionBalancer>,
     leaders: Vec<Option<usize>>,
-    tokens: Vec<Token>,
     queues: Vec<Vec<usize>>,
     moves: usize,
     grants: u64,
@@ -42,7 +47,6 @@ impl World {
             now: Moment::from_nanos(1),
             participants: BTreeMap::new(),
             leaders: vec![None; count],
-            tokens: vec![Token::default(); count],
             queues: vec![Vec::new(); count],
             moves: 0,
             grants: 0,
@@ -68,6 +72,7 @@ impl World {
     fn join(&mut self, number: usize) {
         let mut participant = PartitionBalancer::new(id(number), PARTITIONS, SETTLE);
         participant.set_seated(true);
+        participant.capacity = Some(Capacity::default());
         self.participants.insert(number, participant);
     }
 
@@ -87,13 +92,12 @@ impl World {
             let next = self.queues[partition].remove(0);
             self.leaders[partition] = Some(next);
             self.grants += 1;
-            self.tokens[partition] = Token::new(self.grants);
             let number = u32::try_from(partition).expect("fits in u32");
             let is_accepted =
                 self.participants.get_mut(&next).expect("a live participant").granted(number);
             assert!(is_accepted, "a participant that left must not be queued");
             for observer in self.participants.values_mut() {
-                observer.observe_leader(number, Some((id(next), self.tokens[partition])), self.now);
+                observer.set_leader(number, Some(id(next)));
             }
             self.work(partition);
         }
@@ -125,27 +129,21 @@ impl World {
     /// One participant observes the world and acts.
     fn step(&mut self, number: usize) {
         let seated = self.participants.values().filter(|participant| participant.is_seated);
-        let seated: Vec<_> =
-            seated.map(|it| (it.id.clone(), it.seat_value(Capacity::default()))).collect();
+        let seated: Vec<_> = seated.map(|it| (it.id.clone(), it.offer_value())).collect();
         let Some(participant) = self.participants.get_mut(&number) else { return };
         for seat in 0..seats(PARTITIONS) {
             let occupant = seated.get(index(seat)).cloned();
             if self.earlier_releases.contains(&number) {
-                let occupant = occupant.map(|(id, value)| (id, Capacity::from_value(&value)));
-                participant.observe_seat(seat, occupant);
+                let occupant =
+                    occupant.map(|(id, value)| (id, Capacity::from_value(&value).to_value()));
+                participant.observe_seat_value(seat, occupant);
             } else {
                 participant.observe_seat_value(seat, occupant);
             }
         }
-        for (partition, (leader, token)) in (0..).zip(self.leaders.iter().zip(&self.tokens)) {
-            participant.observe_leader(
-                partition,
-                leader.map(|leader| (id(leader), *token)),
-                self.now,
-            );
+        for (partition, leader) in (0..).zip(&self.leaders) {
+            participant.set_leader(partition, leader.map(id));
         }
-        let stands_aside = participant.stands_aside(self.now);
-        participant.set_seated(!stands_aside);
         for action in participant.decide(self.now) {
             match action {
                 Action::Contend(partition) => {
@@ -246,40 +244,42 @@ fn failing_participant_loses_its_share_temporarily() {
         world.inject_failures(&(0..failing_participants).collect::<Vec<_>>(), &[]);
         world.run_past_stability_window();
         assert!(healthy_lead_all(&world), "{:?}", world.leaders);
-        // A participant that still fails after returning stands aside again sooner.
-        world.now = world.now + STEP_ASIDE_DURATION;
+        // A participant that still fails after returning is quarantined for twice as long.
+        world.now = world.now + QUARANTINE;
         world.settle(&[]);
         world.settle(&[]);
         assert!(healthy_lead_all(&world), "{:?}", world.leaders);
         world.failing_participants.clear();
-        world.now = world.now + STEP_ASIDE_DURATION * 2;
+        world.now = world.now + QUARANTINE * 2;
         world.settle(&[]);
         assert!(world.is_balanced(), "{:?}", world.leaders);
     }
 }
 
 #[test]
-fn work_that_fails_everywhere_does_not_move() {
-    let cases: [(&[usize], &[usize]); 3] =
-        [(&[], &[5]), (&[], &[1, 2, 3, 4, 5, 6, 7, 8]), (&[0, 1, 2], &[])];
-    for (failing_participants, broken_partitions) in cases {
-        let mut world = World::balanced(3);
-        let before = world.leaders.clone();
-        let moves = world.moves;
-        world.inject_failures(failing_participants, broken_partitions);
-        for _ in 0..20 {
-            world.settle(&[]);
-            assert!(world.participants.values().all(|participant| participant.is_seated));
-        }
-        assert_eq!(world.moves, moves);
-        let mut led = world.leaders.iter().zip(&before).filter(|(now, _)| now.is_some());
-        assert!(led.all(|(now, before)| now == before), "{:?}", world.leaders);
+fn partition_that_fails_everywhere_moves_no_other() {
+    let mut world = World::balanced(3);
+    let moves = world.moves;
+    world.inject_failures(&[], &[5]);
+    (0..20).for_each(|_| world.run_past_stability_window());
+    assert_eq!(world.moves, moves);
+}
+
+#[test]
+fn shares_are_even_after_all_work_has_failed() {
+    for count in 2..5 {
+        let mut world = World::balanced(count);
+        world.inject_failures(&Vec::from_iter(0..count), &[]);
+        world.run_past_stability_window();
+        world.failing_participants.clear();
+        world.run_past_stability_window();
+        assert!(world.is_balanced(), "{:?}", world.leaders);
     }
 }
 
 /// Regression: the partition did no work for as long as the participant's other partitions ran.
 #[test]
-fn partition_that_fails_on_some_participants_moves_and_stays_away() {
+fn partition_that_fails_on_some_participants_moves() {
     for (count, partition) in [2, 3].into_iter().flat_map(|count| (0..24).map(move |n| (count, n)))
     {
         let mut world = World::balanced(count);
@@ -293,49 +293,6 @@ fn partition_that_fails_on_some_participants_moves_and_stays_away() {
         world.run_past_stability_window();
         expected[partition] = Some(healthy);
         assert_eq!(world.leaders, expected);
-        let token = world.tokens[partition];
-        world.now = world.now + STEP_ASIDE_DURATION * 10;
-        world.settle(&[]);
-        assert_eq!(world.tokens[partition], token);
-        assert!(world.leaders.iter().all(Option::is_some));
-        // A deploy repairs the participants.
-        world.local_failures.clear();
-        world.kill(owner);
-        world.settle(&[]);
-        world.join(owner);
-        world.settle(&[]);
-        assert!(world.is_balanced(), "{:?}", world.leaders);
-    }
-}
-
-#[test]
-fn participant_that_stepped_aside_everywhere_regains_its_share() {
-    let mut world = World::balanced(3);
-    world.inject_failures(&[0], &[]);
-    let participant = world.participants.get_mut(&0).expect("a live participant");
-    (0..PARTITIONS).for_each(|partition| participant.step_aside(partition, world.now));
-    world.settle(&[]);
-    assert!(world.leaders.iter().all(|leader| *leader > Some(0)), "{:?}", world.leaders);
-    world.failing_participants.clear();
-    world.now = world.now + STEP_ASIDE_DURATION;
-    world.settle(&[]);
-    assert!(world.is_balanced(), "{:?}", world.leaders);
-}
-
-#[test]
-fn takeover_has_a_timer_and_respects_the_maximum() {
-    for (max, expected) in [(None, &[Action::Contend(1)][..]), (Some(1), &[])] {
-        let start = Moment::from_nanos(1);
-        let mut participant = with_healthy_peer(None, start);
-        participant.observe_seat(0, Some((id(1), Capacity { weight: 1, max })));
-        assert_eq!(participant.decide(start), [Action::Contend(0)]);
-        assert!(participant.granted(0));
-        participant.observe_leader(0, Some((id(1), Token::new(2))), start);
-        let now = start + STABILITY_WINDOW;
-        participant.observe_leader(1, None, now);
-        assert_eq!(participant.decide(now + SETTLE), [], "an ordinary restart");
-        let deadline = participant.next_deadline(now).expect("a timer");
-        assert_eq!(participant.decide(deadline), expected);
     }
 }
 
@@ -347,13 +304,12 @@ fn participant_returns_early_when_needed() {
     assert_eq!(world.leaders, vec![Some(1); index(PARTITIONS)]);
     world.failing_participants.clear();
     world.kill(1);
-    // The participant returns long before its period of standing aside ends.
+    // The participant returns long before its quarantine ends.
     world.settle(&[]);
     assert_eq!(world.leaders, vec![Some(0); index(PARTITIONS)]);
 }
 
-/// Regression: the participant that stood aside had recovered, but no work was done until its time
-/// aside ended.
+/// Regression: a participant had recovered, but no work was done until its quarantine ended.
 #[test]
 fn participant_returns_early_when_the_others_fail() {
     let mut world = World::balanced(2);
@@ -369,60 +325,32 @@ fn participant_returns_early_when_the_others_fail() {
     assert_eq!(world.leaders, vec![Some(0); index(PARTITIONS)]);
 }
 
-/// Another participant, with this maximum, leads one of two partitions.
-fn with_healthy_peer(max: Option<u32>, now: Moment) -> PartitionBalancer {
-    let mut participant = PartitionBalancer::new(id(1), 2, SETTLE);
-    participant.set_seated(true);
-    participant.observe_seat(0, Some((id(1), Capacity::default())));
-    participant.observe_seat(1, Some((id(2), Capacity { weight: 1, max })));
-    participant.observe_leader(0, None, now);
-    participant.observe_leader(1, Some((id(2), Token::new(1))), now);
-    participant
+/// Regression: a broken participant interrupted healthy work every ten minutes, for ever.
+#[test]
+fn quarantine_doubles_until_the_work_recovers() {
+    let mut quarantine = Quarantine::default();
+    let minutes = [1, 1, 25, 1, 1, 1, 1, 1, 1, 1, 1470].map(|minutes_of_work| {
+        quarantine.start(quarantine.until + Duration::from_secs(minutes_of_work * 60));
+        quarantine.period.as_secs() / 60
+    });
+    assert_eq!(minutes, [10, 20, 40, 80, 160, 320, 640, 1280, 1440, 1440, 10]);
 }
 
-/// The others lack capacity, or their health is unknown, for example during a store outage.
+/// Regression: a participant that was banned from its seat retried in a tight loop.
 #[test]
-fn irreplaceable_participant_keeps_its_share() {
-    let cases = [(Some(1), true, false), (None, false, false), (None, true, true)];
-    for (max, is_peer_known, stands_aside) in cases {
-        let start = Moment::from_nanos(1);
-        let mut participant = with_healthy_peer(max, start);
-        if !is_peer_known {
-            participant.mark_leader_unknown(1);
-        }
-        let mut now = start;
-        while now.since(start) < STABILITY_WINDOW {
-            assert_eq!(participant.decide(now), [Action::Contend(0)]);
-            assert!(participant.granted(0) && !participant.stands_aside(now));
-            participant.failed(0, now + SETTLE, now);
-            now = now + SETTLE;
-        }
-        assert_eq!(participant.stands_aside(now), stands_aside);
-    }
-}
-
-/// If a participant is not ready or its check fails, it never reports a failed run.
-#[test]
-fn participant_stands_aside_if_its_partition_stays_vacant() {
-    let start = Moment::from_nanos(1);
-    let mut participant = with_healthy_peer(None, start);
-    assert_eq!(participant.decide(start), [Action::Contend(0)]);
-    let mut now = start;
-    while now.since(start) < STABILITY_WINDOW {
-        assert!(!participant.stands_aside(now));
-        now = participant.next_deadline(now).expect("a recheck is scheduled");
-    }
-    assert!(participant.stands_aside(now));
-}
-
-/// A partition is vacant between two runs, however long the pause is.
-#[test]
-fn participant_keeps_its_share_between_runs() {
-    let start = Moment::from_nanos(1);
-    let mut participant = with_healthy_peer(None, start);
-    assert_eq!(participant.decide(start), [Action::Contend(0)]);
-    participant.ended(0, Some(start + STEP_ASIDE_DURATION));
-    assert!(!participant.stands_aside(start + STABILITY_WINDOW));
+fn refused_claim_is_retried_after_backoff() {
+    let now = Moment::from_nanos(1);
+    let mut balancer = PartitionBalancer::new(id(1), 1, SETTLE);
+    balancer.observe_count(Some((id(2), Value::new("1").expect("a value"))), now);
+    balancer.observe_seat_value(0, None);
+    let mut membership = Membership::new(balancer, Capacity::default(), false);
+    let seat = Claim::Seat(0, Capacity::default().to_value());
+    membership.decide(now);
+    membership.refused(&seat, now);
+    membership.decide(now);
+    assert!(!membership.claims().contains(&seat));
+    membership.decide(membership.next_deadline(now).expect("a timer"));
+    assert!(membership.claims().contains(&seat));
 }
 
 /// Regression: an expired retry timer caused a busy loop.
@@ -431,8 +359,8 @@ fn retry_timer_is_cleared_for_a_reassigned_partition() {
     let mut participant = PartitionBalancer::new(id(1), 2, SETTLE);
     participant.set_seated(true);
     let now = Moment::from_nanos(1);
-    participant.observe_seat(0, Some((id(1), Capacity::default())));
-    participant.observe_seat(1, None);
+    participant.observe_seat_value(0, Some((id(1), Value::default())));
+    participant.observe_seat_value(1, None);
     participant.set_leader(0, None);
     participant.set_leader(1, None);
     assert_eq!(participant.decide(now), [Action::Contend(0), Action::Contend(1)]);
@@ -448,11 +376,11 @@ fn partial_view_causes_no_action() {
     let mut participant = PartitionBalancer::new(id(1), 2, SETTLE);
     participant.set_seated(true);
     let now = Moment::from_nanos(1);
-    participant.observe_seat(0, Some((id(1), Capacity::default())));
+    participant.observe_seat_value(0, Some((id(1), Value::default())));
     participant.set_leader(0, None);
     participant.set_leader(1, None);
     assert_eq!(participant.decide(now), []);
-    participant.observe_seat(1, None);
+    participant.observe_seat_value(1, None);
     assert_eq!(participant.decide(now), [Action::Contend(0), Action::Contend(1)]);
 }
 
@@ -461,7 +389,7 @@ fn unseated_participant_leads_until_it_leaves() {
     let mut participant = PartitionBalancer::new(id(1), 1, SETTLE);
     participant.set_seated(true);
     let now = Moment::from_nanos(1);
-    participant.observe_seat(0, Some((id(1), Capacity::default())));
+    participant.observe_seat_value(0, Some((id(1), Value::default())));
     participant.set_leader(0, None);
     assert_eq!(participant.decide(now), [Action::Contend(0)]);
     assert!(participant.granted(0));
@@ -484,16 +412,17 @@ fn conflicting_count_releases_all_partitions_with_a_notice() {
         |number: usize, value: &str| Some((id(number), Value::new(value).expect("a value")));
     participant.observe_count(value(1, "2"), now);
     for number in 0..2 {
-        participant.observe_seat(number, (number == 0).then(|| (id(1), Capacity::default())));
+        participant.observe_seat_value(number, (number == 0).then(|| (id(1), Value::default())));
         participant.set_leader(number, None);
     }
     assert_eq!(participant.decide(now), [Action::Contend(0), Action::Contend(1)]);
     assert!(participant.granted(0));
     participant.observe_count(value(2, "3"), now);
     let (leader, count) = value(2, "3").expect("a leader");
-    assert_eq!(participant.decide(now), [Action::Wait(leader, count), Action::Leave(1)]);
-    assert!(participant.next_deadline(now) <= Some(now));
-    assert_eq!(participant.decide(now), [Action::HandOver(0, None)]);
+    assert_eq!(
+        participant.decide(now),
+        [Action::Wait(leader, count), Action::HandOver(0, None), Action::Leave(1)]
+    );
     participant.ended(0, None);
     assert_eq!(participant.decide(now + SETTLE), []);
     assert_eq!(participant.count_to_publish(now + SETTLE), None);
@@ -504,7 +433,7 @@ fn refused_partition_is_retried_after_backoff() {
     let mut participant = PartitionBalancer::new(id(1), 1, SETTLE);
     participant.set_seated(true);
     let now = Moment::from_nanos(1);
-    participant.observe_seat(0, Some((id(1), Capacity::default())));
+    participant.observe_seat_value(0, Some((id(1), Value::default())));
     participant.set_leader(0, None);
     participant.decide(now);
     participant.ended(0, Some(now + SETTLE));
@@ -520,7 +449,7 @@ fn seat_that_is_lost_in_an_outage_moves_no_partition_until_the_store_is_back() {
     let mut balancer = PartitionBalancer::new(id(0), 2, SETTLE);
     let at = |settles: u32| Moment::from_nanos(1) + SETTLE * settles;
     for number in 0..2 {
-        balancer.observe_seat(number, Some((id(index(number)), Capacity { weight: 1, max: None })));
+        balancer.observe_seat_value(number, Some((id(index(number)), Value::default())));
     }
     balancer.set_seated(true);
     balancer.set_leader(0, None);

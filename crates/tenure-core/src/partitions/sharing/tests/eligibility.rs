@@ -14,8 +14,9 @@ impl World {
     /// Whether exactly those partitions are led that a live participant may lead.
     fn leads_all_eligible(&self) -> bool {
         (0..).zip(&self.leaders).all(|(partition, leader)| {
-            let may_lead =
-                |participant: &PartitionBalancer| allows(&participant.eligible, partition);
+            let may_lead = |participant: &PartitionBalancer| {
+                participant.may_start(&participant.partitions[index(partition)])
+            };
             match leader {
                 Some(leader) => may_lead(&self.participants[leader]),
                 None => !self.participants.values().any(may_lead),
@@ -103,11 +104,15 @@ fn participant_without_a_seat_leads_what_no_seated_one_can() {
         unseated.observe_seat_value(number, Some(seated.clone()).filter(|_| number == 0));
         unseated.set_leader(number, world.leaders[index(number)].map(id));
     }
-    assert_eq!(unseated.decide(world.now), Vec::from_iter((16..24).map(Action::Contend)));
+    assert_eq!(unseated.decide(world.now), []);
+    assert_eq!(
+        unseated.decide(world.now + STABILITY_WINDOW),
+        Vec::from_iter((16..24).map(Action::Contend))
+    );
 }
 
 #[test]
-fn only_copy_does_not_stand_aside() {
+fn only_copy_keeps_trying() {
     let mut world = World::new();
     for (number, passing) in [0x00_0fff, 0xff_f000].into_iter().enumerate() {
         world.join(number);
