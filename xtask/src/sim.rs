@@ -34,6 +34,9 @@ pub(crate) struct SimArgs {
     /// Only the job series, whose seeds choose the quorum or a modelled store
     #[arg(long, conflicts_with_all = ["store", "sessions"])]
     jobs: bool,
+    /// Only the series in which instances share partitions
+    #[arg(long, conflicts_with_all = ["store", "sessions", "jobs"])]
+    partitions: bool,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -80,6 +83,7 @@ pub(crate) fn run(args: &SimArgs) -> Outcome {
     let flags = [
         ("--mutants", args.mutants),
         ("--jobs", args.jobs),
+        ("--partitions", args.partitions),
         ("--quiet", args.quiet),
         ("--json", args.json),
     ];

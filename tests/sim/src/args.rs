@@ -2,10 +2,11 @@
 
 use std::str::FromStr;
 
-use tenure_sim::{JobMutant, Mutant, Store, StoreMutant};
+use tenure_sim::{FamilyMutant, JobMutant, Mutant, Store, StoreMutant};
 
 pub(crate) const USAGE: &str = "usage: tenure-sim --seeds N [--from S] | --minutes M | --seed S \
-    [--quiet] | --mutants   [--outlive | --store NAME | --jobs] [--mutant NAME] [--threads T] [--json]
+    [--quiet] | --mutants   [--outlive | --store NAME | --jobs | --partitions] \
+    [--mutant NAME] [--threads T] [--json]
        tenure-sim scale [--sessions N,...] [--elections N,...] [--members M] [--ttl MS] [--rest S]
                         [--json]";
 
@@ -26,6 +27,9 @@ pub(crate) struct Args {
     /// Run only the job series.
     pub(crate) jobs: bool,
     pub(crate) job_mutant: Option<JobMutant>,
+    /// Run only the partition series.
+    pub(crate) partitions: bool,
+    pub(crate) family_mutant: Option<FamilyMutant>,
     pub(crate) quiet: bool,
     pub(crate) json: bool,
 }
@@ -44,6 +48,7 @@ impl Args {
                 "--mutants" => args.check_mutants = true,
                 "--outlive" => args.single_survivor = true,
                 "--jobs" => args.jobs = true,
+                "--partitions" => args.partitions = true,
                 "--quiet" => args.quiet = true,
                 "--json" => args.json = true,
                 "--mutant" => mutant_name = Some(argv.next().unwrap_or_default()),
@@ -59,6 +64,9 @@ impl Args {
         }
         if args.jobs && (args.store.is_some() || args.single_survivor) {
             return Err(String::from("--jobs cannot be combined with --store or --outlive"));
+        }
+        if args.partitions && (args.jobs || args.store.is_some() || args.single_survivor) {
+            return Err(String::from("--partitions cannot be combined with another series"));
         }
         if let Some(name) = mutant_name {
             args.set_mutant(&name)?;
@@ -77,6 +85,9 @@ impl Args {
         let names: Vec<_> = if self.jobs {
             self.job_mutant = JobMutant::named(name);
             JobMutant::ALL.iter().map(|mutant| mutant.as_str()).collect()
+        } else if self.partitions {
+            self.family_mutant = FamilyMutant::named(name);
+            FamilyMutant::ALL.iter().map(|mutant| mutant.as_str()).collect()
         } else if self.store.is_some() {
             self.store_mutant = StoreMutant::named(name);
             StoreMutant::ALL.iter().map(|mutant| mutant.as_str()).collect()

@@ -24,13 +24,19 @@ macro_rules! kinds {
             /// Whether this fault applies to the modelled stores rather than the quorum.
             #[must_use]
             pub fn is_of_stores(self) -> bool {
-                self >= Self::ResponseLate && !self.is_of_jobs()
+                (Self::ResponseLate..Self::AtReadingRuns).contains(&self)
             }
 
             /// Whether this fault occurs only in the job series.
             #[must_use]
             pub fn is_of_jobs(self) -> bool {
-                self >= Self::AtReadingRuns
+                (Self::AtReadingRuns..Self::InstanceJoined).contains(&self)
+            }
+
+            /// Whether this fault occurs only in the partition series.
+            #[must_use]
+            pub fn is_of_partitions(self) -> bool {
+                self >= Self::InstanceJoined
             }
         }
     };
@@ -280,6 +286,36 @@ kinds! {
     JobPaused = "job: pause",
     /// A person tried to forget the job.
     JobForget = "job: forget",
+    /// An instance was added.
+    InstanceJoined = "partitions: joined",
+    /// An instance was stopped.
+    InstanceStopped = "partitions: stopped",
+    /// An instance's main process was killed.
+    InstanceKilled = "partitions: killed",
+    /// An instance died without the store noticing.
+    InstanceHostLost = "partitions: host lost",
+    /// An instance was cut off from the store.
+    InstanceCutOff = "partitions: cut off",
+    /// All instances were cut off from the store.
+    AllInstancesCutOff = "partitions: outage",
+    /// All instances were replaced, one at a time.
+    Deployed = "partitions: deploy",
+    /// The same, with another partition count.
+    CountChanged = "partitions: new count",
+    /// A ready check began to fail or to pass.
+    ReadinessChanged = "partitions: readiness",
+    /// An eligibility check began to fail or to pass.
+    EligibilityChanged = "partitions: eligibility",
+    /// An instance was banned from a partition.
+    InstanceBanned = "partitions: ban",
+    /// One partition broke or recovered on one instance.
+    OneFailsOnInstance = "partitions: one fails on a host",
+    /// All partitions broke or recovered on one instance.
+    AllFailOnInstance = "partitions: all fail on a host",
+    /// One partition broke or recovered on all instances.
+    OneFailsEverywhere = "partitions: one fails everywhere",
+    /// All partitions broke or recovered on all instances.
+    AllFailEverywhere = "partitions: all fail everywhere",
 }
 
 /// How often each kind was applied.

@@ -8,14 +8,16 @@
 //! - `mutant`: deliberately injected bugs, each of which must be caught;
 //! - `stores`: the contender and the store adapter on modelled lease stores;
 //! - `jobs`: the job machine on both, with the people who operate a job;
-//! - [`run`], [`run_store`] and [`run_jobs`] run one seed, [`run_seeds`] runs many, and [`Report`]
-//!   sums them up;
+//! - `families`: instances that share the partitions of one service;
+//! - [`run`], [`run_store`], [`run_jobs`] and [`run_family`] run one seed, [`run_seeds`] runs many,
+//!   and [`Report`] sums them up;
 //! - [`run_scale`]: measures the cost of a healthy cluster with very many sessions.
 //!
 //! **Invariant:** a run depends only on its seed, never on the host's clock, thread scheduling or
 //! hash map order. Two runs of one seed have the same event hash.
 
 mod event;
+mod families;
 mod faults;
 mod invariants;
 mod jobs;
@@ -30,6 +32,7 @@ mod stores;
 mod trace;
 mod world;
 
+pub use families::{FamilyMutant, run_family};
 pub use faults::{FaultCounts, Kind};
 pub use invariants::Violation;
 pub use jobs::{JobMutant, run_jobs};

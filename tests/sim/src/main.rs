@@ -11,7 +11,7 @@ use std::{
 };
 
 use args::{Args, USAGE};
-use tenure_sim::{RunOutcome, run, run_jobs, run_store, run_survivor};
+use tenure_sim::{RunOutcome, run, run_family, run_jobs, run_store, run_survivor};
 
 fn main() -> ExitCode {
     if std::env::args().nth(1).as_deref() == Some("scale") {
@@ -38,6 +38,7 @@ fn run_single_seed(seed: u64, args: &Args) -> bool {
     let keep_trace = !args.quiet && !args.json;
     let outcome = match args.store {
         Some(store) => run_store(store, seed, args.store_mutant, keep_trace),
+        None if args.partitions => run_family(seed, args.family_mutant, keep_trace),
         None if args.jobs => run_jobs(seed, args.job_mutant, keep_trace),
         None => run(seed, args.mutant, keep_trace),
     };

@@ -38,6 +38,8 @@ pub struct Report {
     pub uses_stores: bool,
     /// Whether the runs belong to the job series.
     pub has_jobs: bool,
+    /// Whether the runs belong to the partition series.
+    pub has_partitions: bool,
 }
 
 /// Maximum number of failed runs to keep. Further ones are only counted.
@@ -48,6 +50,7 @@ impl Report {
         self.seeds += 1;
         self.uses_stores |= outcome.store.is_some();
         self.has_jobs |= outcome.has_jobs;
+        self.has_partitions |= outcome.has_partitions;
         self.events += outcome.events;
         self.simulated_ns += u128::from(outcome.simulated_ns);
         self.faults.merge(&outcome.faults);
@@ -81,6 +84,7 @@ impl Report {
 
     fn is_relevant(&self, kind: Kind) -> bool {
         (kind.is_of_stores(), kind.is_of_jobs()) == (self.uses_stores, self.has_jobs)
+            && kind.is_of_partitions() == self.has_partitions
     }
 
     /// The report as JSON.

@@ -45,6 +45,8 @@ pub struct RunOutcome {
     pub store: Option<&'static str>,
     /// Whether the run belongs to the job series, whose seeds choose their own store.
     pub has_jobs: bool,
+    /// Whether the run belongs to the partition series.
+    pub has_partitions: bool,
 }
 
 impl RunOutcome {
@@ -74,7 +76,13 @@ impl RunOutcome {
     /// The command that replays this run event for event and prints its trace.
     #[must_use]
     pub fn replay_command(&self) -> String {
-        let series = if self.has_jobs { " --jobs" } else { "" };
+        let series = if self.has_jobs {
+            " --jobs"
+        } else if self.has_partitions {
+            " --partitions"
+        } else {
+            ""
+        };
         let mut line = format!("cargo xtask sim{series} --seed {}", self.seed);
         for (option, value) in [("--store", self.store), ("--mutant", self.mutant)] {
             if let Some(value) = value {
@@ -136,5 +144,6 @@ pub fn run(seed: u64, mutant: Option<Mutant>, keep_trace: bool) -> RunOutcome {
         mutant: mutant.map(Mutant::as_str),
         store: None,
         has_jobs: false,
+        has_partitions: false,
     }
 }

@@ -6,7 +6,8 @@ use std::{
 };
 
 use tenure_sim::{
-    JobMutant, Mutant, Report, RunOutcome, Store, StoreMutant, run, run_jobs, run_seeds, run_store,
+    FamilyMutant, JobMutant, Mutant, Report, RunOutcome, Store, StoreMutant, run, run_family,
+    run_jobs, run_seeds, run_store,
 };
 
 use crate::args::Args;
@@ -17,29 +18,34 @@ const MIN_SEEDS_FOR_COVERAGE: u64 = 500;
 /// How often a long sweep prints its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Runs seeds on the quorum and on every modelled store, and then the job series. The arguments
-/// may select one store, or the jobs.
+/// Runs seeds on the quorum and on every modelled store, and then the partition and job series.
+/// The arguments may select one store, or one of those series.
 pub(crate) fn run_sweep(args: &Args) -> bool {
     let started_at = Instant::now();
     let minutes = args.minutes.map(|minutes| Duration::from_secs(minutes * 60));
     let stores: Vec<Store> = args.store.map_or(Store::ALL.to_vec(), |store| vec![store]);
     let mut reports = Vec::new();
-    let includes_jobs = args.store.is_none() && args.mutant.is_none();
-    if args.store.is_none() && !args.jobs {
-        // The other runs are short: the stores get a tenth of the time, and the jobs two.
-        let share = minutes.map(|total| total * 7 / 10);
+    let includes_jobs = args.store.is_none() && args.mutant.is_none() && !args.partitions;
+    if args.store.is_none() && !args.jobs && !args.partitions {
+        // The stores and the partitions each get a tenth of the time, and the jobs two.
+        let share = minutes.map(|total| total * 6 / 10);
         let mutant = args.mutant;
         reports
             .push(run_series(args, "quorum", started_at, share, &|seed| run(seed, mutant, false)));
     }
-    if args.mutant.is_none() && !args.jobs {
-        let share = minutes.map(|total| if includes_jobs { total * 8 / 10 } else { total });
+    if args.mutant.is_none() && !args.jobs && !args.partitions {
+        let share = minutes.map(|total| if includes_jobs { total * 7 / 10 } else { total });
         let mutant = args.store_mutant;
         let run_on_store = |seed: u64| {
             let index = usize::try_from(seed % stores.len() as u64).unwrap_or(0);
             run_store(stores[index], seed / stores.len() as u64, mutant, false)
         };
         reports.push(run_series(args, "stores", started_at, share, &run_on_store));
+    }
+    if args.partitions || (includes_jobs && !args.jobs) {
+        let share = minutes.map(|total| if includes_jobs { total * 8 / 10 } else { total });
+        let run_one = |seed| run_family(seed, args.family_mutant, false);
+        reports.push(run_series(args, "partitions", started_at, share, &run_one));
     }
     if includes_jobs {
         let run_job = |seed| run_jobs(seed, args.job_mutant, false);
@@ -91,6 +97,14 @@ pub(crate) fn check_mutants(args: &Args) -> bool {
     // Mutants may cause panics; do not print them.
     std::panic::set_hook(Box::new(|_| {}));
     let mut passed = true;
+    for mutant in FamilyMutant::ALL.iter().filter(|_| !args.jobs) {
+        let name = format!("partitions {}", mutant.as_str());
+        let run_mutant = |seed| run_family(seed, Some(*mutant), false);
+        passed &= catch_mutant(args, &name, mutant.caught_by(), &run_mutant);
+    }
+    if args.partitions {
+        return passed;
+    }
     for mutant in JobMutant::ALL {
         let name = format!("jobs {}", mutant.as_str());
         let run_mutant = |seed| run_jobs(seed, Some(*mutant), false);

@@ -3,7 +3,8 @@
 #![allow(clippy::print_stdout)] // the tests report which invariant catches each mutant
 
 use tenure_sim::{
-    JobMutant, Mutant, Report, RunOutcome, StoreMutant, run, run_jobs, run_seeds, run_store,
+    FamilyMutant, JobMutant, Mutant, Report, RunOutcome, StoreMutant, run, run_family, run_jobs,
+    run_seeds, run_store,
 };
 
 /// The first seed known to catch each mutant. If a simulator change invalidates one, or a mutant is
@@ -133,6 +134,16 @@ fn every_store_mutant_is_caught() {
             _ => 0,
         };
         check_mutant(mutant.as_str(), known_seed, mutant.caught_by(), &run_mutant)
+    });
+    let survivors: Vec<String> = survivors.collect();
+    assert!(survivors.is_empty(), "surviving mutants:\n{}", survivors.join("\n"));
+}
+
+#[test]
+fn every_partition_mutant_is_caught() {
+    let survivors = FamilyMutant::ALL.iter().filter_map(|mutant| {
+        let run_mutant = |seed: u64| run_family(seed, Some(*mutant), false);
+        check_mutant(mutant.as_str(), 0, mutant.caught_by(), &run_mutant)
     });
     let survivors: Vec<String> = survivors.collect();
     assert!(survivors.is_empty(), "surviving mutants:\n{}", survivors.join("\n"));

@@ -1,9 +1,10 @@
 //! Runs a few hundred seeds on every change. `cargo xtask sim` runs more.
 #![allow(clippy::print_stdout)] // the report is read when a seed fails
 
-use tenure_sim::{Report, Scenario, Store, run, run_jobs, run_seeds, run_store};
+use tenure_sim::{Report, Scenario, Store, run, run_family, run_jobs, run_seeds, run_store};
 
 const SEEDS: u64 = 150;
+const PARTITION_SEEDS: u64 = 80;
 const JOB_SEEDS: u64 = 400;
 
 /// Seeds that exposed bugs which have since been fixed.
@@ -99,6 +100,19 @@ const JOB_REGRESSION_SEEDS: &[u64] = &[
     7_100_248,
 ];
 
+/// Regression seeds of the partition series.
+#[rustfmt::skip]
+const PARTITION_REGRESSION_SEEDS: &[u64] = &[
+    // An instance at its maximum gave up healthy work for a partition that still failed everywhere.
+    182, 689, 884, 1034, 1487,
+    // An instance stayed above its maximum, because nobody else could take a partition.
+    4770,
+    // An instance was handed healthy work, but used all its capacity for retries.
+    5576,
+    // A quarantine stopped doubling, because its instance had long had no chance to fail.
+    211_870,
+];
+
 #[test]
 fn all_invariants_hold_on_the_first_seeds() {
     let stop = |seed: u64, _: &Report| seed >= SEEDS;
@@ -151,6 +165,19 @@ fn job_rules_hold_under_every_kind_of_fault() {
         let outcome = run_jobs(*seed, None, false);
         assert_eq!(outcome.violation, None, "{}", outcome.replay_command());
     }
+}
+
+#[test]
+fn partition_rules_hold_under_every_kind_of_fault() {
+    let stop = |seed: u64, _: &Report| seed >= PARTITION_SEEDS;
+    let report = run_seeds(0, 2, &|seed| run_family(seed, None, false), &stop);
+    assert_eq!(report.failures, 0, "{report}");
+    assert_eq!(report.never_applied(), [], "{report}");
+    for seed in PARTITION_REGRESSION_SEEDS {
+        let outcome = run_family(*seed, None, false);
+        assert_eq!(outcome.violation, None, "{}", outcome.replay_command());
+    }
+    assert_eq!(run_family(1, None, true).hash, run_family(1, None, false).hash);
 }
 
 #[test]

@@ -91,6 +91,7 @@ pub fn run_jobs(seed: u64, mutant: Option<JobMutant>, keep_trace: bool) -> RunOu
         mutant: mutant.map(JobMutant::as_str),
         store: None,
         has_jobs: true,
+        has_partitions: false,
     }
 }
 

@@ -137,5 +137,6 @@ pub fn run_store(
         mutant: mutant.map(StoreMutant::as_str),
         store: Some(store.as_str()),
         has_jobs: false,
+        has_partitions: false,
     }
 }
