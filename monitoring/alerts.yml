@@ -71,9 +71,12 @@ groups:
     rules:
       - alert: JobFailed
         # The verdict decides whether a failure counts. Only "restarting", of a service with the same name, outranks "failed".
+        # It keeps firing while no job can be read, or an outage would page for the same run again.
         expr: >-
           max by (job, election, result) (tenure_job_last_result{result=~"failed|timed_out|lost"}
           unless on (job, instance, election) tenure_election_condition{condition!~"failed|restarting"})
+          or (max by (job, election, result) (ALERTS{alertname="JobFailed", alertstate="firing"})
+          and on (job) (tenure_store_up == 0 or up == 0) unless on (job) tenure_job_last_result)
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -82,11 +85,14 @@ groups:
       - alert: JobFailingOften
         # JobFailed misses a job whose next run succeeds within a minute. A job that it reported needs no second alert.
         # Unlike increase(), changes() is not misled when a lost run turns out to have succeeded.
+        # The count includes attempts, so a job with retries must also have been seen to fail for good.
         # A forgotten job ends the alert, but a restart of the store or agent does not.
         expr: >-
           max by (job, election) (changes(tenure_job_failed_runs_total[1h])) >= 3
           and on (job, election) max_over_time(tenure_job_failed_runs_total[2m])
           unless on (job, election) tenure_election_condition{condition=~"removed|acknowledged"}
+          unless on (job, election) (max_over_time(tenure_job_attempt[1h]) > 1
+          unless on (job, election) max_over_time(tenure_election_condition{condition="failed"}[1h]))
           unless on (job, election) max_over_time(ALERTS{alertname="JobFailed", alertstate="firing"}[1h])
         for: 1m
         labels: {severity: warning}

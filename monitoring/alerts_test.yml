@@ -66,6 +66,8 @@ tests:
     input_series:
       - {series: 'tenure_job_failed_runs_total{job="t", election="often"}', values: '0 1 1 2 2 3x10'}
       - {series: 'tenure_job_failed_runs_total{job="t", election="forgotten"}', values: '0 1 1 2 2 3 3 stale'}
+      - {series: 'tenure_job_failed_runs_total{job="t", election="retried"}', values: '0 1 1 2 2 3x10'}
+      - {series: 'tenure_job_attempt{job="t", election="retried"}', values: '1 2 1 2 1 2 1x9'}
       - {series: 'tenure_job_failed_runs_total{job="t", election="late"}', values: '40 41 40x12'}
       - {series: 'tenure_job_failed_runs_total{job="t", election="always"}', values: '1+1x15'}
       - {series: 'tenure_job_last_result{job="t", election="always", result="failed"}', values: '1x15'}
@@ -424,6 +426,15 @@ tests:
             exp_annotations:
               summary: The certificate of client web expires in 1d 0h 0m 0s
               description: "Every service that uses it will then stop. Renew the certificate, and copy it to their hosts: tenure certs issue --renew --client web"
+
+  - name: an outage of the store does not resolve a failed job, but forgetting it does
+    interval: 1m
+    input_series:
+      - {series: 'tenure_job_last_result{job="t", election="bad", result="failed"}', values: '1 1 1 stale _ 1 stale'}
+      - {series: 'tenure_store_up{job="t"}', values: '1 1 1 0 0 1 1 1'}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="JobFailed", alertstate="firing"})', eval_time: 4m, exp_samples: [{value: 1}]}
+      - {expr: 'count(ALERTS{alertname="JobFailed"})', eval_time: 7m, exp_samples: []}
 
   - name: a failed job alerts only if its verdict says so
     interval: 5s

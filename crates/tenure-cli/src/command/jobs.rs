@@ -212,10 +212,14 @@ fn runs_table(entry: &Assessment, job: &Job, now: WallTime, styler: Styler) -> S
     let state = work::describe_work(WorkView::Job(job), now);
     let state = if entry.is_problem() { styler.bad(state) } else { state };
     let state = state + &failed_note(job, now) + &paused_note(entry, styler);
-    let expected = job
-        .overdue_at()
-        .and(job.expect_every())
-        .map(|every| format!("   expected every {}", time::span(every)));
+    let expected = job.overdue_at().zip(job.expect_every()).map(|(at, every)| {
+        match job.last_success().and_then(|run| run.ended) {
+            Some(ended) if ended.after(every) != at => {
+                format!("   expected by {}", time::rfc3339(at))
+            }
+            _ => format!("   expected every {}", time::span(every)),
+        }
+    });
     let row = |run: &Run| {
         let slot = Some(run.slot.as_str()).filter(|slot| !slot.is_empty());
         vec![

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Deadline, Job, Run, RunResult};
+use super::{Deadline, Job, Run, RunReason, RunResult};
 use crate::{ElectionName, Token, WallTime};
 
 /// What the job machine has decided follows a run. A run that is lost keeps the one from its start.
@@ -150,6 +150,11 @@ impl Job {
         let (follow_up, previous_deadline) = (run.follow_up.take(), self.overdue_at());
         let (token, has_succeeded) = (run.token, run.result == RunResult::Succeeded);
         let is_extra = run.slot.as_str().is_empty() && deadline == Deadline::Unchanged;
+        // A scheduler keeps trying to start a slot, and each try finds the same fault.
+        let is_acknowledged = run.reason == Some(RunReason::StartFailed)
+            && self
+                .last_finished()
+                .is_some_and(|last| last.slot == run.slot && self.is_acknowledged(last.token));
         let last_final = self.final_before(&run);
         if !self.merge_run(run, deadline)
             || self.last_regular_run().map(|it| it.token) != Some(token)
@@ -160,6 +165,8 @@ impl Job {
             self.postpone(follow_up.retry_deadline);
             let expectations = self.expectations.get_or_insert_default();
             (expectations.crontab, expectations.schedule) = (follow_up.crontab.take(), None);
+            expectations.acknowledged =
+                expectations.acknowledged.max(is_acknowledged.then_some(token));
             expectations.last_final = expectations.last_final.max(last_final);
             expectations.follow_up = Some((token, *follow_up));
         } else if !is_extra {

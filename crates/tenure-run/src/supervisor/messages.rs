@@ -76,6 +76,15 @@ pub(super) fn early_exit_message(
     let advice = match run {
         // The alarm has its own message.
         _ if code == ALARM => return None,
+        // The failure was logged with its own code, and any replica can make the retry.
+        Some(_)
+            if is_retry_cancelled
+                && tenure.retry_at.is_some()
+                && matches!(cause, StopCause::Signal(_))
+                && !is_overtaken =>
+        {
+            return None;
+        }
         // The command had ended by itself, and this instance only held the lease.
         Some(_) if tenure.result.is_some() && cause != StopCause::Exited && !is_retry_cancelled => {
             ""

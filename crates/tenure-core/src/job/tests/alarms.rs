@@ -190,3 +190,15 @@ fn expectations_that_an_older_version_has_kept_do_not_hide_its_failure() {
     store.work.job = serde_json::from_value(job).unwrap();
     assert_eq!(store.state("18T13:00"), JobState::Failed);
 }
+
+/// Regression: the scheduler's next try at the same tick raised the alarm again.
+#[test]
+fn acknowledged_failure_to_start_lasts_for_its_tick() {
+    let mut store = Store::default();
+    store.run(&tick(17), &day(17), RunEnd::NOT_STARTED).unwrap();
+    store.update(Some(store.job().acknowledgement(time("17T12:00"))));
+    for (date, state) in [(17, JobState::Acknowledged), (18, JobState::Failed)] {
+        store.run(&tick(date), &day(date), RunEnd::NOT_STARTED).unwrap();
+        assert_eq!(store.state("18T12:00"), state);
+    }
+}

@@ -17,8 +17,10 @@ fn names_use_natural_order() {
             assert!(store.run_named(name).is_ok(), "{name} after {:?}", store.text());
             assert_eq!(store.run_named(name), Err(SkipReason::Done));
         }
-        // Not `Done`: this slot may never have run.
         assert_eq!(store.run_named(names[1]), Err(SkipReason::Done));
+        // Without its record, this slot may never have run.
+        store.work = Work::default();
+        assert_eq!(store.run_named(names[1]), Err(SkipReason::Superseded));
     }
     let long = "x".repeat(Value::MAX_BYTES);
     let mut store = Store::default();
