@@ -194,6 +194,12 @@ pub(crate) fn connect_error(error: &Error, store: String) -> ConnectError {
     if why.contains(AURORA_WAL_ERROR) {
         return ConnectError::Unusable { store, why: format!("{why}; {AURORA_HINT}") };
     }
+    if *code == SqlState::TOO_MANY_CONNECTIONS {
+        let why = format!(
+            "{why}; raise the limit on connections, or use PgBouncer: see docs/stores/postgres.md"
+        );
+        return ConnectError::Unavailable { store, why };
+    }
     match hint_for(code).or_else(|| pooler_hint(error.as_db_error()?)) {
         Some(hint) => ConnectError::Unusable { store, why: format!("{why}; {hint}") },
         None => ConnectError::Unavailable { store, why },

@@ -536,6 +536,10 @@ impl Backend for Postgres {
         Box::pin(self.0.swap_record(kind, election, expected, record))
     }
 
+    fn free_connections(&self) -> Answer<'_, Option<usize>> {
+        Box::pin(async move { Ok(self.0.free_connections().await) })
+    }
+
     fn accepts_writes(&self) -> Answer<'_, bool> {
         Box::pin(async move {
             self.0.client.query_untracked(&self.0.sql.heartbeat, &[]).await?;

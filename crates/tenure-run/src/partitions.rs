@@ -7,6 +7,7 @@
 //! If this process is killed, the kernel sends the holders SIGTERM.
 
 mod checks;
+pub(crate) mod connections;
 mod probes;
 mod signals;
 
@@ -161,6 +162,7 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
         () = signals.stopped() => return Ok(Exit::Interrupted.code()),
     };
     outage::end();
+    connections::check(&elector, &settings, partitions).await;
     let to_failure = |error: Error| store.to_failure(&error);
     // A quorum accepts connections before it can elect. The holders log the outages of other stores.
     if elector.client().is_some() && !output.json {

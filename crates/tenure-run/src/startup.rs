@@ -80,6 +80,7 @@ pub(crate) fn run_with_options(
         }
     }
     if settings.options.dry_run {
+        partitions::connections::check_for_dry_run(&settings);
         output.data(&dry_run::render(&settings, output.json))?;
         return Ok(Exit::Success.code());
     }

@@ -5,7 +5,10 @@ use std::{fs, path::Path, process::Command};
 use tenure_testkit::servers::{Etcd, Kubernetes, Postgres, Redis, ZooKeeper, others};
 
 use super::conformance::shell;
-use crate::support::tenure;
+use crate::support::{
+    process::{program, run_until_stderr},
+    tenure,
+};
 
 /// The `index`th code block in the section on removal of a page.
 fn removal_block(page: &str, index: usize) -> String {
@@ -100,4 +103,32 @@ fn on_kubernetes() {
     let remove =
         || shell(server.dir(), &removal_commands("kubernetes").replace("kubectl", &kubectl));
     assert_no_trace(&server.url(), content, remove);
+}
+
+/// Regression: nothing said that the partitions would fill the server.
+#[test]
+fn partitions_that_cannot_fit_are_reported_with_both_numbers() {
+    let server = Postgres::start(&[]).unwrap();
+    server
+        .sql("CREATE ROLE app LOGIN CONNECTION LIMIT 6; GRANT ALL ON SCHEMA public TO app")
+        .unwrap();
+    let limited = server.url().replace("postgres@", "app@");
+    let dry_run = |url: &str, count| {
+        tenure(&format!("run orders --partitions {count} --dry-run -- true")).url(url).ok().err
+    };
+    for (url, count) in [(&server.url(), 4000), (&limited, 8)] {
+        let log = dry_run(url, count);
+        assert!(
+            log.contains(&format!("needed={count} free=")) && log.contains("PgBouncer"),
+            "{log}"
+        );
+    }
+    assert!(!dry_run(&server.url(), 8).contains("connections"));
+    assert!(server.sql("SELECT FROM tenure_lease").is_err(), "a dry run has created the tables");
+
+    let mut command = program();
+    command
+        .args("run orders --partitions 8 --weight 0 --url".split(' '))
+        .args([&limited, "--", "true"]);
+    run_until_stderr(command, "needed=8 free=");
 }

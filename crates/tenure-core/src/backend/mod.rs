@@ -224,6 +224,12 @@ pub trait Backend: fmt::Debug + Send + Sync {
         Box::pin(core::future::ready(Ok(true)))
     }
 
+    /// How many more processes can connect, if the store has a limit that it knows.
+    #[doc(hidden)]
+    fn free_connections(&self) -> Answer<'_, Option<usize>> {
+        Box::pin(core::future::ready(Ok(None)))
+    }
+
     /// The number of servers that the URL names and the number that it should name, if it lacks some.
     fn missing_servers(&self) -> Answer<'_, Option<(usize, usize)>> {
         Box::pin(core::future::ready(Ok(None)))

@@ -13,7 +13,7 @@ use tenure_core::{
 use tokio_postgres::{Row, types::Type};
 
 use super::StoreState;
-use crate::{error::QueryError, reconnect::ReconnectingClient, schema};
+use crate::{connection::NotifySupport, error::QueryError, reconnect::ReconnectingClient, schema};
 
 /// Well below the idle timeouts of load balancers. It also limits the clock jump that can pass for
 /// drift to 50 ms.
@@ -115,6 +115,16 @@ impl StoreState {
         *self.test_commits.lock() =
             has_committed.then(|| (earlier.map_or(now, |(first, _)| first), now));
         has_committed
+    }
+
+    /// `None` behind a transaction pooler, where a client needs no connection of its own to the server.
+    pub(crate) async fn free_connections(&self) -> Option<usize> {
+        let support = *self.dialer.notify_support.lock();
+        if matches!(support, Some(NotifySupport::NotDelivered | NotifySupport::Disabled)) {
+            return None;
+        }
+        let rows = self.client.query(include_str!("../../sql/free_connections.sql"), &[]).await;
+        Some(usize::try_from(rows.ok()?.pop()?.get::<_, i64>("free")).unwrap_or(0))
     }
 
     pub(crate) async fn warn_of_connection_usage(&self) {
