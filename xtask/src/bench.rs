@@ -8,7 +8,8 @@ use xtask::install;
 
 /// Cargo bench targets that reuse the tests' helpers. They mostly wait, so they share the tests'
 /// build instead of being optimised.
-const TEST_BENCHES: [&str; 5] = ["check", "hosts", "postgres-load", "kubernetes", "client-go"];
+const TEST_BENCHES: [&str; 6] =
+    ["check", "outage", "hosts", "postgres-load", "kubernetes", "client-go"];
 
 /// What to measure; see `--help`.
 #[derive(Args)]

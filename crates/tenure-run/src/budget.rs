@@ -23,6 +23,8 @@ use tenure_core::{
 
 use crate::cpu_quota::{CpuQuota, DEFAULT_KILL_MARGIN};
 
+/// The processor time that is reserved for each command if many must be killed at once.
+const CPU_TIME_PER_KILL: Duration = Duration::from_millis(10);
 /// Default time from the soft stop to the hard kill.
 pub(crate) const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_millis(1500);
 /// From the stop signal to the kill in an orderly stop. Docker kills a container after 10 s.
@@ -53,7 +55,7 @@ pub(crate) struct TimingArgs {
     #[arg(long, value_name = "DUR", value_parser = args::duration)]
     pub(crate) stop_timeout: Option<Duration>,
     /// Kill the command this long before the lease runs out [default: 250ms; up to 5s under a CPU
-    /// limit]
+    /// limit; more for many partitions]
     #[arg(long, value_name = "DUR", value_parser = args::positive_duration)]
     pub(crate) kill_margin: Option<Duration>,
     /// How much the clocks' rates may differ
@@ -227,6 +229,18 @@ impl Budget {
             .map(|kill_margin| Self { kill_margin, ..self })
             .find(accept)
             .unwrap_or(self)
+    }
+
+    /// Widens the default kill margin for commands whose leases expire together. The time comes out of
+    /// the default stop timeout, so the ttl and the tolerated outage stay the same.
+    pub(crate) fn for_commands_per_core(mut self, commands: u32, timing: &TimingArgs) -> Self {
+        if timing.kill_margin.is_none() && timing.stop_timeout.is_none() {
+            let missing = (CPU_TIME_PER_KILL * commands).saturating_sub(self.kill_margin);
+            let extra = whole_millis(missing.min(self.at_risk_stop_timeout * 2 / 3));
+            self.kill_margin += extra;
+            self.at_risk_stop_timeout -= extra;
+        }
+        self
     }
 
     /// Names the quota and the times, and warns if the margin is too short for it.

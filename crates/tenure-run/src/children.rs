@@ -113,6 +113,8 @@ pub(crate) struct Children {
     /// The last command was given the terminal.
     has_terminal: bool,
     signalled: Signalled,
+    /// The last soft stop found only processes that a signal to the command's group reaches.
+    is_group_complete: bool,
     cgroup: Option<PathBuf>,
     /// The file lock that excludes other leaders, if the store uses one. Every child inherits it,
     /// so it is held as long as any of them lives.
@@ -141,6 +143,7 @@ impl Children {
             is_terminal_shared: terminal::is_shared(&inherited.stdin, is_group_leader),
             has_terminal: false,
             signalled: Signalled::new(settings.options.child.stop_signal),
+            is_group_complete: false,
             settings,
             id,
             inherited,
@@ -292,6 +295,7 @@ impl Children {
     pub(crate) fn clear(&mut self) {
         self.running.clear();
         self.signalled = Signalled::new(self.settings.options.child.stop_signal);
+        self.is_group_complete = false;
     }
 
     /// Whether any child is running or any hook is queued.
@@ -334,12 +338,19 @@ impl Children {
             .then(|| process_tree::unkillable(std::process::id()))
     }
 
-    /// Kills all descendants.
-    pub(crate) fn hard_kill(&self) -> KillOutcome {
+    /// Kills all descendants. If all known ones are in the command's group, the first call does not
+    /// search for others: hundreds of supervisors may share one kill margin. The kill is repeated within
+    /// milliseconds, unless `ECHILD` confirms it.
+    pub(crate) fn hard_kill(&mut self) -> KillOutcome {
         let killed_by_cgroup =
             self.cgroup.as_ref().is_some_and(|group| cgroup::kill(group).is_ok());
         for pid in self.running.keys() {
             signal_group(*pid, Signal::KILL);
+        }
+        if std::mem::take(&mut self.is_group_complete)
+            && self.signal_command_group(Signal::KILL.as_raw())
+        {
+            return KillOutcome::Killed;
         }
         let own_pid = std::process::id();
         let found_any =

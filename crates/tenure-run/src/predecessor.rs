@@ -73,6 +73,10 @@ pub(super) fn wait_for_exit(settings: &Settings, signals: &SignalReader) {
 }
 
 fn resources(settings: &Settings) -> Vec<Resource> {
+    // The ports belong to the holder's parent.
+    if settings.partition.is_some() {
+        return Vec::new();
+    }
     let monitoring = &settings.options.monitoring;
     let listen = monitoring.listen.iter().map(|listen| match listen {
         ListenAddress::Tcp(address) => Resource::Port(address.clone()),

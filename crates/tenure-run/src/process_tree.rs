@@ -4,7 +4,7 @@
 //! double fork. So every process that it started stays a descendant until it dies, and `ECHILD`
 //! proves that none is left.
 
-use std::{collections::BTreeSet, fs, io, sync::Once};
+use std::{collections::BTreeSet, fs, io, path::PathBuf, sync::Once};
 
 use rustix::{
     io::Errno,
@@ -21,6 +21,10 @@ use crate::{machine::End, recipients::Process};
 
 /// Maximum number of leftover processes to name in a message.
 const MAX_NAMES: usize = 8;
+/// For a tree with more processes, one scan of `/proc` is about as fast as repeated walks.
+const MAX_WALKED: usize = 64;
+/// How often a tree that keeps changing is walked, before all of `/proc` is scanned.
+const MAX_WALKS: usize = 4;
 
 /// The programs that are known to pass no signal on to their children.
 const SHELLS: [&str; 15] = [
@@ -67,31 +71,59 @@ fn read_table() -> io::Result<Vec<Process>> {
 /// The descendants of this process, parents first, as far as they are found by `deadline`.
 ///
 /// The cost does not grow with the host's other processes. But the kernel may omit a child from its
-/// list while a sibling exits, so a kill must not rely on this.
+/// list while a sibling exits, so a kill uses [`live_descendants`].
 pub(crate) fn list_descendants(deadline: Option<Moment>) -> Vec<Process> {
     let root = std::process::id();
-    if fs::metadata(format!("/proc/{root}/task/{root}/children")).is_err() {
-        // This kernel was built without `CONFIG_PROC_CHILDREN`.
-        return mark_shells(live_descendants(root, &[]).unwrap_or_default());
-    }
+    let processes = walk(root, deadline, usize::MAX);
+    mark_shells(processes.unwrap_or_else(|| live_descendants(root, &[]).unwrap_or_default()))
+}
+
+/// Follows the kernel's lists of children. `None` if there are more than `limit` processes, or the
+/// kernel was built without `CONFIG_PROC_CHILDREN`.
+fn walk(root: u32, deadline: Option<Moment>, limit: usize) -> Option<Vec<Process>> {
+    fs::metadata(format!("/proc/{root}/task/{root}/children")).ok()?;
     let has_time = || deadline.is_none_or(|deadline| clock::moment() < deadline);
     // If a parent dies during the walk, as a shell does of a signal to its group, its children move
     // to the root's list. So that list is read again, also for a shell within that shell.
     let mut parents = vec![root; 3];
     let (mut processes, mut seen) = (Vec::new(), BTreeSet::new());
     while let Some(parent) = parents.pop() {
-        let threads = fs::read_dir(format!("/proc/{parent}/task")).into_iter().flatten().flatten();
-        for thread in threads.take_while(|_| has_time()) {
-            let list = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+        let tasks = PathBuf::from(format!("/proc/{parent}/task"));
+        // Tenure forks only on its main thread, which also adopts the orphans.
+        let threads = if parent == std::process::id() {
+            vec![tasks.join(parent.to_string())]
+        } else {
+            fs::read_dir(tasks).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+        };
+        for thread in threads.iter().take_while(|_| has_time()) {
+            let list = fs::read_to_string(thread.join("children")).unwrap_or_default();
             let pids = list.split_ascii_whitespace().filter_map(|pid| pid.parse().ok());
             let new_pids = pids.take_while(|_| has_time()).filter(|pid| seen.insert(*pid));
             for child in new_pids.filter_map(read_stat) {
                 parents.push(child.pid);
                 processes.push(child);
+                if processes.len() > limit {
+                    return None;
+                }
             }
         }
     }
-    mark_shells(processes)
+    Some(processes)
+}
+
+/// The descendants on which two walks in a row agree. A walk misses a process only if the tree
+/// changes meanwhile.
+fn stable_descendants(root: u32) -> Option<Vec<Process>> {
+    let edge = |process: &Process| (process.pid, process.parent);
+    let mut previous = walk(root, None, MAX_WALKED)?;
+    for _ in 1..MAX_WALKS {
+        let current = walk(root, None, MAX_WALKED)?;
+        if current.iter().map(edge).eq(previous.iter().map(edge)) {
+            return Some(current);
+        }
+        previous = current;
+    }
+    None
 }
 
 /// The live members of these process groups, parents first.
@@ -121,13 +153,17 @@ pub(crate) fn is_shell(command_line: &str) -> bool {
 }
 
 /// The live descendants of a process, except those in `excluded`.
+///
+/// A scan of `/proc` is the last resort: in an outage, every supervisor of the host gets here at once.
 fn live_descendants(root: u32, excluded: &[u32]) -> io::Result<Vec<Process>> {
-    // Reading all of `/proc` takes seconds on an overloaded host.
     let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     if root == std::process::id() && matches!(waitid(WaitId::All, peek), Err(Errno::CHILD)) {
         return Ok(Vec::new());
     }
-    let mut result = descendants(root, &read_table()?);
+    let mut result = match stable_descendants(root) {
+        Some(processes) => processes,
+        None => descendants(root, &read_table()?),
+    };
     result.retain(|entry| !entry.is_zombie && !excluded.contains(&entry.pid));
     Ok(result)
 }
@@ -212,12 +248,20 @@ pub(crate) fn signal_all(root: u32, excluded: &[u32], signal: Signal) -> io::Res
     Ok(processes.len())
 }
 
-/// Kills descendants until a scan finds none, and returns false if the rounds run out first. A
-/// process forked during a scan is found by the next one.
+/// Kills descendants until a search finds no new one, and returns whether none was left alive then. A
+/// process forked during a search is found by the next one. Only `ECHILD` confirms the result.
 pub(crate) fn kill_all(root: u32, excluded: &[u32]) -> io::Result<bool> {
+    let mut killed = BTreeSet::new();
     for _ in 0..8 {
-        if signal_all(root, excluded, Signal::KILL)? == 0 {
-            return Ok(true);
+        let mut processes = live_descendants(root, excluded)?;
+        let is_empty = processes.is_empty();
+        // A killed process needs the processor to exit, so further searches would only delay it.
+        processes.retain(|process| killed.insert((process.pid, process.start_time)));
+        if processes.is_empty() {
+            return Ok(is_empty);
+        }
+        for process in &processes {
+            send(process, Signal::KILL);
         }
     }
     Ok(false)

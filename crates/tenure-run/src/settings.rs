@@ -75,6 +75,13 @@ pub(crate) enum WorkKind {
     Service,
 }
 
+/// An instance may come to lead all partitions, up to its maximum.
+fn partitions_per_core(Options { candidate, .. }: &Options) -> u32 {
+    let Some(partitions) = candidate.partitions else { return 0 };
+    let cores = std::thread::available_parallelism().ok().and_then(|it| it.get().try_into().ok());
+    partitions.min(candidate.max_partitions.unwrap_or(u32::MAX)) / cores.unwrap_or(1u32)
+}
+
 impl Settings {
     /// Checks everything that can be checked without starting anything.
     pub(crate) fn new(
@@ -114,6 +121,7 @@ impl Settings {
         let quota = CpuQuota::current();
         let budget =
             quota.map_or(budget, |quota| budget.under_quota(quota, timing, &defaults, accept));
+        let budget = budget.for_commands_per_core(partitions_per_core(&options), timing);
         let ttl_range = timing.ttl.unwrap_or(budget.ttl.into());
         warnings.append(&mut options.flag_warnings);
         let has_timeout_flag =

@@ -280,12 +280,12 @@ impl Supervisor {
                 let outcome = self.workload.children.hard_kill();
                 // A kill is repeated until nothing is left, and reported once.
                 match outcome {
+                    KillOutcome::Denied(processes) => self.report_kill_denied(Some(processes)),
                     _ if self.machine.kill_count() > 1 => {}
                     KillOutcome::NothingAlive if !has_group => {}
                     KillOutcome::NothingAlive | KillOutcome::Killed => {
                         self.event_log.emit(&Event::ChildKilled { token, cause });
                     }
-                    KillOutcome::Denied(processes) => self.report_kill_denied(Some(processes)),
                 }
             }
             Effect::Alarm => self.event_log.emit(&Event::SafetyAlarm { token }),

@@ -459,6 +459,8 @@ fn probes_report_the_partitions_and_an_outage() {
     };
     let (leader, ports) = start("a", 1);
     wait_for_starts(&cluster.journal, &leader, 2);
+    // Regression: each holder waited for the ports of its own instance.
+    assert!(!leader.process.stderr().contains("resource is in use"));
     let (_idle, idle_ports) = start("b", 0);
     for (port, idle_port) in ports.iter().zip(&idle_ports) {
         port.wait_for_status("/leader", 200);
@@ -508,4 +510,17 @@ fn name_that_runs_with_and_without_partitions_causes_one_warning() {
             assert_eq!(warnings(&new), 1);
         }
     }
+}
+
+/// Regression: hundreds of commands had to be killed within the margin for one.
+#[test]
+fn many_partitions_widen_the_kill_margin_but_do_not_stop_sooner() {
+    let times = |flags: &str| {
+        let line = format!("run orders --forever --dry-run --json {flags} -- true");
+        let budget = crate::support::tenure(&line).url("tenure://127.0.0.1:1").ok().json();
+        ["soft_stop_ms", "hard_kill_ms"].map(|key| budget[key].as_u64().unwrap())
+    };
+    let (few, many) = (times("--partitions 4"), times("--partitions 4096"));
+    assert!(many[0] == few[0] && many[1] < few[1], "{few:?} {many:?}");
+    assert_eq!(times("--partitions 4096 --max-partitions 4"), few);
 }

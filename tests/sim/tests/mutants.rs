@@ -68,6 +68,8 @@ const KNOWN_JOB_SEEDS: &[(JobMutant, u64)] = &[
     (JobMutant::FailedStartKeepsSlot, 19),
     (JobMutant::ServiceUnreported, 6),
     (JobMutant::BackfillResetsDeadline, 11),
+    (JobMutant::ExtraRunMovesDeadline, 201),
+    (JobMutant::FinalFailureRetrying, 6),
 ];
 
 /// Number of seeds to try if the recorded one does not catch the mutant.

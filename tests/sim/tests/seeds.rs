@@ -85,6 +85,8 @@ const STORE_REGRESSION_SEEDS: &[(Store, u64)] = &[
 const JOB_REGRESSION_SEEDS: &[u64] = &[
     // A scheduler gave a tick up on a view from before its deadline, and another replica ran it.
     688_000_437,
+    // A slot that started without the run record hid the failure before it behind its own retry.
+    90,
     // An instance that had yielded to a run skipped the backoff after that run failed.
     1309, 1697,
     // A later slot was given back, and its run passed for a lost attempt at the earlier one.

@@ -161,7 +161,7 @@ impl Membership {
             Claim::Count(_) => {}
             Claim::Seat(..) if is_held => self.held_seat = self.pending_seat.take(),
             Claim::Seat(..) => {
-                self.pending_seat = self.pending_seat.take().or(self.held_seat.take())
+                self.pending_seat = self.pending_seat.take().or(self.held_seat.take());
             }
         }
     }

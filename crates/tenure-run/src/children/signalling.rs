@@ -3,7 +3,7 @@
 //! Each function takes the time of the supervisor's next step, and gives up its search for processes
 //! by then. Under a CPU quota, that search could otherwise delay the kill by seconds.
 
-use rustix::process::{Signal, kill_process};
+use rustix::process::{Signal, kill_process, test_kill_process};
 use tenure_command::process::{from_pid, to_pid};
 use tenure_core::Moment;
 use tenure_quorum::clock;
@@ -49,6 +49,12 @@ impl Children {
         deadline: Option<Moment>,
     ) -> Vec<String> {
         let tree = self.tree(deadline);
+        let is_listed = deadline.is_none_or(|deadline| clock::moment() < deadline);
+        self.is_group_complete = is_listed
+            && tree.processes.iter().all(|process| {
+                Some(process.group) == tree.group
+                    && to_pid(process.pid).map(test_kill_process) == Some(Ok(()))
+            });
         let is_first = self.signalled.is_empty();
         let processes = self.signalled.add(&tree, recipients, signal);
         let names = process_tree::describe(&processes);

@@ -126,7 +126,7 @@ impl Simulation {
                 JobMutant::BackfillResetsDeadline => run.is_backfill = false,
                 JobMutant::RetryUnrecorded => run.follow_up.as_mut()?.retry_at = None,
                 JobMutant::FinalFailureRetrying => {
-                    _ = run.follow_up.as_mut()?.retry_at.get_or_insert(run.ended?)
+                    _ = run.follow_up.as_mut()?.retry_at.get_or_insert(run.ended?);
                 }
 
                 JobMutant::ExtraRunMovesDeadline => run.follow_up.as_mut()?.next_deadline = None,
