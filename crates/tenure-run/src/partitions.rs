@@ -435,7 +435,8 @@ impl Coordinator {
                     self.shares.ineligible(partition);
                 } else if is_stopping {
                     self.shares.ended(partition, false);
-                } else if self.is_forever {
+                } else if self.is_forever && code.is_some() {
+                    // It has counted the failures itself, unlike a holder that was killed.
                     self.shares.step_aside(partition);
                 } else if ran_stably && status.is_ok_and(|status| status.success()) {
                     self.shares.ended(partition, true);

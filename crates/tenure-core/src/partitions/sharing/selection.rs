@@ -140,7 +140,9 @@ impl PartitionBalancer {
         let (owner, since) = state.vacancy.as_ref()?;
         let timeout = match owner {
             None => RETRY_DELAY,
-            _ if *owner == state.last_leader => RESTART_TIMEOUT,
+            _ if *owner == state.last_leader && self.quarantine.until <= self.now => {
+                RESTART_TIMEOUT
+            }
             _ => START_TIMEOUT,
         };
         let start = state.last_leader.as_ref().map_or(0, |id| rank(id, index).0.wrapping_add(1));

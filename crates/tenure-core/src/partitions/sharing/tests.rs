@@ -466,3 +466,19 @@ fn seat_that_is_lost_in_an_outage_moves_no_partition_until_the_store_is_back() {
     assert_eq!(balancer.decide(at(10)), []);
     assert_eq!(balancer.decide(at(11)), [Action::HandOver(0, Some(id(1)))]);
 }
+
+/// Regression: a quarantined participant took an evicted partition before its leader could return.
+#[test]
+fn quarantined_participant_lets_the_last_leader_restart() {
+    let (mut broken, now) = (PartitionBalancer::new(id(0), 2, SETTLE), Moment::from_nanos(1));
+    broken.set_seated(true);
+    for number in 0..2 {
+        broken
+            .observe_seat_value(number, Some((id(index(number)), Capacity::default().to_value())));
+        broken.set_leader(number, Some(id(1)));
+    }
+    broken.step_aside(0, now);
+    broken.set_leader(0, None);
+    let actions = [0, 14, 30].map(|seconds| broken.decide(now + Duration::from_secs(seconds)));
+    assert_eq!(actions, [vec![], vec![], vec![Action::Contend(0)]]);
+}
