@@ -6,7 +6,7 @@ use tenure_command::{
     log::{EVENTS_TARGET as TARGET, VERSION},
     output::{json, time},
 };
-use tenure_core::{CandidateId, ElectionName, NodeName, Sighting, Token, View};
+use tenure_core::{CandidateId, ElectionName, NodeName, Observation, Token, View};
 use tenure_quorum::clock;
 use tracing::{info, warn};
 
@@ -211,18 +211,18 @@ pub(crate) struct ElectionView {
     pub(crate) reason: Option<String>,
 }
 
-impl From<&Sighting> for ElectionView {
-    fn from(sighting: &Sighting) -> Self {
-        let view = match sighting.view {
+impl From<&Observation> for ElectionView {
+    fn from(observation: &Observation) -> Self {
+        let view = match observation.view {
             View::Led(_) => ViewKind::Led,
             View::Vacant => ViewKind::Vacant,
             View::Unknown => ViewKind::Unknown,
         };
-        let leader = sighting.view.leader();
+        let leader = observation.view.leader();
         let leader =
             leader.map(|leader| LeaderIdentity { id: leader.id.clone(), token: leader.token });
-        let reason = sighting.reason.clone();
-        Self { view, leader, revision: sighting.revision.get(), reason }
+        let reason = observation.reason.clone();
+        Self { view, leader, revision: observation.revision.get(), reason }
     }
 }
 

@@ -163,8 +163,8 @@ impl Reader {
                 Err(failure) => Err(failure),
             },
             Self::Store { elector, timeout, .. } => {
-                let sighting = store::read_leader(elector, name, false, Some(*timeout)).await?;
-                let read = health::store::read_with_detail(elector, name, sighting).await;
+                let observation = store::read_leader(elector, name, false, Some(*timeout)).await?;
+                let read = health::store::read_with_detail(elector, name, observation).await;
                 read.map_err(|error| to_failure(&error))
             }
         }

@@ -158,7 +158,7 @@ pub fn lease(text: &str) -> Result<TtlRange, String> {
 
 /// Converts a TTL range to the type that the library takes.
 pub fn ttl_bounds(lease: TtlRange) -> RangeInclusive<Duration> {
-    lease.shortest().get()..=lease.longest().get()
+    lease.min_ttl().get()..=lease.max_ttl().get()
 }
 
 /// Bound on the error of clock rates, for example `1%`, `0.05%` or `500ppm_per_unit`.

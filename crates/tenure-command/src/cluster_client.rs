@@ -9,7 +9,7 @@ use std::{
 };
 
 use tenure_core::{
-    ElectionName, NodeName, Sighting, Token, View,
+    ElectionName, NodeName, Observation, Token, View,
     ledger::{Command, Outcome as LedgerOutcome, Refusal},
     work::{JobUpdate, WorkReport},
 };
@@ -99,17 +99,18 @@ impl ClusterClient {
     /// Resolves only if the node lost its quorum a while ago, since it is then unlikely to regain
     /// it before the timeout. Tries other nodes first.
     async fn wait_for_lost_quorum(&self) -> Failure {
-        if let Ok(sighting) = self.probe_quorum().await
-            && sighting.view == View::Unknown
+        if let Ok(observation) = self.probe_quorum().await
+            && observation.view == View::Unknown
         {
-            let is_lost = sighting.age > QUORUM_LOSS_THRESHOLD && sighting.age != Duration::MAX;
+            let is_lost =
+                observation.age > QUORUM_LOSS_THRESHOLD && observation.age != Duration::MAX;
             let started_at = Instant::now();
             while self.can_fail_over && !(is_lost && started_at.elapsed() > FAILOVER_TIMEOUT) {
                 self.client.set_late(true);
                 tokio::time::sleep(FAILOVER_INTERVAL).await;
             }
             if is_lost {
-                let reason = sighting
+                let reason = observation
                     .reason
                     .as_deref()
                     .unwrap_or("this node has no recent contact with a quorum");
@@ -121,12 +122,12 @@ impl ClusterClient {
 
     /// The node's own explanation of why it has no quorum.
     async fn quorum_failure(&self) -> Option<Failure> {
-        let sighting = self.probe_quorum().await.ok()?;
-        sighting.reason.map(|reason| no_quorum_failure(&reason))
+        let observation = self.probe_quorum().await.ok()?;
+        observation.reason.map(|reason| no_quorum_failure(&reason))
     }
 
     /// Reads the node's view of an arbitrary election, which shows whether the node has a quorum.
-    async fn probe_quorum(&self) -> CliResult<Sighting> {
+    async fn probe_quorum(&self) -> CliResult<Observation> {
         let name = ElectionName::new("any");
         let election = name
             .map_err(|error| Failure::new(Exit::Internal, "internal error", error, "report it"))?;
@@ -134,22 +135,22 @@ impl ClusterClient {
     }
 
     /// Returns the connected node's view of the election, with its revision and age.
-    pub async fn view(&self, election: &ElectionName) -> CliResult<Sighting> {
+    pub async fn view(&self, election: &ElectionName) -> CliResult<Observation> {
         match self.request(ClientRequest::View { election: election.clone() }).await? {
-            Reply::View(sighting) => Ok(sighting),
+            Reply::View(observation) => Ok(observation),
             other => Err(unexpected_reply(&other)),
         }
     }
 
     /// Returns the current leader, confirmed by a quorum.
-    pub async fn confirmed_view(&self, election: &ElectionName) -> CliResult<Sighting> {
+    pub async fn confirmed_view(&self, election: &ElectionName) -> CliResult<Observation> {
         self.confirm_with_quorum().await?;
-        let sighting = self.view(election).await?;
-        match sighting.view {
+        let observation = self.view(election).await?;
+        match observation.view {
             View::Unknown => {
-                Err(no_quorum_failure(sighting.reason.as_deref().unwrap_or("no quorum")))
+                Err(no_quorum_failure(observation.reason.as_deref().unwrap_or("no quorum")))
             }
-            View::Led(_) | View::Vacant => Ok(sighting),
+            View::Led(_) | View::Vacant => Ok(observation),
         }
     }
 
@@ -222,7 +223,7 @@ impl ClusterClient {
             return failure;
         }
         match tokio::time::timeout(TIMEOUT_SLACK, self.probe_quorum()).await {
-            Ok(Ok(Sighting { reason: Some(reason), .. })) => {
+            Ok(Ok(Observation { reason: Some(reason), .. })) => {
                 Failure { reason: format!("{}; {reason}", failure.reason), ..failure }
             }
             _ => failure,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure::{Elector, ElectorBuilder, Error, Observer, Sighting};
+use tenure::{Elector, ElectorBuilder, Error, Observation, Observer};
 use tenure_core::{
     ElectionName, View,
     backend::{ConnectError, StoreError, StoreProfile, StoreUrl},
@@ -65,7 +65,7 @@ pub async fn list(
     url: &StoreUrl,
     prefix: &str,
     global: &GlobalArgs,
-) -> CliResult<Vec<(ElectionName, Sighting)>> {
+) -> CliResult<Vec<(ElectionName, Observation)>> {
     let elector = connect(elector_builder(global).one_shot(), url).await?;
     let listing = tokio::time::timeout(global.request_timeout(), elector.elections(prefix));
     let listing = listing.await.map_err(|_| {
@@ -83,7 +83,7 @@ pub async fn read_election(
     election: &ElectionName,
     wait: Option<Option<Duration>>,
     global: &GlobalArgs,
-) -> CliResult<Sighting> {
+) -> CliResult<Observation> {
     let builder = elector_builder(global);
     let builder = if wait.is_some() { builder.only_looks(true) } else { builder.one_shot() };
     let limit = wait.unwrap_or(Some(global.request_timeout()));
@@ -96,17 +96,17 @@ pub async fn read_leader(
     election: &ElectionName,
     waits: bool,
     limit: Option<Duration>,
-) -> CliResult<Sighting> {
+) -> CliResult<Observation> {
     let mut observer =
         elector.observe(election.as_str()).await.map_err(|error| to_failure(&error))?;
     let mut refusals = elector.refusals();
     let mut last_seen = None;
     let observed = async {
-        while let Some(sighting) = observer.changed().await {
-            if !waits || sighting.view.leader().is_some() {
-                return Some(sighting);
+        while let Some(observation) = observer.changed().await {
+            if !waits || observation.view.leader().is_some() {
+                return Some(observation);
             }
-            last_seen = Some(sighting);
+            last_seen = Some(observation);
         }
         None
     };
@@ -122,7 +122,7 @@ pub async fn read_leader(
         None => observed.await,
     };
     match observed.or(last_seen) {
-        Some(sighting) if sighting.view != View::Unknown => Ok(sighting),
+        Some(observation) if observation.view != View::Unknown => Ok(observation),
         unknown => {
             let refusal = tokio::time::timeout(Duration::ZERO, elector.refusals().next()).await;
             if let Ok(Some(reason)) = refusal {
@@ -134,7 +134,7 @@ pub async fn read_leader(
                     "fix that, and try again",
                 ));
             }
-            Err(leader_unknown(unknown.and_then(|sighting| sighting.reason)))
+            Err(leader_unknown(unknown.and_then(|observation| observation.reason)))
         }
     }
 }

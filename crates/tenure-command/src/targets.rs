@@ -24,7 +24,7 @@ use std::{
     time::Duration,
 };
 
-use tenure::{Elector, ElectorBuilder, Sighting};
+use tenure::{Elector, ElectorBuilder, Observation};
 use tenure_core::{
     ElectionName,
     backend::{StoreProfile, StoreUrl},
@@ -209,11 +209,12 @@ pub async fn explain_if_in_files(
     {
         return failure;
     }
-    let sighting = match files::existing() {
+    let observation = match files::existing() {
         Some(url) => find_in_store(&url, election, global).await.ok().flatten(),
         None => None,
     };
-    let Some(leader) = sighting.as_ref().and_then(|sighting| sighting.view.leader()) else {
+    let Some(leader) = observation.as_ref().and_then(|observation| observation.view.leader())
+    else {
         return failure;
     };
     Failure::new(
@@ -234,8 +235,8 @@ pub async fn find(election: &ElectionName, global: &GlobalArgs) -> CliResult<Opt
         Some(url) => find_in_store(url, election, global).await,
         None => Ok(None),
     };
-    let sighting = lookup.as_ref().ok().and_then(Option::as_ref);
-    let has_leader = sighting.map(|sighting| sighting.view.leader().is_some());
+    let observation = lookup.as_ref().ok().and_then(Option::as_ref);
+    let has_leader = observation.map(|observation| observation.view.leader().is_some());
     let cluster = find_cluster(global).ok();
     let in_cluster = match &cluster {
         Some(cluster) if has_leader != Some(true) => {
@@ -399,9 +400,9 @@ async fn find_in_store(
     url: &StoreUrl,
     election: &ElectionName,
     global: &GlobalArgs,
-) -> CliResult<Option<Sighting>> {
+) -> CliResult<Option<Observation>> {
     let elections = store::list(url, election.as_str(), global).await?;
-    Ok(elections.into_iter().find(|(name, _)| name == election).map(|(_, sighting)| sighting))
+    Ok(elections.into_iter().find(|(name, _)| name == election).map(|(_, observation)| observation))
 }
 
 /// Whether a cluster has an election. `None` if it cannot tell.

@@ -1,5 +1,4 @@
-//! Aliases for public names of release 0.1.2 that were renamed. A re-export is only hidden,
-//! because rustc ignores `#[deprecated]` on it.
+//! Aliases for released names that were renamed: see "Compatibility" in CONTRIBUTING.md.
 #![allow(deprecated, missing_docs)]
 
 use alloc::collections::BTreeMap;
@@ -11,12 +10,22 @@ use crate::ledger::records::{Blob, KeyRange, Query, QueryResult, Record};
 use crate::ledger::{Command, Ledger, Members, Outcome};
 use crate::partitions::PartitionBalancer;
 use crate::timing::Ttl;
-use crate::timing::adaptive::TtlEstimator;
+use crate::timing::adaptive::{TtlEstimator, TtlRange};
 use crate::{CandidateId, ElectionName, Moment, NodeId, RequestId, SessionId};
+
+pub(crate) mod root {
+    #[doc(hidden)]
+    pub use crate::Observation as Sighting;
+}
 
 pub(crate) mod backend {
     #[doc(hidden)]
     pub use crate::backend::AdapterEffect as Effect;
+    #[doc(hidden)]
+    pub use crate::backend::{
+        AcquireRequest as Bid, ElectionState as Holding, HeldLease as Hold, StoreFuture as Answer,
+        expiry_tracker as judge,
+    };
     #[doc(hidden)]
     #[deprecated = "renamed to `ElectionUpdate`"]
     pub type Word = crate::backend::ElectionUpdate;
@@ -42,28 +51,28 @@ pub(crate) mod backend {
     pub use crate::backend::tls_error_hint as distrust;
 }
 
-pub(crate) mod backend_judge {
+pub(crate) mod backend_expiry_tracker {
     #[doc(hidden)]
     #[deprecated = "renamed to `CarriedOver`"]
-    pub type Estate = crate::backend::judge::CarriedOver;
+    pub type Estate = crate::backend::expiry_tracker::CarriedOver;
     #[doc(hidden)]
-    pub use crate::backend::judge::CasAction as Move;
+    pub use crate::backend::expiry_tracker::CasAction as Move;
     #[doc(hidden)]
     #[deprecated = "renamed to `CasOperation`"]
-    pub type Errand = crate::backend::judge::CasOperation;
+    pub type Errand = crate::backend::expiry_tracker::CasOperation;
     #[doc(hidden)]
     #[deprecated = "renamed to `CasOutcome`"]
-    pub type Verdict = crate::backend::judge::CasOutcome;
+    pub type Verdict = crate::backend::expiry_tracker::CasOutcome;
     #[doc(hidden)]
-    pub use crate::backend::judge::CasResponse as Reply;
+    pub use crate::backend::expiry_tracker::CasResponse as Reply;
     #[doc(hidden)]
-    pub use crate::backend::judge::ExpiryTracker as Judge;
+    pub use crate::backend::expiry_tracker::ExpiryTracker as Judge;
     #[doc(hidden)]
-    pub use crate::backend::judge::LEASE_PADDING as SLACK;
+    pub use crate::backend::expiry_tracker::LEASE_PADDING as SLACK;
     #[doc(hidden)]
-    pub use crate::backend::judge::LeaseEdit as Edit;
+    pub use crate::backend::expiry_tracker::LeaseEdit as Edit;
     #[doc(hidden)]
-    pub use crate::backend::judge::LeaseRequest as Wish;
+    pub use crate::backend::expiry_tracker::LeaseRequest as Wish;
 }
 
 pub(crate) mod ledger_records {
@@ -131,8 +140,28 @@ pub(crate) mod candidate {
 
 pub(crate) mod ledger {
     #[doc(hidden)]
+    pub use crate::ledger::Precedence as Standing;
+    #[doc(hidden)]
     #[deprecated = "renamed to `ApplyResult`"]
     pub type Applied = crate::ledger::ApplyResult;
+}
+
+#[doc(hidden)]
+impl Ttl {
+    pub const USUAL: Self = Self::DEFAULT;
+}
+
+#[doc(hidden)]
+impl TtlRange {
+    pub const USUAL: Self = Self::DEFAULT;
+
+    pub fn shortest(self) -> Ttl {
+        self.min_ttl()
+    }
+
+    pub fn longest(self) -> Ttl {
+        self.max_ttl()
+    }
 }
 
 #[doc(hidden)]
@@ -142,22 +171,26 @@ impl Hints {
 }
 
 #[doc(hidden)]
-impl crate::backend::judge::CasOperation {
+impl crate::backend::expiry_tracker::CasOperation {
     #[deprecated = "renamed to `on_response`"]
     pub fn heard<T>(
         &mut self,
-        judge: &mut crate::backend::judge::ExpiryTracker<T>,
-        response: crate::backend::judge::CasResponse<T>,
+        tracker: &mut crate::backend::expiry_tracker::ExpiryTracker<T>,
+        response: crate::backend::expiry_tracker::CasResponse<T>,
         now: Moment,
     ) {
-        self.on_response(judge, response, now);
+        self.on_response(tracker, response, now);
     }
 }
 
 #[doc(hidden)]
-impl<T> crate::backend::judge::ExpiryTracker<T> {
+impl<T> crate::backend::expiry_tracker::ExpiryTracker<T> {
+    pub fn holding(&self, now: Moment) -> crate::backend::ElectionState {
+        self.election_state(now)
+    }
+
     #[deprecated = "renamed to `on_watch_event`"]
-    pub fn told(&mut self, lease: crate::backend::judge::Lease<T>, now: Moment) -> bool {
+    pub fn told(&mut self, lease: crate::backend::expiry_tracker::Lease<T>, now: Moment) -> bool {
         self.on_watch_event(lease, now)
     }
 }
@@ -234,8 +267,8 @@ impl crate::partitions::PartitionCount {
     }
 }
 
+#[doc(hidden)]
 impl PartitionBalancer {
-    #[deprecated = "use `observe_seat_value`"]
     pub fn observe_seat(
         &mut self,
         seat: u32,
@@ -244,7 +277,6 @@ impl PartitionBalancer {
         self.observe_seat_value(seat, participant.map(|(id, capacity)| (id, capacity.to_value())));
     }
 
-    #[deprecated = "use `set_leader`"]
     pub fn observe_leader(
         &mut self,
         partition: u32,
@@ -254,7 +286,7 @@ impl PartitionBalancer {
         self.set_leader(partition, leader.map(|(id, _)| id));
     }
 
-    #[deprecated = "always false: a participant whose work fails keeps its seat"]
+    /// Always false: a participant whose work fails keeps its seat.
     pub fn stands_aside(&mut self, _now: Moment) -> bool {
         false
     }

@@ -47,4 +47,7 @@ pub use name::{CandidateId, ElectionName, NameError, NodeName, Value, Zone};
 pub use number::{Revision, Token};
 pub use span::Span;
 pub use time::{Moment, WallTime};
-pub use view::{Leader, Sighting, View};
+pub use view::{Leader, Observation, View};
+
+#[doc(hidden)]
+pub use crate::compat::root::*;

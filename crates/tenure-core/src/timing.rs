@@ -33,12 +33,12 @@ impl Ttl {
     pub const MAX: Self = Self(86_400_000);
     /// The default ttl of a service. It tolerates a store outage of three seconds with 0.3 s left
     /// to stop a command, and replaces a lost host within five seconds.
-    pub const USUAL: Self = Self(4_800);
+    pub const DEFAULT: Self = Self(4_800);
     /// The default ttl of a job. It tolerates a store outage of ten seconds, and replaces a lost
     /// host within twenty.
     pub const OF_JOBS: Self = Self(15_000);
     /// The default ttl of a service on Kubernetes. It outlasts a restart of the API server, and
-    /// with [`LEASE_PADDING`](crate::backend::judge::LEASE_PADDING) it equals the duration that
+    /// with [`LEASE_PADDING`](crate::backend::expiry_tracker::LEASE_PADDING) it equals the duration that
     /// most client-go users have.
     pub const ON_KUBERNETES: Self = Self(14_000);
 

@@ -46,7 +46,7 @@ impl View {
 
 /// A view with its revision, which never decreases while the store keeps its data, and its age.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sighting {
+pub struct Observation {
     /// The view.
     pub view: View,
     /// Revision of the last change to this election.

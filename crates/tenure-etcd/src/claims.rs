@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tenure_core::{
     ElectionName, SessionId, WallTime,
-    backend::{Bid, Record},
+    backend::{AcquireRequest, Record},
 };
 
 use crate::keys::{Keys, lease_of};
@@ -61,22 +61,33 @@ impl Claims {
         self.entries.retain(|(_, claimant), _| *claimant != session);
     }
 
-    /// Returns the candidacy for an acquire request (`bid`). Creates the candidacy if needed, and
+    /// Returns the candidacy for an acquire request (`request`). Creates the candidacy if needed, and
     /// updates its record if the request has changed.
-    pub(crate) fn get_or_create(&mut self, bid: &Bid, keys: &Keys, now: WallTime) -> Claim {
-        let id = (bid.election.clone(), bid.session);
+    pub(crate) fn get_or_create(
+        &mut self,
+        request: &AcquireRequest,
+        keys: &Keys,
+        now: WallTime,
+    ) -> Claim {
+        let id = (request.election.clone(), request.session);
         if self.entries.get(&id).is_some_and(|claim| claim.is_withdrawn) {
             // The key of a withdrawn candidacy may be deleted at any time, so do not reuse it.
             self.entries.remove(&id);
         }
         let claim = self.entries.entry(id).or_insert_with(|| {
             self.key_counter += 1;
-            let key = keys.candidacy(&bid.election, lease_of(bid.session), self.key_counter);
-            Claim { key, record: Record::of(bid, Some(now)), confirmed: None, is_withdrawn: false }
+            let key =
+                keys.candidacy(&request.election, lease_of(request.session), self.key_counter);
+            Claim {
+                key,
+                record: Record::of(request, Some(now)),
+                confirmed: None,
+                is_withdrawn: false,
+            }
         });
-        if !claim.record.is_of(bid) {
+        if !claim.record.is_of(request) {
             // Rewrite the same key, which keeps its queue position.
-            claim.record = Record::of(bid, Some(now));
+            claim.record = Record::of(request, Some(now));
             claim.confirmed = None;
         }
         claim.clone()
@@ -143,8 +154,8 @@ mod tests {
     use super::*;
     use tenure_core::{CandidateId, Incarnation, Value, timing::Ttl};
 
-    fn bid(value: &str) -> Bid {
-        Bid {
+    fn acquire_request(value: &str) -> AcquireRequest {
+        AcquireRequest {
             session: SessionId { process: Incarnation::from_random(7), number: 1 },
             election: ElectionName::new("e").unwrap(),
             candidate: CandidateId::new("c").unwrap(),
@@ -157,23 +168,23 @@ mod tests {
     fn each_candidacy_gets_a_new_key_and_old_keys_are_stray() {
         let mut claims = Claims::default();
         let keys = Keys::new(String::from("t/"));
-        let bid = bid("v");
-        claims.add_session(bid.session);
-        let first = claims.get_or_create(&bid, &keys, WallTime::from_micros(1));
+        let request = acquire_request("v");
+        claims.add_session(request.session);
+        let first = claims.get_or_create(&request, &keys, WallTime::from_micros(1));
         assert_eq!(
-            claims.get_or_create(&bid, &keys, WallTime::from_micros(2)),
+            claims.get_or_create(&request, &keys, WallTime::from_micros(2)),
             first,
-            "a repeated bid"
+            "a repeated request"
         );
         assert!(!claims.is_stray(&keys, &first.key));
-        claims.remove(bid.session, &bid.election, &first.key);
+        claims.remove(request.session, &request.election, &first.key);
         assert!(claims.is_stray(&keys, &first.key));
-        let second = claims.get_or_create(&bid, &keys, WallTime::from_micros(3));
+        let second = claims.get_or_create(&request, &keys, WallTime::from_micros(3));
         assert_ne!(first.key, second.key);
         assert!(claims.is_stray(&keys, &first.key) && !claims.is_stray(&keys, &second.key));
-        let foreign = keys.candidacy(&bid.election, 99, 1);
+        let foreign = keys.candidacy(&request.election, 99, 1);
         assert!(!claims.is_stray(&keys, &foreign), "another process's key");
-        claims.remove_session(bid.session);
+        claims.remove_session(request.session);
         assert!(claims.is_stray(&keys, &second.key));
     }
 
@@ -181,16 +192,16 @@ mod tests {
     fn key_is_stray_as_soon_as_withdrawal_starts() {
         let mut claims = Claims::default();
         let keys = Keys::new(String::from("t/"));
-        let bid = bid("v");
-        claims.add_session(bid.session);
-        let first = claims.get_or_create(&bid, &keys, WallTime::from_micros(1));
+        let request = acquire_request("v");
+        claims.add_session(request.session);
+        let first = claims.get_or_create(&request, &keys, WallTime::from_micros(1));
         // The withdrawal is retried until etcd responds.
         for _ in 0..2 {
-            let key = claims.mark_withdrawn(bid.session, &bid.election);
+            let key = claims.mark_withdrawn(request.session, &request.election);
             assert_eq!(key.as_ref(), Some(&first.key));
             assert!(claims.is_stray(&keys, &first.key));
         }
-        let second = claims.get_or_create(&bid, &keys, WallTime::from_micros(2));
+        let second = claims.get_or_create(&request, &keys, WallTime::from_micros(2));
         assert_ne!(first.key, second.key);
         assert!(claims.is_stray(&keys, &first.key) && !claims.is_stray(&keys, &second.key));
     }
@@ -200,30 +211,45 @@ mod tests {
         let mut claims = Claims::default();
         let keys = Keys::new(String::from("t/"));
         for number in 1..=100 {
-            let session = SessionId { number, ..bid("v").session };
+            let session = SessionId { number, ..acquire_request("v").session };
             claims.add_session(session);
-            claims.get_or_create(&Bid { session, ..bid("v") }, &keys, WallTime::from_micros(1));
+            claims.get_or_create(
+                &AcquireRequest { session, ..acquire_request("v") },
+                &keys,
+                WallTime::from_micros(1),
+            );
         }
         assert_eq!((claims.leases().len(), claims.entries.len()), (MAX_SESSIONS, MAX_SESSIONS));
-        let last = SessionId { number: 100, ..bid("v").session };
-        assert!(claims.get(last, &bid("v").election).is_some());
+        let last = SessionId { number: 100, ..acquire_request("v").session };
+        assert!(claims.get(last, &acquire_request("v").election).is_some());
     }
 
     #[test]
     fn changed_value_reuses_the_key() {
         let mut claims = Claims::default();
         let keys = Keys::new(String::from("t/"));
-        let first = claims.get_or_create(&bid("v"), &keys, WallTime::from_micros(1));
+        let first = claims.get_or_create(&acquire_request("v"), &keys, WallTime::from_micros(1));
         let confirmed = ConfirmedWrite { create_revision: 5, position: 1 };
-        claims.confirm(bid("v").session, &bid("v").election, &first, confirmed);
-        let current = claims.get(bid("v").session, &bid("v").election).unwrap();
+        claims.confirm(
+            acquire_request("v").session,
+            &acquire_request("v").election,
+            &first,
+            confirmed,
+        );
+        let current =
+            claims.get(acquire_request("v").session, &acquire_request("v").election).unwrap();
         assert_eq!(current.confirmed, Some(confirmed));
-        let second = claims.get_or_create(&bid("w"), &keys, WallTime::from_micros(2));
+        let second = claims.get_or_create(&acquire_request("w"), &keys, WallTime::from_micros(2));
         assert_eq!((&second.key, second.confirmed), (&first.key, None));
         // The response to the first write arrives late.
-        claims.confirm(bid("v").session, &bid("v").election, &first, confirmed);
+        claims.confirm(
+            acquire_request("v").session,
+            &acquire_request("v").election,
+            &first,
+            confirmed,
+        );
         assert_eq!(
-            claims.get_or_create(&bid("w"), &keys, WallTime::from_micros(3)).confirmed,
+            claims.get_or_create(&acquire_request("w"), &keys, WallTime::from_micros(3)).confirmed,
             None
         );
     }

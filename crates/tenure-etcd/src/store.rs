@@ -19,8 +19,8 @@ use prost::Message;
 use tenure_core::{
     CandidateId, ElectionName, Revision, SessionId, Token, WallTime,
     backend::{
-        Answer, Backend, Bid, Capabilities, Change, Hints, Hold, Holding, Record, RecordKind,
-        RunRecords, Slot, StoreError,
+        AcquireRequest, Backend, Capabilities, Change, ElectionState, HeldLease, Hints, Record,
+        RecordKind, RunRecords, Slot, StoreError, StoreFuture,
     },
     timing::Ttl,
 };
@@ -44,7 +44,7 @@ use crate::{
 const MAX_TXN_OPS: usize = 100;
 /// Maximum attempts to update a slot that is being modified concurrently.
 const MAX_CAS_ATTEMPTS: usize = 16;
-/// Maximum number of held tenures (`Hold`) whose keys are verified per renewal.
+/// Maximum number of held leases whose keys are verified per renewal.
 const MAX_HOLDS_CHECKED: usize = 64;
 
 /// State shared by the operations and the watch task.
@@ -174,7 +174,11 @@ impl StoreState {
     }
 
     /// Derives an election's state from the head of its queue.
-    fn election_state(self: &Arc<Self>, election: &ElectionName, head: &QueueHead<'_>) -> Holding {
+    fn election_state(
+        self: &Arc<Self>,
+        election: &ElectionName,
+        head: &QueueHead<'_>,
+    ) -> ElectionState {
         let head_key = head.kv.map(|kv| (kv.key.as_slice(), kv.create_revision));
         let (revision, stale) = self.watch_filter.lock().on_read(election, head_key, head.revision);
         if stale {
@@ -194,7 +198,12 @@ impl StoreState {
                 record.leader(Token::new(to_unsigned(kv.create_revision)), WallTime::default()),
             ))
         });
-        Holding { holder, revision: Revision::new(to_unsigned(revision)), position: 1, again: None }
+        ElectionState {
+            holder,
+            revision: Revision::new(to_unsigned(revision)),
+            position: 1,
+            again: None,
+        }
     }
 
     async fn open(&self, session: SessionId, ttl: Ttl) -> Result<(), StoreError> {
@@ -229,15 +238,18 @@ impl StoreState {
         }
     }
 
-    async fn acquire(self: &Arc<Self>, bid: &Bid) -> Result<Holding, StoreError> {
+    async fn acquire(
+        self: &Arc<Self>,
+        acquire: &AcquireRequest,
+    ) -> Result<ElectionState, StoreError> {
         // Retry once if another client deleted the key.
         for _ in 0..2 {
-            let claim = self.claims.lock().get_or_create(bid, &self.keys, wall_now());
-            let response = match self.txn(self.acquire_ops(bid, &claim)).await {
+            let claim = self.claims.lock().get_or_create(acquire, &self.keys, wall_now());
+            let response = match self.txn(self.acquire_ops(acquire, &claim)).await {
                 Ok(response) => response,
                 Err(error) if error.is_unknown_lease() => {
-                    self.claims.lock().remove_session(bid.session);
-                    return Err(StoreError::NoSession { session: bid.session });
+                    self.claims.lock().remove_session(acquire.session);
+                    return Err(StoreError::NoSession { session: acquire.session });
                 }
                 Err(error) => return Err(error.to_store_error()),
             };
@@ -249,11 +261,11 @@ impl StoreState {
                 .collect();
             let [own_kv, head] = ranges[..] else { return Err(unexpected_response()) };
             let Some(own_kv) = own_kv.kvs.first() else {
-                self.claims.lock().remove(bid.session, &bid.election, &claim.key);
+                self.claims.lock().remove(acquire.session, &acquire.election, &claim.key);
                 continue;
             };
             let head = QueueHead { kv: head.kvs.first(), count: head.count, revision };
-            return Ok(self.confirm_candidacy(bid, &claim, own_kv, &head));
+            return Ok(self.confirm_candidacy(acquire, &claim, own_kv, &head));
         }
         let reason =
             String::from("another client deletes this candidate's keys; who else uses the prefix?");
@@ -263,31 +275,33 @@ impl StoreState {
     /// Writes our key only if etcd may not have it yet, so that polling causes no writes. Our key
     /// and the queue head are read at the same revision, so a candidate cannot win with a deleted
     /// key.
-    fn acquire_ops(&self, bid: &Bid, claim: &Claim) -> Vec<RequestOp> {
+    fn acquire_ops(&self, acquire: &AcquireRequest, claim: &Claim) -> Vec<RequestOp> {
         let put = claim.confirmed.is_none().then(|| {
             // Serializing strings and numbers cannot fail.
             let value = serde_json::to_vec(&claim.record).unwrap_or_default();
-            PutRequest::new(claim.key.clone(), value, lease_of(bid.session)).into()
+            PutRequest::new(claim.key.clone(), value, lease_of(acquire.session)).into()
         });
-        put.into_iter().chain([read_key_op(&claim.key), self.read_head_op(&bid.election)]).collect()
+        put.into_iter()
+            .chain([read_key_op(&claim.key), self.read_head_op(&acquire.election)])
+            .collect()
     }
 
     fn confirm_candidacy(
         self: &Arc<Self>,
-        bid: &Bid,
+        acquire: &AcquireRequest,
         claim: &Claim,
         own_kv: &KeyValue,
         head: &QueueHead<'_>,
-    ) -> Holding {
+    ) -> ElectionState {
         let candidates_ahead = u32::try_from(head.count - 1).unwrap_or(u32::MAX).max(1);
         let position = claim
             .confirmed
             .map_or(candidates_ahead, |confirmed| confirmed.position.min(candidates_ahead));
         let confirmed = ConfirmedWrite { create_revision: own_kv.create_revision, position };
-        self.claims.lock().confirm(bid.session, &bid.election, claim, confirmed);
-        let mut holding = self.election_state(&bid.election, head);
-        holding.position = position;
-        holding
+        self.claims.lock().confirm(acquire.session, &acquire.election, claim, confirmed);
+        let mut state = self.election_state(&acquire.election, head);
+        state.position = position;
+        state
     }
 
     async fn withdraw(
@@ -302,7 +316,7 @@ impl StoreState {
         Ok(())
     }
 
-    async fn release(&self, hold: &Hold) -> Result<bool, StoreError> {
+    async fn release(&self, hold: &HeldLease) -> Result<bool, StoreError> {
         let held = self.key_of(hold).is_some();
         if held {
             self.withdraw(hold.session, &hold.election).await?;
@@ -311,7 +325,7 @@ impl StoreState {
     }
 
     /// The key of a tenure that this session won.
-    fn key_of(&self, hold: &Hold) -> Option<Vec<u8>> {
+    fn key_of(&self, hold: &HeldLease) -> Option<Vec<u8>> {
         let claims = self.claims.lock();
         let claim = claims.get(hold.session, &hold.election)?;
         let create_revision = claim.confirmed?.create_revision;
@@ -319,7 +333,7 @@ impl StoreState {
     }
 
     /// Returns the elections of those held tenures whose keys no longer exist.
-    async fn find_lapsed(&self, holds: &[Hold]) -> Result<Vec<ElectionName>, StoreError> {
+    async fn find_lapsed(&self, holds: &[HeldLease]) -> Result<Vec<ElectionName>, StoreError> {
         let mut lapsed_elections = Vec::new();
         let mut pending = Vec::new();
         for hold in holds {
@@ -398,7 +412,7 @@ impl StoreState {
     async fn read_elections(
         self: &Arc<Self>,
         names: &[ElectionName],
-    ) -> Result<Vec<Holding>, StoreError> {
+    ) -> Result<Vec<ElectionState>, StoreError> {
         let mut holdings = Vec::new();
         for elections in names.chunks(MAX_TXN_OPS) {
             let operations = elections.iter().map(|election| self.read_head_op(election)).collect();
@@ -449,7 +463,7 @@ impl Etcd {
 
     /// Picks the holds that this renewal verifies, round-robin if there are too many. The watch
     /// normally reports deleted keys; this check catches them when the watch is broken.
-    fn holds_to_check(&self, holds: &[Hold]) -> Vec<Hold> {
+    fn holds_to_check(&self, holds: &[HeldLease]) -> Vec<HeldLease> {
         let count = holds.len().min(MAX_HOLDS_CHECKED);
         let start = self.check_cursor.fetch_add(count, Ordering::Relaxed);
         let rotation = holds.iter().cycle().skip(start % holds.len().max(1));
@@ -468,23 +482,27 @@ impl Backend for Etcd {
         &self.capabilities
     }
 
-    fn open(&self, session: SessionId, ttl: Ttl) -> Answer<'_, ()> {
+    fn open(&self, session: SessionId, ttl: Ttl) -> StoreFuture<'_, ()> {
         Box::pin(self.shared.open(session, ttl))
     }
 
-    fn close(&self, session: SessionId) -> Answer<'_, ()> {
+    fn close(&self, session: SessionId) -> StoreFuture<'_, ()> {
         Box::pin(self.shared.close(session))
     }
 
-    fn acquire(&self, bid: Bid) -> Answer<'_, Holding> {
-        Box::pin(async move { self.shared.acquire(&bid).await })
+    fn acquire(&self, acquire: AcquireRequest) -> StoreFuture<'_, ElectionState> {
+        Box::pin(async move { self.shared.acquire(&acquire).await })
     }
 
-    fn withdraw(&self, session: SessionId, election: ElectionName) -> Answer<'_, ()> {
+    fn withdraw(&self, session: SessionId, election: ElectionName) -> StoreFuture<'_, ()> {
         Box::pin(async move { self.shared.withdraw(session, &election).await })
     }
 
-    fn renew(&self, session: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>> {
+    fn renew(
+        &self,
+        session: SessionId,
+        holds: Vec<HeldLease>,
+    ) -> StoreFuture<'_, Vec<ElectionName>> {
         let checked_holds = self.holds_to_check(&holds);
         Box::pin(async move {
             let (keep_alive_result, lapsed_elections) = tokio::join!(
@@ -499,27 +517,31 @@ impl Backend for Etcd {
         })
     }
 
-    fn release(&self, hold: Hold, _successor: Option<CandidateId>) -> Answer<'_, bool> {
+    fn release(&self, hold: HeldLease, _successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
         Box::pin(async move { self.shared.release(&hold).await })
     }
 
-    fn bury(&self, hold: Hold) -> Answer<'_, ()> {
+    fn bury(&self, hold: HeldLease) -> StoreFuture<'_, ()> {
         Box::pin(self.shared.close(hold.session))
     }
 
-    fn look(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Holding>> {
+    fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {
         Box::pin(async move { self.shared.read_elections(&elections).await })
     }
 
-    fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {
+    fn list(&self, prefix: String) -> StoreFuture<'_, Vec<ElectionName>> {
         Box::pin(async move { self.shared.list(&prefix).await })
     }
 
-    fn read_record(&self, kind: RecordKind, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+    fn read_record(
+        &self,
+        kind: RecordKind,
+        election: ElectionName,
+    ) -> StoreFuture<'_, Option<Vec<u8>>> {
         Box::pin(self.shared.read_record(kind, election))
     }
 
-    fn list_records(&self, kind: RecordKind, prefix: String) -> Answer<'_, RunRecords> {
+    fn list_records(&self, kind: RecordKind, prefix: String) -> StoreFuture<'_, RunRecords> {
         Box::pin(self.shared.list_records(kind, prefix))
     }
 
@@ -529,18 +551,18 @@ impl Backend for Etcd {
         election: ElectionName,
         expected: Option<Vec<u8>>,
         record: Option<String>,
-    ) -> Answer<'_, bool> {
+    ) -> StoreFuture<'_, bool> {
         Box::pin(self.shared.swap_record(kind, election, expected, record))
     }
 
-    fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
+    fn slot(&self, election: ElectionName) -> StoreFuture<'_, Option<Slot>> {
         Box::pin(async move {
             let stored = self.shared.get(&self.shared.keys.slot(&election)).await?;
             Ok(stored.map(|kv| parse_slot(&election, &kv)).transpose()?.filter(Slot::is_claimed))
         })
     }
 
-    fn take(&self, slot: Slot) -> Answer<'_, Slot> {
+    fn take(&self, slot: Slot) -> StoreFuture<'_, Slot> {
         Box::pin(async move { self.shared.take_slot(&slot).await })
     }
 

@@ -15,7 +15,7 @@ use tenure_core::{
     ElectionName, Token,
     backend::{
         Hints, StoreError,
-        judge::{
+        expiry_tracker::{
             CasAction, CasOperation, CasOutcome, CasResponse, ExpiryTracker, Lease, LeaseEdit,
             LeaseRequest,
         },
@@ -164,14 +164,14 @@ impl Leases {
             };
             let mut expiry = entry.expiry.lock();
             let now = tenure_clock::now();
-            let previous_revision = expiry.holding(now).revision;
+            let previous_revision = expiry.election_state(now).revision;
             if is_renewal && let CasResponse::Written(lease) = &response {
                 entry.renewed_version.send_replace(Some(lease.version));
             }
             operation.on_response(&mut expiry, response, now);
             // Notify now: the watch event for this version will not count as a change, and not
             // every result reaches the caller.
-            if !is_acquire && expiry.holding(now).revision != previous_revision {
+            if !is_acquire && expiry.election_state(now).revision != previous_revision {
                 self.hints.lock().changed(entry.election.clone());
             }
         }

@@ -1,7 +1,7 @@
 //! Leader election on Kubernetes Leases. `docs/stores/kubernetes.md` has the guarantees, and
 //! `internals/stores.md` the stored format.
 //!
-//! The API server does not expire leases: [`tenure_core::backend::judge`] decides every read and
+//! The API server does not expire leases: [`tenure_core::backend::expiry_tracker`] decides every read and
 //! write, and this crate executes them. It has its own client, because kube-rs makes every program
 //! that links it choose a Kubernetes version.
 //!

@@ -9,7 +9,7 @@ use tenure_core::{
     ElectionName, Incarnation, Leader, SessionId, Token, Value, WallTime,
     backend::{
         Record, Slot,
-        judge::{CarriedOver, Holder, LEASE_PADDING, Lease, LeaseEdit},
+        expiry_tracker::{CarriedOver, Holder, LEASE_PADDING, Lease, LeaseEdit},
     },
     timing::Ttl,
 };
@@ -215,21 +215,22 @@ pub(crate) fn apply_edit(
                 names::lease_name(prefixed_name)
             ));
         }
-        LeaseEdit::Grant(bid, token) => {
+        LeaseEdit::Grant(request, token) => {
             let is_first = current["spec"]["acquireTime"].is_null();
             // The field has 32 bits.
             let count =
                 transitions(current).saturating_add(i64::from(!is_first)) % i64::from(i32::MAX);
             let spec = &mut object["spec"];
-            spec["holderIdentity"] = json!(identity_of(bid.candidate.as_str(), bid.session));
-            spec["leaseDurationSeconds"] = duration_seconds(bid.ttl.get());
+            spec["holderIdentity"] =
+                json!(identity_of(request.candidate.as_str(), request.session));
+            spec["leaseDurationSeconds"] = duration_seconds(request.ttl.get());
             spec["leaseTransitions"] = json!(count);
             spec["acquireTime"] = now.clone();
             spec["renewTime"] = now;
             annotate(&mut object, ELECTION, Some(prefixed_name.to_owned()));
             annotate(&mut object, TOKEN, Some(token.to_string()));
             annotate(&mut object, TRANSITIONS, Some(count.to_string()));
-            annotate(&mut object, RECORD, Some(json!(Record::of(bid, None)).to_string()));
+            annotate(&mut object, RECORD, Some(json!(Record::of(request, None)).to_string()));
             annotate(&mut object, SUCCESSOR, None);
             annotate(&mut object, RESIGN, None);
         }
@@ -262,7 +263,7 @@ pub(crate) fn annotate(object: &mut Json, name: &str, text: Option<String>) {
 
 #[cfg(test)]
 mod tests {
-    use tenure_core::backend::Bid;
+    use tenure_core::backend::AcquireRequest;
     use tenure_fuzz::Fuzzer;
 
     use super::*;
@@ -276,8 +277,8 @@ mod tests {
         parse_lease(object, &"x".parse().unwrap(), date).unwrap()
     }
 
-    fn bid() -> Bid {
-        Bid {
+    fn acquire_request() -> AcquireRequest {
+        AcquireRequest {
             session: SessionId { process: Incarnation::from_random(0xabc), number: 2 },
             election: "x".parse().unwrap(),
             candidate: "me".parse().unwrap(),
@@ -291,7 +292,7 @@ mod tests {
         apply_edit(
             &new("x", &CarriedOver::default(), now),
             "x",
-            &LeaseEdit::Grant(bid(), Token::new(40)),
+            &LeaseEdit::Grant(acquire_request(), Token::new(40)),
             now,
         )
         .unwrap()
@@ -351,8 +352,12 @@ mod tests {
     #[test]
     fn a_lease_whose_holder_the_server_chooses_is_not_taken() {
         let object = json!({"spec": {"strategy": "OldestEmulationVersion"}});
-        let result =
-            apply_edit(&object, "x", &LeaseEdit::Grant(bid(), Token::new(1)), WallTime::default());
+        let result = apply_edit(
+            &object,
+            "x",
+            &LeaseEdit::Grant(acquire_request(), Token::new(1)),
+            WallTime::default(),
+        );
         assert!(result.unwrap_err().contains("spec.strategy"));
     }
 
@@ -372,24 +377,24 @@ mod tests {
             json!({"metadata": metadata, "spec": 7}),
             json!({"metadata": {"resourceVersion": "1", "annotations": []}}),
         ] {
-            assert!(parse_lease(object, &bid().election, None).is_err());
+            assert!(parse_lease(object, &acquire_request().election, None).is_err());
         }
         let mut object = held_lease();
         object["spec"]["leaseTransitions"] = json!(i64::MAX);
-        let grant = LeaseEdit::Grant(bid(), Token::new(41));
+        let grant = LeaseEdit::Grant(acquire_request(), Token::new(41));
         assert!(apply_edit(&object, "x", &grant, WallTime::default()).is_ok());
     }
 
     #[test]
     fn fuzz_lease() {
         let now = WallTime::from_micros(NOON);
-        let election = bid().election;
+        let election = acquire_request().election;
         let slot = Slot::from_text(&election, "40 2026-12-25").unwrap();
         let edits = [
-            LeaseEdit::Grant(bid(), Token::new(41)),
+            LeaseEdit::Grant(acquire_request(), Token::new(41)),
             LeaseEdit::Renew,
             LeaseEdit::Slot(slot),
-            LeaseEdit::Release(Some(bid().candidate)),
+            LeaseEdit::Release(Some(acquire_request().candidate)),
             LeaseEdit::Restore(CarriedOver::default()),
         ];
         let mut object = held_lease();
@@ -404,11 +409,11 @@ mod tests {
             for edit in &edits {
                 let Ok(edited) = apply_edit(&lease.document, "x", edit, now) else { continue };
                 let edited = parse(edited).unwrap();
-                if let LeaseEdit::Grant(bid, token) = edit {
+                if let LeaseEdit::Grant(request, token) = edit {
                     let Holder::Candidate(session, leader) = edited.holder else {
                         panic!("{edited:?}")
                     };
-                    assert_eq!((session, leader.token), (bid.session, *token));
+                    assert_eq!((session, leader.token), (request.session, *token));
                 }
             }
             true

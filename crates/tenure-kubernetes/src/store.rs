@@ -10,9 +10,9 @@ use serde_json::json;
 use tenure_core::{
     CandidateId, ElectionName, SessionId, Token,
     backend::{
-        Answer, Backend, Bid, Capabilities, Change, Hold, Holding, RecordKind, RunRecords, Slot,
-        StoreError,
-        judge::{CasOutcome, LeaseRequest},
+        AcquireRequest, Backend, Capabilities, Change, ElectionState, HeldLease, RecordKind,
+        RunRecords, Slot, StoreError, StoreFuture,
+        expiry_tracker::{CasOutcome, LeaseRequest},
     },
     timing::{RenewalMode, Ttl},
 };
@@ -127,7 +127,7 @@ impl Kubernetes {
     }
 
     /// Records an Event for `kubectl describe`, on a best-effort basis.
-    fn record_event(&self, entry: &LeaseEntry, bid: &Bid, token: Token) {
+    fn record_event(&self, entry: &LeaseEntry, acquire: &AcquireRequest, token: Token) {
         let Ok(permit) = Arc::clone(&self.event_permits).try_acquire_owned() else { return };
         let Some(lease) = entry.expiry.lock().lease().map(|lease| Arc::clone(&lease.document))
         else {
@@ -146,7 +146,7 @@ impl Kubernetes {
             },
             "type": "Normal",
             "reason": "LeaderElection",
-            "message": format!("{} became leader with token {token}", bid.candidate),
+            "message": format!("{} became leader with token {token}", acquire.candidate),
             "source": {"component": "tenure"},
             "firstTimestamp": now,
             "lastTimestamp": now,
@@ -184,7 +184,7 @@ impl Backend for Kubernetes {
         RenewalMode::Sequential
     }
 
-    fn open(&self, session: SessionId, _: Ttl) -> Answer<'_, ()> {
+    fn open(&self, session: SessionId, _: Ttl) -> StoreFuture<'_, ()> {
         // Keep the previous session's entries, because it may still be closed. The leases of older
         // sessions expire.
         self.candidacies
@@ -193,7 +193,7 @@ impl Backend for Kubernetes {
         Box::pin(async { Ok(()) })
     }
 
-    fn close(&self, session: SessionId) -> Answer<'_, ()> {
+    fn close(&self, session: SessionId) -> StoreFuture<'_, ()> {
         let elections: Vec<_> =
             self.candidacies.lock().keys().filter(|key| key.0 == session).cloned().collect();
         let releases = stream::iter(elections)
@@ -206,31 +206,31 @@ impl Backend for Kubernetes {
         })
     }
 
-    fn acquire(&self, bid: Bid) -> Answer<'_, Holding> {
+    fn acquire(&self, acquire: AcquireRequest) -> StoreFuture<'_, ElectionState> {
         Box::pin(async move {
-            self.publishers.iter().try_for_each(|publisher| publisher.bind(&bid.election))?;
-            let key = (bid.session, bid.election.clone());
+            self.publishers.iter().try_for_each(|publisher| publisher.bind(&acquire.election))?;
+            let key = (acquire.session, acquire.election.clone());
             self.candidacies.lock().entry(key.clone()).or_default();
-            let holding =
-                self.run(&bid.election, LeaseRequest::Acquire(bid.clone())).await?.holding;
-            if let Some(token) = holding.token_of(bid.session)
+            let state =
+                self.run(&acquire.election, LeaseRequest::Acquire(acquire.clone())).await?.holding;
+            if let Some(token) = state.token_of(acquire.session)
                 && self.candidacies.lock().insert(key, Some(token)) != Some(Some(token))
             {
-                self.record_event(&self.leases.entry(&bid.election), &bid, token);
+                self.record_event(&self.leases.entry(&acquire.election), &acquire, token);
                 self.publishers.iter().for_each(|publisher| publisher.publish(token));
             }
-            Ok(holding)
+            Ok(state)
         })
     }
 
-    fn withdraw(&self, session: SessionId, election: ElectionName) -> Answer<'_, ()> {
+    fn withdraw(&self, session: SessionId, election: ElectionName) -> StoreFuture<'_, ()> {
         // A grant whose response was lost would block the others for a lease.
         Box::pin(async move {
             ignore_refusal(self.release_candidacy(session, election, None, None).await)
         })
     }
 
-    fn renew(&self, _: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>> {
+    fn renew(&self, _: SessionId, holds: Vec<HeldLease>) -> StoreFuture<'_, Vec<ElectionName>> {
         Box::pin(async move {
             if holds.is_empty() {
                 return self.renew_idle_session().await.map(|()| Vec::new());
@@ -252,15 +252,15 @@ impl Backend for Kubernetes {
         })
     }
 
-    fn release(&self, hold: Hold, successor: Option<CandidateId>) -> Answer<'_, bool> {
+    fn release(&self, hold: HeldLease, successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
         Box::pin(self.release_candidacy(hold.session, hold.election, Some(hold.token), successor))
     }
 
-    fn bury(&self, hold: Hold) -> Answer<'_, ()> {
+    fn bury(&self, hold: HeldLease) -> StoreFuture<'_, ()> {
         Box::pin(async move { self.release(hold, None).await.map(drop) })
     }
 
-    fn look(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Holding>> {
+    fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {
         let requests =
             elections.into_iter().map(|election| (election, LeaseRequest::Look)).collect();
         Box::pin(async move {
@@ -268,15 +268,19 @@ impl Backend for Kubernetes {
         })
     }
 
-    fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {
+    fn list(&self, prefix: String) -> StoreFuture<'_, Vec<ElectionName>> {
         Box::pin(self.leases.list(prefix, |election, _| Some(election)))
     }
 
-    fn read_record(&self, kind: RecordKind, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+    fn read_record(
+        &self,
+        kind: RecordKind,
+        election: ElectionName,
+    ) -> StoreFuture<'_, Option<Vec<u8>>> {
         Box::pin(self.leases.read_record(kind, election))
     }
 
-    fn list_records(&self, kind: RecordKind, prefix: String) -> Answer<'_, RunRecords> {
+    fn list_records(&self, kind: RecordKind, prefix: String) -> StoreFuture<'_, RunRecords> {
         Box::pin(self.leases.list_records(kind, prefix))
     }
 
@@ -286,18 +290,18 @@ impl Backend for Kubernetes {
         election: ElectionName,
         expected: Option<Vec<u8>>,
         record: Option<String>,
-    ) -> Answer<'_, bool> {
+    ) -> StoreFuture<'_, bool> {
         Box::pin(self.leases.swap_record(kind, election, expected, record))
     }
 
-    fn take(&self, slot: Slot) -> Answer<'_, Slot> {
+    fn take(&self, slot: Slot) -> StoreFuture<'_, Slot> {
         Box::pin(async move {
             let recorded = self.run(&slot.election, LeaseRequest::Take(slot.clone())).await?.slot;
             recorded.ok_or_else(|| crate::dial::unavailable(&"the slot was removed from the Lease"))
         })
     }
 
-    fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
+    fn slot(&self, election: ElectionName) -> StoreFuture<'_, Option<Slot>> {
         Box::pin(async move { Ok(self.run(&election, LeaseRequest::Look).await?.slot) })
     }
 
@@ -305,7 +309,7 @@ impl Backend for Kubernetes {
         &self,
         election: ElectionName,
         if_token: Option<Token>,
-    ) -> Option<Answer<'_, Option<Token>>> {
+    ) -> Option<StoreFuture<'_, Option<Token>>> {
         Some(Box::pin(self.leases.request_handover(election, if_token)))
     }
 
@@ -313,7 +317,7 @@ impl Backend for Kubernetes {
         *self.leases.entry(election).handover_token.lock()
     }
 
-    fn missing_permissions(&self, election: ElectionName) -> Answer<'_, Vec<String>> {
+    fn missing_permissions(&self, election: ElectionName) -> StoreFuture<'_, Vec<String>> {
         Box::pin(self.leases.missing_permissions(election))
     }
 

@@ -124,7 +124,7 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
     let migrate = settings.migrate;
     let response_budget = connect.timeout.min(connect.ttl.get());
     // One elector's lease must not set the timeouts for all others.
-    let ttl = if is_shared { Ttl::USUAL } else { connect.ttl };
+    let ttl = if is_shared { Ttl::DEFAULT } else { connect.ttl };
     // Half a lease tolerates a slow disk, and still leaves time to replace a dead connection and
     // save the lease, which is renewed every quarter.
     let idle_timeout = (ttl.get() / 2).max(Duration::from_millis(30)).min(connect.timeout);

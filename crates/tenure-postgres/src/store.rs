@@ -1,7 +1,4 @@
 //! The `Backend` implementation for PostgreSQL.
-//!
-//! In that trait, a `Bid` is an acquire request, a `Hold` is a held tenure, a `Holding` is an
-//! election's state, and an `Answer` is the future of an operation.
 
 mod connections;
 mod controls;
@@ -25,8 +22,8 @@ use tenure_core::{
     CandidateId, ElectionName, Incarnation, Leader, Moment, NameError, Revision, SessionId, Token,
     Value, WallTime,
     backend::{
-        Answer, Backend, Bid, Capabilities, Change, Controls, Hints, Hold, Holding, LeaderRequest,
-        RecordKind, RunRecords, Slot, StoreError,
+        AcquireRequest, Backend, Capabilities, Change, Controls, ElectionState, HeldLease, Hints,
+        LeaderRequest, RecordKind, RunRecords, Slot, StoreError, StoreFuture,
     },
     timing::Ttl,
 };
@@ -100,7 +97,7 @@ fn process_id(session: SessionId) -> i64 {
 }
 
 /// Parses an election's state from a row. An expired lease counts as held during `grace`.
-fn parse_election_state(row: &Row, grace: Option<Duration>) -> Result<Holding, StoreError> {
+fn parse_election_state(row: &Row, grace: Option<Duration>) -> Result<ElectionState, StoreError> {
     let wait: Option<i64> = row.get("wait_micros");
     let wait = wait.and_then(|micros| u64::try_from(micros).ok()).filter(|micros| *micros > 0);
     // Add a millisecond so that the retry comes strictly after the expiry.
@@ -114,7 +111,7 @@ fn parse_election_state(row: &Row, grace: Option<Duration>) -> Result<Holding, S
         None
     };
     let revision = Revision::new(revision.map_or(0, to_unsigned));
-    Ok(Holding { holder, revision, position: 1, again: retry_after.or(grace) })
+    Ok(ElectionState { holder, revision, position: 1, again: retry_after.or(grace) })
 }
 
 fn parse_session(row: &Row) -> SessionId {
@@ -141,7 +138,10 @@ fn to_unsigned(number: i64) -> u64 {
 }
 
 impl StoreState {
-    async fn acquire(self: Arc<Self>, bid: Bid) -> Result<Holding, StoreError> {
+    async fn acquire(
+        self: Arc<Self>,
+        acquire: AcquireRequest,
+    ) -> Result<ElectionState, StoreError> {
         self.is_candidate.store(true, Ordering::Relaxed);
         let sent_at = tenure_clock::now();
         let rows = self
@@ -150,12 +150,12 @@ impl StoreState {
                 &self.sql.acquire,
                 &[
                     (&self.lock_timeout, Type::TEXT),
-                    (&millis(bid.ttl), Type::INT8),
-                    (&bid.election.as_str(), Type::TEXT),
-                    (&process_id(bid.session), Type::INT8),
-                    (&i64::from(bid.session.number), Type::INT8),
-                    (&bid.candidate.as_str(), Type::TEXT),
-                    (&bid.value.as_str(), Type::TEXT),
+                    (&millis(acquire.ttl), Type::INT8),
+                    (&acquire.election.as_str(), Type::TEXT),
+                    (&process_id(acquire.session), Type::INT8),
+                    (&i64::from(acquire.session.number), Type::INT8),
+                    (&acquire.candidate.as_str(), Type::TEXT),
+                    (&acquire.value.as_str(), Type::TEXT),
                 ],
             )
             .await?;
@@ -167,11 +167,11 @@ impl StoreState {
         if !self.is_in_grace_period.swap(is_waiting, Ordering::Relaxed) && is_waiting {
             tracing::warn!(why = GRACE_PERIOD, "waiting for the grace period to end");
         }
-        if is_in_grace_period && state.token_of(bid.session).is_some() {
+        if is_in_grace_period && state.token_of(acquire.session).is_some() {
             // The statement did not extend this lease, so it must not confirm the grant.
             return Err(StoreError::Refused { why: GRACE_PERIOD.into() });
         }
-        if state.token_of(bid.session).is_some()
+        if state.token_of(acquire.session).is_some()
             && self.clock_jumps.lock().grace_remaining(tenure_clock::now()).is_some()
         {
             // Keep the grant, and confirm it again once the grace period is over. The message is
@@ -180,12 +180,12 @@ impl StoreState {
                 why: format!(
                     "the database server's clock was set forward: {} gets no leader until the \
                      earlier leases are over, because its former leader may still act",
-                    bid.election
+                    acquire.election
                 ),
             });
         }
         if row.get("fresh") {
-            self.notify_grant(bid.election);
+            self.notify_grant(acquire.election);
         }
         Ok(state)
     }
@@ -205,10 +205,14 @@ impl StoreState {
     async fn read_elections(
         &self,
         elections: Vec<ElectionName>,
-    ) -> Result<Vec<Holding>, StoreError> {
+    ) -> Result<Vec<ElectionState>, StoreError> {
         if !self.has_tables().await? {
-            let vacant =
-                Holding { holder: None, revision: Revision::default(), position: 1, again: None };
+            let vacant = ElectionState {
+                holder: None,
+                revision: Revision::default(),
+                position: 1,
+                again: None,
+            };
             return Ok(vec![vacant; elections.len()]);
         }
         let sent_at = tenure_clock::now();
@@ -257,7 +261,7 @@ impl StoreState {
     async fn renew(
         &self,
         session: SessionId,
-        holds: &[Hold],
+        holds: &[HeldLease],
     ) -> Result<Vec<Option<LeaderRequest>>, StoreError> {
         let names: Vec<_> = holds.iter().map(|hold| hold.election.as_str()).collect();
         let tokens: Vec<_> = holds.iter().map(|hold| token_to_sql(hold.token)).collect();
@@ -285,7 +289,7 @@ impl StoreState {
 
     async fn release(
         &self,
-        hold: Hold,
+        hold: HeldLease,
         successor: Option<CandidateId>,
     ) -> Result<bool, StoreError> {
         let successor = successor.as_ref().map(CandidateId::as_str);
@@ -333,7 +337,7 @@ impl StoreState {
             // locally.
             return Ok(());
         }
-        self.release(Hold { session, election, token, ttl }, None).await.map(drop)
+        self.release(HeldLease { session, election, token, ttl }, None).await.map(drop)
     }
 
     /// Runs a statement on the slots table. A candidate sends one at a time: if the table is locked
@@ -459,7 +463,7 @@ impl Backend for Postgres {
         &self.0.capabilities
     }
 
-    fn open(&self, _session: SessionId, ttl: Ttl) -> Answer<'_, ()> {
+    fn open(&self, _session: SessionId, ttl: Ttl) -> StoreFuture<'_, ()> {
         // Sessions are not stored: each row names its owner.
         Box::pin(async move {
             let StoreState { client, sql, lock_timeout, .. } = &*self.0;
@@ -468,7 +472,7 @@ impl Backend for Postgres {
         })
     }
 
-    fn close(&self, session: SessionId) -> Answer<'_, ()> {
+    fn close(&self, session: SessionId) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let StoreState { sql, lock_timeout, .. } = &*self.0;
             let params: &[SqlParam<'_>] = &[
@@ -486,43 +490,53 @@ impl Backend for Postgres {
         })
     }
 
-    fn acquire(&self, bid: Bid) -> Answer<'_, Holding> {
-        Box::pin(Arc::clone(&self.0).acquire(bid))
+    fn acquire(&self, acquire: AcquireRequest) -> StoreFuture<'_, ElectionState> {
+        Box::pin(Arc::clone(&self.0).acquire(acquire))
     }
 
-    fn withdraw(&self, session: SessionId, election: ElectionName) -> Answer<'_, ()> {
+    fn withdraw(&self, session: SessionId, election: ElectionName) -> StoreFuture<'_, ()> {
         Box::pin(self.0.withdraw(session, election))
     }
 
-    fn renew(&self, session: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>> {
-        Box::pin(async move { Ok(Hold::lapsed(&holds, &self.0.renew(session, &holds).await?)) })
+    fn renew(
+        &self,
+        session: SessionId,
+        holds: Vec<HeldLease>,
+    ) -> StoreFuture<'_, Vec<ElectionName>> {
+        Box::pin(
+            async move { Ok(HeldLease::lapsed(&holds, &self.0.renew(session, &holds).await?)) },
+        )
     }
 
     fn controls(&self) -> Option<&dyn Controls> {
         Some(&*self.0)
     }
 
-    fn release(&self, hold: Hold, successor: Option<CandidateId>) -> Answer<'_, bool> {
+    fn release(&self, hold: HeldLease, successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
         Box::pin(self.0.release(hold, successor))
     }
 
-    fn bury(&self, hold: Hold) -> Answer<'_, ()> {
+    fn bury(&self, hold: HeldLease) -> StoreFuture<'_, ()> {
         Box::pin(async move { self.0.release(hold, None).await.map(drop) })
     }
 
-    fn look(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Holding>> {
+    fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {
         Box::pin(self.0.read_elections(elections))
     }
 
-    fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {
+    fn list(&self, prefix: String) -> StoreFuture<'_, Vec<ElectionName>> {
         Box::pin(self.0.list(prefix))
     }
 
-    fn read_record(&self, kind: RecordKind, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+    fn read_record(
+        &self,
+        kind: RecordKind,
+        election: ElectionName,
+    ) -> StoreFuture<'_, Option<Vec<u8>>> {
         Box::pin(self.0.read_record(kind, election))
     }
 
-    fn list_records(&self, kind: RecordKind, prefix: String) -> Answer<'_, RunRecords> {
+    fn list_records(&self, kind: RecordKind, prefix: String) -> StoreFuture<'_, RunRecords> {
         Box::pin(self.0.list_records(kind, prefix))
     }
 
@@ -532,26 +546,26 @@ impl Backend for Postgres {
         election: ElectionName,
         expected: Option<Vec<u8>>,
         record: Option<String>,
-    ) -> Answer<'_, bool> {
+    ) -> StoreFuture<'_, bool> {
         Box::pin(self.0.swap_record(kind, election, expected, record))
     }
 
-    fn free_connections(&self) -> Answer<'_, Option<usize>> {
+    fn free_connections(&self) -> StoreFuture<'_, Option<usize>> {
         Box::pin(async move { Ok(self.0.free_connections().await) })
     }
 
-    fn accepts_writes(&self) -> Answer<'_, bool> {
+    fn accepts_writes(&self) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             self.0.client.query_untracked(&self.0.sql.heartbeat, &[]).await?;
             self.0.check_standbys().await.map(|()| true)
         })
     }
 
-    fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
+    fn slot(&self, election: ElectionName) -> StoreFuture<'_, Option<Slot>> {
         Box::pin(self.0.read_slot(election))
     }
 
-    fn take(&self, slot: Slot) -> Answer<'_, Slot> {
+    fn take(&self, slot: Slot) -> StoreFuture<'_, Slot> {
         Box::pin(self.0.take_slot(slot))
     }
 

@@ -1,26 +1,30 @@
-//! Aliases for public names of release 0.1.2 that were renamed. A re-export is only hidden,
-//! because rustc ignores `#[deprecated]` on it.
+//! Aliases for released names that were renamed: see "Compatibility" in CONTRIBUTING.md.
 #![allow(deprecated, missing_docs)]
 
 use tenure_core::Moment;
 #[cfg(feature = "server")]
 use tenure_core::{Incarnation, WallTime};
 
-use crate::line::ClientConnection;
+use crate::client_connection::ClientConnection;
 #[cfg(feature = "server")]
 use crate::{
     server::{FrameSink, Relay, Voter},
     wire::ClusterView,
 };
 
-pub(crate) mod line {
+pub(crate) mod root {
+    #[doc(hidden)]
+    pub use crate::client_connection as line;
+}
+
+pub(crate) mod client_connection {
     #[doc(hidden)]
     #[deprecated = "renamed to `ClientConnection`"]
-    pub type Line = crate::line::ClientConnection;
+    pub type Line = crate::client_connection::ClientConnection;
     #[doc(hidden)]
-    pub use crate::line::ContenderUpdate as Verdict;
+    pub use crate::client_connection::ContenderUpdate as Verdict;
     #[doc(hidden)]
-    pub use crate::line::SendBufferFull as Full;
+    pub use crate::client_connection::SendBufferFull as Full;
 }
 
 pub(crate) mod requests {
@@ -74,7 +78,7 @@ impl ClientConnection {
         number: u64,
         reply: crate::wire::Reply,
         now: Moment,
-    ) -> Option<crate::line::ContenderUpdate> {
+    ) -> Option<crate::client_connection::ContenderUpdate> {
         self.on_response(number, reply, now)
     }
 

@@ -3,7 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | [`wire`] | the messages |
-//! | [`line`](mod@line) | the client side, for a contending process |
+//! | [`client_connection`] | the client side, for a contending process |
 //! | [`finder`] | when a client switches nodes, and to which address |
 //! | [`requests`] | pending requests, retried until they get a response |
 //! | `rejoin` | whether a node without data joins the cluster at its peers' addresses |
@@ -17,9 +17,9 @@
 //! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a hidden
 //! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
 
+pub mod client_connection;
 mod compat;
 pub mod finder;
-pub mod line;
 #[cfg(feature = "server")]
 pub mod rejoin;
 // Some functions of this module are used only by a relay.
@@ -28,3 +28,6 @@ pub mod requests;
 #[cfg(feature = "server")]
 pub mod server;
 pub mod wire;
+
+#[doc(hidden)]
+pub use crate::compat::root::*;

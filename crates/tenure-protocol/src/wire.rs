@@ -9,7 +9,7 @@ mod views;
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{
-    ClusterId, ElectionName, Incarnation, NodeName, RequestId, SessionId, Sighting, Token, View,
+    ClusterId, ElectionName, Incarnation, NodeName, Observation, RequestId, SessionId, Token, View,
     WallTime,
     candidate::HolderStatus,
     ledger::{Event, Outcome, Role, Versions},
@@ -203,7 +203,7 @@ pub enum Reply {
     /// The subscription began; its first pushes were sent before this.
     Subscribed,
     /// The current leader.
-    View(Sighting),
+    View(Observation),
     /// Elections.
     List {
         /// The elections, sorted by name.
@@ -247,7 +247,7 @@ pub struct Push {
     /// The election.
     pub election: ElectionName,
     /// The current leader according to this node, with the revision and age of that view.
-    pub sighting: Sighting,
+    pub sighting: Observation,
     /// The leader's session.
     pub holder: Option<SessionId>,
     /// The session that was next in line at the time of the push. Older nodes omit it.
@@ -270,10 +270,10 @@ pub struct Push {
 impl Push {
     /// A push with only a view of the leader; all other fields are empty.
     #[must_use]
-    pub fn of(election: ElectionName, sighting: Sighting) -> Self {
+    pub fn of(election: ElectionName, observation: Observation) -> Self {
         Self {
             election,
-            sighting,
+            sighting: observation,
             holder: None,
             next: None,
             handover: false,

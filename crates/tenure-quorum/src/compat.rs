@@ -1,5 +1,4 @@
-//! Aliases for public names of release 0.1.2 that were renamed. A re-export is only hidden,
-//! because rustc ignores `#[deprecated]` on it.
+//! Aliases for released names that were renamed: see "Compatibility" in CONTRIBUTING.md.
 #![allow(deprecated, missing_docs)]
 
 use tenure_core::WallTime;
@@ -10,6 +9,8 @@ use crate::storage::{DataDir, Identity, StorageError};
 use crate::tls::Certificate;
 
 pub(crate) mod client {
+    #[doc(hidden)]
+    pub use crate::client::DeliveryStatus as Fate;
     #[doc(hidden)]
     #[deprecated = "renamed to `LeaderConnector`"]
     pub type ToLeader = crate::client::LeaderConnector;
@@ -237,5 +238,12 @@ impl Certificate {
     #[deprecated = "renamed to `expires_soon`"]
     pub fn ends_soon(&self, now: WallTime) -> bool {
         self.expires_soon(now)
+    }
+}
+
+#[doc(hidden)]
+impl crate::client::ClientError {
+    pub fn fate(&self) -> crate::client::DeliveryStatus {
+        self.delivery_status()
     }
 }

@@ -3,13 +3,13 @@
 use core::time::Duration;
 use redis::{ErrorKind, FromRedisValue, ParsingError, RedisError, Value};
 use tenure_core::{
-    CandidateId, Incarnation, Leader, Revision, SessionId, Token, WallTime, backend::Holding,
+    CandidateId, Incarnation, Leader, Revision, SessionId, Token, WallTime, backend::ElectionState,
     timing::Ttl,
 };
 
 /// The state of one election, as reported by a script.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ElectionState {
+pub(crate) struct ElectionReply {
     /// The server's clock, in microseconds.
     pub(crate) now: u64,
     /// The last token, or `None` if the server has no record of the election.
@@ -18,14 +18,19 @@ pub(crate) struct ElectionState {
     pub(crate) retry_after: Option<Duration>,
 }
 
-impl ElectionState {
-    /// Converts to the backend's form of an election's state, a `Holding`. `min_revision` is the
+impl ElectionReply {
+    /// Converts to the backend's form of an election's state. `min_revision` is the
     /// highest revision seen so far: a server that has lost data may report a lease that has since
     /// ended.
-    pub(crate) fn into_holding(self, min_revision: u64) -> Holding {
+    pub(crate) fn into_state(self, min_revision: u64) -> ElectionState {
         let revision = self.token.unwrap_or(self.now).max(min_revision);
         let holder = self.holder.filter(|(_, leader)| leader.token.get() >= min_revision);
-        Holding { holder, revision: Revision::new(revision), position: 1, again: self.retry_after }
+        ElectionState {
+            holder,
+            revision: Revision::new(revision),
+            position: 1,
+            again: self.retry_after,
+        }
     }
 }
 
@@ -65,7 +70,7 @@ pub(crate) fn grace_period_cause(value: &Value) -> Option<&'static str> {
     }
 }
 
-pub(crate) fn parse_acquire(value: Value) -> Result<ScriptReply<ElectionState>, RedisError> {
+pub(crate) fn parse_acquire(value: Value) -> Result<ScriptReply<ElectionReply>, RedisError> {
     let Value::Array(mut parts) = value else { return Err(unexpected_reply("acquire", &value)) };
     let Some(first) = (!parts.is_empty()).then(|| parts.remove(0)) else {
         return Err(unexpected_reply("acquire", &Value::Array(parts)));
@@ -101,7 +106,7 @@ pub(crate) fn parse_renew(value: Value) -> Result<ScriptReply<Vec<Option<String>
     Ok(ScriptReply::Done(parts.into_iter().map(optional).collect::<Result<_, _>>()?))
 }
 
-pub(crate) fn parse_election_states(value: Value) -> Result<Vec<ElectionState>, RedisError> {
+pub(crate) fn parse_election_states(value: Value) -> Result<Vec<ElectionReply>, RedisError> {
     let Value::Array(parts) = value else { return Err(unexpected_reply("look", &value)) };
     let mut parts = parts.into_iter();
     let now = u64::from_redis_value(parts.next().unwrap_or(Value::Nil))?;
@@ -121,7 +126,7 @@ fn parse_state(
     token: Value,
     lease: Value,
     retry_after: Value,
-) -> Result<ElectionState, RedisError> {
+) -> Result<ElectionReply, RedisError> {
     let token = optional::<u64>(token)?;
     let holder = match optional::<String>(lease)? {
         Some(text) => {
@@ -131,7 +136,7 @@ fn parse_state(
     };
     let retry_after = i64::from_redis_value(retry_after)?;
     let retry_after = u64::try_from(retry_after).ok().map(Duration::from_millis);
-    Ok(ElectionState { now, token, holder, retry_after })
+    Ok(ElectionReply { now, token, holder, retry_after })
 }
 
 /// Parses `token process session ttl since candidate`, followed by the value on a second line.
@@ -169,7 +174,7 @@ mod tests {
     fn parses_lease() {
         let reply = parse_acquire(acquire_reply(Value::Int(7), text(LEASE), 12)).unwrap();
         let ScriptReply::Done(state) = reply else { panic!("{reply:?}") };
-        let holding = state.into_holding(0);
+        let holding = state.into_state(0);
         let (session, leader) = holding.holder.clone().unwrap();
         assert_eq!((session.process.get(), session.number), (u64::MAX, 3));
         assert_eq!((leader.id.as_str(), leader.value.as_str()), ("c0", "10.0.0.1:80 x"));
@@ -184,15 +189,15 @@ mod tests {
         else {
             panic!("expected an election state")
         };
-        let holding = stale_state.into_holding(8);
+        let holding = stale_state.into_state(8);
         assert_eq!((holding.holder, holding.revision.get()), (None, 8));
         let without_record = Value::Array(vec![
             Value::Int(900),
             Value::Array(vec![Value::Nil, Value::Nil, Value::Int(-1)]),
         ]);
         let without_record = parse_election_states(without_record).unwrap().remove(0);
-        assert_eq!(without_record.clone().into_holding(8).revision.get(), 900);
-        assert_eq!(without_record.into_holding(901).revision.get(), 901);
+        assert_eq!(without_record.clone().into_state(8).revision.get(), 900);
+        assert_eq!(without_record.into_state(901).revision.get(), 901);
     }
 
     #[test]

@@ -1,7 +1,4 @@
 //! The `Backend` implementation for Redis, with one script per operation.
-//!
-//! In that trait, a `Bid` is an acquire request, a `Hold` is a held tenure, a `Holding` is an
-//! election's state, and an `Answer` is the future of an operation.
 
 mod controls;
 mod renewals;
@@ -16,8 +13,8 @@ use parking_lot::Mutex;
 use tenure_core::{
     CandidateId, ElectionName, SessionId,
     backend::{
-        Answer, Backend, Bid, Capabilities, Change, Controls, Hold, Holding, RecordKind,
-        RunRecords, Slot, StoreError,
+        AcquireRequest, Backend, Capabilities, Change, Controls, ElectionState, HeldLease,
+        RecordKind, RunRecords, Slot, StoreError, StoreFuture,
     },
     timing::Ttl,
 };
@@ -29,7 +26,7 @@ use crate::{
     hints::HintStream,
     keys::{self, Keys},
     manager::ConnectionManager,
-    reply::{self, ElectionState, ScriptReply},
+    reply::{self, ElectionReply, ScriptReply},
     scripts::Scripts,
 };
 
@@ -57,7 +54,7 @@ pub(crate) struct RedisStore {
 /// State that this process keeps between calls.
 #[derive(Debug, Default)]
 pub(crate) struct LocalState {
-    /// The elections that each session may hold, including bids whose response was lost.
+    /// The elections that each session may hold, including acquire requests whose response was lost.
     elections_by_session: BTreeMap<SessionId, BTreeSet<ElectionName>>,
     /// The highest revision seen for each followed election. A server that lost its data continues
     /// above that revision.
@@ -70,8 +67,11 @@ pub(crate) struct LocalState {
 }
 
 impl LocalState {
-    fn record_bid(&mut self, bid: &Bid) {
-        self.elections_by_session.entry(bid.session).or_default().insert(bid.election.clone());
+    fn record_request(&mut self, request: &AcquireRequest) {
+        self.elections_by_session
+            .entry(request.session)
+            .or_default()
+            .insert(request.election.clone());
         while self.elections_by_session.len() > MAX_SESSIONS {
             self.elections_by_session.pop_first();
         }
@@ -83,31 +83,34 @@ impl RedisStore {
         self.local_state.lock().min_revisions.get(election).copied().unwrap_or(0)
     }
 
-    /// Converts to a `Holding` whose revision never goes backwards.
-    fn to_holding(&self, election: &ElectionName, state: ElectionState) -> Holding {
+    /// Converts to an `ElectionState` whose revision never goes backwards.
+    fn to_state(&self, election: &ElectionName, state: ElectionReply) -> ElectionState {
         let mut local_state = self.local_state.lock();
         if let Some((_, leader)) = &state.holder {
             local_state.max_ttl_seen = local_state.max_ttl_seen.max(leader.ttl.get());
         }
         let Some(min_revision) = local_state.min_revisions.get_mut(election) else {
-            return state.into_holding(0);
+            return state.into_state(0);
         };
-        let holding = state.into_holding(*min_revision);
+        let holding = state.into_state(*min_revision);
         *min_revision = holding.revision.get();
         holding
     }
 
-    async fn acquire(&self, bid: Bid) -> Result<Holding, StoreError> {
+    async fn acquire(&self, request: AcquireRequest) -> Result<ElectionState, StoreError> {
         let conn = self.manager.wait_connected().await?;
-        // Record the bid before sending it, because the response may be lost.
-        self.local_state.lock().record_bid(&bid);
-        let election = &bid.election;
+        // Record the acquire request before sending it, because the response may be lost.
+        self.local_state.lock().record_request(&request);
+        let election = &request.election;
         let mut script = self.scripts.acquire.prepare_invoke();
         script.key(self.keys.server_run()).key(self.keys.lease(election));
         script.key(self.keys.record(election)).key(self.keys.successor(election));
         script.key(self.keys.max_ttl());
-        script.arg(&conn.server_id).arg(bid.session.process.get()).arg(bid.session.number);
-        script.arg(bid.candidate.as_str()).arg(bid.value.as_str()).arg(millis(bid.ttl.get()));
+        script.arg(&conn.server_id).arg(request.session.process.get()).arg(request.session.number);
+        script
+            .arg(request.candidate.as_str())
+            .arg(request.value.as_str())
+            .arg(millis(request.ttl.get()));
         script.arg(self.min_revision(election)).arg(self.keys.channel(election));
         let max_ttl_seen = self.local_state.lock().max_ttl_seen;
         script.arg(millis(self.max_ttl)).arg(millis(max_ttl_seen));
@@ -130,8 +133,8 @@ impl RedisStore {
                 return Err(eviction_error(&policy).to_store_error());
             }
         };
-        let holding = self.to_holding(election, state);
-        if holding.token_of(bid.session).is_some() {
+        let holding = self.to_state(election, state);
+        if holding.token_of(request.session).is_some() {
             self.manager.confirm(&conn).await?;
         }
         Ok(holding)
@@ -151,7 +154,7 @@ impl RedisStore {
 
     async fn release(
         &self,
-        hold: Hold,
+        hold: HeldLease,
         successor: Option<CandidateId>,
     ) -> Result<bool, StoreError> {
         let conn = self.manager.wait_connected().await?;
@@ -176,7 +179,7 @@ impl RedisStore {
         if let Some((holder, leader)) = state.and_then(|state| state.holder)
             && holder == session
         {
-            let hold = Hold { session, election, token: leader.token, ttl: leader.ttl };
+            let hold = HeldLease { session, election, token: leader.token, ttl: leader.ttl };
             return self.release(hold, None).await.map(drop);
         }
         self.untrack_elections(session, &BTreeSet::from([election]));
@@ -327,7 +330,7 @@ impl RedisStore {
     async fn read_elections(
         &self,
         elections: Vec<ElectionName>,
-    ) -> Result<Vec<Holding>, StoreError> {
+    ) -> Result<Vec<ElectionState>, StoreError> {
         let conn = self.manager.wait_connected().await?;
         let mut script = self.scripts.read_elections.prepare_invoke();
         script.key(self.keys.server_run()).key(self.keys.max_ttl());
@@ -338,7 +341,7 @@ impl RedisStore {
         let states = reply::parse_election_states(reply)
             .map_err(|error| self.manager.on_error(&conn, &error))?;
         let states = elections.iter().zip(states);
-        Ok(states.map(|(election, state)| self.to_holding(election, state)).collect())
+        Ok(states.map(|(election, state)| self.to_state(election, state)).collect())
     }
 }
 
@@ -361,7 +364,7 @@ impl Backend for RedisStore {
         &self.capabilities
     }
 
-    fn open(&self, session: SessionId, _ttl: Ttl) -> Answer<'_, ()> {
+    fn open(&self, session: SessionId, _ttl: Ttl) -> StoreFuture<'_, ()> {
         // Redis stores leases, not sessions. An empty renewal still checks that the server
         // responds.
         Box::pin(async move {
@@ -370,50 +373,58 @@ impl Backend for RedisStore {
         })
     }
 
-    fn close(&self, session: SessionId) -> Answer<'_, ()> {
+    fn close(&self, session: SessionId) -> StoreFuture<'_, ()> {
         let elections =
             self.local_state.lock().elections_by_session.get(&session).cloned().unwrap_or_default();
         Box::pin(self.release_session(session, elections))
     }
 
-    fn acquire(&self, bid: Bid) -> Answer<'_, Holding> {
-        Box::pin(self.acquire(bid))
+    fn acquire(&self, request: AcquireRequest) -> StoreFuture<'_, ElectionState> {
+        Box::pin(self.acquire(request))
     }
 
-    fn withdraw(&self, session: SessionId, election: ElectionName) -> Answer<'_, ()> {
+    fn withdraw(&self, session: SessionId, election: ElectionName) -> StoreFuture<'_, ()> {
         Box::pin(self.withdraw(session, election))
     }
 
-    fn renew(&self, session: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>> {
+    fn renew(
+        &self,
+        session: SessionId,
+        holds: Vec<HeldLease>,
+    ) -> StoreFuture<'_, Vec<ElectionName>> {
         let renewal = self.renew_and_read(session, holds.clone());
-        Box::pin(async move { Ok(Hold::lapsed(&holds, &renewal.await?)) })
+        Box::pin(async move { Ok(HeldLease::lapsed(&holds, &renewal.await?)) })
     }
 
     fn controls(&self) -> Option<&dyn Controls> {
         Some(self)
     }
 
-    fn release(&self, hold: Hold, successor: Option<CandidateId>) -> Answer<'_, bool> {
+    fn release(&self, hold: HeldLease, successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
         Box::pin(self.release(hold, successor))
     }
 
-    fn bury(&self, hold: Hold) -> Answer<'_, ()> {
+    fn bury(&self, hold: HeldLease) -> StoreFuture<'_, ()> {
         Box::pin(async move { self.release(hold, None).await.map(drop) })
     }
 
-    fn look(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Holding>> {
+    fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {
         Box::pin(self.read_elections(elections))
     }
 
-    fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {
+    fn list(&self, prefix: String) -> StoreFuture<'_, Vec<ElectionName>> {
         Box::pin(self.scan(keys::RECORD, prefix))
     }
 
-    fn read_record(&self, kind: RecordKind, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+    fn read_record(
+        &self,
+        kind: RecordKind,
+        election: ElectionName,
+    ) -> StoreFuture<'_, Option<Vec<u8>>> {
         Box::pin(self.call_record_script(kind, election, Vec::new()))
     }
 
-    fn list_records(&self, kind: RecordKind, prefix: String) -> Answer<'_, RunRecords> {
+    fn list_records(&self, kind: RecordKind, prefix: String) -> StoreFuture<'_, RunRecords> {
         Box::pin(self.list_records(kind, prefix))
     }
 
@@ -423,12 +434,12 @@ impl Backend for RedisStore {
         election: ElectionName,
         expected: Option<Vec<u8>>,
         record: Option<String>,
-    ) -> Answer<'_, bool> {
+    ) -> StoreFuture<'_, bool> {
         let arguments = [record.unwrap_or_default().into_bytes()].into_iter().chain(expected);
         Box::pin(self.call_record_script(kind, election, arguments.collect()))
     }
 
-    fn accepts_writes(&self) -> Answer<'_, bool> {
+    fn accepts_writes(&self) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             let conn = self.manager.wait_connected().await?;
             let mut set = redis::cmd("SET");
@@ -448,7 +459,7 @@ impl Backend for RedisStore {
         })
     }
 
-    fn missing_servers(&self) -> Answer<'_, Option<(usize, usize)>> {
+    fn missing_servers(&self) -> StoreFuture<'_, Option<(usize, usize)>> {
         Box::pin(async move {
             let mut connection = self.manager.wait_connected().await?.connection.clone();
             // This fails outside a Redis Cluster, and without the permission.
@@ -459,11 +470,11 @@ impl Backend for RedisStore {
         })
     }
 
-    fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
+    fn slot(&self, election: ElectionName) -> StoreFuture<'_, Option<Slot>> {
         Box::pin(self.read_slot(election))
     }
 
-    fn take(&self, slot: Slot) -> Answer<'_, Slot> {
+    fn take(&self, slot: Slot) -> StoreFuture<'_, Slot> {
         Box::pin(self.take_slot(slot))
     }
 
@@ -491,7 +502,7 @@ mod tests {
     fn unclosed_sessions_are_evicted() {
         let mut local_state = LocalState::default();
         for number in 1..=100 {
-            local_state.record_bid(&Bid {
+            local_state.record_request(&AcquireRequest {
                 session: SessionId { process: Incarnation::from_random(7), number },
                 election: ElectionName::new("e").unwrap(),
                 candidate: CandidateId::new("c").unwrap(),

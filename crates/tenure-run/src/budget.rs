@@ -103,7 +103,7 @@ pub(crate) struct Defaults {
 impl Defaults {
     /// For work that another host can resume at any time.
     pub(crate) const SERVICE: Self = Self {
-        ttl: Ttl::USUAL,
+        ttl: Ttl::DEFAULT,
         max_ttl: Duration::from_secs(10),
         max_ttl_under_quota: Ttl::OF_JOBS,
         ttl_step: DEFAULT_TTL_STEP,
@@ -193,7 +193,7 @@ impl Budget {
         accept: impl Fn(&Self) -> bool,
     ) -> CliResult<(TtlRange, Self)> {
         let lease = timing.ttl.unwrap_or_else(|| defaults.choose_ttl(timing, accept).into());
-        let budget = Self::for_ttl(lease.shortest(), timing, defaults);
+        let budget = Self::for_ttl(lease.min_ttl(), timing, defaults);
         let validated =
             budget.validate().map_err(|failure| match budget.advice(timing, defaults) {
                 Some(advice) => {

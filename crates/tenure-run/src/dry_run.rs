@@ -19,7 +19,7 @@ pub(super) fn render(settings: &Settings, as_json: bool) -> String {
     let kill_offset = since_renewal(budget.kill_at(deadline));
     let front_kill_offset = since_renewal(budget.front_kill_at(deadline));
     let ttl = budget.ttl.get();
-    let max_ttl = settings.ttl_range.longest().get();
+    let max_ttl = settings.ttl_range.max_ttl().get();
     let renew_interval = budget.renew_interval();
     let failover_time = ttl + (ttl - validity);
     let min_ttl = budget.smallest_ttl().map_or(Duration::ZERO, |ttl| ttl.get());

@@ -129,8 +129,8 @@ async fn contend_and_record(settings: &Settings, code: u8) -> CliResult<Outcome>
     // The scheduler tries again if the leader leaves the tick undone.
     let election = elector.election(settings.election.as_str());
     if settings.options.tick.is_some()
-        && let Ok(Ok(sighting)) = timeout(limit, election.leader()).await
-        && sighting.view.leader().is_some()
+        && let Ok(Ok(observation)) = timeout(limit, election.leader()).await
+        && observation.view.leader().is_some()
     {
         return Ok(Outcome::NothingNew);
     }

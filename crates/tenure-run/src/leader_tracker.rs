@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use tenure_command::error::{Exit, Failure};
-use tenure_core::{CandidateId, Sighting, Token, View};
+use tenure_core::{CandidateId, Observation, Token, View};
 
 /// What the store has reported so far.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub(crate) struct LeaderTracker {
     /// A slot has lost its leader during this campaign.
     has_slot_changed: bool,
     is_queued: bool,
-    observation: Option<Sighting>,
+    observation: Option<Observation>,
     refusal_reason: Option<String>,
     /// Why the store denies campaigns from here, such as missing permission or a full disk.
     denial_reason: Option<String>,
@@ -89,7 +89,7 @@ impl LeaderTracker {
     }
 
     /// Records the observed state of the election.
-    pub(crate) fn on_observation(&mut self, observation: &Sighting) {
+    pub(crate) fn on_observation(&mut self, observation: &Observation) {
         // Once the state is known, the next outage is reported again.
         self.outage_reported &= observation.view == View::Unknown;
         self.observation = Some(observation.clone());
@@ -248,10 +248,10 @@ mod tests {
 
     use super::*;
 
-    fn observation_of(view: View) -> Sighting {
+    fn observation_of(view: View) -> Observation {
         let revision = Revision::default();
         let age = Duration::ZERO;
-        Sighting { view, revision, age, reason: None }
+        Observation { view, revision, age, reason: None }
     }
 
     fn led_by(id: &str) -> View {
@@ -293,7 +293,7 @@ mod tests {
     #[test]
     fn outage_reason_is_reported_when_it_becomes_known() {
         let mut tracker = new_tracker(false);
-        let reason = |reason: &str| Sighting {
+        let reason = |reason: &str| Observation {
             reason: Some(reason.to_owned()),
             ..observation_of(View::Unknown)
         };

@@ -73,8 +73,8 @@ impl MemberArgs {
         let url = global.url.as_ref().filter(|url| !url.is_empty());
         let url = url.and_then(|_| matches.value_source("url"));
         match precedence(url, peers) {
-            Precedence::NoConflict => {}
-            Precedence::Url => {
+            StoreChoice::NoConflict => {}
+            StoreChoice::Url => {
                 if let Some((_, flag)) =
                     MEMBER_FLAGS[LEGACY_FLAG_COUNT..].iter().find(is_on_command_line)
                 {
@@ -84,8 +84,8 @@ impl MemberArgs {
                 }
                 self.peers.clear();
             }
-            Precedence::Peers => global.url = None,
-            Precedence::Conflict(message) => {
+            StoreChoice::Peers => global.url = None,
+            StoreChoice::Conflict(message) => {
                 let text =
                     format!("{message}\nboth specify where the election is held: remove one");
                 return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text));
@@ -101,7 +101,7 @@ fn needs_peers(flag: &str, reason: &str) -> clap::Error {
 
 /// Which of `--url` and `--peers` selects the store.
 #[derive(Debug, PartialEq, Eq)]
-enum Precedence {
+enum StoreChoice {
     /// At most one of them is set.
     NoConflict,
     Url,
@@ -110,18 +110,18 @@ enum Precedence {
 }
 
 /// The command line overrides the environment.
-fn precedence(url: Option<ValueSource>, peers: Option<ValueSource>) -> Precedence {
+fn precedence(url: Option<ValueSource>, peers: Option<ValueSource>) -> StoreChoice {
     use ValueSource::{CommandLine, EnvVariable};
     match (url, peers) {
         (Some(CommandLine), Some(CommandLine)) => {
-            Precedence::Conflict("--url cannot be used with --peers")
+            StoreChoice::Conflict("--url cannot be used with --peers")
         }
         (Some(EnvVariable), Some(EnvVariable)) => {
-            Precedence::Conflict("TENURE_URL and TENURE_PEERS are both set in the environment")
+            StoreChoice::Conflict("TENURE_URL and TENURE_PEERS are both set in the environment")
         }
-        (Some(CommandLine), Some(_)) => Precedence::Url,
-        (Some(_), Some(CommandLine)) => Precedence::Peers,
-        _ => Precedence::NoConflict,
+        (Some(CommandLine), Some(_)) => StoreChoice::Url,
+        (Some(_), Some(CommandLine)) => StoreChoice::Peers,
+        _ => StoreChoice::NoConflict,
     }
 }
 
@@ -133,14 +133,14 @@ mod tests {
     fn command_line_overrides_environment() {
         let command_line = Some(ValueSource::CommandLine);
         let environment = Some(ValueSource::EnvVariable);
-        assert_eq!(precedence(command_line, environment), Precedence::Url);
-        assert_eq!(precedence(environment, command_line), Precedence::Peers);
-        assert_eq!(precedence(environment, None), Precedence::NoConflict);
+        assert_eq!(precedence(command_line, environment), StoreChoice::Url);
+        assert_eq!(precedence(environment, command_line), StoreChoice::Peers);
+        assert_eq!(precedence(environment, None), StoreChoice::NoConflict);
         assert!(
-            matches!(precedence(command_line, command_line), Precedence::Conflict(message) if message.contains("--url"))
+            matches!(precedence(command_line, command_line), StoreChoice::Conflict(message) if message.contains("--url"))
         );
         assert!(
-            matches!(precedence(environment, environment), Precedence::Conflict(message) if message.contains("TENURE_URL"))
+            matches!(precedence(environment, environment), StoreChoice::Conflict(message) if message.contains("TENURE_URL"))
         );
     }
 }

@@ -31,7 +31,7 @@ use tenure_command::{
     realtime,
 };
 use tenure_core::{
-    CandidateId, ElectionName, Sighting, partitions::partition_name, work::ServiceStatus,
+    CandidateId, ElectionName, Observation, partitions::partition_name, work::ServiceStatus,
 };
 use tokio::{
     process::{Child, Command},
@@ -342,11 +342,14 @@ impl Coordinator {
             if let Ok(election) = election
                 && let Ok(mut observer) = elector.observe(election.as_str()).await
             {
-                let is_shown = |sighting: &Sighting| {
-                    sighting.view.leader().is_some_and(|leader| (leader.id == id) == expects_self)
+                let is_shown = |observation: &Observation| {
+                    observation
+                        .view
+                        .leader()
+                        .is_some_and(|leader| (leader.id == id) == expects_self)
                 };
-                while let Some(sighting) = observer.changed().await {
-                    if is_shown(&sighting) && !expects_self {
+                while let Some(observation) = observer.changed().await {
+                    if is_shown(&observation) && !expects_self {
                         tokio::time::sleep(EXIT_GRACE).await;
                     }
                     if is_shown(&observer.latest()) {

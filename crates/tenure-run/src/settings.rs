@@ -290,7 +290,7 @@ impl Settings {
 
     /// The minimum TTL, if `--ttl` was given.
     pub(crate) fn explicit_ttl(&self) -> Option<Ttl> {
-        self.options.timing.ttl.map(TtlRange::shortest)
+        self.options.timing.ttl.map(TtlRange::min_ttl)
     }
 
     /// Whether this instance contends again after a loss.

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tenure_core::{
-    ElectionName, Revision, Sighting, View, WallTime,
+    ElectionName, Observation, Revision, View, WallTime,
     backend::Marks,
     work::{Job, JobHealth, JobState, ServiceState, Work},
 };
@@ -233,13 +233,20 @@ fn candidates(summary: &ElectionSummary) -> Option<u32> {
 }
 
 /// The summary of an election on a store that does not report waiting candidates.
-pub fn lease_only_summary(election: ElectionName, sighting: Sighting) -> ElectionSummary {
+pub fn lease_only_summary(election: ElectionName, observation: Observation) -> ElectionSummary {
     let candidates = UNKNOWN_CANDIDATES;
-    ElectionSummary { election, sighting, candidates, paused: false, left: None, work: None }
+    ElectionSummary {
+        election,
+        sighting: observation,
+        candidates,
+        paused: false,
+        left: None,
+        work: None,
+    }
 }
 
-fn vacancy() -> Sighting {
-    Sighting {
+fn vacancy() -> Observation {
+    Observation {
         view: View::Vacant,
         revision: Revision::default(),
         age: Duration::ZERO,

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tenure_core::{
-    ElectionName, Leader, Sighting, Token, View, WallTime,
+    ElectionName, Leader, Observation, Token, View, WallTime,
     ledger::{Event, EventKind},
     work::EndCause,
 };
@@ -56,7 +56,7 @@ pub fn view(view: &View) -> &'static str {
 }
 
 /// Who leads after the event with this index in a push (an election update from the node). A push
-/// may hold several changes of leader, and its `sighting` (the election's view, with revision and
+/// may hold several changes of leader, and its `observation` (the election's view, with revision and
 /// age) is the state after the last change. Tokens never decrease from one event to the next.
 ///
 /// `previous_view` is the view before the push. Without it, events before the first change show
@@ -86,18 +86,18 @@ pub fn view_after(push: &Push, index: usize, previous_view: Option<&View>) -> Vi
 }
 
 /// Milliseconds since a quorum last confirmed this view. `None` if the node has never reached one.
-pub fn age(sighting: &Sighting) -> Option<u64> {
-    (sighting.age != Duration::MAX).then(|| millis(sighting.age))
+pub fn age(observation: &Observation) -> Option<u64> {
+    (observation.age != Duration::MAX).then(|| millis(observation.age))
 }
 
 /// The fields of an election that every store provides.
-pub fn election(election: &ElectionName, sighting: &Sighting) -> Value {
+pub fn election(election: &ElectionName, observation: &Observation) -> Value {
     json!({
         "election": election,
-        "view": view(&sighting.view),
-        "leader": sighting.view.leader().map(leader),
-        "revision": sighting.revision.get(),
-        "reason": sighting.reason,
+        "view": view(&observation.view),
+        "leader": observation.view.leader().map(leader),
+        "revision": observation.revision.get(),
+        "reason": observation.reason,
     })
 }
 

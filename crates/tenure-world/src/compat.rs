@@ -1,5 +1,4 @@
-//! Aliases for public names of release 0.1.2 that were renamed. A re-export is only hidden,
-//! because rustc ignores `#[deprecated]` on it.
+//! Aliases for released names that were renamed: see "Compatibility" in CONTRIBUTING.md.
 #![allow(deprecated, missing_docs)]
 
 use tenure_core::Moment;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tenure_core::{
     ElectionName, SessionId,
-    backend::{Bid, Record},
+    backend::{AcquireRequest, Record},
 };
 
 /// The node of a candidacy.
@@ -51,11 +51,11 @@ impl Claims {
         self.0.retain(|(_, claimant), _| is_open(*claimant));
     }
 
-    /// Returns the candidacy for an acquire request (`bid`), creating it if needed. The candidacy's
+    /// Returns the candidacy for an acquire request (`request`), creating it if needed. The candidacy's
     /// record may still be that of an earlier request.
-    pub(crate) fn get_or_create(&mut self, bid: &Bid) -> Claim {
-        let new_claim = || Claim { record: Record::of(bid, None), node: NodeState::None };
-        self.0.entry((bid.election.clone(), bid.session)).or_insert_with(new_claim).clone()
+    pub(crate) fn get_or_create(&mut self, request: &AcquireRequest) -> Claim {
+        let new_claim = || Claim { record: Record::of(request, None), node: NodeState::None };
+        self.0.entry((request.election.clone(), request.session)).or_insert_with(new_claim).clone()
     }
 
     pub(crate) fn get(&self, session: SessionId, election: &ElectionName) -> Option<&Claim> {
@@ -73,10 +73,10 @@ impl Claims {
         }
     }
 
-    /// Records that the node's data now matches the bid.
-    pub(crate) fn update_record(&mut self, bid: &Bid) {
-        if let Some(claim) = self.0.get_mut(&(bid.election.clone(), bid.session)) {
-            claim.record = Record::of(bid, None);
+    /// Records that the node's data now matches the request.
+    pub(crate) fn update_record(&mut self, request: &AcquireRequest) {
+        if let Some(claim) = self.0.get_mut(&(request.election.clone(), request.session)) {
+            claim.record = Record::of(request, None);
         }
     }
 

@@ -6,7 +6,7 @@
 use futures_util::future::try_join_all;
 use tenure_core::{
     ElectionName, Revision, SessionId, Token, WallTime,
-    backend::{Bid, Holding, Record, StoreError},
+    backend::{AcquireRequest, ElectionState, Record, StoreError},
 };
 use zookeeper_client::{Acls, Client, CreateMode, Error, Stat};
 
@@ -26,14 +26,17 @@ fn wall_time(millis: i64) -> WallTime {
 
 impl ZooKeeper {
     /// Implements [`tenure_core::backend::Backend::acquire`]: joins the queue for the request
-    /// `bid`, and returns the election's state (`Holding`).
-    pub(crate) async fn acquire_election(&self, bid: &Bid) -> Result<Holding, StoreError> {
-        let client = self.ensemble.client(bid.session)?;
-        with_retries!(self.ensemble, Some(bid.session), async {
+    /// `request`, and returns the election's state.
+    pub(crate) async fn acquire_election(
+        &self,
+        request: &AcquireRequest,
+    ) -> Result<ElectionState, StoreError> {
+        let client = self.ensemble.client(request.session)?;
+        with_retries!(self.ensemble, Some(request.session), async {
             for _ in 0..MAX_READ_ATTEMPTS {
-                let own_node = self.ensure_own_node(&client, bid).await?;
-                if let Some(holding) = self.check_position(&client, bid, &own_node).await? {
-                    return Ok(holding);
+                let own_node = self.ensure_own_node(&client, request).await?;
+                if let Some(state) = self.check_position(&client, request, &own_node).await? {
+                    return Ok(state);
                 }
             }
             // The queue keeps changing. Report a transient error so that the caller retries.
@@ -42,26 +45,30 @@ impl ZooKeeper {
     }
 
     /// Returns this candidacy's node, creating it if necessary.
-    async fn ensure_own_node(&self, client: &Client, bid: &Bid) -> Result<CandidateNode, Error> {
-        let claim = self.claims.lock().get_or_create(bid);
+    async fn ensure_own_node(
+        &self,
+        client: &Client,
+        request: &AcquireRequest,
+    ) -> Result<CandidateNode, Error> {
+        let claim = self.claims.lock().get_or_create(request);
         let own_node = match claim.node {
             NodeState::Created(own_node) => Some(own_node),
-            NodeState::Unknown => self.find_own_node(client, bid).await?,
+            NodeState::Unknown => self.find_own_node(client, request).await?,
             NodeState::None => None,
         };
         let own_node = match own_node {
             Some(own_node) => own_node,
-            None => self.create(client, bid).await?,
+            None => self.create(client, request).await?,
         };
         self.claims.lock().set_node(
-            bid.session,
-            &bid.election,
+            request.session,
+            &request.election,
             NodeState::Created(own_node.clone()),
         );
-        if !claim.record.is_of(bid) {
-            let path = format!("{}/{}", self.paths.election(&bid.election), own_node.name);
-            client.set_data(&path, &record_json(bid), None).await?;
-            self.claims.lock().update_record(bid);
+        if !claim.record.is_of(request) {
+            let path = format!("{}/{}", self.paths.election(&request.election), own_node.name);
+            client.set_data(&path, &record_json(request), None).await?;
+            self.claims.lock().update_record(request);
         }
         Ok(own_node)
     }
@@ -70,10 +77,12 @@ impl ZooKeeper {
     async fn find_own_node(
         &self,
         client: &Client,
-        bid: &Bid,
+        request: &AcquireRequest,
     ) -> Result<Option<CandidateNode>, Error> {
-        let parent = self.paths.election(&bid.election);
-        for name in sort_candidates(self.session_nodes(client, bid.session, &bid.election).await?) {
+        let parent = self.paths.election(&request.election);
+        for name in
+            sort_candidates(self.session_nodes(client, request.session, &request.election).await?)
+        {
             let path = format!("{parent}/{name}");
             if let Some(stat) = client.check_stat(&path).await?
                 && stat.ephemeral_owner == client.session_id().0
@@ -84,22 +93,26 @@ impl ZooKeeper {
         Ok(None)
     }
 
-    async fn create(&self, client: &Client, bid: &Bid) -> Result<CandidateNode, Error> {
-        let prefix = self.paths.candidacy(&bid.election, bid.session);
+    async fn create(
+        &self,
+        client: &Client,
+        request: &AcquireRequest,
+    ) -> Result<CandidateNode, Error> {
+        let prefix = self.paths.candidacy(&request.election, request.session);
         let acl = self.new_node_acl(client).await?;
         let options = CreateMode::EphemeralSequential.with_acls(Acls::new(&acl));
         // From here on the node may exist, even if the request fails.
-        self.claims.lock().set_node(bid.session, &bid.election, NodeState::Unknown);
+        self.claims.lock().set_node(request.session, &request.election, NodeState::Unknown);
         loop {
-            match client.create(&prefix, &record_json(bid), &options).await {
+            match client.create(&prefix, &record_json(request), &options).await {
                 Ok((stat, sequence)) => {
                     let tag = prefix.rsplit('/').next().unwrap_or_default();
-                    self.claims.lock().update_record(bid);
+                    self.claims.lock().update_record(request);
                     return Ok(candidate_node(format!("{tag}{sequence}"), &stat));
                 }
                 // ZooKeeper removes a container that has been empty for a while.
                 Err(Error::NoNode) => {
-                    let parent = self.paths.election(&bid.election);
+                    let parent = self.paths.election(&request.election);
                     let container = CreateMode::Container.with_acls(Acls::new(&acl));
                     match client.create(&parent, &[], &container).await {
                         Ok(_) | Err(Error::NodeExists) => {}
@@ -119,11 +132,11 @@ impl ZooKeeper {
     async fn check_position(
         &self,
         client: &Client,
-        bid: &Bid,
+        request: &AcquireRequest,
         own_node: &CandidateNode,
-    ) -> Result<Option<Holding>, Error> {
-        let election = &bid.election;
-        let parent = self.paths.election(&bid.election);
+    ) -> Result<Option<ElectionState>, Error> {
+        let election = &request.election;
+        let parent = self.paths.election(&request.election);
         let names = match client.list_children(&parent).await {
             Ok(children) => sort_candidates(children),
             Err(Error::NoNode) => Vec::new(),
@@ -131,13 +144,13 @@ impl ZooKeeper {
         };
         let Some(index) = names.iter().position(|name| *name == own_node.name) else {
             // Another client deleted our node.
-            self.claims.lock().set_node(bid.session, election, NodeState::None);
+            self.claims.lock().set_node(request.session, election, NodeState::None);
             return Ok(None);
         };
         if index == 0 {
-            let leader = Record::of(bid, None)
+            let leader = Record::of(request, None)
                 .leader(Token::new(to_unsigned(own_node.czxid)), wall_time(own_node.ctime));
-            return Ok(Some(self.held_state(election, bid.session, leader, 1)));
+            return Ok(Some(self.held_state(election, request.session, leader, 1)));
         }
         let predecessor = format!("{parent}/{}", names[index - 1]);
         if !self.watches.lock().is_watching(election, &predecessor) {
@@ -151,7 +164,7 @@ impl ZooKeeper {
         match client.get_data(&head_path).await {
             Ok((data, stat)) => {
                 let position = u32::try_from(index).unwrap_or(u32::MAX);
-                Ok(Some(self.holding_from_head(election, &head_path, &data, &stat, position)))
+                Ok(Some(self.state_from_head(election, &head_path, &data, &stat, position)))
             }
             Err(Error::NoNode) => Ok(None),
             Err(error) => Err(error),
@@ -162,7 +175,7 @@ impl ZooKeeper {
     pub(crate) async fn read_elections(
         &self,
         elections: &[ElectionName],
-    ) -> Result<Vec<Holding>, StoreError> {
+    ) -> Result<Vec<ElectionState>, StoreError> {
         let client = self.ensemble.shared_client().await?;
         self.claims.lock().retain_sessions(|session| self.ensemble.client(session).is_ok());
         with_retries!(self.ensemble, None, async {
@@ -188,7 +201,7 @@ impl ZooKeeper {
         client: &Client,
         election: &ElectionName,
         children: Result<(Vec<String>, Stat), Error>,
-    ) -> Result<Holding, Error> {
+    ) -> Result<ElectionState, Error> {
         let parent = self.paths.election(election);
         let mut children = children;
         for _ in 0..MAX_READ_ATTEMPTS {
@@ -212,7 +225,7 @@ impl ZooKeeper {
                 (Err(error), None) => return Err(error.clone()),
             };
             match done {
-                Some(holding) => return Ok(holding),
+                Some(state) => return Ok(state),
                 None => children = client.get_children(&parent).await,
             }
         }
@@ -225,7 +238,7 @@ impl ZooKeeper {
         election: &ElectionName,
         path: &str,
         should_watch: bool,
-    ) -> Result<Option<Holding>, Error> {
+    ) -> Result<Option<ElectionState>, Error> {
         let result = if should_watch && !self.watches.lock().is_watching(election, path) {
             client.get_and_watch_data(path).await.map(|(data, stat, watcher)| {
                 let hints = &self.ensemble.hints;
@@ -236,7 +249,7 @@ impl ZooKeeper {
             client.get_data(path).await
         };
         match result {
-            Ok((data, stat)) => Ok(Some(self.holding_from_head(election, path, &data, &stat, 1))),
+            Ok((data, stat)) => Ok(Some(self.state_from_head(election, path, &data, &stat, 1))),
             Err(Error::NoNode) => Ok(None),
             Err(error) => Err(error),
         }
@@ -250,7 +263,7 @@ impl ZooKeeper {
         parent: &str,
         stat: &Stat,
         should_watch: bool,
-    ) -> Result<Option<Holding>, Error> {
+    ) -> Result<Option<ElectionState>, Error> {
         let watch_key = format!("{parent}/");
         if should_watch && !self.watches.lock().is_watching(election, &watch_key) {
             match client.get_and_watch_children(parent).await {
@@ -272,7 +285,7 @@ impl ZooKeeper {
         election: &ElectionName,
         parent: &str,
         should_watch: bool,
-    ) -> Result<Option<Holding>, Error> {
+    ) -> Result<Option<ElectionState>, Error> {
         if should_watch && !self.watches.lock().is_watching(election, parent) {
             let (stat, watcher) = client.check_and_watch_stat(parent).await?;
             if stat.is_some() {
@@ -284,26 +297,26 @@ impl ZooKeeper {
     }
 
     /// A vacant election. The last change to its children ended the last tenure.
-    fn vacant_state(&self, election: &ElectionName, zxid: i64) -> Holding {
+    fn vacant_state(&self, election: &ElectionName, zxid: i64) -> ElectionState {
         let max_zxid = self.watches.lock().observe_zxid(election, zxid);
         // Without a parent node, fall back to the newest known zxid as the end of that tenure.
         let zxid = if zxid == 0 { max_zxid } else { zxid };
         let revision = Revision::new(to_unsigned(zxid));
-        Holding { holder: None, revision, position: 1, again: None }
+        ElectionState { holder: None, revision, position: 1, again: None }
     }
 
-    fn holding_from_head(
+    fn state_from_head(
         &self,
         election: &ElectionName,
         path: &str,
         data: &[u8],
         stat: &Stat,
         position: u32,
-    ) -> Holding {
+    ) -> ElectionState {
         let Ok(record) = serde_json::from_slice::<Record>(data) else {
             tracing::warn!(path, "the first node in the queue was not written by a candidate");
             let revision = Revision::new(to_unsigned(stat.czxid));
-            return Holding { holder: None, revision, position, again: None };
+            return ElectionState { holder: None, revision, position, again: None };
         };
         let session = record.session();
         let leader = record.leader(Token::new(to_unsigned(stat.czxid)), wall_time(stat.ctime));
@@ -316,11 +329,11 @@ impl ZooKeeper {
         session: SessionId,
         leader: tenure_core::Leader,
         position: u32,
-    ) -> Holding {
+    ) -> ElectionState {
         let token = leader.token.get();
         self.watches.lock().observe_zxid(election, i64::try_from(token).unwrap_or(i64::MAX));
         let revision = Revision::new(token);
-        Holding { holder: Some((session, leader)), revision, position, again: None }
+        ElectionState { holder: Some((session, leader)), revision, position, again: None }
     }
 }
 
@@ -328,7 +341,7 @@ fn candidate_node(name: String, stat: &Stat) -> CandidateNode {
     CandidateNode { name, czxid: stat.czxid, ctime: stat.ctime }
 }
 
-fn record_json(bid: &Bid) -> Vec<u8> {
+fn record_json(request: &AcquireRequest) -> Vec<u8> {
     // Serializing strings and numbers cannot fail.
-    serde_json::to_vec(&Record::of(bid, None)).unwrap_or_default()
+    serde_json::to_vec(&Record::of(request, None)).unwrap_or_default()
 }

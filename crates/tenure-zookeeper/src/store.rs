@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use tenure_core::{
     CandidateId, ElectionName, SessionId,
     backend::{
-        Answer, Backend, Bid, Capabilities, Change, Hold, Holding, RecordKind, RunRecords, Slot,
-        StoreError,
+        AcquireRequest, Backend, Capabilities, Change, ElectionState, HeldLease, RecordKind,
+        RunRecords, Slot, StoreError, StoreFuture,
     },
     timing::Ttl,
 };
@@ -28,7 +28,7 @@ use crate::{
 
 /// Name prefix of the nodes that test write access. No election's node starts with it.
 pub(crate) const PROBE_PREFIX: &str = "!probe-";
-/// Maximum number of held tenures (`Hold`) whose nodes are verified per renewal.
+/// Maximum number of held leases whose nodes are verified per renewal.
 const MAX_HOLDS_CHECKED: usize = 64;
 
 /// Elections on ZooKeeper.
@@ -160,7 +160,7 @@ impl ZooKeeper {
     }
 
     /// Picks the holds that this renewal verifies, round-robin if there are too many.
-    fn holds_to_check(&self, holds: &[Hold]) -> Vec<Hold> {
+    fn holds_to_check(&self, holds: &[HeldLease]) -> Vec<HeldLease> {
         let count = holds.len().min(MAX_HOLDS_CHECKED);
         let start = self.check_cursor.fetch_add(count, Ordering::Relaxed);
         let rotation = holds.iter().cycle().skip(start % holds.len().max(1));
@@ -168,7 +168,7 @@ impl ZooKeeper {
     }
 
     /// The path of a tenure that this session won.
-    fn path_of(&self, hold: &Hold) -> Option<String> {
+    fn path_of(&self, hold: &HeldLease) -> Option<String> {
         let claims = self.claims.lock();
         match &claims.get(hold.session, &hold.election)?.node {
             NodeState::Created(own_node) if to_unsigned(own_node.czxid) == hold.token.get() => {
@@ -183,7 +183,7 @@ impl ZooKeeper {
     async fn find_lapsed(
         &self,
         client: &Client,
-        holds: &[Hold],
+        holds: &[HeldLease],
     ) -> Result<Vec<ElectionName>, StoreError> {
         let mut lapsed_elections = Vec::new();
         let owner = client.session_id().0;
@@ -213,7 +213,7 @@ impl ZooKeeper {
     async fn renew_session(
         &self,
         session: SessionId,
-        holds: &[Hold],
+        holds: &[HeldLease],
     ) -> Result<Vec<ElectionName>, StoreError> {
         let client = self.ensemble.client_for_renewal(session)?;
         self.confirm_session(session, &client).await?;
@@ -247,7 +247,7 @@ impl ZooKeeper {
 
     /// Deletes the node of another process's tenure. The path includes the sequence number, so a
     /// later candidacy is not affected.
-    async fn delete_tenure_node(&self, hold: &Hold) -> Result<(), StoreError> {
+    async fn delete_tenure_node(&self, hold: &HeldLease) -> Result<(), StoreError> {
         let client = self.ensemble.shared_client().await?;
         let parent = self.paths.election(&hold.election);
         with_retries!(self.ensemble, None, async {
@@ -289,28 +289,32 @@ impl Backend for ZooKeeper {
         &self.capabilities
     }
 
-    fn open(&self, session: SessionId, ttl: Ttl) -> Answer<'_, ()> {
+    fn open(&self, session: SessionId, ttl: Ttl) -> StoreFuture<'_, ()> {
         Box::pin(self.open_session(session, ttl))
     }
 
-    fn close(&self, session: SessionId) -> Answer<'_, ()> {
+    fn close(&self, session: SessionId) -> StoreFuture<'_, ()> {
         Box::pin(self.close_session(session))
     }
 
-    fn acquire(&self, bid: Bid) -> Answer<'_, Holding> {
-        Box::pin(async move { self.acquire_election(&bid).await })
+    fn acquire(&self, request: AcquireRequest) -> StoreFuture<'_, ElectionState> {
+        Box::pin(async move { self.acquire_election(&request).await })
     }
 
-    fn withdraw(&self, session: SessionId, election: ElectionName) -> Answer<'_, ()> {
+    fn withdraw(&self, session: SessionId, election: ElectionName) -> StoreFuture<'_, ()> {
         Box::pin(async move { self.leave_queue(session, &election).await })
     }
 
-    fn renew(&self, session: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>> {
+    fn renew(
+        &self,
+        session: SessionId,
+        holds: Vec<HeldLease>,
+    ) -> StoreFuture<'_, Vec<ElectionName>> {
         let checked_holds = self.holds_to_check(&holds);
         Box::pin(async move { self.renew_session(session, &checked_holds).await })
     }
 
-    fn release(&self, hold: Hold, _successor: Option<CandidateId>) -> Answer<'_, bool> {
+    fn release(&self, hold: HeldLease, _successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             let held = self.path_of(&hold).is_some();
             if held {
@@ -320,15 +324,15 @@ impl Backend for ZooKeeper {
         })
     }
 
-    fn bury(&self, hold: Hold) -> Answer<'_, ()> {
+    fn bury(&self, hold: HeldLease) -> StoreFuture<'_, ()> {
         Box::pin(async move { self.delete_tenure_node(&hold).await })
     }
 
-    fn look(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Holding>> {
+    fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {
         Box::pin(async move { self.read_elections(&elections).await })
     }
 
-    fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {
+    fn list(&self, prefix: String) -> StoreFuture<'_, Vec<ElectionName>> {
         let parents = [
             self.paths.elections(),
             self.paths.slots(),
@@ -338,11 +342,15 @@ impl Backend for ZooKeeper {
         Box::pin(async move { self.list(&parents, &prefix).await })
     }
 
-    fn read_record(&self, kind: RecordKind, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+    fn read_record(
+        &self,
+        kind: RecordKind,
+        election: ElectionName,
+    ) -> StoreFuture<'_, Option<Vec<u8>>> {
         Box::pin(self.read_record(kind, election))
     }
 
-    fn list_records(&self, kind: RecordKind, prefix: String) -> Answer<'_, RunRecords> {
+    fn list_records(&self, kind: RecordKind, prefix: String) -> StoreFuture<'_, RunRecords> {
         Box::pin(self.list_records(kind, prefix))
     }
 
@@ -352,15 +360,15 @@ impl Backend for ZooKeeper {
         election: ElectionName,
         expected: Option<Vec<u8>>,
         record: Option<String>,
-    ) -> Answer<'_, bool> {
+    ) -> StoreFuture<'_, bool> {
         Box::pin(self.swap_record(kind, election, expected, record))
     }
 
-    fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
+    fn slot(&self, election: ElectionName) -> StoreFuture<'_, Option<Slot>> {
         Box::pin(self.read_slot(election))
     }
 
-    fn take(&self, slot: Slot) -> Answer<'_, Slot> {
+    fn take(&self, slot: Slot) -> StoreFuture<'_, Slot> {
         Box::pin(self.take_slot(slot))
     }
 

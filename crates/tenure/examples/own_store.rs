@@ -1,9 +1,6 @@
 //! A custom store: elections in one PostgreSQL table, using the application's existing client. The
 //! same statements work with another library's connection pool.
 //!
-//! In the `Backend` trait, a `Bid` is an acquire request, a `Hold` is a held tenure, a `Holding` is
-//! an election's state, and an `Answer` is the future of an operation.
-//!
 //! `cargo run -p tenure --example own_store postgres://user@localhost/database [NAME] [TICKS]`.
 //! The `postgres` feature does more: it pushes changes, reconnects, and monitors the server's
 //! clock.
@@ -14,7 +11,8 @@ use std::{error, future, pin::Pin, sync::Arc, time::Duration};
 use tenure::{
     CandidateId, ElectionName, Elector, Error, Lead, Revision, SessionId, Token, Ttl, WallTime,
     store::{
-        Answer, Backend, Bid, Capabilities, Change, Guarantee, Hold, Holding, Record, StoreError,
+        AcquireRequest, Backend, Capabilities, Change, ElectionState, Guarantee, HeldLease, Record,
+        StoreError, StoreFuture,
     },
 };
 use tokio_postgres::{Client, NoTls};
@@ -62,7 +60,7 @@ impl TableStore {
         Self { client, capabilities }
     }
 
-    async fn read_election(&self, election: &ElectionName) -> Result<Holding, StoreError> {
+    async fn read_election(&self, election: &ElectionName) -> Result<ElectionState, StoreError> {
         let mut holder = None;
         let mut revision = Revision::default();
         if let Some(row) =
@@ -74,7 +72,7 @@ impl TableStore {
             revision = Revision::new(token.get() + u64::from(!is_held));
             holder = is_held.then(|| (record.session(), record.leader(token, WallTime::default())));
         }
-        Ok(Holding { holder, revision, position: 1, again: Some(Duration::from_millis(100)) })
+        Ok(ElectionState { holder, revision, position: 1, again: Some(Duration::from_millis(100)) })
     }
 }
 
@@ -84,15 +82,15 @@ impl Backend for TableStore {
     }
 
     // Each row has a lease of its own, and there is no queue.
-    fn open(&self, _session: SessionId, _ttl: Ttl) -> Answer<'_, ()> {
+    fn open(&self, _session: SessionId, _ttl: Ttl) -> StoreFuture<'_, ()> {
         Box::pin(future::ready(Ok(())))
     }
 
-    fn withdraw(&self, _session: SessionId, _election: ElectionName) -> Answer<'_, ()> {
+    fn withdraw(&self, _session: SessionId, _election: ElectionName) -> StoreFuture<'_, ()> {
         Box::pin(future::ready(Ok(())))
     }
 
-    fn close(&self, session: SessionId) -> Answer<'_, ()> {
+    fn close(&self, session: SessionId) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             self.client
                 .execute(CLOSE, &[&session_key(session)])
@@ -102,28 +100,32 @@ impl Backend for TableStore {
         })
     }
 
-    fn acquire(&self, bid: Bid) -> Answer<'_, Holding> {
+    fn acquire(&self, request: AcquireRequest) -> StoreFuture<'_, ElectionState> {
         Box::pin(async move {
-            let record = serde_json::to_string(&Record::of(&bid, None)).map_err(unavailable)?;
-            let election = bid.election.as_str();
-            let ttl = bid.ttl.get().as_secs_f64();
-            let session = session_key(bid.session);
+            let record = serde_json::to_string(&Record::of(&request, None)).map_err(unavailable)?;
+            let election = request.election.as_str();
+            let ttl = request.ttl.get().as_secs_f64();
+            let session = session_key(request.session);
             let rows_written =
                 self.client.execute(ACQUIRE, &[&election, &session, &record, &ttl]).await;
             let is_granted = rows_written.map_err(unavailable)? == 1;
-            let holding = self.read_election(&bid.election).await?;
+            let state = self.read_election(&request.election).await?;
             // Only a grant made by this statement is known to last for a full TTL.
-            match holding.token_of(bid.session) {
+            match state.token_of(request.session) {
                 Some(_) if !is_granted => Err(unavailable("an earlier request came late")),
-                _ => Ok(holding),
+                _ => Ok(state),
             }
         })
     }
 
-    fn renew(&self, _session: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>> {
+    fn renew(
+        &self,
+        _session: SessionId,
+        holds: Vec<HeldLease>,
+    ) -> StoreFuture<'_, Vec<ElectionName>> {
         Box::pin(async move {
             let mut expired = Vec::new();
-            for Hold { election, token, ttl, .. } in holds {
+            for HeldLease { election, token, ttl, .. } in holds {
                 let token = i64::try_from(token).map_err(unavailable)?;
                 let ttl = ttl.get().as_secs_f64();
                 let rows_renewed =
@@ -136,7 +138,7 @@ impl Backend for TableStore {
         })
     }
 
-    fn release(&self, hold: Hold, _successor: Option<CandidateId>) -> Answer<'_, bool> {
+    fn release(&self, hold: HeldLease, _successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             let token = i64::try_from(hold.token).map_err(unavailable)?;
             let rows_released =
@@ -145,7 +147,7 @@ impl Backend for TableStore {
         })
     }
 
-    fn look(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Holding>> {
+    fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {
         Box::pin(async move {
             let mut holdings = Vec::new();
             for election in &elections {
@@ -155,7 +157,7 @@ impl Backend for TableStore {
         })
     }
 
-    // There are no change notifications: `Holding::again` sets the polling interval.
+    // There are no change notifications: `ElectionState::again` sets the polling interval.
     fn follow(&self, _election: ElectionName) {}
 
     fn unfollow(&self, _election: &ElectionName) {}

@@ -27,7 +27,7 @@ use std::{
 };
 
 use core::{pin::pin, time::Duration};
-use tenure_core::{Sighting, Token, backend::Capabilities};
+use tenure_core::{Observation, Token, backend::Capabilities};
 use tokio::task::coop::unconstrained;
 
 use crate::{ElectorBuilder, Error, Events, Lead, Leadership, Lost};
@@ -90,7 +90,7 @@ impl Elector {
     ///
     /// # Errors
     /// As [`crate::Election::leader`].
-    pub fn leader(&self, election: &str) -> Result<Sighting, Error> {
+    pub fn leader(&self, election: &str) -> Result<Observation, Error> {
         self.election(election).leader()
     }
 
@@ -141,7 +141,7 @@ impl Election {
     ///
     /// # Errors
     /// As [`crate::Election::leader`].
-    pub fn leader(&self) -> Result<Sighting, Error> {
+    pub fn leader(&self) -> Result<Observation, Error> {
         wait(self.0.leader())
     }
 
@@ -294,22 +294,22 @@ pub struct Observer(crate::Observer);
 impl Observer {
     /// Waits for the next change; the first call returns the current state. Returns `None` once the
     /// elector is closed.
-    pub fn changed(&mut self) -> Option<Sighting> {
+    pub fn changed(&mut self) -> Option<Observation> {
         wait(self.0.changed())
     }
 
     /// See [`crate::Observer::latest`].
     #[must_use]
-    pub fn latest(&self) -> Sighting {
+    pub fn latest(&self) -> Observation {
         self.0.latest()
     }
 }
 
 /// Yields each change until the elector is closed.
 impl Iterator for Observer {
-    type Item = Sighting;
+    type Item = Observation;
 
-    fn next(&mut self) -> Option<Sighting> {
+    fn next(&mut self) -> Option<Observation> {
         self.changed()
     }
 }

@@ -4,8 +4,8 @@ use core::time::Duration;
 use std::sync::{Arc, atomic::Ordering};
 
 use tenure_core::{
-    CandidateId, ElectionName, Sighting, Token, Value,
-    ledger::{Command, Outcome, Refusal, Standing},
+    CandidateId, ElectionName, Observation, Token, Value,
+    ledger::{Command, Outcome, Precedence, Refusal},
 };
 use tokio::sync::mpsc;
 
@@ -43,7 +43,7 @@ impl Election {
             election: self.name.clone(),
             id: id.into(),
             value: String::new(),
-            standing: Standing::default(),
+            standing: Precedence::default(),
             grace: Duration::ZERO,
             stall_after: None,
             is_service: None,
@@ -58,7 +58,7 @@ impl Election {
     ///
     /// # Cancel safety
     /// Safe.
-    pub async fn leader(&self) -> Result<Sighting, Error> {
+    pub async fn leader(&self) -> Result<Observation, Error> {
         self.observe().await?.changed().await.ok_or(Error::Closed)
     }
 
@@ -171,7 +171,7 @@ pub struct Candidate {
     pub(crate) id: String,
     value: String,
     /// The candidate's sort key in the order of succession.
-    standing: Standing,
+    standing: Precedence,
     pub(crate) grace: Duration,
     stall_after: Option<Duration>,
     pub(crate) is_service: Option<bool>,
@@ -246,8 +246,8 @@ impl Candidate {
         let candidate = CandidateId::new(self.id)?;
         let value = Value::new(self.value)?;
         if let StoreHandle::Store(backend, ..) = self.elector.store()
-            && self.standing != Standing::default()
-            && !self.elector.shared().has_warned_of_standing.swap(true, Ordering::Relaxed)
+            && self.standing != Precedence::default()
+            && !self.elector.shared().has_warned_of_precedence.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(
                 "{election}: {} ignores priority and rank; only a quorum of Tenure nodes chooses \

@@ -17,7 +17,7 @@ use std::sync::{
 
 use core::{ops::RangeInclusive, time::Duration};
 use tenure_core::{
-    ElectionName, Sighting,
+    ElectionName, Observation,
     backend::{Backend, Capabilities, StoreError},
 };
 #[cfg(has = "client")]
@@ -218,7 +218,7 @@ impl Elector {
     ///
     /// # Cancel safety
     /// Safe.
-    pub async fn leader(&self, election: &str) -> Result<Sighting, Error> {
+    pub async fn leader(&self, election: &str) -> Result<Observation, Error> {
         self.election(election).leader().await
     }
 

@@ -8,7 +8,7 @@ use tenure_core::{
     timing::{TtlError, adaptive::TtlRangeError},
 };
 #[cfg(has = "client")]
-use tenure_quorum::client::{ClientError, Fate};
+use tenure_quorum::client::{ClientError, DeliveryStatus};
 
 use crate::Lost;
 
@@ -203,7 +203,7 @@ impl Error {
             }
             Self::Store(error) => matches!(error, ConnectError::Unavailable { .. }),
             #[cfg(has = "client")]
-            Self::Client(error) => error.fate() != Fate::Refused,
+            Self::Client(error) => error.delivery_status() != DeliveryStatus::Refused,
             Self::Refused(refusal) => matches!(
                 refusal,
                 Refusal::DuplicateCandidate { .. }

@@ -42,7 +42,7 @@ pub struct Lost {
 /// The result of trying to take a slot: a name or period for which a job runs at most once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use = "do not run the job if an earlier leader has already taken the slot"]
-pub enum Taken {
+pub enum SlotOutcome {
     /// This leader took the slot, and must do its work.
     Ours,
     /// This slot, or a later one, was already taken. Contains that slot and the token that took it.
@@ -243,7 +243,7 @@ impl Lead {
     /// recorded with the token, unless the same or a later slot already is. Slots are compared
     /// bytewise, which suits dates like `2026-11-21T05`.
     ///
-    /// After [`Taken::Ours`], no other leader ever gets this slot, even if this one crashes
+    /// After [`SlotOutcome::Ours`], no other leader ever gets this slot, even if this one crashes
     /// immediately. The guarantee is at most once, not at least once.
     ///
     /// # Errors
@@ -253,7 +253,7 @@ impl Lead {
     ///
     /// # Cancel safety
     /// If the future is dropped, the slot may or may not be recorded.
-    pub async fn take(&self, slot: &str) -> Result<Taken, Error> {
+    pub async fn take(&self, slot: &str) -> Result<SlotOutcome, Error> {
         let (reply, response) = oneshot::channel();
         let election = self.election().clone();
         let name = Value::new(slot)?;
@@ -261,7 +261,11 @@ impl Lead {
         let command = WorkerCommand::TakeSlot { slot: slot.clone(), reply };
         self.send_command(command)?;
         let recorded_slot = response.await.map_err(|_| Error::Closed)?.map_err(Error::Slot)?;
-        Ok(if recorded_slot == slot { Taken::Ours } else { Taken::Before(recorded_slot) })
+        Ok(if recorded_slot == slot {
+            SlotOutcome::Ours
+        } else {
+            SlotOutcome::Before(recorded_slot)
+        })
     }
 
     /// Writes a setting that all clients can read, and returns the revision of the write. The
@@ -354,7 +358,7 @@ impl Leadership {
     ///
     /// # Errors
     /// As [`Lead::take`].
-    pub async fn take(&self, slot: &str) -> Result<Taken, Error> {
+    pub async fn take(&self, slot: &str) -> Result<SlotOutcome, Error> {
         self.lead.take(slot).await
     }
 

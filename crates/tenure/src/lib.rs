@@ -136,6 +136,7 @@
 
 pub mod blocking;
 mod campaign;
+mod compat;
 mod election;
 mod elector;
 mod error;
@@ -165,8 +166,8 @@ pub use election::{Candidate, Election};
 pub use elector::{Elector, ElectorBuilder, Refusals, Renewals};
 pub use error::{Error, ErrorKind};
 pub use events::{Event, EventKind, Events};
-pub use leadership::{Lead, Leadership, Lost, Taken};
-pub use observer::{Observer, Sightings};
+pub use leadership::{Lead, Leadership, Lost, SlotOutcome};
+pub use observer::{Observations, Observer};
 pub use partitions::{Family, Participant, ShareAction, Shares};
 #[cfg(has = "client")]
 pub use settings::{Setting, SettingObserver};
@@ -175,13 +176,15 @@ pub use system::shutdown_signal;
 #[doc(hidden)]
 pub use campaign::{ServiceEnd, ServiceRecorder};
 #[doc(hidden)]
+pub use compat::root::*;
+#[doc(hidden)]
 pub use tenure_core::candidate::Ticket;
 pub use tenure_core::{
-    CandidateId, ClusterId, ElectionName, Leader, NameError, Revision, SessionId, Sighting, Token,
-    Value, View, WallTime,
+    CandidateId, ClusterId, ElectionName, Leader, NameError, Observation, Revision, SessionId,
+    Token, Value, View, WallTime,
     backend::{Capabilities, ConnectError, Guarantee, Slot, StoreError},
     candidate::Loss,
-    ledger::{Refusal, Standing},
+    ledger::{Precedence, Refusal},
     timing::{Drift, Ttl, TtlError, adaptive::TtlRangeError},
 };
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use core::time::Duration;
 use tenure_core::{
-    ElectionName, Sighting, View,
+    ElectionName, Observation, View,
     backend::{Backend, Slot, StoreError},
 };
 
@@ -51,7 +51,7 @@ impl Elector {
     ///
     /// # Cancel safety
     /// Safe.
-    pub async fn elections(&self, prefix: &str) -> Result<Vec<(ElectionName, Sighting)>, Error> {
+    pub async fn elections(&self, prefix: &str) -> Result<Vec<(ElectionName, Observation)>, Error> {
         match self.store() {
             #[cfg(has = "client")]
             StoreHandle::Quorum(client) => {
@@ -68,7 +68,7 @@ impl Elector {
 async fn list_from_store(
     backend: Arc<dyn Backend>,
     prefix: String,
-) -> Result<Vec<(ElectionName, Sighting)>, Error> {
+) -> Result<Vec<(ElectionName, Observation)>, Error> {
     let names = backend.list(prefix).await.map_err(Error::List)?;
     read_views(&*backend, names).await.map_err(Error::List)
 }
@@ -77,17 +77,19 @@ async fn list_from_store(
 pub(crate) async fn read_views(
     backend: &dyn Backend,
     mut names: Vec<ElectionName>,
-) -> Result<Vec<(ElectionName, Sighting)>, StoreError> {
+) -> Result<Vec<(ElectionName, Observation)>, StoreError> {
     names.sort_unstable();
     names.dedup();
     let mut elections = Vec::new();
     for names in names.chunks(READ_BATCH_SIZE) {
         let holdings = backend.look(names.to_vec()).await?;
-        elections.extend(names.iter().cloned().zip(holdings.into_iter().map(|holding| Sighting {
-            view: holding.holder.map_or(View::Vacant, |(_, leader)| View::Led(leader)),
-            revision: holding.revision,
-            age: Duration::ZERO,
-            reason: None,
+        elections.extend(names.iter().cloned().zip(holdings.into_iter().map(|holding| {
+            Observation {
+                view: holding.holder.map_or(View::Vacant, |(_, leader)| View::Led(leader)),
+                revision: holding.revision,
+                age: Duration::ZERO,
+                reason: None,
+            }
         })));
     }
     Ok(elections)
@@ -104,8 +106,8 @@ mod tests {
         let elector = Elector::connect(&url).await.unwrap();
         let mut campaign = elector.campaign("jobs/a:1", "me").start().unwrap();
         let leadership = campaign.elected().await.unwrap();
-        let leaders = |listed: &[(ElectionName, Sighting)]| {
-            let leader_of = |(name, listed): &(ElectionName, Sighting)| {
+        let leaders = |listed: &[(ElectionName, Observation)]| {
+            let leader_of = |(name, listed): &(ElectionName, Observation)| {
                 (name.to_string(), listed.view.leader().map(|leader| leader.id.to_string()))
             };
             listed.iter().map(leader_of).collect::<Vec<_>>()
@@ -116,7 +118,7 @@ mod tests {
         assert_eq!(leaders(&listed), [(name.clone(), Some(String::from("me")))]);
         assert!(reader.elections("other/").await.unwrap().is_empty());
         assert_eq!(reader.slot("jobs/a:1").await.unwrap(), None);
-        assert_eq!(leadership.take("v1").await.unwrap(), crate::Taken::Ours);
+        assert_eq!(leadership.take("v1").await.unwrap(), crate::SlotOutcome::Ours);
         let slot = reader.slot("jobs/a:1").await.unwrap().unwrap();
         assert_eq!((slot.name.as_str(), slot.token), ("v1", leadership.token()));
         leadership.resign();

@@ -1,4 +1,4 @@
-//! Follows an election without contending. Each update is a [`Sighting`]: the election's view, with
+//! Follows an election without contending. Each update is an [`Observation`]: the election's view, with
 //! its revision and age.
 
 use core::{
@@ -10,7 +10,7 @@ use core::{
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_core::Stream;
-use tenure_core::{ElectionName, Revision, Sighting, View};
+use tenure_core::{ElectionName, Observation, Revision, View};
 #[cfg(has = "client")]
 use tenure_quorum::client::{Watch, WatchEvent};
 use tokio::{
@@ -41,8 +41,8 @@ pub struct Observer {
 #[derive(Debug)]
 struct ObserverState {
     source: UpdateSource,
-    latest: Option<Sighting>,
-    /// `changed` has not returned the latest sighting yet.
+    latest: Option<Observation>,
+    /// `changed` has not returned the latest observation yet.
     has_unread: bool,
 }
 
@@ -57,13 +57,13 @@ enum UpdateSource {
 #[derive(Debug)]
 struct Subscription {
     election: ElectionName,
-    sightings: Option<watch::Receiver<Option<Sighting>>>,
+    observations: Option<watch::Receiver<Option<Observation>>>,
     shared: Arc<ElectorState>,
 }
 
 impl UpdateSource {
     /// Returns `None` once the elector is closed. Cancel safe.
-    async fn next(&mut self) -> Option<Sighting> {
+    async fn next(&mut self) -> Option<Observation> {
         match self {
             #[cfg(has = "client")]
             Self::Quorum(watch) => loop {
@@ -74,25 +74,30 @@ impl UpdateSource {
                 }
             },
             Self::Store(subscription) => loop {
-                let sightings = subscription.sightings.as_mut()?;
-                sightings.changed().await.ok()?;
-                if let Some(sighting) = sightings.borrow_and_update().clone() {
-                    return Some(sighting);
+                let observations = subscription.observations.as_mut()?;
+                observations.changed().await.ok()?;
+                if let Some(observation) = observations.borrow_and_update().clone() {
+                    return Some(observation);
                 }
             },
         }
     }
 
     /// Non-blocking version of [`Self::next`]. Ignores the task's cooperative scheduling budget.
-    fn try_next(&mut self) -> Poll<Option<Sighting>> {
+    fn try_next(&mut self) -> Poll<Option<Observation>> {
         pin!(unconstrained(self.next())).poll(&mut Context::from_waker(Waker::noop()))
     }
 }
 
 impl ObserverState {
-    fn unknown(&self, reason: &str) -> Sighting {
+    fn unknown(&self, reason: &str) -> Observation {
         let revision = self.latest.as_ref().map_or(Revision::default(), |latest| latest.revision);
-        Sighting { view: View::Unknown, revision, age: Duration::ZERO, reason: Some(reason.into()) }
+        Observation {
+            view: View::Unknown,
+            revision,
+            age: Duration::ZERO,
+            reason: Some(reason.into()),
+        }
     }
 }
 
@@ -114,11 +119,11 @@ impl Observer {
                     .send_command(WorkerCommand::Observe { election: election.clone(), reply })?;
                 // Create the subscription before awaiting, so that cancellation unsubscribes.
                 let shared = Arc::clone(shared);
-                let mut subscription = Subscription { election, sightings: None, shared };
-                let mut sightings = response.await.map_err(|_| Error::Closed)?;
+                let mut subscription = Subscription { election, observations: None, shared };
+                let mut observations = response.await.map_err(|_| Error::Closed)?;
                 // Report the current state as the first change.
-                sightings.mark_changed();
-                subscription.sightings = Some(sightings);
+                observations.mark_changed();
+                subscription.observations = Some(observations);
                 UpdateSource::Store(subscription)
             }
         };
@@ -131,7 +136,7 @@ impl Observer {
     ///
     /// # Cancel safety
     /// Safe: the next call returns a change that arrived in the meantime.
-    pub async fn changed(&mut self) -> Option<Sighting> {
+    pub async fn changed(&mut self) -> Option<Observation> {
         let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
         if !core::mem::take(&mut state.has_unread) {
             state.latest = Some(state.source.next().await?);
@@ -145,12 +150,12 @@ impl Observer {
     /// can call it for each request. The view is `Unknown` before the first update, while the store
     /// is unreachable, and once the elector is closed.
     #[must_use]
-    pub fn latest(&self) -> Sighting {
+    pub fn latest(&self) -> Observation {
         let mut state = lock(&self.state);
         loop {
             match state.source.try_next() {
-                Poll::Ready(Some(sighting)) => {
-                    (state.latest, state.has_unread) = (Some(sighting), true);
+                Poll::Ready(Some(observation)) => {
+                    (state.latest, state.has_unread) = (Some(observation), true);
                 }
                 Poll::Ready(None) => return state.unknown("the elector is closed"),
                 Poll::Pending => break,
@@ -159,45 +164,45 @@ impl Observer {
         state.latest.clone().unwrap_or_else(|| state.unknown("the store has not responded yet"))
     }
 
-    /// The sightings of [`Observer::changed`] as a stream; it ends when the elector was closed.
+    /// The observations of [`Observer::changed`] as a stream; it ends when the elector was closed.
     #[must_use]
-    pub fn into_stream(self) -> Sightings {
-        Sightings(Some(Box::pin(next_sighting(self))))
+    pub fn into_stream(self) -> Observations {
+        Observations(Some(Box::pin(next_observation(self))))
     }
 }
 
-type NextSighting = Pin<Box<dyn Future<Output = Option<(Sighting, Observer)>> + Send>>;
+type NextObservation = Pin<Box<dyn Future<Output = Option<(Observation, Observer)>> + Send>>;
 
-async fn next_sighting(mut observer: Observer) -> Option<(Sighting, Observer)> {
-    let sighting = observer.changed().await?;
-    Some((sighting, observer))
+async fn next_observation(mut observer: Observer) -> Option<(Observation, Observer)> {
+    let observation = observer.changed().await?;
+    Some((observation, observer))
 }
 
-/// A stream of an [`Observer`]'s sightings.
-pub struct Sightings(Option<NextSighting>);
+/// A stream of an [`Observer`]'s observations.
+pub struct Observations(Option<NextObservation>);
 
-impl fmt::Debug for Sightings {
+impl fmt::Debug for Observations {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sightings").finish_non_exhaustive()
+        f.debug_struct("Observations").finish_non_exhaustive()
     }
 }
 
-impl Stream for Sightings {
-    type Item = Sighting;
+impl Stream for Observations {
+    type Item = Observation;
 
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Sighting>> {
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Observation>> {
         let Some(future) = &mut self.0 else { return Poll::Ready(None) };
         let next_item = ready!(future.as_mut().poll(context));
-        let (sighting, observer) = next_item.unzip();
-        self.0 = observer.map(|observer| Box::pin(next_sighting(observer)) as NextSighting);
-        Poll::Ready(sighting)
+        let (observation, observer) = next_item.unzip();
+        self.0 = observer.map(|observer| Box::pin(next_observation(observer)) as NextObservation);
+        Poll::Ready(observation)
     }
 }
 
 impl Drop for Subscription {
     fn drop(&mut self) {
         // Drop the receiver first, so that the lease worker does not count it.
-        self.sightings = None;
+        self.observations = None;
         let _ =
             self.shared.send_command(WorkerCommand::Unobserve { election: self.election.clone() });
     }

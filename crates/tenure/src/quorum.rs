@@ -26,7 +26,10 @@ pub use tenure_core::{ClusterId, NodeId, NodeName, Zone};
 #[cfg(has = "quorum")]
 pub use tenure_embedded::{Node, NodeConfig, NodeError, Notice, Start};
 pub use tenure_quorum::{
-    client::{Client, ClientError, Connected, Endpoint, Fate},
+    client::{Client, ClientError, Connected, DeliveryStatus, Endpoint},
     tls::{Files, TlsError},
     wire::Rejected,
 };
+
+#[doc(hidden)]
+pub use crate::compat::quorum::*;

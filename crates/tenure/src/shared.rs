@@ -35,7 +35,7 @@ pub(crate) struct ElectorState {
     /// The store, when it is `mem://`.
     pub(crate) mem_store: OnceLock<MemStoreHandle>,
     /// The application was told that this store ignores priorities and ranks.
-    pub(crate) has_warned_of_standing: AtomicBool,
+    pub(crate) has_warned_of_precedence: AtomicBool,
     /// Whether another elector may resume this elector's tenure. See [`Lead::ticket`].
     is_ticket_issued: AtomicBool,
     commands: WeakUnboundedSender<WorkerCommand>,
@@ -47,13 +47,13 @@ impl ElectorState {
     pub(crate) fn new(lease: SessionLease, commands: WeakUnboundedSender<WorkerCommand>) -> Self {
         let timers = Timers::default();
         let events = EventDispatcher::default();
-        let (mem_store, has_warned_of_standing, is_ticket_issued, leads) = Default::default();
+        let (mem_store, has_warned_of_precedence, is_ticket_issued, leads) = Default::default();
         Self {
             lease,
             timers,
             events,
             mem_store,
-            has_warned_of_standing,
+            has_warned_of_precedence,
             is_ticket_issued,
             commands,
             leads,

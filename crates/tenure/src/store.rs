@@ -5,13 +5,10 @@
 //! locally, and what to report to the application. The store must provide three guarantees:
 //!
 //! - It grants an election to one session at a time, atomically.
-//! - It keeps a hold for the full TTL from the receipt of each grant or renewal, by its own clock.
+//! - It keeps a lease for the full TTL from the receipt of each grant or renewal, by its own clock.
 //! - Each grant has a higher token than all earlier ones, even after a crash. Tokens and
-//!   [revisions](Holding::revision) share one sequence: a grant's revision is its token, and the
+//!   [revisions](ElectionState::revision) share one sequence: a grant's revision is its token, and the
 //!   end of that tenure has a number between it and the next token.
-//!
-//! A [`Bid`] is an acquire request, a [`Hold`] is a held tenure, a [`Holding`] is an election's
-//! state, and an [`Answer`] is the future of an operation.
 //!
 //! `examples/own_store.rs` holds elections in one PostgreSQL table through the application's own
 //! client, with five statements.
@@ -30,7 +27,11 @@
 pub use tenure_core::{
     Incarnation, SessionId,
     backend::{
-        Answer, Backend, Bid, Capabilities, Change, Connect, ConnectError, Guarantee, Hold,
-        Holding, Record, RecordKind, RunRecords, Slot, StoreError, StoreUrl,
+        AcquireRequest, Backend, Capabilities, Change, Connect, ConnectError, ElectionState,
+        Guarantee, HeldLease, Record, RecordKind, RunRecords, Slot, StoreError, StoreFuture,
+        StoreUrl,
     },
 };
+
+#[doc(hidden)]
+pub use crate::compat::store::*;

@@ -210,16 +210,16 @@ async fn protected_work_is_dropped_when_leadership_ends() {
 #[tokio::test]
 async fn observer_stream_yields_states_until_the_elector_is_closed() {
     let (one, two) = connect_two_electors("stream").await;
-    let mut sightings = two.election("e").observe().await.unwrap().into_stream();
-    assert_eq!(with_timeout(sightings.next()).await.unwrap().view, View::Vacant);
+    let mut observations = two.election("e").observe().await.unwrap().into_stream();
+    assert_eq!(with_timeout(observations.next()).await.unwrap().view, View::Vacant);
     let mut campaign = one.campaign("e", "one").start().unwrap();
     let leadership = with_timeout(campaign.elected()).await.unwrap();
-    let seen = with_timeout(sightings.next()).await.unwrap();
+    let seen = with_timeout(observations.next()).await.unwrap();
     assert_eq!(seen.view.leader().map(|leader| leader.token), Some(leadership.token()));
     assert_eq!(one.election("e").leader().await.unwrap().view, seen.view);
     two.close();
-    while with_timeout(sightings.next()).await.is_some() {}
-    assert_eq!(with_timeout(sightings.next()).await, None);
+    while with_timeout(observations.next()).await.is_some() {}
+    assert_eq!(with_timeout(observations.next()).await, None);
 }
 
 #[test]
@@ -234,7 +234,7 @@ fn blocking_api_elects_and_observes() {
         calls += 1;
         assert_eq!(lost_within(lead, Duration::from_millis(10)), None);
         // Check while leading: an observer gets only the latest state.
-        let seen = observer.find(|sighting| sighting.view.leader().is_some()).unwrap().view;
+        let seen = observer.find(|observation| observation.view.leader().is_some()).unwrap().view;
         assert_eq!(seen.leader().map(|leader| leader.token), Some(lead.token()));
         let mut other = two.candidate("e", "two").start()?;
         assert!(other.elected_within(Duration::from_millis(20))?.is_none());

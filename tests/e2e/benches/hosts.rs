@@ -175,7 +175,7 @@ fn a_crowd_of_wrappers_survives_quorum_leader_faults() {
             "stopped" => site.hosts.signal_matching(host, "n", "STOP"),
             _ => site.hosts.set_link(host, "down"),
         }
-        sleep(Ttl::USUAL.get() + Duration::from_secs(1));
+        sleep(Ttl::DEFAULT.get() + Duration::from_secs(1));
         match *fault {
             "killed" => start_node(&mut site.hosts, host),
             "stopped" => site.hosts.signal_matching(host, "n", "CONT"),
@@ -236,7 +236,7 @@ fn assert_stable_under(fault: &str, inject: impl FnOnce(&mut SimulatedHosts)) {
     let mut site = Deployment::new(env_or("STORE", Store::Nodes), &ALL_KINDS);
     inject(&mut site.hosts);
     // Injecting the fault may briefly disconnect hosts.
-    sleep(Ttl::USUAL.get());
+    sleep(Ttl::DEFAULT.get());
     site.wait_until_stable();
     let before = site.stop_counts();
     sleep(Duration::from_secs_f64(minutes * 60.0));

@@ -14,7 +14,7 @@ use rustix::process::Signal;
 use tenure_core::{
     CandidateId, ClusterId, ElectionName, NodeId, NodeName, SessionId, Value,
     ledger::{
-        Command as LedgerCommand, Outcome, Standing,
+        Command as LedgerCommand, Outcome, Precedence,
         records::{Operation, Put, SessionBinding, Transaction},
     },
     timing::Ttl,
@@ -368,7 +368,7 @@ fn overflow_logs(cluster: &Cluster) {
                 election: ElectionName::new(format!("bulk/{number}")).unwrap(),
                 candidate: CandidateId::new("bulk").unwrap(),
                 value: Value::new("x".repeat(Value::MAX_BYTES)).unwrap(),
-                standing: Standing::default(),
+                standing: Precedence::default(),
             };
             let outcome = client.wish(WriteRequest::Command(command)).await.unwrap();
             assert!(matches!(outcome, Outcome::Leading { .. }), "{outcome:?}");

@@ -119,7 +119,7 @@ fn privileged_commands_from_client_are_denied() {
 fn response_size_is_unbounded_but_watch_size_is_limited() {
     use tenure_core::{
         CandidateId, ElectionName, SessionId, Value,
-        ledger::{Command, MAX_ELECTIONS, Outcome, Standing},
+        ledger::{Command, MAX_ELECTIONS, Outcome, Precedence},
         timing::Ttl,
     };
     use tenure_quorum::client::{Client, ClientOptions, WatchEvent, parse_url};
@@ -142,7 +142,7 @@ fn response_size_is_unbounded_but_watch_size_is_limited() {
                 election: election.clone(),
                 candidate: CandidateId::new(format!("c{number}")).unwrap(),
                 value: Value::new("v".repeat(Value::MAX_BYTES)).unwrap(),
-                standing: Standing::default(),
+                standing: Precedence::default(),
             };
             let client = client.clone();
             tasks.spawn(async move {

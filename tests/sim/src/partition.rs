@@ -66,7 +66,7 @@ pub fn run_partition(shape: Partition, seed: u64) -> Result<PartitionRecovery, V
 /// If an invariant is violated.
 pub fn run_far_voter(seed: u64) -> Result<u64, Violation> {
     let setup = Setup {
-        ttl: Ttl::USUAL,
+        ttl: Ttl::DEFAULT,
         heartbeat: Duration::from_millis(125),
         // This selects the adaptive election timeout.
         snapshot_every: 100,

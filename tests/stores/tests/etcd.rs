@@ -12,7 +12,7 @@ use std::{
 use tenure::{Elector, Error};
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, SessionId, Value,
-    backend::{Backend, Bid, Change, Connect},
+    backend::{AcquireRequest, Backend, Change, Connect},
     timing::Ttl,
 };
 use tenure_testkit::{
@@ -50,8 +50,8 @@ async fn backend(url: &str) -> Arc<dyn Backend> {
     tenure_etcd::connect(&connect).await.unwrap_or_else(|error| panic!("{error}"))
 }
 
-fn bid(number: u32, election: &str) -> Bid {
-    Bid {
+fn acquire_request(number: u32, election: &str) -> AcquireRequest {
+    AcquireRequest {
         session: SessionId { process: Incarnation::from_random(77), number },
         election: ElectionName::new(election).expect("a name"),
         candidate: CandidateId::new("c").expect("a name"),
@@ -184,10 +184,10 @@ async fn late_key_of_withdrawn_candidate_does_not_block_election() {
     let dir = tempfile::tempdir().unwrap();
     let etcd = start(dir.path(), 1);
     let backend = backend(&etcd.url()).await;
-    let one = bid(1, "stray");
-    let two = bid(2, "stray");
-    for bid in [&one, &two] {
-        backend.open(bid.session, bid.ttl).await.unwrap();
+    let one = acquire_request(1, "stray");
+    let two = acquire_request(2, "stray");
+    for request in [&one, &two] {
+        backend.open(request.session, request.ttl).await.unwrap();
     }
     let held = backend.acquire(one.clone()).await.unwrap();
     assert!(held.token_of(one.session).is_some());
@@ -243,7 +243,7 @@ async fn late_key_missed_by_watch_is_deleted() {
     let mut etcd = start(dir.path(), 1);
     let backend = backend(&etcd.url()).await;
     wait_for_change(&*backend, "the beginning", |change| *change == Change::Everything).await;
-    let withdrawn = bid(1, "missed");
+    let withdrawn = acquire_request(1, "missed");
     // Use a long ttl, so that session expiry cannot be what deletes the key.
     backend.open(withdrawn.session, Ttl::new(TEST_TIMEOUT * 20).expect("a ttl")).await.unwrap();
     backend.acquire(withdrawn.clone()).await.unwrap();

@@ -14,7 +14,7 @@ use rustix::process::Signal;
 use tenure::{Elector, Error};
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, SessionId, Value,
-    backend::{Backend, Bid, Change, Connect, StoreError},
+    backend::{AcquireRequest, Backend, Change, Connect, StoreError},
     timing::Ttl,
 };
 use tenure_testkit::{
@@ -54,8 +54,8 @@ async fn backend(url: &str, ttl: Duration) -> Arc<dyn Backend> {
     tenure_zookeeper::connect(&connect).await.unwrap_or_else(|error| panic!("{error}"))
 }
 
-fn bid(number: u32, election: &str, ttl: Duration) -> Bid {
-    Bid {
+fn acquire_request(number: u32, election: &str, ttl: Duration) -> AcquireRequest {
+    AcquireRequest {
         session: SessionId { process: Incarnation::from_random(77), number },
         election: ElectionName::new(election).expect("a name"),
         candidate: CandidateId::new("c").expect("a name"),
@@ -200,19 +200,19 @@ async fn tokens_increase_when_election_is_recreated() {
     let dir = tempfile::tempdir().unwrap();
     let zookeeper = start(dir.path(), 1);
     let backend = backend(&zookeeper.url(), TTL * 4).await;
-    let bid = bid(1, "anew", TTL * 4);
-    backend.open(bid.session, bid.ttl).await.unwrap();
+    let request = acquire_request(1, "anew", TTL * 4);
+    backend.open(request.session, request.ttl).await.unwrap();
     let mut last = None;
     for _ in 0..3 {
-        let holding = backend.acquire(bid.clone()).await.unwrap();
-        let token = holding.token_of(bid.session);
+        let holding = backend.acquire(request.clone()).await.unwrap();
+        let token = holding.token_of(request.session);
         assert_safe!(token > last, "{token:?} after {last:?}");
         last = token;
-        backend.withdraw(bid.session, bid.election.clone()).await.unwrap();
+        backend.withdraw(request.session, request.election.clone()).await.unwrap();
         // Delete the parent, as ZooKeeper does with a container that has been empty for a while.
         // The candidates' sequence numbers restart.
         client(&zookeeper).await.delete("/tenure/elections/anew", None).await.unwrap();
-        let looked = backend.look(vec![bid.election.clone()]).await.unwrap();
+        let looked = backend.look(vec![request.election.clone()]).await.unwrap();
         assert_eq!(looked[0].holder, None);
     }
 }
@@ -223,16 +223,16 @@ async fn observer_sees_each_change_and_waiter_watches_predecessor() {
     let zookeeper = start(dir.path(), 1);
     let watching = backend(&zookeeper.url(), TTL * 4).await;
     let contending = backend(&zookeeper.url(), TTL * 4).await;
-    let one = bid(1, "heard", TTL * 4);
-    let two = bid(2, "heard", TTL * 4);
-    let three = bid(3, "heard", TTL * 4);
+    let one = acquire_request(1, "heard", TTL * 4);
+    let two = acquire_request(2, "heard", TTL * 4);
+    let three = acquire_request(3, "heard", TTL * 4);
     let changed = Change::Elections(vec![one.election.clone()]);
     let look = async || watching.look(vec![one.election.clone()]).await.unwrap().remove(0);
     watching.follow(one.election.clone());
     contending.follow(one.election.clone());
     assert_eq!(look().await.holder, None);
-    for bid in [&one, &two, &three] {
-        contending.open(bid.session, bid.ttl).await.unwrap();
+    for request in [&one, &two, &three] {
+        contending.open(request.session, request.ttl).await.unwrap();
     }
     // Creates the election's znode, then its first candidate's.
     contending.acquire(one.clone()).await.unwrap();
@@ -263,8 +263,8 @@ async fn next_leader_is_reported_after_session_loss() {
     let zookeeper = start(dir.path(), 1);
     let lost = backend(&zookeeper.url(), TTL).await;
     let next = backend(&zookeeper.url(), TTL * 4).await;
-    let one = bid(1, "lost", TTL);
-    let two = bid(2, "lost", TTL * 4);
+    let one = acquire_request(1, "lost", TTL);
+    let two = acquire_request(2, "lost", TTL * 4);
     lost.follow(one.election.clone());
     lost.open(one.session, one.ttl).await.unwrap();
     assert!(lost.acquire(one.clone()).await.unwrap().token_of(one.session).is_some());
@@ -287,7 +287,7 @@ async fn renewal_waits_for_follower_report_after_ensemble_grows() {
     let mut zookeeper = start(dir.path(), 1);
     let backend = backend(&zookeeper.url(), TTL * 4).await;
     zookeeper.add_server().unwrap();
-    let one = bid(1, "grown", TTL * 4);
+    let one = acquire_request(1, "grown", TTL * 4);
     backend.open(one.session, one.ttl).await.unwrap();
     let started = Instant::now();
     assert_eq!(backend.renew(one.session, Vec::new()).await, Ok(Vec::new()));

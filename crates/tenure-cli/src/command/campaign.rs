@@ -442,7 +442,7 @@ impl CampaignRunner {
     async fn emit_waiting(&self, position: u32) -> CliResult<()> {
         let leader = timeout(WAIT_NOTICE_DELAY, self.elector.leader(self.args.election.as_str()));
         let has_other_leader = !self.elector.capabilities().queue
-            && matches!(leader.await, Ok(Ok(sighting)) if sighting.view.leader().is_some());
+            && matches!(leader.await, Ok(Ok(observation)) if observation.view.leader().is_some());
         self.emit(&Event::Waiting { position, has_other_leader })
     }
 
@@ -517,7 +517,7 @@ async fn no_response_reason(elector: &Elector, election: &ElectionName) -> Strin
         match elector.client() {
             Some(client) => {
                 match client.ask(ClientRequest::View { election: election.clone() }).await {
-                    Ok(Reply::View(sighting)) => sighting.reason,
+                    Ok(Reply::View(observation)) => observation.reason,
                     Ok(_) => None,
                     Err(error) => Some(error.to_string()),
                 }

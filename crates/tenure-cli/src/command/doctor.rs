@@ -118,7 +118,7 @@ impl Diagnostic {
 /// Runs the command.
 pub(crate) async fn run(args: &DoctorArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let on_kubernetes = global.url.as_ref().is_some_and(tenure_command::store::is_kubernetes);
-    let ttl = args.ttl.unwrap_or(if on_kubernetes { Ttl::ON_KUBERNETES } else { Ttl::USUAL });
+    let ttl = args.ttl.unwrap_or(if on_kubernetes { Ttl::ON_KUBERNETES } else { Ttl::DEFAULT });
     if !output.json {
         output.info("checking this machine ...");
     }

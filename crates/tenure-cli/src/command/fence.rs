@@ -130,7 +130,7 @@ fn verify(args: &VerifyArgs, output: Output) -> CliResult {
         let advice = "name a file on a local file system that this user may write to";
         Failure::new(Exit::Internal, "cannot check the token", error, advice)
     };
-    let gate = FileGate::open(&args.file).map_err(io_failure)?.patience(args.wait);
+    let gate = FileGate::open(&args.file).map_err(io_failure)?.lock_timeout(args.wait);
     if gate.newest().is_ok_and(|newest| newest == Token::default()) {
         output.info(&format!(
             "warning: {} has no token yet, so it admits any. If it had one, something deleted it",

@@ -131,9 +131,10 @@ fn table(detail: &ElectionDetail, now: WallTime, styler: Styler) -> String {
 /// if known.
 async fn no_history(url: &StoreUrl, election: &ElectionName, global: &GlobalArgs) -> Failure {
     let current = match store::read_election(url, election, None, global).await {
-        Ok(sighting) => {
-            let sighting = human::sighting(&sighting, clock::wall_time(), Styler::default());
-            format!("; now {election} is {sighting}")
+        Ok(observation) => {
+            let observation =
+                human::observation(&observation, clock::wall_time(), Styler::default());
+            format!("; now {election} is {observation}")
         }
         Err(_) => String::new(),
     };
@@ -152,7 +153,7 @@ mod tests {
     use super::*;
     use std::time::Duration;
     use tenure_core::{
-        CandidateId, Revision, Sighting, Token, View,
+        CandidateId, Observation, Revision, Token, View,
         ledger::{EndReason, Outage, PastTenure},
     };
     use tenure_quorum::wire::ElectionSummary;
@@ -176,13 +177,13 @@ mod tests {
             past("c", 43, 50, EndReason::Resigned, Some(Duration::from_secs(30))),
         ];
         let view = View::Vacant;
-        let sighting =
-            Sighting { view, revision: Revision::new(7), age: Duration::ZERO, reason: None };
+        let observation =
+            Observation { view, revision: Revision::new(7), age: Duration::ZERO, reason: None };
         let election = ElectionName::new("billing").unwrap();
         let detail = ElectionDetail {
             line: ElectionSummary {
                 election,
-                sighting,
+                sighting: observation,
                 candidates: 0,
                 paused: false,
                 left: None,

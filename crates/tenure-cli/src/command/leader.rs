@@ -15,7 +15,7 @@ use tenure_command::{
     store,
     targets::{self, Target},
 };
-use tenure_core::{ElectionName, NodeName, Sighting, View};
+use tenure_core::{ElectionName, NodeName, Observation, View};
 use tenure_quorum::clock;
 
 use super::each_node;
@@ -68,24 +68,24 @@ pub(crate) async fn run(args: &LeaderArgs, global: &GlobalArgs, output: Output) 
         return show_all_nodes(&args.election, global, output).await;
     }
     if args.local {
-        let sighting = targets::connect(global).await?.view(&args.election).await?;
-        return show(&args.election, &sighting, None, output);
+        let observation = targets::connect(global).await?.view(&args.election).await?;
+        return show(&args.election, &observation, None, output);
     }
-    let (target, sighting) = match args.wait {
+    let (target, observation) = match args.wait {
         Some(time_limit) => wait_for_leader(&args.election, time_limit, global).await?,
         None => read_current(&args.election, global).await?,
     };
-    show(&args.election, &sighting, target.json_label(global).as_deref(), output)
+    show(&args.election, &observation, target.json_label(global).as_deref(), output)
 }
 
 /// Locates the election and reads its current state.
 async fn read_current(
     election: &ElectionName,
     global: &GlobalArgs,
-) -> CliResult<(Target, Sighting)> {
+) -> CliResult<(Target, Observation)> {
     let target = targets::resolve(election, global).await?;
-    let sighting = read_from(&target, election, None, global).await?;
-    Ok((target, sighting))
+    let observation = read_from(&target, election, None, global).await?;
+    Ok((target, observation))
 }
 
 /// Reads the election from one target. With `wait`, first waits for a leader or for the time limit.
@@ -94,7 +94,7 @@ async fn read_from(
     election: &ElectionName,
     wait: Option<Option<Duration>>,
     global: &GlobalArgs,
-) -> CliResult<Sighting> {
+) -> CliResult<Observation> {
     let cluster = match target {
         Target::Store(url) => return store::read_election(url, election, wait, global).await,
         Target::Cluster(cluster) => cluster,
@@ -111,7 +111,7 @@ async fn wait_for_leader(
     election: &ElectionName,
     time_limit: Option<Duration>,
     global: &GlobalArgs,
-) -> CliResult<(Target, Sighting)> {
+) -> CliResult<(Target, Observation)> {
     let targets = targets::all_creating_dir(global)?;
     let mut tasks = tokio::task::JoinSet::new();
     for target in targets {
@@ -119,16 +119,16 @@ async fn wait_for_leader(
         let global = global.clone();
         tasks.spawn(async move {
             let observed = read_from(&target, &election, Some(time_limit), &global).await;
-            observed.map(|sighting| (target, sighting))
+            observed.map(|observation| (target, observation))
         });
     }
     let mut vacant_result = None;
     let mut last_failure = None;
     while let Some(joined) = tasks.join_next().await {
         match joined {
-            Ok(Ok((target, sighting))) if sighting.view.leader().is_some() => {
+            Ok(Ok((target, observation))) if observation.view.leader().is_some() => {
                 target.announce(global);
-                return Ok((target, sighting));
+                return Ok((target, observation));
             }
             Ok(Ok(observed)) => vacant_result = Some(observed),
             Ok(Err(failure)) => last_failure = Some(failure),
@@ -150,7 +150,7 @@ async fn watch_until_elected(
     client: &ClusterClient,
     election: &ElectionName,
     time_limit: Option<Duration>,
-) -> CliResult<Sighting> {
+) -> CliResult<Observation> {
     let mut watch = client.watch(vec![election.clone()], None).await?;
     let mut last_seen = None;
     let elected = async {
@@ -164,11 +164,11 @@ async fn watch_until_elected(
     };
     let Some(time_limit) = time_limit else { return elected.await };
     match tokio::time::timeout(time_limit, elected).await {
-        Ok(sighting) => sighting,
+        Ok(observation) => observation,
         Err(_) => match last_seen {
-            Some(sighting) if sighting.view == View::Vacant => Ok(sighting),
+            Some(observation) if observation.view == View::Vacant => Ok(observation),
             last_seen => {
-                let reason = last_seen.and_then(|sighting| sighting.reason);
+                let reason = last_seen.and_then(|observation| observation.reason);
                 Err(cluster_client::no_quorum_failure(
                     reason.as_deref().unwrap_or("the request timed out"),
                 ))
@@ -179,18 +179,18 @@ async fn watch_until_elected(
 
 fn show(
     election: &ElectionName,
-    sighting: &Sighting,
+    observation: &Observation,
     target: Option<&str>,
     output: Output,
 ) -> CliResult {
     let now = clock::wall_time();
     if output.json {
-        let age = json!({ "age_ms": json::age(sighting) });
-        let mut line = json::with(json::election(election, sighting), age);
+        let age = json!({ "age_ms": json::age(observation) });
+        let mut line = json::with(json::election(election, observation), age);
         json::insert_target(&mut line, target);
         output.data(&json::text(&line))?;
     }
-    match &sighting.view {
+    match &observation.view {
         View::Led(leader) => {
             if output.quiet && !output.json {
                 output.data(leader.id.as_str())?;
@@ -210,7 +210,7 @@ fn show(
             Ok(Exit::Negative)
         }
         View::Unknown => {
-            let reason = sighting.reason.as_deref().unwrap_or("the node has no quorum");
+            let reason = observation.reason.as_deref().unwrap_or("the node has no quorum");
             output.info(&format!("leader of {election} is unknown: {reason}"));
             Ok(Exit::Unavailable)
         }

@@ -294,11 +294,11 @@ fn build_config(mut args: NodeArgs, certificates: Option<Files>) -> CliResult<Se
     let data_dir = args.data_dir.unwrap_or_else(|| default_data_dir(&id));
     let web = args.web.bind()?;
     let realtime = realtime::hook_if_enabled(args.realtime)?;
-    let ttl = args.ttl.map(TtlRange::shortest);
+    let ttl = args.ttl.map(TtlRange::min_ttl);
     let timing = RaftTiming::choose(ttl, args.election_timeout, args.heartbeat)?;
     // The default TTL must be long enough for the chosen election timeout.
     let min_ttl = Ttl::new(timing.election_timeout * RaftTiming::TIMEOUTS_PER_LEASE);
-    let default_ttl = min_ttl.unwrap_or(Ttl::USUAL).max(Ttl::USUAL);
+    let default_ttl = min_ttl.unwrap_or(Ttl::DEFAULT).max(Ttl::DEFAULT);
     let peer_address = args.peers.iter().find(|(name, _)| *name == id);
     let peer_address = peer_address.map(|(_, address)| address.clone());
     let previous_addresses = Addresses::load(&data_dir);

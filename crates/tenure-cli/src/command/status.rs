@@ -126,7 +126,7 @@ pub(crate) fn to_text(
     let mut headline = format!(
         "{}   {}",
         styler.strong(&election.election),
-        human::sighting(&election.sighting, now, styler)
+        human::observation(&election.sighting, now, styler)
     );
     if let Some(leader) = election.sighting.view.leader() {
         headline.push_str(&format!("   lease {}", time::span(leader.ttl.get())));
@@ -207,7 +207,7 @@ mod tests {
     use super::*;
     use std::time::Duration;
     use tenure_core::{
-        Leader, Revision, Sighting, Token, Value,
+        Leader, Observation, Revision, Token, Value,
         ledger::{EndReason, PastTenure},
         timing::Ttl,
     };
@@ -224,7 +224,7 @@ mod tests {
             ttl: Ttl::new(Duration::from_secs(5)).unwrap(),
             since: WallTime::from_micros(NOW - 3_000_000),
         };
-        let sighting = Sighting {
+        let observation = Observation {
             view: View::Led(leader),
             revision: Revision::new(44),
             age: Duration::ZERO,
@@ -234,7 +234,7 @@ mod tests {
         ElectionDetail {
             line: ElectionSummary {
                 election,
-                sighting,
+                sighting: observation,
                 candidates: 2,
                 paused: false,
                 left: None,

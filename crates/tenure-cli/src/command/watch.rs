@@ -18,7 +18,7 @@ use tenure_command::{
     targets::{self, Target},
 };
 use tenure_core::{
-    ElectionName, Sighting, View,
+    ElectionName, Observation, View,
     backend::StoreUrl,
     ledger::{Event, EventKind},
 };
@@ -159,9 +159,9 @@ async fn watch_store(
         watched.spawn(async move {
             let _elector = elector;
             let mut previous = None;
-            while let Some(sighting) = observer.changed().await {
-                let view = ElectionView::from(&sighting).view;
-                let change = from_sighting(&election, &sighting, previous.replace(view));
+            while let Some(observation) = observer.changed().await {
+                let view = ElectionView::from(&observation).view;
+                let change = from_observation(&election, &observation, previous.replace(view));
                 let line =
                     if output.json { change.to_json() } else { change.to_text(output.styler()) };
                 output.data(&line)?;
@@ -173,14 +173,14 @@ async fn watch_store(
 }
 
 /// Derives an event from the observed state of an election and its previous state.
-fn from_sighting(
+fn from_observation(
     election: &ElectionName,
-    sighting: &Sighting,
+    observation: &Observation,
     previous: Option<ViewKind>,
 ) -> WatchEvent {
     let push = Push {
         election: election.clone(),
-        sighting: sighting.clone(),
+        sighting: observation.clone(),
         holder: None,
         next: None,
         handover: false,
@@ -190,13 +190,13 @@ fn from_sighting(
         mono_ns: clock::monotonic_nanos(),
     };
     let was_known = !matches!(previous, None | Some(ViewKind::Unknown));
-    let event = match &sighting.view {
+    let event = match &observation.view {
         View::Led(_) if was_known => "elected",
         View::Vacant if was_known => "ended",
         _ => return state_event(&push, previous),
     };
     // On etcd, `since` is when the leader joined the queue, so the line has no age.
-    let text = sighting.view.leader().map_or("no leader".into(), describe_grant);
+    let text = observation.view.leader().map_or("no leader".into(), describe_grant);
     WatchEvent { text, ..base_event(&push, event) }
 }
 
@@ -220,14 +220,14 @@ struct WatchEvent {
 }
 
 /// Returns the output lines for one update from the node, given the election's previous state.
-fn changes(push: &Push, previous: Option<&Sighting>) -> Vec<WatchEvent> {
+fn changes(push: &Push, previous: Option<&Observation>) -> Vec<WatchEvent> {
     if push.events.is_empty() {
         return vec![state_event(push, previous.map(|previous| ElectionView::from(previous).view))];
     }
     let change = |(index, event)| {
         let view =
             tenure_serve::json::view_after(push, index, previous.map(|previous| &previous.view));
-        from_ledger_event(push, event, &Sighting { view, ..push.sighting.clone() })
+        from_ledger_event(push, event, &Observation { view, ..push.sighting.clone() })
     };
     push.events.iter().enumerate().map(change).collect()
 }
@@ -258,12 +258,12 @@ fn state_event(push: &Push, previous: Option<ViewKind>) -> WatchEvent {
         (Some(ViewKind::Unknown), _) => "quorum_restored",
         (Some(_), _) => "now",
     };
-    let text = human::sighting(&push.sighting, clock::wall_time(), Styler::default());
+    let text = human::observation(&push.sighting, clock::wall_time(), Styler::default());
     WatchEvent { text, ..base_event(push, event) }
 }
 
 /// The line for an event, with the state right after it.
-fn from_ledger_event(push: &Push, event: &Event, state_after: &Sighting) -> WatchEvent {
+fn from_ledger_event(push: &Push, event: &Event, state_after: &Observation) -> WatchEvent {
     let kind = serde_json::to_value(&event.kind).unwrap_or_default();
     let name = kind.get("event").and_then(Value::as_str).unwrap_or_default();
     let line = WatchEvent {
@@ -355,7 +355,7 @@ mod tests {
     use super::*;
     use std::time::Duration;
     use tenure_core::{
-        CandidateId, Leader, Revision, SessionId, Sighting, Token, WallTime, ledger::EndReason,
+        CandidateId, Leader, Observation, Revision, SessionId, Token, WallTime, ledger::EndReason,
         timing::Ttl,
     };
 
@@ -373,7 +373,12 @@ mod tests {
         let reason = (view == View::Unknown).then(|| String::from("no quorum"));
         Push {
             election: ElectionName::new("billing").unwrap(),
-            sighting: Sighting { view, revision: Revision::new(918), age: Duration::ZERO, reason },
+            sighting: Observation {
+                view,
+                revision: Revision::new(918),
+                age: Duration::ZERO,
+                reason,
+            },
             holder: None,
             next: None,
             handover: false,
@@ -437,7 +442,7 @@ mod tests {
             [asked, outcome, elected.kind.clone()].map(|kind| Event { kind, ..elected.clone() })
         };
         let batch = push(View::Led(with_token(76)), [handover(64, 70), handover(70, 76)].concat());
-        let tokens = |previous: Option<&Sighting>| -> Vec<_> {
+        let tokens = |previous: Option<&Observation>| -> Vec<_> {
             let lines = changes(&batch, previous).into_iter();
             lines.map(|line| line.leader.unwrap()["token"].as_u64().unwrap()).collect()
         };

@@ -407,8 +407,8 @@ async fn hand_over_first(client: &ClusterClient, election: &ElectionName, token:
         return;
     }
     let changed = async {
-        while let Ok(sighting) = client.view(election).await {
-            if sighting.view.leader().is_none_or(|leader| leader.token > token) {
+        while let Ok(observation) = client.view(election).await {
+            if observation.view.leader().is_none_or(|leader| leader.token > token) {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(2)).await;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use tenure::{Elector, Observer, Sighting};
+use tenure::{Elector, Observation, Observer};
 use tenure_command::{
     error::{CliResult, Failure},
     global::GlobalArgs,
@@ -69,20 +69,20 @@ async fn find_target(gates: &[Arc<Gate>], global: &GlobalArgs) -> CliResult<Targ
 }
 
 async fn wait_until_known(observer: &mut Observer, gate: &Gate) {
-    while let Some(sighting) = next_update(observer, gate).await {
-        if sighting.view != tenure_core::View::Unknown {
+    while let Some(observation) = next_update(observer, gate).await {
+        if observation.view != tenure_core::View::Unknown {
             return;
         }
     }
 }
 
-async fn next_update(observer: &mut Observer, gate: &Gate) -> Option<Sighting> {
-    let sighting = observer.changed().await?;
-    if let Some(leader) = sighting.view.leader()
+async fn next_update(observer: &mut Observer, gate: &Gate) -> Option<Observation> {
+    let observation = observer.changed().await?;
+    if let Some(leader) = observation.view.leader()
         && leader.token > gate.newest_token()
     {
         // On failure the gate rejects all requests, and `raise` has logged the error.
         let _ = gate.raise(leader.token).await;
     }
-    Some(sighting)
+    Some(observation)
 }

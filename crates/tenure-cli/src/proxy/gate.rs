@@ -4,7 +4,7 @@
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tenure::fence::{FileMark, Mark};
+use tenure::fence::{FileMark, MarkStorage};
 use tenure_core::{ElectionName, Token};
 use tokio::{
     sync::{Notify, watch},

@@ -69,13 +69,13 @@ impl Reader {
 
     /// Who leads now.
     pub(crate) async fn view(&self, election: &ElectionName) -> CliResult<View> {
-        let sighting = match self {
+        let observation = match self {
             Self::Nodes(client) => client.confirmed_view(election).await?,
             Self::Store { elector, timeout, .. } => {
                 store::read_leader(elector, election, false, Some(*timeout)).await?
             }
         };
-        Ok(sighting.view)
+        Ok(observation.view)
     }
 
     /// The current view, and those that follow.

@@ -115,7 +115,7 @@ impl Candidate {
         stop_rx: &mut watch::Receiver<bool>,
     ) -> NextStep {
         let token = leadership.token();
-        let mut renewals = tokio::time::interval(self.config.ttl.shortest().renew_interval());
+        let mut renewals = tokio::time::interval(self.config.ttl.min_ttl().renew_interval());
         loop {
             tokio::select! {
                 lost = leadership.lost() => {

@@ -331,8 +331,8 @@ async fn watch_views(
     let Ok(mut watch) = client.watch(elections, None).await else { return };
     let mut last_views = std::collections::BTreeMap::new();
     while let Ok(push) = cluster_client::next_push(&mut watch).await {
-        let Push { election, sighting, mono_ns, .. } = push;
-        let view = ElectionView::from(&sighting);
+        let Push { election, sighting: observation, mono_ns, .. } = push;
+        let view = ElectionView::from(&observation);
         let previous = last_views.insert(election.clone(), (view.view, view.leader.clone()));
         if previous.as_ref() != last_views.get(&election) {
             let _ = events_tx.send((mono_ns, NodeEvent::View { election, belief: view }));

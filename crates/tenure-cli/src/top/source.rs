@@ -9,7 +9,7 @@ use tenure_command::{
     store,
     targets::{self, Target},
 };
-use tenure_core::{ElectionName, Sighting, ledger::Command};
+use tenure_core::{ElectionName, Observation, ledger::Command};
 use tenure_quorum::{
     client::LeaderConnector,
     clock,
@@ -27,7 +27,7 @@ const MAX_LEADER_QUERY_ELECTIONS: u64 = 500;
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Row {
     pub(super) election: ElectionName,
-    pub(super) sighting: Sighting,
+    pub(super) sighting: Observation,
     /// `None` if the store does not report it.
     pub(super) candidates: Option<u32>,
     pub(super) paused: bool,

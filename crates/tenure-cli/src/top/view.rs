@@ -355,7 +355,8 @@ pub(super) mod tests {
 
     use ratatui::{Terminal, backend::TestBackend, style::Color};
     use tenure_core::{
-        CandidateId, ElectionName, Leader, Revision, Sighting, Token, Value, WallTime, timing::Ttl,
+        CandidateId, ElectionName, Leader, Observation, Revision, Token, Value, WallTime,
+        timing::Ttl,
     };
 
     use tenure_serve::health::Condition;
@@ -377,7 +378,7 @@ pub(super) mod tests {
             condition,
             is_partitioned: false,
             election: name(election),
-            sighting: Sighting { view, revision, age: Duration::ZERO, reason: None },
+            sighting: Observation { view, revision, age: Duration::ZERO, reason: None },
             candidates,
             paused: false,
             lease_remaining: candidates.map(|_| Duration::from_millis(4200)),

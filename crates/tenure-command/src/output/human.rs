@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use tenure_core::{Leader, Sighting, View, WallTime};
+use tenure_core::{Leader, Observation, View, WallTime};
 use unicode_width::UnicodeWidthStr;
 
 use super::{plain::escape_invisible, time::span};
@@ -70,8 +70,8 @@ fn format_leader(leader: &Leader, max_chars: usize) -> String {
 }
 
 /// Formats an observed state of an election on one line: its leader, vacant or unknown.
-pub fn sighting(sighting: &Sighting, now: WallTime, styler: Styler) -> String {
-    match &sighting.view {
+pub fn observation(observation: &Observation, now: WallTime, styler: Styler) -> String {
+    match &observation.view {
         View::Led(leader) => format!(
             "led by {}   token {}   for {}",
             styler.strong(leader_name(leader)),
@@ -79,7 +79,7 @@ pub fn sighting(sighting: &Sighting, now: WallTime, styler: Styler) -> String {
             span(now.since(leader.since)),
         ),
         View::Vacant => styler.warning("vacant"),
-        View::Unknown => match &sighting.reason {
+        View::Unknown => match &observation.reason {
             Some(reason) => format!("{} ({reason})", styler.bad("unknown")),
             None => styler.bad("unknown"),
         },
@@ -158,12 +158,12 @@ mod tests {
     fn format_view(view: View, reason: Option<&str>) -> String {
         let revision = Revision::new(7);
         let reason = reason.map(str::to_owned);
-        let seen = Sighting { view, revision, age: Duration::ZERO, reason };
-        sighting(&seen, WallTime::from_micros(61_000_000), Styler::default())
+        let seen = Observation { view, revision, age: Duration::ZERO, reason };
+        observation(&seen, WallTime::from_micros(61_000_000), Styler::default())
     }
 
     #[test]
-    fn sighting_is_formatted_on_one_line() {
+    fn observation_is_formatted_on_one_line() {
         assert_eq!(
             format_view(View::Led(leader("10.0.0.2:8080")), None),
             "led by b (10.0.0.2:8080)   token 42   for 1m 1s"

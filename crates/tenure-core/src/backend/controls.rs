@@ -9,7 +9,7 @@
 use alloc::{format, string::String, vec::Vec};
 use core::{fmt, time::Duration};
 
-use super::{Answer, Bid, Hold};
+use super::{AcquireRequest, HeldLease, StoreFuture};
 use crate::{
     CandidateId, ElectionName, SessionId, Token, Value,
     ledger::{Command, Refusal},
@@ -26,14 +26,14 @@ pub trait Controls: Send + Sync {
     fn renew_and_read(
         &self,
         session: SessionId,
-        holds: Vec<Hold>,
-    ) -> Answer<'_, Vec<Option<LeaderRequest>>>;
+        holds: Vec<HeldLease>,
+    ) -> StoreFuture<'_, Vec<Option<LeaderRequest>>>;
 
     /// Reads the marks of these elections, in the same order.
-    fn marks(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Marks>>;
+    fn marks(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<Marks>>;
 
     /// While an election is paused, the store grants no new tenure. The mark does not expire.
-    fn set_paused(&self, election: ElectionName, is_paused: bool) -> Answer<'_, ()>;
+    fn set_paused(&self, election: ElectionName, is_paused: bool) -> StoreFuture<'_, ()>;
 
     /// Replaces the request for the tenure with this token, unless it is evicted. Returns false if
     /// that tenure has ended. A holder that reads no requests loses the right to renew instead.
@@ -42,10 +42,10 @@ pub trait Controls: Send + Sync {
         election: ElectionName,
         token: Token,
         request: LeaderRequest,
-    ) -> Answer<'_, bool>;
+    ) -> StoreFuture<'_, bool>;
 
     /// Lists a standby, if it is listed already or the list has room.
-    fn announce(&self, announcement: Announcement) -> Answer<'_, ()>;
+    fn announce(&self, announcement: Announcement) -> StoreFuture<'_, ()>;
 }
 
 /// What an operator wants of one tenure.
@@ -84,7 +84,7 @@ impl fmt::Display for LeaderRequest {
     }
 }
 
-impl Hold {
+impl HeldLease {
     /// The elections that a response of [`Controls::renew_and_read`] reports as not held.
     #[doc(hidden)]
     #[must_use]
@@ -99,7 +99,7 @@ impl Hold {
 #[non_exhaustive]
 pub struct Announcement {
     /// The candidate.
-    pub bid: Bid,
+    pub request: AcquireRequest,
     /// How long the entry lasts. Zero removes it.
     pub lifetime: Duration,
 }

@@ -10,12 +10,12 @@
 
 mod capabilities;
 mod controls;
+pub mod expiry_tracker;
 mod hints;
-pub mod judge;
 mod pem;
 mod profile;
 mod record;
-mod registrar;
+mod store_adapter;
 mod url;
 
 use alloc::{boxed::Box, string::String, vec::Vec};
@@ -27,11 +27,11 @@ pub use hints::Hints;
 pub use pem::{PemKind, decode_text, normalize_pem, tls_error_hint};
 pub use profile::StoreProfile;
 pub use record::Record;
-pub use registrar::{AdapterEffect, StoreAdapter, StoreOperation, StoreResponse};
+pub use store_adapter::{AdapterEffect, StoreAdapter, StoreOperation, StoreResponse};
 pub use url::{Host, Login, Secret, StoreUrl, UrlParts};
 
 use crate::{
-    CandidateId, ElectionName, Incarnation, Leader, RequestId, Revision, SessionId, Sighting,
+    CandidateId, ElectionName, Incarnation, Leader, Observation, RequestId, Revision, SessionId,
     Token, Value,
     candidate::HolderStatus,
     ledger::Outcome,
@@ -45,7 +45,7 @@ pub use crate::compat::backend::*;
 ///
 /// Cancel safety: if it is dropped, the outcome is unknown, but the operation is never half
 /// applied.
-pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
+pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
 
 /// The kinds of opaque record that a store keeps for an election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,38 +88,42 @@ pub trait Backend: fmt::Debug + Send + Sync {
     }
 
     /// Opens a session. The store keeps it for at least `ttl` after receiving the request.
-    fn open(&self, session: SessionId, ttl: Ttl) -> Answer<'_, ()>;
+    fn open(&self, session: SessionId, ttl: Ttl) -> StoreFuture<'_, ()>;
 
     /// Closes a session, releasing its tenures and queue entries. All its work has stopped.
-    fn close(&self, session: SessionId) -> Answer<'_, ()>;
+    fn close(&self, session: SessionId) -> StoreFuture<'_, ()>;
 
     /// Acquires the election if it is free, and joins its queue if the store has one. If the
     /// session already holds it, returns the same token and extends the lease to at least one ttl
     /// from receipt of the request.
-    fn acquire(&self, bid: Bid) -> Answer<'_, Holding>;
+    fn acquire(&self, request: AcquireRequest) -> StoreFuture<'_, ElectionState>;
 
     /// Leaves the queue of an election that this session does not hold.
-    fn withdraw(&self, session: SessionId, election: ElectionName) -> Answer<'_, ()>;
+    fn withdraw(&self, session: SessionId, election: ElectionName) -> StoreFuture<'_, ()>;
 
     /// Extends the session and these tenures to at least one ttl from receipt of the request.
     /// Returns the elections that the session does not hold.
-    fn renew(&self, session: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>>;
+    fn renew(
+        &self,
+        session: SessionId,
+        holds: Vec<HeldLease>,
+    ) -> StoreFuture<'_, Vec<ElectionName>>;
 
     /// Releases a tenure whose work has stopped, to `successor` if the store supports that. Returns
     /// false if the session did not hold it with this token.
-    fn release(&self, hold: Hold, successor: Option<CandidateId>) -> Answer<'_, bool>;
+    fn release(&self, hold: HeldLease, successor: Option<CandidateId>) -> StoreFuture<'_, bool>;
 
     /// Releases the tenure of another process that is proven dead. The other tenures of that
     /// session may end as well. A store without this operation does nothing, and the lease expires.
-    fn bury(&self, _hold: Hold) -> Answer<'_, ()> {
+    fn bury(&self, _hold: HeldLease) -> StoreFuture<'_, ()> {
         Box::pin(core::future::ready(Ok(())))
     }
 
     /// Reads the state of these elections, in the same order.
-    fn look(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Holding>>;
+    fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>>;
 
     /// Lists the elections with this name prefix, including vacant ones, in any order.
-    fn list(&self, _prefix: String) -> Answer<'_, Vec<ElectionName>> {
+    fn list(&self, _prefix: String) -> StoreFuture<'_, Vec<ElectionName>> {
         let reason = alloc::format!("{} does not list its elections", self.capabilities().store);
         Box::pin(core::future::ready(Err(StoreError::Refused { why: reason })))
     }
@@ -127,21 +131,21 @@ pub trait Backend: fmt::Debug + Send + Sync {
     /// Claims a slot for a leader: records it durably, unless an equal or later slot (in byte
     /// order) is recorded. Returns the slot recorded afterwards. If that has the caller's slot name
     /// and token, the claim succeeded, so retries are safe.
-    fn take(&self, slot: Slot) -> Answer<'_, Slot> {
+    fn take(&self, slot: Slot) -> StoreFuture<'_, Slot> {
         let reason = alloc::format!("{} cannot record {}", self.capabilities().store, slot.name);
         Box::pin(core::future::ready(Err(StoreError::Refused { why: reason })))
     }
 
     /// Like [`Backend::take`], but adds the result of a past tenure while the election is vacant.
     /// Only a store whose `take` checks the holder needs to implement it.
-    fn amend_slot(&self, slot: Slot) -> Answer<'_, Slot> {
+    fn amend_slot(&self, slot: Slot) -> StoreFuture<'_, Slot> {
         self.take(slot)
     }
 
     /// Reads the recorded slot without leading. Returns `None` if no slot was ever claimed.
     ///
     /// The default writes, so a store with read-only users must override it.
-    fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
+    fn slot(&self, election: ElectionName) -> StoreFuture<'_, Option<Slot>> {
         // Sorts before every other name, so it is recorded only if there is no slot yet.
         let name = Value::new("!").unwrap_or_default();
         let probe = Slot { election, name, token: Token::default() };
@@ -153,13 +157,13 @@ pub trait Backend: fmt::Debug + Send + Sync {
         &self,
         _kind: RecordKind,
         _election: ElectionName,
-    ) -> Answer<'_, Option<Vec<u8>>> {
+    ) -> StoreFuture<'_, Option<Vec<u8>>> {
         Box::pin(core::future::ready(Ok(None)))
     }
 
     /// The records of all elections with this name prefix, in any order. The default sends a request
     /// for every election, including locks; a store should enumerate the records themselves.
-    fn list_records(&self, kind: RecordKind, prefix: String) -> Answer<'_, RunRecords> {
+    fn list_records(&self, kind: RecordKind, prefix: String) -> StoreFuture<'_, RunRecords> {
         Box::pin(async move {
             let mut records = Vec::new();
             for election in self.list(prefix).await? {
@@ -187,18 +191,18 @@ pub trait Backend: fmt::Debug + Send + Sync {
         _election: ElectionName,
         _expected: Option<Vec<u8>>,
         _record: Option<String>,
-    ) -> Answer<'_, bool> {
+    ) -> StoreFuture<'_, bool> {
         let reason = alloc::format!("{} keeps no such records", self.capabilities().store);
         Box::pin(core::future::ready(Err(StoreError::Refused { why: reason })))
     }
 
     /// [`Backend::read_record`] for the runs of a job.
-    fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+    fn run_record(&self, election: ElectionName) -> StoreFuture<'_, Option<Vec<u8>>> {
         self.read_record(RecordKind::Runs, election)
     }
 
     /// [`Backend::list_records`] for the runs of jobs.
-    fn list_run_records(&self, prefix: String) -> Answer<'_, RunRecords> {
+    fn list_run_records(&self, prefix: String) -> StoreFuture<'_, RunRecords> {
         self.list_records(RecordKind::Runs, prefix)
     }
 
@@ -208,30 +212,34 @@ pub trait Backend: fmt::Debug + Send + Sync {
         election: ElectionName,
         expected: Option<Vec<u8>>,
         record: String,
-    ) -> Answer<'_, bool> {
+    ) -> StoreFuture<'_, bool> {
         self.swap_record(RecordKind::Runs, election, expected, Some(record))
     }
 
     /// Removes the run record if it is still `expected`, and returns whether it did. The caller does
     /// not hold the election. Its token and slot stay.
-    fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
+    fn remove_run_record(
+        &self,
+        election: ElectionName,
+        expected: Vec<u8>,
+    ) -> StoreFuture<'_, bool> {
         self.swap_record(RecordKind::Runs, election, Some(expected), None)
     }
 
     /// False if the store serves reads, but would not commit anyone's write. A store that knows why
     /// fails with [`StoreError::Refused`] instead. Changes nothing.
-    fn accepts_writes(&self) -> Answer<'_, bool> {
+    fn accepts_writes(&self) -> StoreFuture<'_, bool> {
         Box::pin(core::future::ready(Ok(true)))
     }
 
     /// How many more processes can connect, if the store has a limit that it knows.
     #[doc(hidden)]
-    fn free_connections(&self) -> Answer<'_, Option<usize>> {
+    fn free_connections(&self) -> StoreFuture<'_, Option<usize>> {
         Box::pin(core::future::ready(Ok(None)))
     }
 
     /// The number of servers that the URL names and the number that it should name, if it lacks some.
-    fn missing_servers(&self) -> Answer<'_, Option<(usize, usize)>> {
+    fn missing_servers(&self) -> StoreFuture<'_, Option<(usize, usize)>> {
         Box::pin(core::future::ready(Ok(None)))
     }
 
@@ -242,7 +250,7 @@ pub trait Backend: fmt::Debug + Send + Sync {
         &self,
         _election: ElectionName,
         _if_token: Option<Token>,
-    ) -> Option<Answer<'_, Option<Token>>> {
+    ) -> Option<StoreFuture<'_, Option<Token>>> {
         None
     }
 
@@ -259,7 +267,7 @@ pub trait Backend: fmt::Debug + Send + Sync {
     }
 
     /// The permissions that a candidate of this election would lack, if the store can tell.
-    fn missing_permissions(&self, _election: ElectionName) -> Answer<'_, Vec<String>> {
+    fn missing_permissions(&self, _election: ElectionName) -> StoreFuture<'_, Vec<String>> {
         Box::pin(core::future::ready(Ok(Vec::new())))
     }
 
@@ -278,7 +286,7 @@ pub trait Backend: fmt::Debug + Send + Sync {
 
 /// A request to acquire an election.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Bid {
+pub struct AcquireRequest {
     /// The candidate's session.
     pub session: SessionId,
     /// The election.
@@ -293,7 +301,7 @@ pub struct Bid {
 
 /// A tenure that a session holds.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Hold {
+pub struct HeldLease {
     /// The session that holds it.
     pub session: SessionId,
     /// The election.
@@ -352,7 +360,7 @@ impl Slot {
 
 /// The state of an election in the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Holding {
+pub struct ElectionState {
     /// The election's holder, if there is one.
     pub holder: Option<(SessionId, Leader)>,
     /// Never decreases, and is never below the token of a current or past tenure.
@@ -364,7 +372,7 @@ pub struct Holding {
     pub again: Option<Duration>,
 }
 
-impl Holding {
+impl ElectionState {
     /// The token, if this session holds the election.
     #[must_use]
     pub fn token_of(&self, session: SessionId) -> Option<Token> {
@@ -473,7 +481,7 @@ pub struct ElectionUpdate {
     /// The election.
     pub election: ElectionName,
     /// The state for observers: the view of who leads, with its revision and age.
-    pub sighting: Sighting,
+    pub sighting: Observation,
     /// The state for the contender. `None` if the contender must not act on this update.
     pub seen: Option<HolderStatus>,
 }

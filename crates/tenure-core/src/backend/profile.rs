@@ -43,7 +43,7 @@ impl StoreProfile {
         feature: "",
         schemes: &[],
         url_forms: "",
-        default_ttl: Ttl::USUAL.get(),
+        default_ttl: Ttl::DEFAULT.get(),
         max_ttl: None,
         renewal_mode: RenewalMode::Pipelined,
         recovery_time: None,

@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Bid;
+use super::AcquireRequest;
 use crate::{CandidateId, Incarnation, Leader, SessionId, Token, Value, WallTime, timing::Ttl};
 
-/// The stored form of a [`Bid`], a request to acquire an election, without its key or path. Stores
+/// The stored form of an [`AcquireRequest`], without its key or path. Stores
 /// that hold only bytes encode it as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
@@ -21,23 +21,23 @@ pub struct Record {
 }
 
 impl Record {
-    /// Creates the record for a bid. Pass `started_at` if the store does not record a creation time.
+    /// Creates the record for a request. Pass `started_at` if the store does not record a creation time.
     #[must_use]
-    pub fn of(bid: &Bid, started_at: Option<WallTime>) -> Self {
+    pub fn of(request: &AcquireRequest, started_at: Option<WallTime>) -> Self {
         Self {
-            id: bid.candidate.clone(),
-            value: bid.value.clone(),
-            ttl_ms: bid.ttl,
-            process: bid.session.process.get(),
-            session: bid.session.number,
+            id: request.candidate.clone(),
+            value: request.value.clone(),
+            ttl_ms: request.ttl,
+            process: request.session.process.get(),
+            session: request.session.number,
             since_us: started_at,
         }
     }
 
-    /// Whether the record matches this bid, ignoring the start time.
+    /// Whether the record matches this request, ignoring the start time.
     #[must_use]
-    pub fn is_of(&self, bid: &Bid) -> bool {
-        *self == Self::of(bid, self.since_us)
+    pub fn is_of(&self, request: &AcquireRequest) -> bool {
+        *self == Self::of(request, self.since_us)
     }
 
     /// The candidate's session.

@@ -9,8 +9,7 @@
 //! tenure that began and ended without this process knowing. The response follows the election's
 //! current state, which supersedes such a report.
 //!
-//! A [`Standing`] is the candidate's eligibility, priority and rank. [`Action::Tell`] notifies the
-//! application.
+//! [`Action::Tell`] notifies the application.
 
 mod responses;
 
@@ -19,7 +18,7 @@ use alloc::collections::VecDeque;
 use super::{Action, HolderStatus, Loss, Notice, Phase};
 use crate::{
     CandidateId, ElectionName, SessionId, Token, Value,
-    ledger::{Command, Standing},
+    ledger::{Command, Precedence},
 };
 
 /// How this process voluntarily ends a tenure or campaign.
@@ -85,7 +84,7 @@ pub(super) struct Contest {
     election: ElectionName,
     candidate: CandidateId,
     value: Value,
-    standing: Standing,
+    standing: Precedence,
     state: State,
     /// The latest request. Responses to earlier ones are ignored.
     pending_request: Option<u64>,
@@ -107,7 +106,7 @@ impl Contest {
         election: ElectionName,
         candidate: CandidateId,
         value: Value,
-        standing: Standing,
+        standing: Precedence,
         last_token: Token,
     ) -> Self {
         Self {

@@ -34,7 +34,7 @@ use ttl_change::TtlChange;
 
 use crate::{
     CandidateId, ElectionName, Incarnation, Moment, RequestId, SessionId, Token, Value,
-    ledger::{Command, Outcome, Refusal, SessionEnd, Standing},
+    ledger::{Command, Outcome, Precedence, Refusal, SessionEnd},
     timing::{Drift, RenewalMode, Ttl, adaptive::TtlRange},
 };
 
@@ -158,7 +158,7 @@ impl Contender {
         election: ElectionName,
         candidate: CandidateId,
         value: Value,
-        standing: Standing,
+        standing: Precedence,
         now: Moment,
     ) {
         if self.is_closing || self.contests.contains_key(&election) {

@@ -12,7 +12,7 @@ use core::{fmt, str::FromStr};
 
 use super::{Contender, contest::Contest};
 use crate::{
-    CandidateId, ElectionName, Incarnation, Moment, SessionId, Token, Value, ledger::Standing,
+    CandidateId, ElectionName, Incarnation, Moment, SessionId, Token, Value, ledger::Precedence,
     timing::Ttl,
 };
 
@@ -69,7 +69,7 @@ impl Contender {
         &mut self,
         ticket: Ticket,
         (election, candidate): (ElectionName, CandidateId),
-        (value, standing): (Value, Standing),
+        (value, standing): (Value, Precedence),
         random: u64,
         now: Moment,
     ) {

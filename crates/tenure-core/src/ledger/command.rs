@@ -14,7 +14,7 @@ use crate::{
 /// A candidate's sort key in the order of succession: eligibility, then priority, then rank, then
 /// arrival.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Standing {
+pub struct Precedence {
     /// Whether the candidate may be elected. For example, false while its replica lags.
     pub eligible: bool,
     /// Higher is preferred.
@@ -23,7 +23,7 @@ pub struct Standing {
     pub rank: u64,
 }
 
-impl Default for Standing {
+impl Default for Precedence {
     fn default() -> Self {
         Self { eligible: true, priority: 0, rank: 0 }
     }
@@ -91,7 +91,7 @@ pub enum Command {
         /// The value published to observers.
         value: Value,
         /// The candidate's eligibility, priority and rank.
-        standing: Standing,
+        standing: Precedence,
     },
     /// Leaves an election that the session does not lead.
     Withdraw {
@@ -107,7 +107,7 @@ pub enum Command {
         /// The election.
         election: ElectionName,
         /// The new standing.
-        standing: Standing,
+        standing: Precedence,
     },
     /// The leader ends its tenure and leaves the election. Its work has stopped.
     Resign {

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::{cmp::Reverse, time::Duration};
 use serde::{Deserialize, Serialize};
 
-use super::{PastTenure, Standing, copy_on_write::CopyOnWrite, history::History};
+use super::{PastTenure, Precedence, copy_on_write::CopyOnWrite, history::History};
 use crate::{
     CandidateId, Leader, Revision, SessionId, Token, Value, WallTime, timing::Ttl, work::Work,
 };
@@ -19,7 +19,7 @@ pub struct Candidate {
     /// The value published to observers.
     pub value: Value,
     /// The candidate's eligibility, priority and rank.
-    pub standing: Standing,
+    pub standing: Precedence,
     /// The revision at which the candidate was queued. A leader that hands over is queued again.
     pub arrived: Revision,
     /// The creation revision of the candidate's key, if it campaigns by writing a key as etcd
@@ -272,7 +272,9 @@ impl Election {
 
 /// Sort key for the order of succession: candidates with keys first, by creation revision; then
 /// eligibility, priority, rank and arrival.
-fn succession_key(candidate: &Candidate) -> (bool, Option<Revision>, Reverse<Standing>, Revision) {
+fn succession_key(
+    candidate: &Candidate,
+) -> (bool, Option<Revision>, Reverse<Precedence>, Revision) {
     let Candidate { key, standing, arrived, .. } = candidate;
     (key.is_none(), *key, Reverse(*standing), *arrived)
 }

@@ -35,7 +35,7 @@ mod version;
 use alloc::{collections::BTreeMap, collections::BTreeSet, vec::Vec};
 use serde::{Deserialize, Serialize};
 
-pub use command::{Command, SessionEnd, Standing};
+pub use command::{Command, Precedence, SessionEnd};
 pub use election::{Ban, Candidate, Election, Handover, Revocation, Tenure};
 pub use event::{Event, EventKind};
 pub use history::{EndReason, Outage, PastTenure};

@@ -60,8 +60,8 @@ pub struct TtlRangeError {
 }
 
 impl TtlRange {
-    /// The default range of a service: fixed at [`Ttl::USUAL`].
-    pub const USUAL: Self = Self { min: Ttl::USUAL, max: Ttl::USUAL };
+    /// The default range of a service: fixed at [`Ttl::DEFAULT`].
+    pub const DEFAULT: Self = Self { min: Ttl::DEFAULT, max: Ttl::DEFAULT };
 
     /// Creates a range with these bounds.
     ///
@@ -77,13 +77,13 @@ impl TtlRange {
 
     /// The lower bound.
     #[must_use]
-    pub fn shortest(self) -> Ttl {
+    pub fn min_ttl(self) -> Ttl {
         self.min
     }
 
     /// The upper bound.
     #[must_use]
-    pub fn longest(self) -> Ttl {
+    pub fn max_ttl(self) -> Ttl {
         self.max
     }
 

@@ -17,7 +17,7 @@ use crate::{
 /// The number of past tenures that a record keeps.
 const MAX_PAST_TENURES: usize = 8;
 /// A waiting candidate takes over within a lease. After a longer vacancy, none was ready.
-const MAX_HANDOVER_GAP: Duration = Ttl::USUAL.get();
+const MAX_HANDOVER_GAP: Duration = Ttl::DEFAULT.get();
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TenureRecord {

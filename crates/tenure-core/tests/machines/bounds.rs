@@ -6,7 +6,7 @@ use tenure_core::{
     CandidateId, ElectionName, Incarnation, Revision, SessionId, Token, Value, View, WallTime,
     ledger::{
         Command, HISTORY_LENGTH, Ledger, MAX_CANDIDATES, MAX_ELECTIONS, MAX_SESSIONS, Outcome,
-        Refusal, SessionEnd, Standing,
+        Precedence, Refusal, SessionEnd,
     },
     timing::Ttl,
 };
@@ -31,7 +31,7 @@ fn election(name: impl Into<String>) -> ElectionName {
 fn campaign(ledger: &mut Ledger, session: SessionId, name: &ElectionName) -> Outcome {
     let candidate = CandidateId::new(format!("c{}", session.process.get())).unwrap();
     let value = Value::default();
-    let standing = Standing::default();
+    let standing = Precedence::default();
     let election = name.clone();
     apply(ledger, Command::Campaign { session, election, candidate, value, standing })
 }

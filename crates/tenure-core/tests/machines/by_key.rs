@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, Revision, SessionId, Token, Value, WallTime,
     ledger::{
-        Command, EventKind, Ledger, Outcome, SessionEnd, Standing, Tenure, Versions,
+        Command, EventKind, Ledger, Outcome, Precedence, SessionEnd, Tenure, Versions,
         records::{
             Condition, Entry, KeyRange, Operation, OperationResult, Property, Put, Query, Relation,
             SessionBinding, SortBy, Transaction,
@@ -119,7 +119,7 @@ impl Fixture {
                 };
                 let candidate = CandidateId::new(format!("p{number}")).unwrap();
                 let value = Value::default();
-                let standing = Standing::default();
+                let standing = Precedence::default();
                 let election = election();
                 self.submit(Command::Campaign { session, election, candidate, value, standing });
             }

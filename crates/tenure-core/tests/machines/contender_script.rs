@@ -14,7 +14,7 @@ use std::fmt::Write;
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, Moment, RequestId, Revision, SessionId, Token, Value,
     candidate::{Action, Contender, HolderStatus, Notice, Phase, Ticket},
-    ledger::{Outcome, Refusal, Standing},
+    ledger::{Outcome, Precedence, Refusal},
     timing::{Drift, Ttl, adaptive::TtlRange},
 };
 
@@ -92,7 +92,7 @@ impl Runner {
             "campaign" => {
                 let id = candidate(line.option("as").unwrap_or("a"));
                 let value = Value::default();
-                let standing = Standing::default();
+                let standing = Precedence::default();
                 self.elections.push(election.clone());
                 self.contender.campaign(election, id, value, standing, self.now);
             }
@@ -101,7 +101,7 @@ impl Runner {
                 self.contender = contender().keep_session_while_waiting();
                 let ticket = Ticket { session, token, ttl: self.contender.ttl() };
                 self.elections.push(election.clone());
-                let settings = (Value::default(), Standing::default());
+                let settings = (Value::default(), Precedence::default());
                 self.contender.resume(ticket, (election, candidate("a")), settings, 0, self.now);
             }
             "resign" => self.contender.resign(&election, line.option("to").map(candidate)),

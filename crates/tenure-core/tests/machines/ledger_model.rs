@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, SessionId, Token, Value, View, WallTime,
     ledger::{
-        ApplyResult, Command, EndReason, Event, EventKind, Ledger, Outcome, SessionEnd, Standing,
+        ApplyResult, Command, EndReason, Event, EventKind, Ledger, Outcome, Precedence, SessionEnd,
         Tenure,
     },
     timing::Ttl,
@@ -166,8 +166,8 @@ impl Op {
         .unwrap_or(unissued)
     }
 
-    fn standing(self) -> Standing {
-        Standing {
+    fn standing(self) -> Precedence {
+        Precedence {
             eligible: !self.number.is_multiple_of(4),
             priority: i32::from(self.number % 3),
             rank: u64::from(self.selector % 3),

@@ -4,7 +4,7 @@ use core::time::Duration;
 use proptest::prelude::*;
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, RequestId, SessionId, Token, Value, WallTime,
-    ledger::{ApplyResult, Command, Election, Ledger, Outcome, Standing},
+    ledger::{ApplyResult, Command, Election, Ledger, Outcome, Precedence},
     timing::Ttl,
 };
 
@@ -133,7 +133,7 @@ fn duplicate_campaign_after_resignation_does_not_rejoin() {
         election: ElectionName::new(format!("e{number}")).expect("a name"),
         candidate: CandidateId::new("c").expect("a name"),
         value: Value::default(),
-        standing: Standing::default(),
+        standing: Precedence::default(),
     };
     let ttl = Ttl::new(Duration::from_secs(2)).expect("a valid ttl");
     submit(0, Command::OpenSession { session, ttl, supersedes: None });

@@ -11,8 +11,8 @@ use tenure_core::{
     CandidateId, ElectionName, Incarnation, NodeId, NodeName, RequestId, SessionId, Token, Value,
     WallTime, Zone,
     ledger::{
-        Command, Election, Ledger, Location, MemberChange, Members, Outcome, Role, SessionEnd,
-        Standing,
+        Command, Election, Ledger, Location, MemberChange, Members, Outcome, Precedence, Role,
+        SessionEnd,
     },
     timing::Ttl,
 };
@@ -286,8 +286,8 @@ fn value(line: &ScriptLine<'_>) -> Value {
     Value::new(line.option("value").unwrap_or_default()).expect("a value")
 }
 
-fn standing(line: &ScriptLine<'_>) -> Standing {
-    Standing {
+fn standing(line: &ScriptLine<'_>) -> Precedence {
+    Precedence {
         eligible: !line.has("ineligible"),
         priority: line.number("priority"),
         rank: line.number("rank"),

@@ -7,7 +7,7 @@ use tenure_core::{
     CandidateId, ElectionName, Incarnation, NodeName, RequestId, Revision, SessionId, Token, Value,
     WallTime,
     ledger::{
-        Command, Ledger, Members, Outcome, SessionEnd, Standing,
+        Command, Ledger, Members, Outcome, Precedence, SessionEnd,
         records::{
             Blob, Change, ChangeCursor, Condition, KeyRange, Operation, OperationResult, Property,
             Put, Query, RangeEnd, RecordRefusal, Relation, SessionBinding, SortBy, Transaction,
@@ -392,7 +392,7 @@ fn an_election_led_by_a_lease_is_a_record_that_a_transaction_can_compare() {
         election: name.clone(),
         candidate: CandidateId::new(format!("{lease:x}")).unwrap(),
         value: Value::new(format!("at {lease}")).unwrap(),
-        standing: Standing::default(),
+        standing: Precedence::default(),
     };
     fixture.open(10);
     fixture.open(11);

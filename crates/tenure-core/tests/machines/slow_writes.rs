@@ -6,7 +6,7 @@ use std::time::Duration;
 use tenure_core::{
     ElectionName, Incarnation, Moment, Revision, SessionId, Token, Value,
     candidate::{Action, Contender, HolderStatus, Phase},
-    ledger::{Command, Outcome, Standing},
+    ledger::{Command, Outcome, Precedence},
     timing::{Drift, RenewalMode, Ttl},
 };
 
@@ -31,7 +31,7 @@ fn lead(mode: RenewalMode, grant_at: Duration, write_time: Duration) -> Option<u
         election.clone(),
         "a".parse().unwrap(),
         Value::default(),
-        Standing::default(),
+        Precedence::default(),
         now,
     );
     let mut in_flight = None;

@@ -6,7 +6,7 @@ use tenure_core::{
     ElectionName, Token,
     backend::{
         StoreError,
-        judge::{CasResponse, Holder},
+        expiry_tracker::{CasResponse, Holder},
     },
 };
 

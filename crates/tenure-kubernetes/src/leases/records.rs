@@ -7,7 +7,7 @@
 use hyper::Method;
 use tenure_core::{
     ElectionName,
-    backend::{RecordKind, RunRecords, StoreError, judge::CasResponse},
+    backend::{RecordKind, RunRecords, StoreError, expiry_tracker::CasResponse},
 };
 
 use super::{LeaseEntry, Leases};

@@ -10,11 +10,11 @@ use core::time::Duration;
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, Moment, Token, Value,
     candidate::{Action, Contender, Notice, Phase},
-    ledger::Standing,
+    ledger::Precedence,
     timing::{Drift, Ttl},
 };
 use tenure_protocol::{
-    line::{ClientConnection, ContenderUpdate},
+    client_connection::{ClientConnection, ContenderUpdate},
     wire::{ClientRequest, Interest, NodeFrame, Reply},
 };
 use tenure_replica::WriteRequest;
@@ -92,7 +92,7 @@ impl LeaseNode {
         if let Ok(id) = CandidateId::new(self.me.to_string()) {
             let election = self.election.clone();
             let value = Value::default();
-            let standing = Standing::default();
+            let standing = Precedence::default();
             self.contender.campaign(election, id, value, standing, now);
         }
     }

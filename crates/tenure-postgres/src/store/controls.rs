@@ -4,7 +4,8 @@
 use tenure_core::{
     CandidateId, ElectionName, SessionId, Token, Value,
     backend::{
-        Announcement, Answer, Controls, Hold, LeaderRequest, MAX_STANDBYS, Marks, StoreError,
+        Announcement, Controls, HeldLease, LeaderRequest, MAX_STANDBYS, Marks, StoreError,
+        StoreFuture,
     },
 };
 use tokio_postgres::{Row, types::Type};
@@ -38,12 +39,12 @@ impl Controls for StoreState {
     fn renew_and_read(
         &self,
         session: SessionId,
-        holds: Vec<Hold>,
-    ) -> Answer<'_, Vec<Option<LeaderRequest>>> {
+        holds: Vec<HeldLease>,
+    ) -> StoreFuture<'_, Vec<Option<LeaderRequest>>> {
         Box::pin(async move { self.renew(session, &holds).await })
     }
 
-    fn marks(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Marks>> {
+    fn marks(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<Marks>> {
         Box::pin(async move {
             let mut marks = vec![Marks::default(); elections.len()];
             if self.has_tables().await? {
@@ -57,7 +58,7 @@ impl Controls for StoreState {
         })
     }
 
-    fn set_paused(&self, election: ElectionName, is_paused: bool) -> Answer<'_, ()> {
+    fn set_paused(&self, election: ElectionName, is_paused: bool) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let params: &[SqlParam<'_>] = &[
                 (&self.lock_timeout, Type::TEXT),
@@ -79,7 +80,7 @@ impl Controls for StoreState {
         election: ElectionName,
         token: Token,
         request: LeaderRequest,
-    ) -> Answer<'_, bool> {
+    ) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             let params: &[SqlParam<'_>] = &[
                 (&self.lock_timeout, Type::TEXT),
@@ -91,15 +92,18 @@ impl Controls for StoreState {
         })
     }
 
-    fn announce(&self, Announcement { bid, lifetime, .. }: Announcement) -> Answer<'_, ()> {
+    fn announce(
+        &self,
+        Announcement { request: acquire, lifetime, .. }: Announcement,
+    ) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let params: &[SqlParam<'_>] = &[
                 (&self.lock_timeout, Type::TEXT),
-                (&bid.election.as_str(), Type::TEXT),
-                (&process_id(bid.session), Type::INT8),
-                (&i64::from(bid.session.number), Type::INT8),
-                (&bid.candidate.as_str(), Type::TEXT),
-                (&bid.value.as_str(), Type::TEXT),
+                (&acquire.election.as_str(), Type::TEXT),
+                (&process_id(acquire.session), Type::INT8),
+                (&i64::from(acquire.session.number), Type::INT8),
+                (&acquire.candidate.as_str(), Type::TEXT),
+                (&acquire.value.as_str(), Type::TEXT),
                 (&millis(lifetime), Type::INT8),
                 (&i32::try_from(MAX_STANDBYS).unwrap_or(i32::MAX), Type::INT4),
             ];

@@ -403,7 +403,7 @@ fn confirms_leadership(reply: &Reply) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tenure_core::{Revision, Sighting, View, ledger::MAX_ELECTIONS};
+    use tenure_core::{Observation, Revision, View, ledger::MAX_ELECTIONS};
 
     use super::*;
 
@@ -429,10 +429,10 @@ mod tests {
         let view = View::Vacant;
         let revision = Revision::new(1);
         let age = core::time::Duration::ZERO;
-        let sighting = Sighting { view, revision, age, reason: None };
+        let observation = Observation { view, revision, age, reason: None };
         for nth in 0..MAX_ELECTIONS + 7 {
             let election = ElectionName::new(format!("job-{nth}")).unwrap();
-            let push = || Some(Push::of(election.clone(), sighting.clone()));
+            let push = || Some(Push::of(election.clone(), observation.clone()));
             registry.publish(&election, Interest::Observes, Urgency::Now, push);
         }
         assert_eq!(registry.sink.0, 7);

@@ -198,8 +198,8 @@ impl<O: FrameSink> Relay<O> {
                 self.respond(client, number, Reply::Denied { why: reason });
             }
             ClientRequest::View { election } if self.cache.can_serve(&election) => {
-                let sighting = self.cache.sighting(&election, now);
-                self.respond(client, number, Reply::View(sighting));
+                let observation = self.cache.observation(&election, now);
+                self.respond(client, number, Reply::View(observation));
             }
             ClientRequest::Renew { session } => self.on_renew(client, number, session, now),
             ClientRequest::Wish { request, wish: write } => {

@@ -7,7 +7,7 @@ use tenure_core::{
     CandidateId, ElectionName, Incarnation, Moment, NodeId, NodeName, RequestId, SessionId, Value,
     WallTime,
     candidate::HolderStatus,
-    ledger::{Command, Ledger, Members, Outcome, SessionEnd, Standing},
+    ledger::{Command, Ledger, Members, Outcome, Precedence, SessionEnd},
     timing::Ttl,
 };
 use tenure_replica::{Config, Input, Now, Output, Replica, ReplicaRequest, Restored, WriteRequest};
@@ -215,7 +215,7 @@ fn campaign(election: ElectionName) -> Command {
         election,
         candidate,
         value,
-        standing: Standing::default(),
+        standing: Precedence::default(),
     }
 }
 

@@ -193,7 +193,7 @@ impl<O: FrameSink> Voter<O> {
                 self.registry.subscriptions.unwatch(client, &elections, prefix.as_deref());
                 Reply::Accepted
             }
-            ClientRequest::View { election } => Reply::View(reader.sighting(&election)),
+            ClientRequest::View { election } => Reply::View(reader.observation(&election)),
             ClientRequest::List { prefix, most: Some(most), .. } => {
                 reader.list_most_important(&prefix, most)
             }

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{
-    CandidateId, ClusterId, ElectionName, NodeId, NodeName, Revision, Sighting, Token, Value,
+    CandidateId, ClusterId, ElectionName, NodeId, NodeName, Observation, Revision, Token, Value,
     WallTime, Zone,
     ledger::{Ban, Member, Members, Outage, PastTenure, Role},
     work::Work,
@@ -19,7 +19,7 @@ pub struct ElectionSummary {
     /// The election.
     pub election: ElectionName,
     /// The current leader, with the revision and age of that view.
-    pub sighting: Sighting,
+    pub sighting: Observation,
     /// Number of candidates.
     pub candidates: u32,
     /// Whether the election is paused.

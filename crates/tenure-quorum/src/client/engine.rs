@@ -359,8 +359,8 @@ impl Engine {
                 }
             }
             NodeFrame::Answer { reply: Reply::Founding(id), .. } => self.on_founding_id(id),
-            NodeFrame::Answer { number: PING_NUMBER, reply: Reply::View(sighting) } => {
-                self.on_view(&sighting.view);
+            NodeFrame::Answer { number: PING_NUMBER, reply: Reply::View(observation) } => {
+                self.on_view(&observation.view);
             }
             NodeFrame::Answer { number, reply: Reply::Denied { why: reason } }
                 if (MIN_SUBSCRIBE_NUMBER..SUBSCRIBE_NUMBER).contains(&number) =>

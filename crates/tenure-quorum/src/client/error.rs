@@ -9,7 +9,7 @@ use crate::{
 
 /// Whether a failed request may have taken effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum DeliveryStatus {
     /// The request never left this process; nothing was changed.
     NotSent,
     /// The request was sent and may have been applied, or may still be.
@@ -18,7 +18,7 @@ pub enum Fate {
     Refused,
 }
 
-/// Why a request failed. [`ClientError::fate`] tells whether the request may have taken effect.
+/// Why a request failed. [`ClientError::delivery_status`] tells whether the request may have taken effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
     /// The URL cannot be used. Nothing was sent.
@@ -97,7 +97,7 @@ pub enum ClientError {
 impl ClientError {
     /// Whether the request may have taken effect.
     #[must_use]
-    pub fn fate(&self) -> Fate {
+    pub fn delivery_status(&self) -> DeliveryStatus {
         match self {
             Self::Url { .. }
             | Self::NoEndpoint
@@ -105,12 +105,12 @@ impl ClientError {
             | Self::Rejected { .. }
             | Self::Certificates(_)
             | Self::Untrusted { .. }
-            | Self::Busy => Fate::NotSent,
-            Self::Refused { .. } => Fate::Refused,
+            | Self::Busy => DeliveryStatus::NotSent,
+            Self::Refused { .. } => DeliveryStatus::Refused,
             Self::Unavailable { .. }
             | Self::Unknown { .. }
             | Self::Unexpected { .. }
-            | Self::Stopped => Fate::Unknown,
+            | Self::Stopped => DeliveryStatus::Unknown,
         }
     }
 

@@ -59,7 +59,7 @@ use tokio::{
 
 pub use connection::Connected;
 pub use endpoint::{Endpoint, QuorumUrl, is_loopback, parse_url};
-pub use error::{ClientError, Fate};
+pub use error::{ClientError, DeliveryStatus};
 pub use leader::LeaderConnector;
 pub use options::ClientOptions;
 pub use watch::{Watch, WatchEvent};
@@ -397,7 +397,7 @@ impl Client {
     /// sent only once. Dropping the future stops the retries, but does not undo what was sent.
     ///
     /// # Errors
-    /// [`ClientError`]; see [`ClientError::fate`]. A reply is never `Unavailable`, `Denied` or
+    /// [`ClientError`]; see [`ClientError::delivery_status`]. A reply is never `Unavailable`, `Denied` or
     /// `Part`.
     pub async fn ask(&self, request: ClientRequest) -> Result<Reply, ClientError> {
         let keys = match &request {

@@ -12,7 +12,7 @@ use std::{
 };
 
 use tenure_core::{
-    CandidateId, ElectionName, Leader, Revision, Sighting, Token, Value, View, WallTime,
+    CandidateId, ElectionName, Leader, Observation, Revision, Token, Value, View, WallTime,
     ledger::{Command, Outcome},
     timing::Ttl,
 };
@@ -171,7 +171,7 @@ pub(super) fn view_with_leader(revision: u64) -> View {
 fn push(name: &str, revision: u64, view: View) -> Push {
     Push {
         election: election(name),
-        sighting: Sighting {
+        sighting: Observation {
             view,
             revision: Revision::new(revision),
             age: Duration::ZERO,

@@ -8,7 +8,9 @@ use std::{
     time::Duration,
 };
 
-use tenure_core::{ByName, ElectionName, Moment, Revision, Sighting, View, ledger::MAX_ELECTIONS};
+use tenure_core::{
+    ByName, ElectionName, Moment, Observation, Revision, View, ledger::MAX_ELECTIONS,
+};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::{
@@ -339,7 +341,7 @@ fn is_same_state(first: &Push, other: &Push) -> bool {
 /// quorum that has applied less would count as lagging. A push with new events keeps its revision,
 /// so that event watchers see each revision exactly once.
 fn clamp_unknown_revision(push: &mut Arc<Push>, last_revision: Revision) {
-    let Sighting { view, revision, .. } = &push.sighting;
+    let Observation { view, revision, .. } = &push.sighting;
     let has_new_events = !push.events.is_empty() && *revision > last_revision;
     if *view == View::Unknown && *revision != last_revision && !has_new_events {
         Arc::make_mut(push).sighting.revision = last_revision;
@@ -348,13 +350,13 @@ fn clamp_unknown_revision(push: &mut Arc<Push>, last_revision: Revision) {
 
 /// A push for an election that no node has reported yet.
 fn unknown_push(election: ElectionName) -> Push {
-    let sighting = Sighting {
+    let observation = Observation {
         view: View::Unknown,
         revision: Revision::default(),
         age: Duration::ZERO,
         reason: None,
     };
-    Push::of(election, sighting)
+    Push::of(election, observation)
 }
 
 #[cfg(test)]

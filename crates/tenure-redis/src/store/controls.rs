@@ -5,7 +5,8 @@ use redis::{ScriptInvocation, Value};
 use tenure_core::{
     ElectionName, SessionId, Token,
     backend::{
-        Announcement, Answer, Controls, Hold, LeaderRequest, MAX_STANDBYS, Marks, StoreError,
+        Announcement, Controls, HeldLease, LeaderRequest, MAX_STANDBYS, Marks, StoreError,
+        StoreFuture,
     },
 };
 
@@ -39,15 +40,15 @@ impl Controls for RedisStore {
     fn renew_and_read(
         &self,
         session: SessionId,
-        holds: Vec<Hold>,
-    ) -> Answer<'_, Vec<Option<LeaderRequest>>> {
+        holds: Vec<HeldLease>,
+    ) -> StoreFuture<'_, Vec<Option<LeaderRequest>>> {
         match self.manager.current() {
             Ok(conn) => Box::pin(self.renew_hedged(session, holds, conn)),
             Err(error) => Box::pin(core::future::ready(Err(error))),
         }
     }
 
-    fn marks(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Marks>> {
+    fn marks(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<Marks>> {
         Box::pin(async move {
             let mut script = self.scripts.read_marks.prepare_invoke();
             for election in &elections {
@@ -58,7 +59,7 @@ impl Controls for RedisStore {
         })
     }
 
-    fn set_paused(&self, election: ElectionName, is_paused: bool) -> Answer<'_, ()> {
+    fn set_paused(&self, election: ElectionName, is_paused: bool) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let mut script = self.scripts.set_paused.key(self.keys.record(&election));
             script.arg(u8::from(is_paused)).arg(self.keys.channel(&election));
@@ -71,7 +72,7 @@ impl Controls for RedisStore {
         election: ElectionName,
         token: Token,
         request: LeaderRequest,
-    ) -> Answer<'_, bool> {
+    ) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             let mut script = self.scripts.set_request.key(self.keys.lease(&election));
             script.key(self.keys.record(&election)).arg(token.get()).arg(request.to_string());
@@ -79,11 +80,14 @@ impl Controls for RedisStore {
         })
     }
 
-    fn announce(&self, Announcement { bid, lifetime, .. }: Announcement) -> Answer<'_, ()> {
+    fn announce(
+        &self,
+        Announcement { request: acquire, lifetime, .. }: Announcement,
+    ) -> StoreFuture<'_, ()> {
         Box::pin(async move {
-            let mut script = self.scripts.announce.key(self.keys.record(&bid.election));
-            script.arg(bid.session.process.get()).arg(bid.session.number);
-            script.arg(bid.candidate.as_str()).arg(bid.value.as_str());
+            let mut script = self.scripts.announce.key(self.keys.record(&acquire.election));
+            script.arg(acquire.session.process.get()).arg(acquire.session.number);
+            script.arg(acquire.candidate.as_str()).arg(acquire.value.as_str());
             script.arg(millis(lifetime)).arg(MAX_STANDBYS);
             self.run_script(&script).await.map(drop)
         })

@@ -6,7 +6,7 @@ use core::time::Duration;
 use futures_util::future::try_join_all;
 use tenure_core::{
     SessionId,
-    backend::{Hold, LeaderRequest, StoreError},
+    backend::{HeldLease, LeaderRequest, StoreError},
 };
 
 use super::{RedisStore, grace_period_error, millis};
@@ -27,7 +27,7 @@ impl RedisStore {
     pub(super) async fn renew(
         &self,
         session: SessionId,
-        holds: Vec<Hold>,
+        holds: Vec<HeldLease>,
         conn: Arc<Connection>,
     ) -> Result<Vec<Option<LeaderRequest>>, StoreError> {
         let batches =
@@ -48,7 +48,7 @@ impl RedisStore {
     pub(super) async fn renew_hedged(
         &self,
         session: SessionId,
-        holds: Vec<Hold>,
+        holds: Vec<HeldLease>,
         conn: Arc<Connection>,
     ) -> Result<Vec<Option<LeaderRequest>>, StoreError> {
         let hedged_holds = holds.clone();
@@ -64,7 +64,7 @@ impl RedisStore {
     async fn renew_batch(
         &self,
         session: SessionId,
-        holds: &[Hold],
+        holds: &[HeldLease],
         conn: &Connection,
     ) -> Result<Vec<Option<LeaderRequest>>, StoreError> {
         let ttl = holds.first().map_or(Duration::ZERO, |hold| hold.ttl.get());

@@ -3,7 +3,7 @@
 use core::time::Duration;
 use tenure_core::{
     NodeName, Value,
-    ledger::{Members, Standing},
+    ledger::{Members, Precedence},
 };
 
 use super::*;
@@ -70,7 +70,7 @@ impl Fixture {
             election: election(),
             candidate: candidate(),
             value: Value::default(),
-            standing: Standing::default(),
+            standing: Precedence::default(),
         };
         self.apply(campaign, now);
         let token = self.ledger.election(&election()).unwrap().tenure().unwrap().token;

@@ -4,7 +4,7 @@ use core::time::Duration;
 use proptest::prelude::*;
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, Moment, NodeName, SessionId, Token, Value,
-    ledger::{MemberChange, Members, Role, SessionEnd, Standing},
+    ledger::{MemberChange, Members, Precedence, Role, SessionEnd},
     timing::Ttl,
 };
 
@@ -62,7 +62,7 @@ fn command((kind, process, number): (u8, u64, u8), ledger: &Ledger) -> Command {
             election: name,
             candidate: CandidateId::new(format!("c{process}")).expect("a name"),
             value: Value::default(),
-            standing: Standing::default(),
+            standing: Precedence::default(),
         },
     }
 }

@@ -32,8 +32,8 @@ fn choose(
     let Cli { time: timing } = Cli::parse_from(["run"].into_iter().chain(flags.split_whitespace()));
     let (lease, budget) =
         Budget::choose(&timing, &defaults, accept).map_err(|failure| failure.advice)?;
-    assert_eq!(budget.ttl, lease.shortest());
-    let durations = [lease.shortest().get(), lease.longest().get(), budget.time_to_stop()];
+    assert_eq!(budget.ttl, lease.min_ttl());
+    let durations = [lease.min_ttl().get(), lease.max_ttl().get(), budget.time_to_stop()];
     Ok(durations.map(|length| length.as_millis()))
 }
 

@@ -57,8 +57,8 @@ impl Probes {
     pub(super) async fn follow_store(self, elector: Elector, election: ElectionName) {
         let Ok(mut observer) = elector.observe(election.as_str()).await else { return };
         self.status.lock().is_campaigning = true;
-        while let Some(sighting) = observer.changed().await {
-            self.status.lock().connected = sighting.view != View::Unknown;
+        while let Some(observation) = observer.changed().await {
+            self.status.lock().connected = observation.view != View::Unknown;
         }
     }
 
@@ -73,8 +73,8 @@ impl Probes {
         let id = self.status.lock().id.clone();
         AbortOnDrop(tokio::spawn(async move {
             let Ok(mut observer) = elector.observe(report.election.as_str()).await else { return };
-            while let Some(sighting) = observer.changed().await {
-                report.set(sighting.view.leader().is_some_and(|leader| leader.id == id));
+            while let Some(observation) = observer.changed().await {
+                report.set(observation.view.leader().is_some_and(|leader| leader.id == id));
             }
         }))
     }

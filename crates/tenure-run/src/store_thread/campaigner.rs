@@ -199,7 +199,7 @@ impl Campaigner {
     /// yet. A restarted service must not fail because of that. A process that still has the id
     /// after two TTLs is another instance.
     fn may_be_previous_session(&self, error: &Error, first_seen_at: &mut Option<Instant>) -> bool {
-        let timeout = 2 * self.settings.ttl_range.longest().get();
+        let timeout = 2 * self.settings.ttl_range.max_ttl().get();
         is_duplicate_id(error) && first_seen_at.get_or_insert_with(Instant::now).elapsed() < timeout
     }
 

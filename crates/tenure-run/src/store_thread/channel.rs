@@ -10,7 +10,7 @@ use std::{
 use rustix::event::{EventfdFlags, eventfd};
 use tenure_command::error::Failure;
 use tenure_core::{
-    CandidateId, ElectionName, Sighting, Token, WallTime,
+    CandidateId, ElectionName, Observation, Token, WallTime,
     job::{RetryPolicy, RunEnd, Skip, Start, StartError},
     work::Run,
 };
@@ -77,7 +77,7 @@ pub(crate) enum StoreEvent {
     /// The leader of one of the `--slots`. `None` if it is vacant or unknown.
     SlotLeader(usize, Option<CandidateId>),
     /// The observed state of the election has changed.
-    Observed(Box<Sighting>),
+    Observed(Box<Observation>),
 }
 
 /// A command from the supervisor.

@@ -20,8 +20,8 @@ pub(super) fn observe_slots(
         let events = events.clone();
         async move {
             let Ok(mut observer) = elector.observe(election.as_str()).await else { return };
-            while let Some(sighting) = observer.changed().await {
-                let leader = sighting.view.leader().map(|leader| leader.id.clone());
+            while let Some(observation) = observer.changed().await {
+                let leader = observation.view.leader().map(|leader| leader.id.clone());
                 events.send(StoreEvent::SlotLeader(slot, leader));
             }
         }
@@ -72,8 +72,8 @@ pub(super) async fn is_count_published(elector: &Elector, settings: &Settings) -
     let Some((_, count)) = settings.partition else { return true };
     let read = async {
         let (family, _) = settings.election.as_str().rsplit_once('/')?;
-        let sighting = elector.leader(count_name(family).ok()?.as_str()).await.ok()?;
-        sighting.view.leader()?.value.as_str().parse().ok()
+        let observation = elector.leader(count_name(family).ok()?.as_str()).await.ok()?;
+        observation.view.leader()?.value.as_str().parse().ok()
     };
     tokio::time::timeout(settings.request_timeout, read).await == Ok(Some(count))
 }

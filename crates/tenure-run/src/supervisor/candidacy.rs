@@ -11,7 +11,7 @@ use tenure_command::{
     web::HttpArgs,
 };
 use tenure_core::{
-    CandidateId, Sighting, Token, View,
+    CandidateId, Observation, Token, View,
     work::{FailureHistory, ServiceFailure, ServiceStatus},
 };
 use tenure_serve::http::Leads;
@@ -203,7 +203,7 @@ impl Candidacy {
     }
 
     /// Records who leads, or why the store does not know.
-    pub(super) fn on_observation(&mut self, observation: &Sighting) -> Option<Event> {
+    pub(super) fn on_observation(&mut self, observation: &Observation) -> Option<Event> {
         self.knows_leader = observation.view != View::Unknown;
         self.leader_tracker.on_observation(observation);
         self.leader_tracker.has_unreported_reason().then(|| self.outage_event())

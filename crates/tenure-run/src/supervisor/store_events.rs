@@ -8,7 +8,7 @@ use tenure_command::{
     output::time,
 };
 use tenure_core::{
-    ElectionName, Sighting, Token, View,
+    ElectionName, Observation, Token, View,
     job::{Mode, RetryPolicy, Start, scheduler::Progress},
 };
 use tenure_quorum::clock;
@@ -195,7 +195,7 @@ impl Supervisor {
         }
     }
 
-    fn on_observation(&mut self, observation: &Sighting) {
+    fn on_observation(&mut self, observation: &Observation) {
         let knew_leader = self.candidacy.knows_leader;
         self.event_log.emit_all(self.candidacy.on_observation(observation));
         let token = observation.view.leader().map(|leader| leader.token);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure_core::{
     CandidateId, ElectionName, Leader, SessionId, Token, Value, View,
     ledger::{
-        Command, Outcome, Refusal, Standing,
+        Command, Outcome, Precedence, Refusal,
         records::{Entry, KeyRange, Query, leader_key},
     },
 };
@@ -85,7 +85,7 @@ impl Port {
             election: election.clone(),
             candidate: candidate.clone(),
             value: value.clone(),
-            standing: Standing::default(),
+            standing: Precedence::default(),
         };
         if !matches!(self.submit(campaign.clone()).await?, Outcome::Leading { .. }) {
             tokio::select! {
@@ -261,7 +261,7 @@ impl Port {
         self.client.ask(ClientRequest::Confirm).await?;
         let view = match self.client.ask(ClientRequest::View { election: election.clone() }).await?
         {
-            Reply::View(sighting) => sighting.view,
+            Reply::View(observation) => observation.view,
             _ => View::Unknown,
         };
         match view {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tenure::{Elector, Error};
 use tenure_core::{
-    ElectionName, Sighting, View,
+    ElectionName, Observation, View,
     backend::{LeaderRequest, Marks, StoreError},
     work::{Job, Work},
 };
@@ -28,20 +28,20 @@ pub async fn list(elector: &Elector, prefix: &str) -> Result<Vec<Assessment>, Er
     for name in jobs.keys().chain(services.keys()) {
         views.entry(name.clone()).or_insert_with(vacancy);
     }
-    let may_have_marks = |(name, sighting): &(&ElectionName, &Sighting)| {
+    let may_have_marks = |(name, observation): &(&ElectionName, &Observation)| {
         views.len() <= MAX_FULLY_READ
-            || sighting.view != View::Vacant
+            || observation.view != View::Vacant
             || jobs.contains_key(*name)
             || services.contains_key(*name)
     };
     let names: Vec<_> = views.iter().filter(may_have_marks).map(|(name, _)| name.clone()).collect();
     let marks = elector.marks(names.clone()).await?;
     let marks: BTreeMap<_, _> = names.into_iter().zip(marks).collect();
-    let assessments = views.into_iter().map(|(name, sighting)| {
+    let assessments = views.into_iter().map(|(name, observation)| {
         let job = jobs.remove(&name).map(|job| job.map_err(|error| error.to_string()));
         let service = services.remove(&name).map(|(_, service)| service);
         let marks = marks.get(&name);
-        assess(name, sighting, service, job, marks)
+        assess(name, observation, service, job, marks)
     });
     Ok(assessments.collect())
 }
@@ -50,20 +50,20 @@ pub async fn list(elector: &Elector, prefix: &str) -> Result<Vec<Assessment>, Er
 pub async fn read(
     elector: &Elector,
     name: &ElectionName,
-    sighting: Sighting,
+    observation: Observation,
 ) -> Result<Assessment, Error> {
-    Ok(read_with_detail(elector, name, sighting).await?.0)
+    Ok(read_with_detail(elector, name, observation).await?.0)
 }
 
 /// Like [`read`]. There is a detail if the store keeps marks, and the election has ever been led.
 pub async fn read_with_detail(
     elector: &Elector,
     name: &ElectionName,
-    sighting: Sighting,
+    observation: Observation,
 ) -> Result<(Assessment, Option<ElectionDetail>), Error> {
     let marks = elector.marks(vec![name.clone()]);
     let (job, service, marks) = tokio::try_join!(job(elector, name), elector.service(name), marks)?;
-    let entry = assess(name.clone(), sighting, service, job, marks.first());
+    let entry = assess(name.clone(), observation, service, job, marks.first());
     let marks = marks.first().filter(|marks| marks.exists);
     let detail = marks.map(|marks| detail(entry.summary.clone(), marks));
     Ok((entry, detail))
@@ -134,13 +134,13 @@ pub async fn job(
 
 fn assess(
     name: ElectionName,
-    sighting: Sighting,
+    observation: Observation,
     service: Option<Work>,
     job: Option<Result<Job, String>>,
     marks: Option<&Marks>,
 ) -> Assessment {
     let (work, error) = with_job(service, job);
-    let mut summary = ElectionSummary { work, ..lease_only_summary(name, sighting) };
+    let mut summary = ElectionSummary { work, ..lease_only_summary(name, observation) };
     if let Some(marks) = marks {
         let view = &summary.sighting.view;
         let count = waiting(marks, view).len() + usize::from(view.leader().is_some());

@@ -47,7 +47,7 @@ fn election(name: &str, state: &str) -> Assessment {
                     id: CandidateId::new("a").unwrap(),
                     value: led.strip_prefix('=').unwrap().parse().unwrap(),
                     token,
-                    ttl: Ttl::USUAL,
+                    ttl: Ttl::DEFAULT,
                     since: NOW,
                 });
             }

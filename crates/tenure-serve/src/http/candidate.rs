@@ -388,9 +388,10 @@ async fn wait_for_quorum_loss(state: &ServerState, request: &CandidateRequest) {
     let mut failures = 0;
     while failures < 2 {
         tokio::time::sleep(request.ttl.get()).await;
-        let sighting =
+        let observation =
             tokio::time::timeout(PROBE_TIMEOUT, state.source.view(&request.election)).await;
-        let has_view = matches!(sighting, Ok(Ok(sighting)) if sighting.view != View::Unknown);
+        let has_view =
+            matches!(observation, Ok(Ok(observation)) if observation.view != View::Unknown);
         failures = if has_view { 0 } else { failures + 1 };
     }
 }

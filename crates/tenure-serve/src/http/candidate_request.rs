@@ -231,7 +231,7 @@ pub(super) async fn resolve_ttl(
         ElectionSource::External(..) => None,
     };
     let min_ttl = min_ttl.unwrap_or_default() * MIN_ELECTION_TIMEOUTS;
-    let default_ttl = || Ttl::new(min_ttl).unwrap_or(Ttl::USUAL).max(Ttl::USUAL);
+    let default_ttl = || Ttl::new(min_ttl).unwrap_or(Ttl::DEFAULT).max(Ttl::DEFAULT);
     let ttl = ttl.unwrap_or_else(default_ttl);
     if ttl.get() < min_ttl {
         let reason = "the quorum may need longer to replace a leader that went silent";

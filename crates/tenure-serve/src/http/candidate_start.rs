@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
-use tenure::{Campaign, Elector, Error, Leadership, Loss, Lost, Taken, Ticket};
+use tenure::{Campaign, Elector, Error, Leadership, Loss, Lost, SlotOutcome, Ticket};
 use tenure_core::{Value, WallTime, backend::Slot, job::is_later_slot, ledger::Refusal};
 use tenure_quorum::transport::descriptors::Reservation;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -70,13 +70,13 @@ pub(super) async fn start_candidate(
             return Err(not_elected(request));
         }
         if let Some(earliest) = &request.earliest_slot
-            && let Taken::Before(taken) = take_slot(&leadership, earliest).await?
+            && let SlotOutcome::Before(taken) = take_slot(&leadership, earliest).await?
             && !precedes_tick(&taken, request, elector).await
         {
             return Err(slot_taken(earliest, &taken));
         }
         if let Some(slot) = &request.slot
-            && let Taken::Before(taken) = take_slot(&leadership, slot).await?
+            && let SlotOutcome::Before(taken) = take_slot(&leadership, slot).await?
         {
             return Err(slot_refused(slot, &taken));
         }
@@ -195,7 +195,7 @@ fn slot_taken(slot: &Value, taken: &Slot) -> Problem {
     Problem { slot: Some(taken.name.as_str().into()), ..problem }
 }
 
-async fn take_slot(leadership: &Leadership, slot: &Value) -> Result<Taken, Problem> {
+async fn take_slot(leadership: &Leadership, slot: &Value) -> Result<SlotOutcome, Problem> {
     let unknown_outcome = |reason: String| {
         let title = format!("slot {slot} may be taken now, with its work not done");
         let hint = "retry: if the response is slot_taken, check whether the work was done";

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tenure::Elector;
 use tenure_core::{
-    ByName, ElectionName, Revision, Sighting, Token, View, WallTime, ledger::EventKind,
+    ByName, ElectionName, Observation, Revision, Token, View, WallTime, ledger::EventKind,
 };
 use tenure_quorum::{
     client::{Client, ClientError, Watch, WatchEvent},
@@ -110,9 +110,9 @@ struct LastView {
 }
 
 impl LastView {
-    fn of(sighting: &Sighting) -> Self {
-        let token = sighting.view.leader().map(|leader| leader.token);
-        Self { view: json::view(&sighting.view), token, revision: sighting.revision }
+    fn of(observation: &Observation) -> Self {
+        let token = observation.view.leader().map(|leader| leader.token);
+        Self { view: json::view(&observation.view), token, revision: observation.revision }
     }
 }
 
@@ -139,8 +139,8 @@ impl EventLog {
     }
 
     /// Returns whether the leader follows an earlier one.
-    fn record_token(&mut self, election: &ElectionName, sighting: &Sighting) -> bool {
-        let token = sighting.view.leader().map(|leader| leader.token);
+    fn record_token(&mut self, election: &ElectionName, observation: &Observation) -> bool {
+        let token = observation.view.leader().map(|leader| leader.token);
         let highest = self.highest_tokens.get_or_default(election);
         token > *highest && std::mem::replace(highest, token).is_some()
     }
@@ -292,8 +292,10 @@ impl EventHub {
     /// Follows one of this process's elections on a lease-only store.
     async fn observe(self: Arc<Self>, elector: Elector, election: ElectionName) {
         let Ok(mut observer) = elector.observe(election.as_str()).await else { return };
-        while let Some(sighting) = observer.changed().await {
-            self.on_push(&summary_to_push(lease_only_summary(election.clone(), sighting)).into());
+        while let Some(observation) = observer.changed().await {
+            self.on_push(
+                &summary_to_push(lease_only_summary(election.clone(), observation)).into(),
+            );
         }
     }
 
@@ -331,19 +333,19 @@ impl EventHub {
             .map(|(name, last)| (name.clone(), last.revision))
             .collect();
         for (election, revision) in missing {
-            let sighting = match failure.clone() {
+            let observation = match failure.clone() {
                 Some(reason) => unknown(reason),
                 None => self.summary_of(&election).await.sighting,
             };
-            let revision = revision.max(sighting.revision);
-            summaries.push(lease_only_summary(election, Sighting { revision, ..sighting }));
+            let revision = revision.max(observation.revision);
+            summaries.push(lease_only_summary(election, Observation { revision, ..observation }));
         }
         summaries
     }
 
     /// A lease-only store has no events, so a higher token counts as one change.
-    pub(super) fn infer_leader_change(&self, election: &ElectionName, sighting: &Sighting) {
-        let has_changed = self.log.lock().record_token(election, sighting);
+    pub(super) fn infer_leader_change(&self, election: &ElectionName, observation: &Observation) {
+        let has_changed = self.log.lock().record_token(election, observation);
         if has_changed {
             self.metrics.count_leader_change(election);
         }
@@ -530,14 +532,14 @@ impl EventHub {
         {
             return detail.line;
         }
-        let sighting =
+        let observation =
             self.source.view(election).await.unwrap_or_else(|problem| unknown(problem.detail));
-        lease_only_summary(election.clone(), sighting)
+        lease_only_summary(election.clone(), observation)
     }
 }
 
-fn unknown(reason: String) -> Sighting {
-    Sighting {
+fn unknown(reason: String) -> Observation {
+    Observation {
         view: View::Unknown,
         revision: Revision::default(),
         age: Duration::MAX,

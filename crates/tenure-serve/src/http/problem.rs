@@ -6,7 +6,7 @@ use hyper::{Response, StatusCode, header::HeaderValue};
 use serde_json::json;
 use tenure_core::ledger::Refusal;
 use tenure_quorum::{
-    client::{ClientError, Fate},
+    client::{ClientError, DeliveryStatus},
     wire::Reply,
 };
 
@@ -190,10 +190,10 @@ impl Problem {
 
 impl From<ClientError> for Problem {
     fn from(error: ClientError) -> Self {
-        match (&error, error.fate()) {
+        match (&error, error.delivery_status()) {
             (ClientError::Unavailable { why: detail }, _) => Self::no_quorum(detail),
             (ClientError::Refused { why: detail }, _) => Self::denied(detail),
-            (_, Fate::Unknown) => Self::new(
+            (_, DeliveryStatus::Unknown) => Self::new(
                 StatusCode::GATEWAY_TIMEOUT,
                 "unknown_outcome",
                 "the cluster did not respond in time",

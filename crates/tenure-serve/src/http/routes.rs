@@ -153,7 +153,7 @@ pub(super) async fn readiness(state: &ServerState) -> (bool, Option<String>) {
         state.source.view(&election).await
     };
     match timeout(PROBE_TIMEOUT, view).await {
-        Ok(Ok(sighting)) => (sighting.view != View::Unknown, sighting.reason),
+        Ok(Ok(observation)) => (observation.view != View::Unknown, observation.reason),
         Ok(Err(problem)) => (false, Some(problem.detail)),
         Err(_) => (false, Some(String::from("the request timed out"))),
     }
@@ -189,9 +189,10 @@ async fn handle_leader_probe(state: &ServerState, target: &RequestTarget) -> Htt
             "/leader?election=NAME",
         ));
     };
-    let sighting = timeout(view_timeout, state.source.view(&election)).await;
-    let observed_leader = sighting.ok().and_then(Result::ok);
-    let observed_leader = observed_leader.as_ref().and_then(|sighting| sighting.view.leader());
+    let observation = timeout(view_timeout, state.source.view(&election)).await;
+    let observed_leader = observation.ok().and_then(Result::ok);
+    let observed_leader =
+        observed_leader.as_ref().and_then(|observation| observation.view.leader());
     // Check again: the lease may have expired during the request.
     let held = own_tenure();
     let leads = held.is_some()

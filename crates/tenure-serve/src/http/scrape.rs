@@ -314,7 +314,9 @@ async fn read_elections(
             let mut views: Vec<_> =
                 snapshot.elections.iter().map(|entry| entry.view().clone()).collect();
             if let (true, Ok(placeholder)) = (views.is_empty(), ElectionName::new("any")) {
-                views.extend(state.source.view(&placeholder).await.map(|sighting| sighting.view));
+                views.extend(
+                    state.source.view(&placeholder).await.map(|observation| observation.view),
+                );
             }
             if views.iter().all(|view| *view == View::Unknown) {
                 return None;

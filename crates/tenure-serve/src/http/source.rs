@@ -7,7 +7,7 @@ use std::{
 
 use parking_lot::Mutex;
 use tenure::{Elector, Error};
-use tenure_core::{ElectionName, Sighting, View, backend::StoreError};
+use tenure_core::{ElectionName, Observation, View, backend::StoreError};
 use tenure_quorum::{
     client::Client,
     clock,
@@ -81,11 +81,11 @@ impl SharedSource {
     }
 
     /// The current leader of an election.
-    pub(super) async fn view(&self, election: &ElectionName) -> Result<Sighting, Problem> {
+    pub(super) async fn view(&self, election: &ElectionName) -> Result<Observation, Problem> {
         match self.source()? {
             ElectionSource::Quorum(client) => {
                 match client.ask(ClientRequest::View { election: election.clone() }).await? {
-                    Reply::View(sighting) => Ok(sighting),
+                    Reply::View(observation) => Ok(observation),
                     other => Err(Problem::unexpected(&other)),
                 }
             }
@@ -101,16 +101,16 @@ impl SharedSource {
         &self,
         election: ElectionName,
     ) -> Result<(Assessment, Option<ElectionDetail>), Problem> {
-        let sighting = self.view(&election).await?;
+        let observation = self.view(&election).await?;
         if let ElectionSource::External(elector, _) = self.source()?
-            && sighting.view != View::Unknown
-            && let read = health::store::read_with_detail(elector, &election, sighting.clone())
+            && observation.view != View::Unknown
+            && let read = health::store::read_with_detail(elector, &election, observation.clone())
             && let Ok(Ok(found)) = tokio::time::timeout(RECORD_TIMEOUT, read).await
         {
             return Ok(found);
         }
         // Who leads is still worth a response.
-        let summary = lease_only_summary(election, sighting);
+        let summary = lease_only_summary(election, observation);
         Ok((Assessment::new(summary, None, clock::wall_time()), None))
     }
 
@@ -178,7 +178,9 @@ impl SharedSource {
         let is_after = |name: &ElectionName| after.as_ref().is_none_or(|after| name > after);
         let remaining = elections.into_iter().filter(|(name, _)| is_after(name));
         Ok((
-            remaining.map(|(election, sighting)| lease_only_summary(election, sighting)).collect(),
+            remaining
+                .map(|(election, observation)| lease_only_summary(election, observation))
+                .collect(),
             false,
         ))
     }

@@ -79,7 +79,7 @@ const IDLE_TIMEOUT_BOUNDS: (Duration, Duration) =
 impl ElectorBuilder {
     /// Sets the lease TTL, from 10 ms to one day. After a host failure there is no leader for about
     /// this long; during a store outage the leader continues for almost this long. Default 4.8 s
-    /// ([`Ttl::USUAL`]), 8 s on a ZooKeeper ensemble, and 14 s on Kubernetes.
+    /// ([`Ttl::DEFAULT`]), 8 s on a ZooKeeper ensemble, and 14 s on Kubernetes.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl..=ttl);
@@ -340,7 +340,7 @@ impl ElectorBuilder {
     ) -> Result<Elector, Error> {
         let process = system::random_incarnation().map_err(Error::Thread)?;
         let ttl_range = parse_ttl_range(self.ttl.as_ref().unwrap_or(&default_ttl(&url)))?;
-        let ttl = ttl_range.longest();
+        let ttl = ttl_range.max_ttl();
         let timeout = self.timeout;
         let only_looks = self.read_only;
         let connect = Connect { url, process, ttl, timeout, only_looks };
@@ -377,7 +377,7 @@ impl ElectorBuilder {
     #[cfg(has = "client")]
     pub(super) fn client_options(&self, process: Incarnation) -> Result<ClientOptions, Error> {
         // Abandon a hung node early enough to renew through another one.
-        let idle_timeout = self.ttl_range()?.longest().get() / 2;
+        let idle_timeout = self.ttl_range()?.max_ttl().get() / 2;
         let idle_timeout = idle_timeout.clamp(IDLE_TIMEOUT_BOUNDS.0, IDLE_TIMEOUT_BOUNDS.1);
         let credentials = self.certificates.clone().map(Credentials::load).transpose();
         Ok(ClientOptions {
@@ -401,7 +401,7 @@ impl ElectorBuilder {
     /// The configured TTL range, or the default.
     #[cfg(has = "client")]
     fn ttl_range(&self) -> Result<TtlRange, Error> {
-        self.ttl.as_ref().map_or(Ok(TtlRange::USUAL), parse_ttl_range)
+        self.ttl.as_ref().map_or(Ok(TtlRange::DEFAULT), parse_ttl_range)
     }
 
     async fn start(self, target: ConnectTarget, ttl: TtlRange) -> Result<Elector, Error> {
@@ -417,7 +417,7 @@ impl ElectorBuilder {
         let config = WorkerConfig { target, ttl, time_to_stop, drift, on_thread_start, resume };
         let worker = testing::real(lease_worker::start(config)).await?;
         let WorkerHandle { store, commands, shared, runtime } = worker;
-        let max_ttl = ttl.longest().get();
+        let max_ttl = ttl.max_ttl().get();
         let campaign_counter = Arc::default();
         Ok(Elector { store, commands, shared, runtime, max_ttl, campaign_counter })
     }

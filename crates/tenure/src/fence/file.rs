@@ -31,7 +31,7 @@ use nix::{
 };
 use tenure_core::Span;
 
-use super::{Fenced, Mark, NotAdmitted};
+use super::{Fenced, MarkStorage, NotAdmitted};
 use crate::Token;
 
 const HEADER: &str = "tenure-fence 1\n";
@@ -82,7 +82,7 @@ impl FileGate {
 
     /// Sets the timeout for waiting on passes held by other processes. Default 5 s.
     #[must_use]
-    pub fn patience(mut self, timeout: Duration) -> Self {
+    pub fn lock_timeout(mut self, timeout: Duration) -> Self {
         self.mark.lock_timeout = timeout;
         self
     }
@@ -312,7 +312,7 @@ impl FileMark {
     }
 }
 
-impl Mark for FileMark {
+impl MarkStorage for FileMark {
     type Error = io::Error;
 
     fn raise(&self, mut token: Token) -> io::Result<Token> {
@@ -473,7 +473,7 @@ mod tests {
     #[test]
     fn pending_token_outlasts_a_timeout_and_is_stored_before_raise_returns_it() {
         let dir = tempfile::tempdir().unwrap();
-        let gate = FileGate::open(dir.path().join("fence")).unwrap().patience(Duration::ZERO);
+        let gate = FileGate::open(dir.path().join("fence")).unwrap().lock_timeout(Duration::ZERO);
         let pass = gate.enter(token(1)).unwrap();
         assert!(matches!(gate.admit(token(2)), Err(NotAdmitted::Mark(_))));
         assert!(matches!(gate.admit(token(1)), Err(NotAdmitted::Fenced(_))));
@@ -491,7 +491,7 @@ mod tests {
         let new_leader = FileGate::open(&path).unwrap();
         let pass = old_leader.enter(token(1)).unwrap();
         new_leader.admit(token(1)).unwrap();
-        let new_leader = new_leader.patience(Duration::from_millis(20));
+        let new_leader = new_leader.lock_timeout(Duration::from_millis(20));
         let error = new_leader.admit(token(2)).unwrap_err();
         assert!(error.to_string().contains("for 20 ms: a write"), "{error}");
         drop(pass);

@@ -31,6 +31,9 @@ use crate::Token;
 pub use file::{FileGate, FileMark, FilePass};
 pub use object::{ObjectGate, ObjectStore};
 
+#[doc(hidden)]
+pub use crate::compat::fence::*;
+
 /// SQL that installs a fence in PostgreSQL: `tenure_admit(resource, token)`, to be called first in
 /// the writing transaction, and the trigger function `tenure_guard`, which rejects writes to a
 /// table without a current token. Tokens are `bigint` there: `i64::try_from(token)`.
@@ -134,7 +137,7 @@ impl Drop for Pass<'_> {
 
 /// Storage for a resource's high-water mark, the highest token seen. All gates of a resource must
 /// share one mark.
-pub trait Mark {
+pub trait MarkStorage {
     /// The storage's error type.
     type Error;
 
@@ -164,7 +167,7 @@ pub struct DurableGate<M> {
     mark: M,
 }
 
-impl<M: Mark> DurableGate<M> {
+impl<M: MarkStorage> DurableGate<M> {
     /// Creates a gate that uses this mark.
     pub fn new(mark: M) -> Self {
         Self { mark }
@@ -239,7 +242,7 @@ mod tests {
     #[test]
     fn gate_fails_closed_when_mark_cannot_be_raised() {
         struct Broken;
-        impl Mark for Broken {
+        impl MarkStorage for Broken {
             type Error = &'static str;
             fn raise(&self, _token: Token) -> Result<Token, Self::Error> {
                 Err("the request timed out")

@@ -11,7 +11,9 @@ use tenure_core::{
     work::{Job, WorkReport},
 };
 
-use crate::{Elector, Error, ErrorKind, Lead, Taken, Value, lease_worker::StoreHandle, system};
+use crate::{
+    Elector, Error, ErrorKind, Lead, SlotOutcome, Value, lease_worker::StoreHandle, system,
+};
 
 /// How often a yielding instance reads the slot record.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -165,8 +167,8 @@ async fn send(elector: &Elector, lead: &Lead, request: Request) -> Result<Respon
     let election = lead.election().clone();
     Ok(match request {
         Request::TakeSlot(text) => Response::Slot(match lead.take(&text).await? {
-            Taken::Ours => Slot { election, name: Value::new(text)?, token: lead.token() },
-            Taken::Before(slot) => slot,
+            SlotOutcome::Ours => Slot { election, name: Value::new(text)?, token: lead.token() },
+            SlotOutcome::Before(slot) => slot,
         }),
         Request::ReadRuns => Response::Runs(read_runs(elector, &election).await?),
         Request::Report(report) => {

@@ -3,10 +3,10 @@
 use core::time::Duration;
 use std::sync::Arc;
 use tenure_core::{
-    CandidateId, ElectionName, Revision, Sighting, Token, Value,
+    CandidateId, ElectionName, Observation, Revision, Token, Value,
     backend::{Slot, StoreError},
     candidate::Notice,
-    ledger::{Standing, records::Blob},
+    ledger::{Precedence, records::Blob},
     timing::adaptive::TtlRange,
     work::WorkReport,
 };
@@ -67,7 +67,7 @@ pub(crate) enum WorkerCommand {
     SetTtl(TtlRange),
     Observe {
         election: ElectionName,
-        reply: oneshot::Sender<watch::Receiver<Option<Sighting>>>,
+        reply: oneshot::Sender<watch::Receiver<Option<Observation>>>,
     },
     /// An observer was dropped.
     Unobserve {
@@ -90,7 +90,7 @@ pub(crate) struct CampaignRequest {
     pub(crate) candidate: CandidateId,
     pub(crate) value: Value,
     /// The candidate's sort key in the order of succession.
-    pub(crate) standing: Standing,
+    pub(crate) standing: Precedence,
     pub(crate) stall_after: Option<Duration>,
     pub(crate) updates: UnboundedSender<Box<CampaignUpdate>>,
 }

@@ -23,7 +23,7 @@ use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     process::geteuid,
 };
-use tenure_core::{ElectionName, Incarnation, backend::Hold};
+use tenure_core::{ElectionName, Incarnation, backend::HeldLease};
 use tokio::{
     io::unix::AsyncFd,
     net::{UnixListener, UnixStream},
@@ -50,7 +50,7 @@ enum PeerStatus {
 pub(super) struct HolderDeathWatcher {
     own_process: Incarnation,
     peers: BTreeMap<Incarnation, PeerStatus>,
-    watched_tenures: BTreeMap<ElectionName, Hold>,
+    watched_tenures: BTreeMap<ElectionName, HeldLease>,
     watchers: JoinSet<(Incarnation, PeerStatus)>,
 }
 
@@ -71,7 +71,7 @@ impl HolderDeathWatcher {
 
     /// Watches the holder of a followed election. Returns `hold`, the held tenure, if its process
     /// is already dead.
-    pub(super) fn watch_holder(&mut self, hold: Hold) -> Option<Hold> {
+    pub(super) fn watch_holder(&mut self, hold: HeldLease) -> Option<HeldLease> {
         let process = hold.session.process;
         if process == self.own_process {
             self.watched_tenures.remove(&hold.election);
@@ -98,13 +98,13 @@ impl HolderDeathWatcher {
     }
 
     /// Waits for a watched process to die, and returns the tenures that it held. Cancel safe.
-    pub(super) async fn next_death(&mut self) -> Vec<Hold> {
+    pub(super) async fn next_death(&mut self) -> Vec<HeldLease> {
         loop {
             match self.watchers.join_next().await {
                 Some(Ok((process, status))) => {
                     self.peers.insert(process, status);
                     if status == PeerStatus::Dead {
-                        let is_dead = |hold: &Hold| hold.session.process == process;
+                        let is_dead = |hold: &HeldLease| hold.session.process == process;
                         let dead_tenures = self
                             .watched_tenures
                             .values()

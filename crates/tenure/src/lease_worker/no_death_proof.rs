@@ -2,7 +2,7 @@
 
 use std::io;
 
-use tenure_core::{ElectionName, Incarnation, backend::Hold};
+use tenure_core::{ElectionName, Incarnation, backend::HeldLease};
 
 /// A stub that watches nothing.
 #[derive(Debug)]
@@ -17,13 +17,13 @@ impl HolderDeathWatcher {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    pub(super) fn watch_holder(&mut self, _hold: Hold) -> Option<Hold> {
+    pub(super) fn watch_holder(&mut self, _hold: HeldLease) -> Option<HeldLease> {
         None
     }
 
     pub(super) fn forget(&mut self, _election: &ElectionName) {}
 
-    pub(super) async fn next_death(&mut self) -> Vec<Hold> {
+    pub(super) async fn next_death(&mut self) -> Vec<HeldLease> {
         core::future::pending().await
     }
 }

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use tenure_core::{ElectionName, Sighting};
+use tenure_core::{ElectionName, Observation};
 use tokio::sync::watch;
 
 /// One watch channel for each observed election.
 #[derive(Debug, Default)]
-pub(super) struct Observers(BTreeMap<ElectionName, watch::Sender<Option<Sighting>>>);
+pub(super) struct Observers(BTreeMap<ElectionName, watch::Sender<Option<Observation>>>);
 
 impl Observers {
-    pub(super) fn add(&mut self, election: ElectionName) -> watch::Receiver<Option<Sighting>> {
+    pub(super) fn add(&mut self, election: ElectionName) -> watch::Receiver<Option<Observation>> {
         let sender = self.0.entry(election).or_insert_with(|| watch::channel(None).0);
         sender.subscribe()
     }
@@ -25,7 +25,7 @@ impl Observers {
     }
 
     /// Publishes an election's state, unless it is unchanged. The store adapter orders the states.
-    pub(super) fn notify(&self, election: &ElectionName, state: &Sighting) {
+    pub(super) fn notify(&self, election: &ElectionName, state: &Observation) {
         let Some(sender) = self.0.get(election) else { return };
         sender.send_if_modified(|current| {
             let changed = current.as_ref() != Some(state);

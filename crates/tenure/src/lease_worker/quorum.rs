@@ -9,7 +9,7 @@ use tenure_core::{
         records::{Condition, Operation, Put, SessionBinding, Transaction},
     },
 };
-use tenure_protocol::line::{ClientConnection, ContenderUpdate, SendBufferFull};
+use tenure_protocol::client_connection::{ClientConnection, ContenderUpdate, SendBufferFull};
 use tenure_quorum::{
     client::{Client, ClientError, ClientEvent},
     wire::{Interest, NodeFrame, Reply},

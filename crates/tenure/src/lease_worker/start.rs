@@ -200,7 +200,7 @@ async fn connect_store(
             if !ttl.is_fixed() {
                 return Err(Error::FixedTtl { store: capabilities.store.clone() });
             }
-            let ttl = ttl.longest();
+            let ttl = ttl.max_ttl();
             // A reader holds no lease, so the store's minimum does not apply.
             let lease =
                 capabilities.lease(ttl).or_else(|min| connect.only_looks.then_some(ttl).ok_or(min));

@@ -12,8 +12,8 @@ use core::time::Duration;
 use tenure_core::{
     ElectionName, Incarnation, Moment, RequestId, SessionId, Token, WallTime,
     backend::{
-        AdapterEffect, Backend, Capabilities, Change, ElectionUpdate, Hold, Slot, StoreAdapter,
-        StoreError, StoreEvent, StoreOperation, StoreResponse,
+        AdapterEffect, Backend, Capabilities, Change, ElectionUpdate, HeldLease, Slot,
+        StoreAdapter, StoreError, StoreEvent, StoreOperation, StoreResponse,
     },
     ledger::{Command, EndReason},
     timing::Ttl,
@@ -289,7 +289,7 @@ impl StoreConnection {
         let election = update.election.clone();
         match current_holder {
             Some(((session, token), leader)) => {
-                let hold = Hold { session, election, token, ttl: leader.ttl };
+                let hold = HeldLease { session, election, token, ttl: leader.ttl };
                 if let Some(hold) = self.death_watcher.watch_holder(hold) {
                     self.release_dead_holder(hold);
                 }
@@ -300,7 +300,7 @@ impl StoreConnection {
 
     /// Ends a tenure whose holder is proved dead, if this process contends for the election.
     /// Observers never modify the store.
-    fn release_dead_holder(&mut self, hold: Hold) {
+    fn release_dead_holder(&mut self, hold: HeldLease) {
         if !self.contended_elections.contains(&hold.election) {
             return;
         }

@@ -51,7 +51,8 @@ async fn possibly_led(family: &Family, max_known_count: u32) -> Result<Vec<Elect
     let names = |count| (0..count).filter_map(|number| partition_name(&family.name, number).ok());
     match family.elector.elections(&format!("{}/", family.name)).await {
         Ok(listed) => {
-            let listed = listed.into_iter().filter(|(_, sighting)| sighting.view != View::Vacant);
+            let listed =
+                listed.into_iter().filter(|(_, observation)| observation.view != View::Vacant);
             let listed: BTreeSet<_> = listed.map(|(name, _)| name).collect();
             Ok(names(MAX_PARTITIONS).filter(|name| listed.contains(name)).collect())
         }

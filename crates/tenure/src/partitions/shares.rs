@@ -6,7 +6,7 @@
 
 use core::time::Duration;
 use tenure_core::{
-    ElectionName, Leader, Sighting, View,
+    ElectionName, Leader, Observation, View,
     partitions::{Action, Membership, PartitionBalancer},
 };
 use tokio::{
@@ -23,9 +23,9 @@ const OBSERVE_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// An update from one of the family's elections.
 #[derive(Debug)]
 enum FamilyUpdate {
-    Seat(u32, Sighting),
-    Partition(u32, Sighting),
-    Count(Sighting),
+    Seat(u32, Observation),
+    Partition(u32, Observation),
+    Count(Observation),
 }
 
 /// Holds a participant's seat, and derives its share from all occupied seats. Dropping it releases
@@ -59,7 +59,7 @@ impl Shares {
         for number in 0..count {
             // The longest of these names was validated when the family was created.
             let Ok(election) = participant.partition_election(number) else { continue };
-            let to_update = move |sighting| FamilyUpdate::Partition(number, sighting);
+            let to_update = move |observation| FamilyUpdate::Partition(number, observation);
             watch_tasks.spawn(follow(elector.clone(), election, updates_tx.clone(), to_update));
         }
         if let Ok(election) = participant.count_election() {
@@ -215,7 +215,7 @@ impl Shares {
             let elector = self.participant.family.elector.clone();
             let election = self.participant.seat_election(number)?;
             let updates_tx = self.updates_tx.upgrade().ok_or(Error::Closed)?;
-            let to_update = move |sighting| FamilyUpdate::Seat(number, sighting);
+            let to_update = move |observation| FamilyUpdate::Seat(number, observation);
             self.watch_tasks.spawn(follow(elector, election, updates_tx, to_update));
             self.followed_seats = number + 1;
         }
@@ -224,25 +224,25 @@ impl Shares {
 
     fn on_update(&mut self, update: FamilyUpdate) {
         match update {
-            FamilyUpdate::Count(sighting) => {
+            FamilyUpdate::Count(observation) => {
                 let count =
-                    sighting.view.leader().and_then(|leader| leader.value.as_str().parse().ok());
+                    observation.view.leader().and_then(|leader| leader.value.as_str().parse().ok());
                 self.is_count_published.send_replace(count == Some(self.participant.family.count));
                 self.max_known_count = self.max_known_count.max(count.unwrap_or(0));
-                if let Some(leader) = known_leader(sighting) {
+                if let Some(leader) = known_leader(observation) {
                     let value = leader.map(|leader| (leader.id, leader.value));
                     self.membership.balancer.observe_count(value, system::moment());
                 }
             }
-            FamilyUpdate::Partition(number, sighting) => {
-                if let Some(leader) = known_leader(sighting) {
+            FamilyUpdate::Partition(number, observation) => {
+                if let Some(leader) = known_leader(observation) {
                     self.membership.balancer.set_leader(number, leader.map(|leader| leader.id));
                 } else {
                     self.membership.balancer.mark_leader_unknown(number);
                 }
             }
-            FamilyUpdate::Seat(number, sighting) => {
-                if let Some(leader) = known_leader(sighting) {
+            FamilyUpdate::Seat(number, observation) => {
+                if let Some(leader) = known_leader(observation) {
                     let holder = leader.map(|leader| (leader.id, leader.value));
                     self.membership.balancer.observe_seat_value(number, holder);
                 }
@@ -253,26 +253,26 @@ impl Shares {
 
 /// The leader, or `Some(None)` if vacant. `None` means unknown, in which case the caller keeps its
 /// previous state.
-fn known_leader(sighting: Sighting) -> Option<Option<Leader>> {
-    match sighting.view {
+fn known_leader(observation: Observation) -> Option<Option<Leader>> {
+    match observation.view {
         View::Led(leader) => Some(Some(leader)),
         View::Vacant => Some(None),
         View::Unknown => None,
     }
 }
 
-/// Forwards an election's sightings until the receiver is dropped.
+/// Forwards an election's observations until the receiver is dropped.
 async fn follow(
     elector: Elector,
     election: ElectionName,
     updates_tx: mpsc::UnboundedSender<FamilyUpdate>,
-    to_update: impl Fn(Sighting) -> FamilyUpdate,
+    to_update: impl Fn(Observation) -> FamilyUpdate,
 ) {
     loop {
         match elector.observe(election.as_str()).await {
             Ok(mut observer) => {
-                while let Some(sighting) = observer.changed().await {
-                    if updates_tx.send(to_update(sighting)).is_err() {
+                while let Some(observation) = observer.changed().await {
+                    if updates_tx.send(to_update(observation)).is_err() {
                         return;
                     }
                 }

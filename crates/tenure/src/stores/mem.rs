@@ -1,8 +1,5 @@
 //! `mem://name`: a [`Ledger`] (the quorum's state machine) behind a mutex, for candidates of one
 //! process.
-//!
-//! In the `Backend` trait, a `Bid` is an acquire request, a `Hold` is a held tenure, a `Holding` is
-//! an election's state, and an `Answer` is the future of an operation.
 
 use std::{
     collections::BTreeMap,
@@ -13,10 +10,11 @@ use core::{future::Future, pin::Pin, time::Duration};
 use tenure_core::{
     CandidateId, ElectionName, Moment, SessionId, Token, View,
     backend::{
-        Answer, Backend, Bid, Capabilities, Change, Connect, ConnectError, ElectionUpdate,
-        Guarantee, Hold, Holding, RecordKind, RunRecords, Slot, StoreError,
+        AcquireRequest, Backend, Capabilities, Change, Connect, ConnectError, ElectionState,
+        ElectionUpdate, Guarantee, HeldLease, RecordKind, RunRecords, Slot, StoreError,
+        StoreFuture,
     },
-    ledger::{Command, EventKind, Ledger, Outcome, Refusal, SessionEnd, Standing},
+    ledger::{Command, EventKind, Ledger, Outcome, Precedence, Refusal, SessionEnd},
     timing::Ttl,
 };
 use tokio::sync::{
@@ -100,7 +98,7 @@ impl MemStoreHandle {
         self.0.close_session(session);
     }
 
-    /// Adds the handover and revocation flags, which a [`Holding`] cannot carry.
+    /// Adds the handover and revocation flags, which an [`ElectionState`] cannot carry.
     pub(crate) fn add_operator_flags(&self, update: &mut ElectionUpdate) {
         let state = self.0.state();
         let tenure = state.ledger.election(&update.election).and_then(|entry| entry.tenure());
@@ -189,7 +187,7 @@ impl MemStore {
 
     /// Whether a renewal extends this tenure. A revoked tenure is never extended, because the
     /// eviction only waits for the deadline that the lease had when it was revoked.
-    fn is_renewable(&self, hold: &Hold) -> bool {
+    fn is_renewable(&self, hold: &HeldLease) -> bool {
         let state = self.state();
         let tenure = state.ledger.election(&hold.election).and_then(|entry| entry.tenure());
         tenure.is_some_and(|tenure| {
@@ -238,7 +236,7 @@ impl MemStore {
         Ok(())
     }
 
-    fn holding(&self, election: &ElectionName, session: Option<SessionId>) -> Holding {
+    fn election_state(&self, election: &ElectionName, session: Option<SessionId>) -> ElectionState {
         let state = self.state();
         let (view, revision) = state.ledger.view(election);
         let entry = state.ledger.election(election);
@@ -250,7 +248,7 @@ impl MemStore {
         let waiting = entry.map(|election| election.waiting()).unwrap_or_default();
         let position = waiting.iter().position(|waiting| Some(waiting.session) == session);
         let lease = holder.as_ref().and_then(|(holder, _)| state.leases.get(holder));
-        Holding {
+        ElectionState {
             revision,
             position: position.map_or(1, |index| u32::try_from(index + 1).unwrap_or(u32::MAX)),
             again: lease.map(|(_, deadline)| deadline.since(system::moment())),
@@ -267,7 +265,7 @@ fn check_refusal(outcome: Outcome) -> Result<Outcome, StoreError> {
     }
 }
 
-fn ready<'a, T: Send + 'a>(result: Result<T, StoreError>) -> Answer<'a, T> {
+fn ready<'a, T: Send + 'a>(result: Result<T, StoreError>) -> StoreFuture<'a, T> {
     Box::pin(core::future::ready(result))
 }
 
@@ -276,7 +274,7 @@ impl Backend for MemBackend {
         &self.capabilities
     }
 
-    fn open(&self, session: SessionId, ttl: Ttl) -> Answer<'_, ()> {
+    fn open(&self, session: SessionId, ttl: Ttl) -> StoreFuture<'_, ()> {
         let opened = self.store.apply(Command::OpenSession { session, ttl, supersedes: None });
         if matches!(opened, Outcome::Refused(Refusal::SessionUsed { .. })) {
             // A retry, whose first attempt took effect.
@@ -285,31 +283,35 @@ impl Backend for MemBackend {
         ready(check_refusal(opened).and_then(|_| self.store.extend(session, Some(ttl))))
     }
 
-    fn close(&self, session: SessionId) -> Answer<'_, ()> {
+    fn close(&self, session: SessionId) -> StoreFuture<'_, ()> {
         self.store.close_session(session);
         ready(Ok(()))
     }
 
-    fn acquire(&self, bid: Bid) -> Answer<'_, Holding> {
-        let Bid { session, election, candidate, value, .. } = bid;
+    fn acquire(&self, request: AcquireRequest) -> StoreFuture<'_, ElectionState> {
+        let AcquireRequest { session, election, candidate, value, .. } = request;
         let command = Command::Campaign {
             session,
             election: election.clone(),
             candidate,
             value,
-            standing: Standing::default(),
+            standing: Precedence::default(),
         };
         let extended = self.store.extend(session, None);
         let applied = extended.and_then(|()| check_refusal(self.store.apply(command)));
-        ready(applied.map(|_| self.store.holding(&election, Some(session))))
+        ready(applied.map(|_| self.store.election_state(&election, Some(session))))
     }
 
-    fn withdraw(&self, session: SessionId, election: ElectionName) -> Answer<'_, ()> {
+    fn withdraw(&self, session: SessionId, election: ElectionName) -> StoreFuture<'_, ()> {
         self.store.leave(session, election);
         ready(Ok(()))
     }
 
-    fn renew(&self, session: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>> {
+    fn renew(
+        &self,
+        session: SessionId,
+        holds: Vec<HeldLease>,
+    ) -> StoreFuture<'_, Vec<ElectionName>> {
         let renewed = self.store.extend(session, None).map(|()| {
             let lost = holds.into_iter().filter(|hold| !self.store.is_renewable(hold));
             lost.map(|hold| hold.election).collect()
@@ -317,8 +319,8 @@ impl Backend for MemBackend {
         ready(renewed)
     }
 
-    fn release(&self, hold: Hold, successor: Option<CandidateId>) -> Answer<'_, bool> {
-        let Hold { session, election, token, .. } = hold;
+    fn release(&self, hold: HeldLease, successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
+        let HeldLease { session, election, token, .. } = hold;
         let outcome = match successor {
             Some(to) => {
                 let election = election.clone();
@@ -331,7 +333,7 @@ impl Backend for MemBackend {
         let outcome = match outcome {
             Outcome::Refused(Refusal::NotLeader { .. }) => return ready(Ok(false)),
             Outcome::Refused(_) => self.store.apply(Command::Resign { session, election, token }),
-            _ if self.store.holding(&election, None).token_of(session) == Some(token) => {
+            _ if self.store.election_state(&election, None).token_of(session) == Some(token) => {
                 self.store.apply(Command::Resign { session, election, token })
             }
             _ => self.store.leave(session, election),
@@ -339,21 +341,25 @@ impl Backend for MemBackend {
         ready(Ok(!matches!(outcome, Outcome::Refused(Refusal::NotLeader { .. }))))
     }
 
-    fn look(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Holding>> {
-        let read_state = |election: &ElectionName| self.store.holding(election, None);
+    fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {
+        let read_state = |election: &ElectionName| self.store.election_state(election, None);
         ready(Ok(elections.iter().map(read_state).collect()))
     }
 
-    fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {
+    fn list(&self, prefix: String) -> StoreFuture<'_, Vec<ElectionName>> {
         let state = self.store.state();
         ready(Ok(state.ledger.elections(&prefix).map(|(name, _)| name.clone()).collect()))
     }
 
-    fn read_record(&self, kind: RecordKind, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+    fn read_record(
+        &self,
+        kind: RecordKind,
+        election: ElectionName,
+    ) -> StoreFuture<'_, Option<Vec<u8>>> {
         ready(Ok(self.store.state().records.get(&(kind, election)).cloned()))
     }
 
-    fn list_records(&self, kind: RecordKind, prefix: String) -> Answer<'_, RunRecords> {
+    fn list_records(&self, kind: RecordKind, prefix: String) -> StoreFuture<'_, RunRecords> {
         let state = self.store.state();
         let records = state
             .records
@@ -368,7 +374,7 @@ impl Backend for MemBackend {
         election: ElectionName,
         expected: Option<Vec<u8>>,
         record: Option<String>,
-    ) -> Answer<'_, bool> {
+    ) -> StoreFuture<'_, bool> {
         let records = &mut self.store.state().records;
         let key = (kind, election);
         let is_unchanged = records.get(&key) == expected.as_ref();
@@ -379,7 +385,7 @@ impl Backend for MemBackend {
         ready(Ok(is_unchanged))
     }
 
-    fn take(&self, slot: Slot) -> Answer<'_, Slot> {
+    fn take(&self, slot: Slot) -> StoreFuture<'_, Slot> {
         let Slot { election, name, token } = slot;
         let command = Command::Take { election: election.clone(), token, slot: name };
         ready(check_refusal(self.store.apply(command)).and_then(|outcome| match outcome {
@@ -391,14 +397,14 @@ impl Backend for MemBackend {
         }))
     }
 
-    fn amend_slot(&self, slot: Slot) -> Answer<'_, Slot> {
+    fn amend_slot(&self, slot: Slot) -> StoreFuture<'_, Slot> {
         let mut state = self.store.state();
         let previous = state.amended_slots.remove(&slot.election);
         state.amended_slots.insert(slot.election.clone(), slot.clone().after(previous));
         Box::pin(async move { Ok(self.slot(slot.election.clone()).await?.unwrap_or(slot)) })
     }
 
-    fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
+    fn slot(&self, election: ElectionName) -> StoreFuture<'_, Option<Slot>> {
         let state = self.store.state();
         let slot = state.ledger.election(&election).and_then(|entry| entry.slot());
         let slot = slot.map(|(name, token)| (name.clone(), token));
@@ -428,12 +434,12 @@ mod tests {
     use super::*;
 
     /// Creates a candidate with its own incarnation.
-    async fn candidate(id: &str, process: u64) -> (Arc<dyn Backend>, Bid) {
+    async fn candidate(id: &str, process: u64) -> (Arc<dyn Backend>, AcquireRequest) {
         let process = Incarnation::from_random(process);
         let ttl = Ttl::new(Duration::from_secs(60)).unwrap();
         let url = String::from("mem://who-leaves").into();
         let connect = Connect { url, process, ttl, timeout: Duration::MAX, only_looks: false };
-        let bid = Bid {
+        let request = AcquireRequest {
             session: SessionId { process, number: 1 },
             election: ElectionName::new("demo").unwrap(),
             candidate: CandidateId::new(id).unwrap(),
@@ -441,29 +447,41 @@ mod tests {
             ttl,
         };
         let (store, _) = super::connect(&connect).unwrap();
-        store.open(bid.session, ttl).await.unwrap();
-        (store, bid)
+        store.open(request.session, ttl).await.unwrap();
+        (store, request)
     }
 
     /// The second candidate is elected just before its withdrawal reaches the store.
     #[tokio::test]
     async fn withdrawal_releases_a_concurrent_grant() {
-        let (first, first_bid) = candidate("one", 1).await;
-        let (second, second_bid) = candidate("two", 2).await;
-        let (third, third_bid) = candidate("three", 3).await;
-        let token =
-            first.acquire(first_bid.clone()).await.unwrap().token_of(first_bid.session).unwrap();
-        for (store, bid) in [(&second, &second_bid), (&third, &third_bid)] {
-            assert_eq!(store.acquire(bid.clone()).await.unwrap().token_of(bid.session), None);
+        let (first, first_request) = candidate("one", 1).await;
+        let (second, second_request) = candidate("two", 2).await;
+        let (third, third_request) = candidate("three", 3).await;
+        let token = first
+            .acquire(first_request.clone())
+            .await
+            .unwrap()
+            .token_of(first_request.session)
+            .unwrap();
+        for (store, request) in [(&second, &second_request), (&third, &third_request)] {
+            assert_eq!(
+                store.acquire(request.clone()).await.unwrap().token_of(request.session),
+                None
+            );
         }
-        let Bid { session, election, ttl, .. } = first_bid;
+        let AcquireRequest { session, election, ttl, .. } = first_request;
         first
-            .release(Hold { session, election: election.clone(), token, ttl }, None)
+            .release(HeldLease { session, election: election.clone(), token, ttl }, None)
             .await
             .unwrap();
-        second.withdraw(second_bid.session, election).await.unwrap();
+        second.withdraw(second_request.session, election).await.unwrap();
         assert!(
-            third.acquire(third_bid.clone()).await.unwrap().token_of(third_bid.session).is_some()
+            third
+                .acquire(third_request.clone())
+                .await
+                .unwrap()
+                .token_of(third_request.session)
+                .is_some()
         );
     }
 }

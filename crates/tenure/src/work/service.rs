@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tenure_core::{
-    ElectionName, Sighting, Token, WallTime,
+    ElectionName, Observation, Token, WallTime,
     backend::{Backend, RecordKind, StoreError},
     ledger::EndReason,
     work::Work,
@@ -46,7 +46,7 @@ impl Elector {
     pub async fn services(
         &self,
         prefix: &str,
-    ) -> Result<BTreeMap<ElectionName, (Sighting, Work)>, Error> {
+    ) -> Result<BTreeMap<ElectionName, (Observation, Work)>, Error> {
         let prefix = prefix.to_owned();
         self.with_backend(|backend| list(backend, prefix)).await
     }
@@ -83,7 +83,7 @@ impl StoreHandle {
 async fn list(
     backend: Arc<dyn Backend>,
     prefix: String,
-) -> Result<BTreeMap<ElectionName, (Sighting, Work)>, StoreError> {
+) -> Result<BTreeMap<ElectionName, (Observation, Work)>, StoreError> {
     let mut records = BTreeMap::new();
     for (name, record) in backend.list_records(RecordKind::Service, prefix).await? {
         records.extend(keep_refusal(record)?.map(|stored| (name, decode(&stored))));
@@ -94,14 +94,14 @@ async fn list(
     let mut services = BTreeMap::new();
     while candidates.len() > 0 {
         let batch = candidates.by_ref().take(store::CONCURRENT_READS);
-        let reads = batch.map(|((name, sighting), work)| {
+        let reads = batch.map(|((name, observation), work)| {
             let backend = Arc::clone(&backend);
             store::with_timeout(async move {
-                let tenures = sighting.view.leader().zip(work.service.as_ref());
+                let tenures = observation.view.leader().zip(work.service.as_ref());
                 let is_service = tenures
                     .is_some_and(|(leader, status)| leader.token == status.token)
                     || !has_later_run(&*backend, &name, &work).await?;
-                Ok(is_service.then_some((name, (sighting, work))))
+                Ok(is_service.then_some((name, (observation, work))))
             })
         });
         for service in reads.collect::<JoinSet<_>>().join_all().await {

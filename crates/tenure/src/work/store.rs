@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use core::time::Duration;
 use tenure_core::{
     ElectionName, Token,
-    backend::{Backend, Holding, StoreError},
+    backend::{Backend, ElectionState, StoreError},
     work::{Job, RunResult, WorkReport},
 };
 use tokio::{task::JoinSet, time::timeout};
@@ -90,7 +90,7 @@ fn running_token(job: &Job) -> Option<Token> {
     job.runs().iter().rfind(|run| run.result == RunResult::Running).map(|run| run.token)
 }
 
-fn has_ended(token: Token, election_state: &Holding) -> bool {
+fn has_ended(token: Token, election_state: &ElectionState) -> bool {
     token.get() <= election_state.revision.get()
         && election_state.holder.as_ref().is_none_or(|(_, leader)| leader.token != token)
 }

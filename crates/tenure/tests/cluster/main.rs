@@ -10,7 +10,7 @@ use tenure::{Elector, Error, Setting, View};
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, NodeId, NodeName, RequestId, SessionId, Value,
     ledger::{
-        Command, Event, EventKind, Outcome, Standing,
+        Command, Event, EventKind, Outcome, Precedence,
         records::{ChangeCursor, KeyRange, Operation, Put, SessionBinding, Transaction},
     },
     timing::Ttl,
@@ -63,8 +63,8 @@ async fn successor_is_elected_after_resignation() {
     let second = with_timeout(Elector::builder().on_node(&nodes[2])).await.unwrap();
     let mut observer = second.observe("demo").await.unwrap();
     loop {
-        let sighting = with_timeout(observer.changed()).await.unwrap();
-        if let View::Led(leader) = sighting.view {
+        let observation = with_timeout(observer.changed()).await.unwrap();
+        if let View::Led(leader) = observation.view {
             assert_eq!(leader.token, leadership.token());
             assert_eq!(leader.value.as_str(), "here");
             break;
@@ -136,8 +136,8 @@ async fn ttl_of_held_lease_can_shrink_and_grow() {
         // The quorum's TTL changes after ours when it grows, and before ours when it shrinks.
         let ttl_is_visible = async {
             loop {
-                let sighting = elector.election("demo").leader().await.unwrap();
-                if let Some(leader) = sighting.view.leader() {
+                let observation = elector.election("demo").leader().await.unwrap();
+                if let Some(leader) = observation.view.leader() {
                     assert_eq!(leader.token, leadership.token());
                     if leader.ttl.get() == ttl {
                         return;
@@ -292,9 +292,9 @@ async fn default_ttl_is_the_same_for_quorum_and_mem() {
     let root = tempfile::tempdir().unwrap();
     let nodes = start_nodes(1, root.path()).await;
     let elector = with_timeout(Elector::builder().on_node(&nodes[0])).await.unwrap();
-    assert_eq!(elector.ttl(), Ttl::USUAL.get());
+    assert_eq!(elector.ttl(), Ttl::DEFAULT.get());
     let elector = with_timeout(Elector::connect("mem://usual")).await.unwrap();
-    assert_eq!(elector.ttl(), Ttl::USUAL.get());
+    assert_eq!(elector.ttl(), Ttl::DEFAULT.get());
 }
 
 #[tokio::test]
@@ -360,7 +360,7 @@ async fn renewal_response_follows_updates_for_campaigns_on_other_nodes() {
         election: ElectionName::new("demo").unwrap(),
         candidate: CandidateId::new("one").unwrap(),
         value: Value::default(),
-        standing: Standing::default(),
+        standing: Precedence::default(),
     };
     let outcome = with_timeout(campaign_client.ask(write_request(2, campaign))).await.unwrap();
     let Reply::Outcome(Outcome::Leading { token }) = outcome else { panic!("{outcome:?}") };

@@ -26,7 +26,7 @@ async fn with_paused_time_elections_take_no_time() {
         assert!(leadership.is_handover_asked());
         drop(leadership);
         let leadership = with_timeout(second.elected()).await.unwrap();
-        assert_eq!(with_timeout(leadership.take("1")).await.unwrap(), tenure::Taken::Ours);
+        assert_eq!(with_timeout(leadership.take("1")).await.unwrap(), tenure::SlotOutcome::Ours);
         with_timeout(testing::lose_lease(&two)).await.unwrap();
         assert_eq!(leadership.check().unwrap_err().loss, Loss::SessionGone);
         let last = with_timeout(first.elected()).await.unwrap();

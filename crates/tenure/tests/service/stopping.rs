@@ -181,7 +181,7 @@ async fn file_store_transfer_does_not_return_to_sender() {
         // A candidate that has not seen the other one lead backs off for half a TTL.
         let wait_for_new_leader = async |elector: &Elector| {
             let mut observer = elector.observe("e").await.unwrap();
-            let token = |seen: tenure::Sighting| seen.view.leader().map(|leader| leader.token);
+            let token = |seen: tenure::Observation| seen.view.leader().map(|leader| leader.token);
             while token(with_timeout(observer.changed()).await.unwrap()) != Some(leadership.token())
             {
             }
@@ -196,6 +196,6 @@ async fn lead_takes_slots_only_while_leadership_exists() {
     let take = async |lead: Lead| Ok::<_, Error>((lead.take("1").await?, lead));
     let elector = elector("slots").await;
     let (taken, lead) = with_timeout(elector.candidate("e", "a").run(take)).await.unwrap();
-    assert_eq!(taken, tenure::Taken::Ours);
+    assert_eq!(taken, tenure::SlotOutcome::Ours);
     assert!(matches!(lead.take("2").await, Err(Error::Lost(_))));
 }

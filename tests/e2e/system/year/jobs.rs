@@ -4,7 +4,7 @@ use std::{fs, path::Path, process::Command, thread::sleep, time::Duration};
 
 use tenure_core::{
     Incarnation, SessionId, Value,
-    ledger::{Command as LedgerCommand, Ledger, MAX_ELECTIONS, Standing},
+    ledger::{Command as LedgerCommand, Ledger, MAX_ELECTIONS, Precedence},
     timing::Ttl,
 };
 use tenure_quorum::storage::Backup;
@@ -111,13 +111,13 @@ fn fill_ledger(file: &Path) {
     ledger.apply(
         None,
         backup.at,
-        LedgerCommand::OpenSession { session, ttl: Ttl::USUAL, supersedes: None },
+        LedgerCommand::OpenSession { session, ttl: Ttl::DEFAULT, supersedes: None },
     );
     for number in ledger.all_elections().len()..MAX_ELECTIONS {
         let election = format!("old-{number}").parse().unwrap();
         let candidate = "job".parse().unwrap();
         let value = Value::default();
-        let standing = Standing::default();
+        let standing = Precedence::default();
         ledger.apply(
             None,
             backup.at,

@@ -6,8 +6,10 @@ use std::time::Duration;
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, Moment, SessionId, Token, Value,
     backend::{
-        Bid, Hold,
-        judge::{CasAction, CasOperation, CasResponse, ExpiryTracker, Holder, Lease, LeaseRequest},
+        AcquireRequest, HeldLease,
+        expiry_tracker::{
+            CasAction, CasOperation, CasResponse, ExpiryTracker, Holder, Lease, LeaseRequest,
+        },
     },
     timing::Ttl,
 };
@@ -196,13 +198,13 @@ impl System {
         let election = ElectionName::new("e").expect("a valid name");
         let ttl = ttl(self.bounds.ttls[index]);
         if let Some(token) = self.candidates[index].token {
-            let hold = Hold { session, election, token, ttl };
+            let hold = HeldLease { session, election, token, ttl };
             let request = LeaseRequest::Renew(hold, self.clock(index));
             return self.start(index, Purpose::Renew(token), request);
         }
         let candidate = candidate_id(index);
-        let bid = Bid { session, election, candidate, value: Value::default(), ttl };
-        self.start(index, Purpose::Acquire, LeaseRequest::Acquire(bid))
+        let acquire = AcquireRequest { session, election, candidate, value: Value::default(), ttl };
+        self.start(index, Purpose::Acquire, LeaseRequest::Acquire(acquire))
     }
 
     fn release(&mut self, index: usize, successor: Option<CandidateId>) -> Result<(), String> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tenure_core::{
     Leader, Token, WallTime,
-    backend::judge::{CarriedOver, CasAction, CasResponse, Holder, Lease, LeaseEdit},
+    backend::expiry_tracker::{CarriedOver, CasAction, CasResponse, Holder, Lease, LeaseEdit},
     timing::Ttl,
 };
 
@@ -84,16 +84,17 @@ impl Server {
 
     fn write(&mut self, mut lease: Lease<Document>, edit: LeaseEdit) -> CasResponse<Document> {
         let changes_spec = match edit {
-            LeaseEdit::Grant(bid, token) => {
+            LeaseEdit::Grant(request, token) => {
                 let ttl = match self.bug {
                     Some(Bug::ShorterTtlStored) => {
-                        Ttl::new(bid.ttl.get() - Duration::from_secs(1)).expect("a valid ttl")
+                        Ttl::new(request.ttl.get() - Duration::from_secs(1)).expect("a valid ttl")
                     }
-                    _ => bid.ttl,
+                    _ => request.ttl,
                 };
                 let since = WallTime::default();
-                let leader = Leader { id: bid.candidate, value: bid.value, token, ttl, since };
-                lease.holder = Holder::Candidate(bid.session, leader);
+                let leader =
+                    Leader { id: request.candidate, value: request.value, token, ttl, since };
+                lease.holder = Holder::Candidate(request.session, leader);
                 lease.token = token;
                 true
             }

@@ -3,11 +3,11 @@
 use tenure_core::{
     CandidateId, Incarnation, Moment, RequestId, SessionId, Token, Value,
     candidate::{Action, Contender, HolderStatus, Notice, Phase, Ticket},
-    ledger::{Command, Outcome, Standing},
+    ledger::{Command, Outcome, Precedence},
     timing::{Drift, holder_deadline},
 };
 use tenure_protocol::{
-    line::{ClientConnection, ContenderUpdate, SendBufferFull},
+    client_connection::{ClientConnection, ContenderUpdate, SendBufferFull},
     wire::{ClientFrame, Interest, NodeFrame},
 };
 use tenure_replica::WriteRequest;
@@ -97,7 +97,7 @@ impl Process {
     /// Does nothing if the process is a candidate already.
     pub(crate) fn campaign(&mut self, now: Moment) {
         let name = self.name.clone();
-        self.contender.campaign(election(), name, Value::default(), Standing::default(), now);
+        self.contender.campaign(election(), name, Value::default(), Precedence::default(), now);
     }
 
     pub(crate) fn stop_work(&mut self, now: Moment) {

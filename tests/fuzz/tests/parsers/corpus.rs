@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure_core::{
     ElectionName, Incarnation, NodeId, RequestId, SessionId, Token, WallTime,
     ledger::{
-        Command, Ledger, Outage, SessionEnd, Standing, Versions,
+        Command, Ledger, Outage, Precedence, SessionEnd, Versions,
         records::{
             ChangeCursor, Condition, KeyRange, Limits, Operation, Property, Put, Query, Relation,
             SessionBinding, Transaction,
@@ -44,7 +44,7 @@ fn campaign(session: SessionId, election: &str, candidate: &str) -> Command {
         election: election.parse().unwrap(),
         candidate: candidate.parse().unwrap(),
         value: "10.0.0.1".parse().unwrap(),
-        standing: Standing::default(),
+        standing: Precedence::default(),
     }
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn commands(ledger: &Ledger) -> Vec<Command> {
         failures: 1,
         last_exit: Some(ExitStatus::Signal(9)),
     };
-    let standing = Standing { eligible: true, priority: 5, rank: 7 };
+    let standing = Precedence { eligible: true, priority: 5, rank: 7 };
     let inner = Operation::Within(transaction(vec![Operation::Within(nested.clone())]));
     vec![
         Command::Retime { session, ttl: Ttl::new(2 * TTL).unwrap(), number: 1 },

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, RequestId, SessionId, Value,
-    ledger::{Command, EventKind, Outcome, Standing},
+    ledger::{Command, EventKind, Outcome, Precedence},
     timing::Ttl,
 };
 use tenure_replica::{Input, ReplicaRequest, ReplicaResponse, WriteRequest, encode};
@@ -170,7 +170,7 @@ impl Workload {
                     election: ElectionName::new(format!("e{election}")).map_err(to_message)?,
                     candidate: CandidateId::new(format!("c{number}")).map_err(to_message)?,
                     value: Value::default(),
-                    standing: Standing::default(),
+                    standing: Precedence::default(),
                 };
                 member.queued.push_back((process, campaign));
             }

@@ -3,7 +3,7 @@
 use tenure_core::{
     ElectionName, Token, Value,
     candidate::{Loss, Notice},
-    ledger::Standing,
+    ledger::Precedence,
 };
 
 use super::{
@@ -39,7 +39,7 @@ impl World {
                 process.adapter.follow(&election, now);
                 let id = process.candidate.clone();
                 let value = Value::default();
-                process.contender.campaign(election, id, value, Standing::default(), now);
+                process.contender.campaign(election, id, value, Precedence::default(), now);
             }
             AppAction::Finish(election, token) => self.finish_work(index, &election, token),
             AppAction::Write(election, token) => self.write(index, election, token),

@@ -7,7 +7,7 @@ use tenure_core::{
     ElectionName, Leader, Moment, Token, WallTime,
     backend::{
         Change, StoreOperation, StoreResponse,
-        judge::{
+        expiry_tracker::{
             CarriedOver, CasAction, CasOperation, CasOutcome, CasResponse, ExpiryTracker, Holder,
             Lease, LeaseEdit, LeaseRequest,
         },
@@ -76,11 +76,13 @@ impl CasClient {
 
 impl PendingOperation {
     fn response(&self) -> StoreResponse {
-        let holding_of = |election| self.results[election].holding.clone();
+        let state_of = |election| self.results[election].holding.clone();
         match &self.store_operation {
-            StoreOperation::Acquire(bid) => StoreResponse::Stood(vec![holding_of(&bid.election)]),
+            StoreOperation::Acquire(acquire) => {
+                StoreResponse::Stood(vec![state_of(&acquire.election)])
+            }
             StoreOperation::Look(elections) => {
-                StoreResponse::Stood(elections.iter().map(holding_of).collect())
+                StoreResponse::Stood(elections.iter().map(state_of).collect())
             }
             StoreOperation::Renew { holds, .. } => {
                 let elections = holds.iter().map(|hold| hold.election.clone());
@@ -120,8 +122,8 @@ impl World {
             StoreOperation::Withdraw { session, election } => {
                 vec![release_request(session, &election)]
             }
-            StoreOperation::Acquire(bid) => {
-                vec![(bid.election.clone(), LeaseRequest::Acquire(bid))]
+            StoreOperation::Acquire(acquire) => {
+                vec![(acquire.election.clone(), LeaseRequest::Acquire(acquire))]
             }
             StoreOperation::Renew { holds, .. } if holds.is_empty() => {
                 vec![(self.elections[0].clone(), LeaseRequest::Look)]
@@ -294,7 +296,7 @@ impl World {
             lease.stamp = self.cas_store.version.to_string();
         }
         match edit {
-            LeaseEdit::Grant(bid, token) => {
+            LeaseEdit::Grant(acquire, token) => {
                 // Documented limitation: a process that never saw the deleted lease cannot wait for
                 // its holder.
                 let deleted = (election.clone(), lease.document.0 - 1);
@@ -302,17 +304,17 @@ impl World {
                     self.rolled_back_at = self.rolled_back_at.max(Some(self.cas_store.deleted_at));
                 }
                 if !self.is_restored {
-                    self.invariants.on_grant(self.now, election, *token, bid.session);
+                    self.invariants.on_grant(self.now, election, *token, acquire.session);
                 }
                 let (_, latest) = self.cas_store.history.entry(election.clone()).or_default();
                 if let Some(previous_token) = latest.replace(*token) {
                     self.check_ended(election, previous_token, false);
                 }
-                let id = bid.candidate.clone();
-                let value = bid.value.clone();
+                let id = acquire.candidate.clone();
+                let value = acquire.value.clone();
                 let since = WallTime::default();
-                let leader = Leader { id, value, token: *token, ttl: bid.ttl, since };
-                (lease.holder, lease.token) = (Holder::Candidate(bid.session, leader), *token);
+                let leader = Leader { id, value, token: *token, ttl: acquire.ttl, since };
+                (lease.holder, lease.token) = (Holder::Candidate(acquire.session, leader), *token);
             }
             LeaseEdit::Release(successor) => {
                 self.check_ended(election, lease.token, true);

@@ -3,7 +3,8 @@
 use tenure_core::{
     CandidateId, ElectionName, Moment, Token,
     backend::{
-        Announcement, Bid, Change as Hint, Hold, LeaderRequest, MarkWrite, Marks, StoreOperation,
+        AcquireRequest, Announcement, Change as Hint, HeldLease, LeaderRequest, MarkWrite, Marks,
+        StoreOperation,
     },
     candidate::Phase,
     ledger::Command,
@@ -24,7 +25,7 @@ pub(super) struct RowMarks {
     pub(super) request: Option<LeaderRequest>,
     /// The successor that a release named, and until when it goes first.
     pub(super) reserved: Option<(CandidateId, Moment)>,
-    standbys: Vec<Bid>,
+    standbys: Vec<AcquireRequest>,
 }
 
 impl RowMarks {
@@ -40,9 +41,9 @@ impl LeaseStore {
         &mut self,
         operation: &StoreOperation,
         now: Moment,
-    ) -> Vec<(Hold, LeaderRequest)> {
+    ) -> Vec<(HeldLease, LeaderRequest)> {
         let StoreOperation::Renew { holds, .. } = operation else { return Vec::new() };
-        let request = |hold: &Hold| {
+        let request = |hold: &HeldLease| {
             let marks = self.read_marks(&hold.election, now);
             let request =
                 marks.request.filter(|_| marks.holder == Some((hold.session, hold.token)));
@@ -52,13 +53,13 @@ impl LeaseStore {
     }
 
     pub(super) fn announce(&mut self, announcement: Announcement) {
-        let standbys = &mut self.marks_mut(&announcement.bid.election).standbys;
-        standbys.retain(|listed| listed.session != announcement.bid.session);
-        standbys.extend((!announcement.lifetime.is_zero()).then_some(announcement.bid));
+        let standbys = &mut self.marks_mut(&announcement.request.election).standbys;
+        standbys.retain(|listed| listed.session != announcement.request.session);
+        standbys.extend((!announcement.lifetime.is_zero()).then_some(announcement.request));
     }
 
     fn read_marks(&mut self, election: &ElectionName, now: Moment) -> Marks {
-        let state = self.holding(election, now);
+        let state = self.election_state(election, now);
         let row = self.marks_mut(election);
         let mut marks = Marks::default();
         marks.exists = state.revision.get() > 0;
@@ -66,7 +67,8 @@ impl LeaseStore {
         marks.holder = state.holder.map(|(session, leader)| (session, leader.token));
         marks.request = Some(row.request.clone().unwrap_or(LeaderRequest::Keep));
         let standbys = row.standbys.iter().cloned();
-        marks.announced = standbys.map(|bid| (bid.session, bid.candidate, bid.value)).collect();
+        marks.announced =
+            standbys.map(|acquire| (acquire.session, acquire.candidate, acquire.value)).collect();
         marks
     }
 }
@@ -149,7 +151,7 @@ impl World {
         }
         let standbys = self.model.marks(election).map_or(&[][..], |marks| &marks.standbys);
         self.processes.iter().enumerate().find_map(|(index, process)| {
-            let is_own = |listed: &&Bid| listed.session.process == process.incarnation;
+            let is_own = |listed: &&AcquireRequest| listed.session.process == process.incarnation;
             let (count, phase) =
                 (standbys.iter().filter(is_own).count(), process.contender.phase(election));
             (count != usize::from(phase == Phase::Waiting))

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use core::time::Duration;
 use tenure_core::{
     ElectionName, Leader, Moment, Revision, SessionId, Token, WallTime,
-    backend::{Bid, Hold, Holding, StoreError, StoreOperation, StoreResponse},
+    backend::{
+        AcquireRequest, ElectionState, HeldLease, StoreError, StoreOperation, StoreResponse,
+    },
 };
 
 use super::{marks::RowMarks, mutant::StoreMutant};
@@ -18,7 +20,7 @@ const EPOCH_STRIDE: u64 = 1 << 32;
 /// The holder of an election, and until when it holds it.
 #[derive(Debug, Clone, Default)]
 struct Row {
-    holder: Option<(Bid, Token, Moment)>,
+    holder: Option<(AcquireRequest, Token, Moment)>,
     revision: u64,
     marks: RowMarks,
 }
@@ -79,7 +81,7 @@ impl LeaseStore {
                 Ok(StoreResponse::Done)
             }
             StoreOperation::Acquire(request) => {
-                self.acquire(request, now).map(|holding| StoreResponse::Stood(vec![holding]))
+                self.acquire(request, now).map(|state| StoreResponse::Stood(vec![state]))
             }
             StoreOperation::Withdraw { .. } => Ok(StoreResponse::Done),
             StoreOperation::Renew { session, holds } => {
@@ -97,7 +99,7 @@ impl LeaseStore {
                 Ok(StoreResponse::Released(is_released))
             }
             StoreOperation::Look(elections) => {
-                let read_state = |election: &ElectionName| self.holding(election, now);
+                let read_state = |election: &ElectionName| self.election_state(election, now);
                 Ok(StoreResponse::Stood(elections.iter().map(read_state).collect()))
             }
         }
@@ -144,7 +146,11 @@ impl LeaseStore {
         }
     }
 
-    fn holder(&self, election: &ElectionName, now: Moment) -> Option<(&Bid, Token, Moment)> {
+    fn holder(
+        &self,
+        election: &ElectionName,
+        now: Moment,
+    ) -> Option<(&AcquireRequest, Token, Moment)> {
         let (request, token, row_expiry) = self.rows.get(election)?.holder.as_ref()?;
         let expires_at = self.expiry(request.session, *row_expiry);
         (expires_at > now).then_some((request, *token, expires_at))
@@ -157,7 +163,11 @@ impl LeaseStore {
         names.cloned().collect()
     }
 
-    fn acquire(&mut self, request: Bid, now: Moment) -> Result<Holding, StoreError> {
+    fn acquire(
+        &mut self,
+        request: AcquireRequest,
+        now: Moment,
+    ) -> Result<ElectionState, StoreError> {
         self.extend_session(request.session, now)?;
         let election = request.election.clone();
         let session = request.session;
@@ -183,10 +193,10 @@ impl LeaseStore {
                 self.changes.push(Change::Granted { election, token, session, expired_token });
             }
         }
-        Ok(self.holding(&election, now))
+        Ok(self.election_state(&election, now))
     }
 
-    fn renew(&mut self, tenure: &Hold, now: Moment) -> bool {
+    fn renew(&mut self, tenure: &HeldLease, now: Moment) -> bool {
         let expires_at = now + self.effective_ttl(tenure.ttl.get());
         let held = self.holder(&tenure.election, now);
         let is_holder = held.is_some_and(|(request, token, _)| {
@@ -198,7 +208,7 @@ impl LeaseStore {
         is_holder || self.mutant == Some(StoreMutant::RenewsAnything)
     }
 
-    fn release(&mut self, tenure: &Hold, now: Moment) -> bool {
+    fn release(&mut self, tenure: &HeldLease, now: Moment) -> bool {
         let held = self.holder(&tenure.election, now);
         let is_holder = held.is_some_and(|(request, token, _)| {
             request.session == tenure.session && token == tenure.token
@@ -236,7 +246,7 @@ impl LeaseStore {
         }
     }
 
-    pub(super) fn holding(&self, election: &ElectionName, now: Moment) -> Holding {
+    pub(super) fn election_state(&self, election: &ElectionName, now: Moment) -> ElectionState {
         let held = self.holder(election, now);
         let remaining = held.as_ref().map(|(.., expires_at)| expires_at.since(now));
         let holder = held.map(|(request, token, _)| {
@@ -250,7 +260,7 @@ impl LeaseStore {
             (request.session, leader)
         });
         let revision = self.rows.get(election).map_or(0, |row| row.revision);
-        Holding { holder, revision: Revision::new(revision), position: 1, again: remaining }
+        ElectionState { holder, revision: Revision::new(revision), position: 1, again: remaining }
     }
 
     /// Another host takes over with this state and its own clock, and restarts every known lease in

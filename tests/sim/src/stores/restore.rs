@@ -39,8 +39,8 @@ impl World {
     pub(super) fn record_lost_revisions(&mut self, previous: &LeaseStore) {
         let now = self.clock.at(self.now);
         for election in &self.elections {
-            let lost = previous.holding(election, now).revision;
-            if self.model.holding(election, now).revision < lost {
+            let lost = previous.election_state(election, now).revision;
+            if self.model.election_state(election, now).revision < lost {
                 self.lost_revisions.push((election.clone(), lost));
             }
         }

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use tenure_core::{
     ElectionName, Moment, Revision, Token,
     backend::{
-        Change as Hint, Hold, LeaderRequest, MarkWrite, StoreError, StoreOperation, StoreResponse,
+        Change as Hint, HeldLease, LeaderRequest, MarkWrite, StoreError, StoreOperation,
+        StoreResponse,
     },
     candidate::Phase,
     ledger::EndReason,
@@ -37,7 +38,7 @@ const MAX_ROLLBACK_STATES: usize = 64;
 /// An input to a process. Inputs queue in arrival order while the process is paused.
 #[derive(Debug)]
 pub(super) enum ProcessInput {
-    Response(u64, Result<StoreResponse, StoreError>, Vec<(Hold, LeaderRequest)>),
+    Response(u64, Result<StoreResponse, StoreError>, Vec<(HeldLease, LeaderRequest)>),
     Timeout(u64),
     Hint(Hint),
     Cas(Box<CasMessage>),
@@ -495,7 +496,7 @@ impl World {
     }
 
     pub(super) fn held_token(&self, election: &ElectionName) -> Option<Token> {
-        let holder = self.model.holding(election, self.clock.at(self.now)).holder;
+        let holder = self.model.election_state(election, self.clock.at(self.now)).holder;
         holder.map(|(_, leader)| leader.token).or(self.cas_store.held_token(election))
     }
 

@@ -3,7 +3,7 @@
 use tenure_core::{
     ElectionName, Token, Value,
     candidate::{Notice, Phase},
-    ledger::{EndReason, Standing},
+    ledger::{EndReason, Precedence},
 };
 use tenure_protocol::wire::{ClientRequest, Interest};
 
@@ -47,7 +47,7 @@ impl World {
                 );
                 let id = process.candidate.clone();
                 let value = Value::default();
-                process.contender.campaign(election, id, value, Standing::default(), now);
+                process.contender.campaign(election, id, value, Precedence::default(), now);
             }
             AppAction::Campaign(_) => {}
             AppAction::Finish(election, token, successor) => {

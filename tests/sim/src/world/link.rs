@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_core::{ClusterId, RequestId, View};
 use tenure_protocol::{
+    client_connection::{ClientConnection, SendBufferFull},
     finder::{Address, ClientKind, Distance, Finder, FinderContext, Target},
-    line::{ClientConnection, SendBufferFull},
     wire::{ClientFrame, ClientRequest, NodeFrame, Reply},
 };
 use tenure_replica::WriteRequest;
@@ -172,8 +172,8 @@ impl World {
         self.pin_founding(index, conn);
         match frame {
             NodeFrame::Answer { number: PROBE_REQUEST_ID, reply } => {
-                if let Reply::View(sighting) = reply {
-                    self.on_view(index, &sighting.view);
+                if let Reply::View(observation) = reply {
+                    self.on_view(index, &observation.view);
                 }
                 return false;
             }

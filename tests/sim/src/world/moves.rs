@@ -7,10 +7,10 @@
 use tenure_core::{
     RequestId, Value,
     candidate::{Contender, Phase, Ticket},
-    ledger::{Command, Standing},
+    ledger::{Command, Precedence},
     timing::holder_deadline,
 };
-use tenure_protocol::{line::ClientConnection, wire::Interest};
+use tenure_protocol::{client_connection::ClientConnection, wire::Interest};
 use tenure_replica::WriteRequest;
 use tenure_world::Rng;
 
@@ -72,7 +72,7 @@ impl World {
         process.contender =
             Contender::new(session.process, ttl, drift).keep_session_while_waiting();
         let names = (election.clone(), process.candidate.clone());
-        let campaign = (Value::default(), Standing::default());
+        let campaign = (Value::default(), Precedence::default());
         process.contender.resume(Ticket { session, token, ttl }, names, campaign, random, now);
         if self.has_mutant(Mutant::FormerPortResigns) {
             let request = RequestId { process: session.process, number: random | 1 << 63 };

@@ -10,7 +10,7 @@ use tenure_core::{
     timing::{Drift, Ttl, holder_deadline},
 };
 use tenure_protocol::{
-    line::{ClientConnection, ContenderUpdate},
+    client_connection::{ClientConnection, ContenderUpdate},
     wire::{NodeFrame, Push},
 };
 use tenure_replica::WriteRequest;

@@ -74,7 +74,7 @@ impl Scenario {
             ..Setup::basic(voters, 3)
         };
         if self == Self::ForgottenTenure {
-            setup.ttl = Ttl::USUAL;
+            setup.ttl = Ttl::DEFAULT;
         }
         World::build(rng, setup, FaultConfig::none(), mutant, keep_trace)
     }

@@ -90,10 +90,10 @@ impl World {
         self.processes[index].contender.set_ttl(range);
         let contender = &self.processes[index].contender;
         if let Some((session, _)) = contender.validity()
-            && range.longest() < contender.ttl()
+            && range.max_ttl() < contender.ttl()
             && self.has_mutant(Mutant::ShortenedAtQuorumFirst)
         {
-            self.shorten_early(index, session, range.longest());
+            self.shorten_early(index, session, range.max_ttl());
         }
     }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tenure::{
-    Campaign, CandidateId, Elector, Error, Leadership, Observer, Refusal, Taken, Token, View,
+    Campaign, CandidateId, Elector, Error, Leadership, Observer, Refusal, SlotOutcome, Token, View,
 };
 
 use super::StoreConfig;
@@ -45,11 +45,11 @@ pub(super) async fn wait_for_view(
         let change = tokio::time::timeout(TEST_TIMEOUT, observer.changed()).await;
         let change =
             change.unwrap_or_else(|_| panic!("the observer never sees {description}: {last:?}"));
-        let sighting = change.unwrap_or_else(|| panic!("the observer has ended"));
-        assert!(last.is_none_or(|last| last <= sighting.revision), "the revision decreased");
-        last = Some(sighting.revision);
-        if predicate(&sighting.view) {
-            return sighting.view;
+        let observation = change.unwrap_or_else(|| panic!("the observer has ended"));
+        assert!(last.is_none_or(|last| last <= observation.revision), "the revision decreased");
+        last = Some(observation.revision);
+        if predicate(&observation.view) {
+            return observation.view;
         }
     }
 }
@@ -296,7 +296,7 @@ pub async fn slots_are_taken_once(store: &StoreConfig) {
         let mut campaign = campaign(&elector, &election, id);
         let leadership = wait_until_elected(&mut campaign).await;
         if let Some((slot, token)) = last {
-            let Taken::Before(previous) = take(&leadership, slot).await else {
+            let SlotOutcome::Before(previous) = take(&leadership, slot).await else {
                 panic!("{VIOLATION}: {slot} was taken twice")
             };
             assert_eq!((previous.name.as_str(), previous.token), (slot, token));
@@ -305,7 +305,7 @@ pub async fn slots_are_taken_once(store: &StoreConfig) {
             let is_newest = last.as_ref().is_none_or(|(last, _)| slot > *last);
             let is_own_slot = last == Some((slot, leadership.token()));
             let taken = take(&leadership, slot).await;
-            let is_ours = taken == Taken::Ours;
+            let is_ours = taken == SlotOutcome::Ours;
             assert_safe!(is_ours == (is_newest || is_own_slot), "{id} takes {slot} after {last:?}");
             if is_newest {
                 last = Some((slot, leadership.token()));

@@ -80,7 +80,7 @@ async fn list_and_forget(store: &StoreConfig) -> Result<(), tenure::Error> {
         let token = leadership.token();
         let slot = |status, sign| format!("v1 #{0:020}{status} a !{0:020}{sign}v1", token.get());
         if *name != lock {
-            assert_eq!(leadership.take(&slot(1, '=')).await?, tenure::Taken::Ours);
+            assert_eq!(leadership.take(&slot(1, '=')).await?, tenure::SlotOutcome::Ours);
             let run = Run::start("v1", 1, "host", token, WallTime::from_micros(1));
             report(&leadership, run.clone()).await;
             assert_eq!(elector.forget_job(name).await?, ForgetOutcome::InUse);

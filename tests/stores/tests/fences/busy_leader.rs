@@ -95,7 +95,7 @@ fn check_gate<Pass>(enter: impl Fn(Token) -> Option<Pass> + Sync) {
 #[test]
 fn file_gate_admits_the_successor() {
     let dir = tempfile::tempdir().unwrap();
-    let gate = fence::FileGate::open(dir.path().join("fence")).unwrap().patience(TIMEOUT);
+    let gate = fence::FileGate::open(dir.path().join("fence")).unwrap().lock_timeout(TIMEOUT);
     check_gate(|token| gate.enter(token).ok());
 }
 

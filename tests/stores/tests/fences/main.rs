@@ -339,7 +339,7 @@ fn file_gate_is_released_when_holder_dies() {
     let mut entered = [0; 8];
     io::Read::read_exact(&mut old.stdout.take().expect("an output"), &mut entered).expect("a word");
     assert_eq!(&entered, b"entered\n");
-    let gate = fence::FileGate::open(&mark).expect("a gate").patience(TTL / 8);
+    let gate = fence::FileGate::open(&mark).expect("a gate").lock_timeout(TTL / 8);
     let blocked = gate.admit(tenure::Token::new(2));
     old.kill().expect("a process");
     old.wait().expect("an end");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, SessionId, Value,
-    backend::{Backend, Bid, Connect, Hold},
+    backend::{AcquireRequest, Backend, Connect, HeldLease},
     timing::Ttl,
 };
 use tenure_testkit::{
@@ -20,7 +20,7 @@ use super::{TTL, postgres, redis};
 /// Drives a backend directly, with no background retries or renewals.
 struct Contender {
     backend: Arc<dyn Backend>,
-    bid: Bid,
+    request: AcquireRequest,
 }
 
 impl Contender {
@@ -35,24 +35,24 @@ impl Contender {
             _ => tenure_zookeeper::connect(&connect).await,
         };
         let backend = backend.unwrap_or_else(|error| panic!("{url}: {error}"));
-        let bid = Bid {
+        let request = AcquireRequest {
             session: SessionId { process, number: 1 },
             election: ElectionName::new("withdrawn").expect("a name"),
             candidate: CandidateId::new("c").expect("a name"),
             value: Value::default(),
             ttl,
         };
-        backend.open(bid.session, ttl).await.expect("a session");
-        Self { backend, bid }
+        backend.open(request.session, ttl).await.expect("a session");
+        Self { backend, request }
     }
 
-    async fn acquire_until_elected(&self) -> Hold {
+    async fn acquire_until_elected(&self) -> HeldLease {
         let elected = async {
             loop {
-                let holding = self.backend.acquire(self.bid.clone()).await.ok();
-                let Bid { session, election, ttl, .. } = self.bid.clone();
+                let holding = self.backend.acquire(self.request.clone()).await.ok();
+                let AcquireRequest { session, election, ttl, .. } = self.request.clone();
                 if let Some(token) = holding.and_then(|holding| holding.token_of(session)) {
-                    return Hold { session, election, token, ttl };
+                    return HeldLease { session, election, token, ttl };
                 }
                 tokio::time::sleep(TTL / 64).await;
             }
@@ -63,7 +63,7 @@ impl Contender {
     /// Retries the withdrawal until it is acknowledged.
     async fn withdraw(&self) {
         let acknowledged = async {
-            let Bid { session, election, .. } = &self.bid;
+            let AcquireRequest { session, election, .. } = &self.request;
             while self.backend.withdraw(*session, election.clone()).await.is_err() {
                 tokio::time::sleep(TTL / 64).await;
             }
@@ -72,7 +72,7 @@ impl Contender {
     }
 }
 
-/// Regression: a bid won but its response was lost, and nobody else could lead until that lease
+/// Regression: an acquire request won but its response was lost, and nobody else could lead until that lease
 /// expired.
 async fn check_withdrawal_releases_grant(url: &str) {
     retry_on_stall_async(TTL, |attempt| {
@@ -81,7 +81,7 @@ async fn check_withdrawal_releases_grant(url: &str) {
             let contender = Contender::connect_to(&url, attempt).await;
             contender.acquire_until_elected().await;
             contender.withdraw().await;
-            let holding = contender.backend.look(vec![contender.bid.election.clone()]).await;
+            let holding = contender.backend.look(vec![contender.request.election.clone()]).await;
             assert_eq!(holding.expect("an answer")[0].holder, None, "{url}");
         }
     })

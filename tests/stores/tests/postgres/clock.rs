@@ -5,7 +5,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, SessionId, Value,
-    backend::{Bid, Connect},
+    backend::{AcquireRequest, Connect},
     timing::Ttl,
 };
 use tenure_testkit::{assert_safe, candidate::monotonic_nanos, servers::Postgres};
@@ -54,20 +54,20 @@ async fn withdrawal_after_forward_clock_jump_causes_no_early_grant() {
     let url = server.url().into();
     let connect = Connect { url, process, ttl, timeout: TTL, only_looks: false };
     let backend = tenure_postgres::connect(&connect).await.expect("a database");
-    let bid = Bid {
+    let request = AcquireRequest {
         session: SessionId { process, number: 1 },
         election: ElectionName::new("withdrawn").expect("a name"),
         candidate: CandidateId::new("b").expect("an id"),
         value: Value::default(),
         ttl,
     };
-    backend.acquire(bid.clone()).await.expect("an answer");
+    backend.acquire(request.clone()).await.expect("an answer");
     holder.signal(Signal::STOP);
     server.set_clock("+1h").expect("a clock");
-    backend.acquire(bid.clone()).await.expect_err("a grant that must not be used yet");
-    backend.withdraw(bid.session, bid.election.clone()).await.expect("an answer");
-    let holding = backend.look(vec![bid.election]).await.expect("an answer").remove(0);
-    assert!(holding.token_of(bid.session).is_some(), "{holding:?}");
+    backend.acquire(request.clone()).await.expect_err("a grant that must not be used yet");
+    backend.withdraw(request.session, request.election.clone()).await.expect("an answer");
+    let holding = backend.look(vec![request.election]).await.expect("an answer").remove(0);
+    assert!(holding.token_of(request.session).is_some(), "{holding:?}");
 }
 
 #[tokio::test]

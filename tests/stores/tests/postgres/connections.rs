@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tenure::Elector;
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, SessionId, Value,
-    backend::{Backend, Bid, Connect, Hold},
+    backend::{AcquireRequest, Backend, Connect, HeldLease},
     timing::Ttl,
 };
 use tenure_test_support::with_timeout;
@@ -39,7 +39,7 @@ async fn wait_for_connections(server: &Postgres, count: u32, condition: &str) {
 }
 
 /// Acquires an election with a backend, which renews nothing by itself.
-pub(super) async fn acquire(url: &str, election: &str) -> (Arc<dyn Backend>, Hold) {
+pub(super) async fn acquire(url: &str, election: &str) -> (Arc<dyn Backend>, HeldLease) {
     let process = Incarnation::from_random(1);
     let ttl = Ttl::new(TTL).expect("a ttl");
     let connect = Connect { url: url.into(), process, ttl, timeout: TTL, only_looks: false };
@@ -47,17 +47,24 @@ pub(super) async fn acquire(url: &str, election: &str) -> (Arc<dyn Backend>, Hol
     let session = SessionId { process, number: 1 };
     let election = ElectionName::new(election).expect("a name");
     let candidate = CandidateId::new("a").expect("an id");
-    let bid = Bid { session, election: election.clone(), candidate, value: Value::default(), ttl };
-    let token = backend.acquire(bid).await.expect("a grant").token_of(session).expect("a token");
-    (backend, Hold { session, election, token, ttl })
+    let request = AcquireRequest {
+        session,
+        election: election.clone(),
+        candidate,
+        value: Value::default(),
+        ttl,
+    };
+    let token =
+        backend.acquire(request).await.expect("a grant").token_of(session).expect("a token");
+    (backend, HeldLease { session, election, token, ttl })
 }
 
-async fn renews(backend: &dyn Backend, hold: &Hold) -> bool {
+async fn renews(backend: &dyn Backend, hold: &HeldLease) -> bool {
     backend.renew(hold.session, vec![hold.clone()]).await == Ok(Vec::new())
 }
 
 /// Locks the slots table, and starts three writes that wait for it.
-async fn block_writes(server: &Postgres, backend: &Arc<dyn Backend>, hold: &Hold, mode: &str) {
+async fn block_writes(server: &Postgres, backend: &Arc<dyn Backend>, hold: &HeldLease, mode: &str) {
     let lock = format!("BEGIN; LOCK tenure_lease_slots IN {mode} MODE; PREPARE TRANSACTION 'lock'");
     server.sql(&lock).expect("a lock");
     for _ in 0..3 {
@@ -173,11 +180,11 @@ async fn cancelled_wait_for_a_standby_renews_nothing() {
 #[tokio::test]
 async fn grant_is_not_confirmed_during_the_grace_period() {
     let server = server();
-    let (backend, Hold { session, election, ttl, .. }) = acquire(&server.url(), "e").await;
+    let (backend, HeldLease { session, election, ttl, .. }) = acquire(&server.url(), "e").await;
     server.sql("UPDATE tenure_lease_line SET lineage = 'former primary'").expect("a failover");
     let candidate = CandidateId::new("a").expect("an id");
-    let bid = Bid { session, election, candidate, value: Value::default(), ttl };
-    let state = backend.acquire(bid).await;
+    let request = AcquireRequest { session, election, candidate, value: Value::default(), ttl };
+    let state = backend.acquire(request).await;
     assert_safe!(!state.is_ok_and(|state| state.token_of(session).is_some()));
 }
 

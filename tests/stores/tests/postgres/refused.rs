@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use tenure::{ConnectError, Elector, Error, ErrorKind, Taken, work::ForgetOutcome};
+use tenure::{ConnectError, Elector, Error, ErrorKind, SlotOutcome, work::ForgetOutcome};
 use tenure_testkit::servers::Postgres;
 
 use super::{TTL, server};
@@ -88,7 +88,7 @@ async fn printed_sql_is_sufficient() {
     assert!(refused.contains(grant), "{refused}");
     assert!(matches!(elector.jobs("").await.as_deref(), Ok([(_, Err(_))])), "ls needs a listing");
     server.sql(grant).expect("a grant");
-    assert_eq!(leadership.take("monday").await.expect("a slot"), Taken::Ours);
+    assert_eq!(leadership.take("monday").await.expect("a slot"), SlotOutcome::Ours);
     // They also suffice to forget a job. This listing takes two pages.
     server
         .sql("INSERT INTO printed_slots SELECT n || '!runs', '', 0 FROM generate_series(1, 1002) n")

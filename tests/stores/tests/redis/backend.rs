@@ -8,7 +8,7 @@ use std::{
 
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, SessionId, Token, Value,
-    backend::{Backend, Bid, Change, Connect, Hold, Holding, StoreError},
+    backend::{AcquireRequest, Backend, Change, Connect, ElectionState, HeldLease, StoreError},
     timing::Ttl,
 };
 use tenure_testkit::{TEST_TIMEOUT, assert_safe, proxy::Proxy, servers::Redis};
@@ -53,16 +53,18 @@ impl Process {
         Self { session, ..self.clone() }
     }
 
-    async fn bid(&self, election: &str, id: &str) -> Result<Holding, StoreError> {
+    async fn acquire_request(&self, election: &str, id: &str) -> Result<ElectionState, StoreError> {
         let candidate = CandidateId::new(id).expect("an id");
         let value = Value::new(format!("value\u{e9} of {id}")).expect("a value");
         let session = self.session;
         let election = name(election);
-        self.backend.acquire(Bid { session, election, candidate, value, ttl: self.ttl }).await
+        self.backend
+            .acquire(AcquireRequest { session, election, candidate, value, ttl: self.ttl })
+            .await
     }
 
     async fn token(&self, election: &str) -> Option<Token> {
-        self.bid(election, "c").await.ok()?.token_of(self.session)
+        self.acquire_request(election, "c").await.ok()?.token_of(self.session)
     }
 
     /// Retries until the election is won.
@@ -77,11 +79,11 @@ impl Process {
         }
     }
 
-    fn hold(&self, election: &str, token: Token) -> Hold {
-        Hold { session: self.session, election: name(election), token, ttl: self.ttl }
+    fn hold(&self, election: &str, token: Token) -> HeldLease {
+        HeldLease { session: self.session, election: name(election), token, ttl: self.ttl }
     }
 
-    async fn holding_of(&self, election: &str) -> Holding {
+    async fn state_of(&self, election: &str) -> ElectionState {
         self.backend.look(vec![name(election)]).await.expect("an answer").remove(0)
     }
 }
@@ -156,7 +158,7 @@ async fn repeated_acquire_returns_same_token() {
     let two = Process::start(&redis, u64::MAX).await;
     let token = one.elected("e").await;
     assert_eq!(one.token("e").await, Some(token));
-    let refused = two.bid("e", "d").await.expect("an answer");
+    let refused = two.acquire_request("e", "d").await.expect("an answer");
     let (holder, leader) = refused.holder.clone().expect("a holder");
     assert_eq!((holder, leader.token), (one.session, token));
     assert_eq!((leader.id.as_str(), leader.value.as_str()), ("c", "value\u{e9} of c"));
@@ -216,11 +218,11 @@ async fn bulk_renewal_reports_lost_elections() {
     let named = one.backend.renew(one.session, holds.clone()).await.expect("an answer");
     assert_eq!(named, lost);
     // All the others were extended by a full ttl.
-    let left = one.holding_of("many/8").await.again.expect("a lease");
+    let left = one.state_of("many/8").await.again.expect("a lease");
     assert!(left > ttl.get() / 2, "{left:?}");
     one.backend.close(one.session).await.expect("an answer");
     for election in ["many/0", "many/500", "many/1098"] {
-        assert_eq!(one.holding_of(election).await.holder, None, "{election} after the end");
+        assert_eq!(one.state_of(election).await.holder, None, "{election} after the end");
     }
 }
 
@@ -234,11 +236,11 @@ async fn release_reserves_election_for_successor() {
     let released = one.backend.release(one.hold("e", token), Some(successor.clone())).await;
     assert_eq!(released, Ok(true));
     assert_eq!(one.backend.release(one.hold("e", token), Some(successor)).await, Ok(false));
-    let other = one.later().bid("e", "other").await.expect("an answer");
+    let other = one.later().acquire_request("e", "other").await.expect("an answer");
     assert_eq!(other.holder, None);
     assert!(other.again.expect("when to ask again") <= TTL / 4 + Duration::from_millis(1));
-    let holding = two.bid("e", "heir").await.expect("an answer");
-    let next = holding.token_of(two.session).expect("the election that was kept for it");
+    let state = two.acquire_request("e", "heir").await.expect("an answer");
+    let next = state.token_of(two.session).expect("the election that was kept for it");
     assert_safe!(next > token);
     // A reservation for a candidate that never arrives expires quickly.
     let nobody = CandidateId::new("nobody").expect("an id");
@@ -271,7 +273,7 @@ async fn dead_leader_is_replaced_despite_wrong_key_expiry() {
         assert!(started.elapsed() >= TTL, "{:?}", started.elapsed());
         // An observer must not be sent into a busy retry loop.
         redis.cli(&["PERSIST", lease]).expect("an answer");
-        assert_eq!(one.holding_of("e").await.again, None);
+        assert_eq!(one.state_of("e").await.again, None);
         two.backend.release(two.hold("e", token), None).await.expect("an answer");
     }
     redis.cli(&["SET", "{tenure}:next:e", "nobody", "PX", "3600000"]).expect("an answer");
@@ -290,9 +292,9 @@ async fn tokens_and_revisions_increase_after_data_loss() {
     assert_eq!(one.backend.release(one.hold("e", token), None).await, Ok(true));
     let ahead_text = ahead.get().to_string();
     redis.cli(&["HSET", "{tenure}:record:e", "token", &ahead_text]).expect("an answer");
-    assert_eq!(one.holding_of("e").await.revision.get(), ahead.get());
+    assert_eq!(one.state_of("e").await.revision.get(), ahead.get());
     redis.cli(&["FLUSHALL"]).expect("an answer");
-    let vacant = one.holding_of("e").await;
+    let vacant = one.state_of("e").await;
     assert_eq!((vacant.holder, vacant.revision.get()), (None, ahead.get()));
     let started = Instant::now();
     let next = one.elected("e").await;
@@ -324,10 +326,10 @@ async fn restarted_server_delays_grants_but_renews_immediately() {
     // The server cannot know that its data is complete: an election that looks free may be held.
     assert_eq!(two.token("left").await, None);
     // Likewise, one that looks held may have been granted to another candidate since.
-    let error = one.bid("kept", "c").await.expect_err("a grant from old data");
+    let error = one.acquire_request("kept", "c").await.expect_err("a grant from old data");
     assert!(error.to_string().contains("it elects no leader until"), "{error}");
     // Regression: the message contained a countdown, so every attempt logged it again.
-    assert_eq!(one.bid("kept", "c").await, Err(error));
+    assert_eq!(one.acquire_request("kept", "c").await, Err(error));
     let next = two.elected("left").await;
     assert!(next > left && restarted.elapsed() >= TTL, "{:?}", restarted.elapsed());
 }

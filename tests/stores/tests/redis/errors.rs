@@ -9,7 +9,7 @@ use std::{
 use tenure::{Elector, Error};
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, SessionId, Token, Value,
-    backend::{Backend, Bid, Connect, ConnectError, Hold, Slot, StoreError},
+    backend::{AcquireRequest, Backend, Connect, ConnectError, HeldLease, Slot, StoreError},
     timing::Ttl,
 };
 use tenure_testkit::servers::{Certificate, Redis, Sentinels, free_port, redis_cli};
@@ -137,8 +137,8 @@ async fn recommended_acl_is_sufficient() {
     assert_unusable(&connect_error(&url).await, "ACL SETUSER");
 }
 
-fn bid(process: &Connect, election: &str) -> Bid {
-    Bid {
+fn acquire_request(process: &Connect, election: &str) -> AcquireRequest {
+    AcquireRequest {
         session: SessionId { process: process.process, number: 1 },
         election: ElectionName::new(election).expect("a name"),
         candidate: CandidateId::new("c").expect("an id"),
@@ -148,10 +148,10 @@ fn bid(process: &Connect, election: &str) -> Bid {
 }
 
 /// Retries until the election is won. No attempt may fail.
-async fn elected(backend: &dyn Backend, bid: &Bid) -> Token {
+async fn elected(backend: &dyn Backend, acquire: &AcquireRequest) -> Token {
     loop {
-        let holding = backend.acquire(bid.clone()).await.expect("an answer");
-        match holding.token_of(bid.session) {
+        let holding = backend.acquire(acquire.clone()).await.expect("an answer");
+        match holding.token_of(acquire.session) {
             Some(token) => return token,
             None => tokio::time::sleep(holding.again.expect("when")).await,
         }
@@ -169,10 +169,10 @@ async fn user_without_publish_permission_can_lead() {
     let backend = tenure_redis::connect(&process).await.expect("Redis");
     let pushed = backend.capabilities().pushed.to_string();
     assert!(pushed.contains("no: this user may not publish"), "{pushed}");
-    let bid = bid(&process, "e");
-    let token = elected(&*backend, &bid).await;
-    let Bid { session, election, ttl, .. } = bid;
-    assert_eq!(backend.release(Hold { session, election, token, ttl }, None).await, Ok(true));
+    let acquire = acquire_request(&process, "e");
+    let token = elected(&*backend, &acquire).await;
+    let AcquireRequest { session, election, ttl, .. } = acquire;
+    assert_eq!(backend.release(HeldLease { session, election, token, ttl }, None).await, Ok(true));
 }
 
 /// Regression: these errors were treated as timeouts and retried forever.
@@ -197,18 +197,18 @@ async fn eviction_policy_is_rejected() {
     redis.cli(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]).expect("an answer");
     let process = connect_to(&redis.url_for(TTL));
     let backend = tenure_redis::connect(&process).await.expect("Redis");
-    let bid = bid(&process, "e");
-    elected(&*backend, &bid).await;
+    let acquire = acquire_request(&process, "e");
+    elected(&*backend, &acquire).await;
 
     // Regression: a policy that was set later went unnoticed, and an evicted lease was granted anew.
     redis.cli(&["CONFIG", "SET", "maxmemory-policy", "volatile-ttl"]).expect("an answer");
     redis.cli(&["CONFIG", "SET", "maxmemory", "1"]).expect("an answer");
     while redis.cli(&["EXISTS", "{tenure}:lease:e"]).expect("an answer") != "0" {}
     redis.cli(&["CONFIG", "SET", "maxmemory", "100mb"]).expect("an answer");
-    let message = backend.acquire(bid.clone()).await.expect_err("a grant").to_string();
+    let message = backend.acquire(acquire.clone()).await.expect_err("a grant").to_string();
     assert!(message.contains("maxmemory-policy is volatile-ttl"), "{message}");
     redis.cli(&["CONFIG", "SET", "maxmemory", "0"]).expect("an answer");
-    elected(&*backend, &bid).await;
+    elected(&*backend, &acquire).await;
 }
 
 /// Regression: with `replica-read-only no`, a demoted primary went on renewing.
@@ -219,11 +219,11 @@ async fn a_writable_replica_renews_records_and_shows_nothing() {
     // An error closes the connection, so each operation gets its own.
     let connect = || async { tenure_redis::connect(&process).await.expect("Redis") };
     let [renewer, taker, reader] = [connect().await, connect().await, connect().await];
-    let Bid { session, election, ttl, .. } = bid(&process, "e");
-    let token = elected(&*renewer, &bid(&process, "e")).await;
+    let AcquireRequest { session, election, ttl, .. } = acquire_request(&process, "e");
+    let token = elected(&*renewer, &acquire_request(&process, "e")).await;
     let nobody = free_port().expect("a port").to_string();
     redis.cli(&["REPLICAOF", "127.0.0.1", &nobody]).expect("an answer");
-    let hold = Hold { session, election: election.clone(), token, ttl };
+    let hold = HeldLease { session, election: election.clone(), token, ttl };
     let name = Value::new("monday").expect("a name");
     for result in [
         renewer.renew(session, vec![hold]).await.map(drop),
@@ -267,19 +267,19 @@ async fn rejected_writes_are_diagnosed() {
     let (_dir, redis) = start(&["enable-protected-configs", "yes"]);
     let process = connect_to(&redis.url_for(TTL));
     let backend = tenure_redis::connect(&process).await.expect("Redis");
-    let bid = |election: &str| bid(&process, election);
-    let session = bid("held").session;
-    let token = elected(&*backend, &bid("held")).await;
+    let acquire_request = |election: &str| acquire_request(&process, election);
+    let session = acquire_request("held").session;
+    let token = elected(&*backend, &acquire_request("held")).await;
     let held = |token: Token| {
-        let Bid { session, election, ttl, .. } = bid("held");
-        vec![Hold { session, election, token, ttl }]
+        let AcquireRequest { session, election, ttl, .. } = acquire_request("held");
+        vec![HeldLease { session, election, token, ttl }]
     };
     let set = |key: &str, value: &str| {
         assert_eq!(redis.cli(&["CONFIG", "SET", key, value]).expect("an answer"), "OK");
     };
     // The result of a run is worth a retry in each of these conditions.
     let assert_job_writes_are_retryable = || async {
-        let Bid { election, .. } = bid("held");
+        let AcquireRequest { election, .. } = acquire_request("held");
         let slot = Slot { election: election.clone(), name: Value::default(), token };
         for result in [
             backend.take(slot).await.map(drop),
@@ -290,7 +290,7 @@ async fn rejected_writes_are_diagnosed() {
     };
     // Out of memory: no new leases, but existing ones can be renewed and released.
     set("maxmemory", "1");
-    let full = backend.acquire(bid("new")).await.expect_err("a lease in a full Redis");
+    let full = backend.acquire(acquire_request("new")).await.expect_err("a lease in a full Redis");
     assert!(full.to_string().contains("Raise maxmemory"), "{full}");
     assert_eq!(backend.renew(session, held(token)).await, Ok(Vec::new()));
     set("maxmemory", "0");
@@ -310,15 +310,15 @@ async fn rejected_writes_are_diagnosed() {
     while !redis.cli(&["INFO", "persistence"]).expect("an answer").contains("status:err") {
         tokio::time::sleep(TTL / 32).await;
     }
-    let unsaved = backend.acquire(bid("new")).await.expect_err("a write");
+    let unsaved = backend.acquire(acquire_request("new")).await.expect_err("a write");
     assert!(unsaved.to_string().contains("stop-writes-on-bgsave-error"), "{unsaved}");
     assert_job_writes_are_retryable().await;
     set("stop-writes-on-bgsave-error", "no");
-    backend.acquire(bid("new")).await.expect("an answer");
+    backend.acquire(acquire_request("new")).await.expect("an answer");
     // Demoted: the primary must be rediscovered, and the error says that this is a replica.
     let nobody = free_port().expect("a port").to_string();
     redis.cli(&["REPLICAOF", "127.0.0.1", &nobody]).expect("an answer");
-    let demoted = backend.acquire(bid("new")).await.expect_err("a write to a replica");
+    let demoted = backend.acquire(acquire_request("new")).await.expect_err("a write to a replica");
     assert!(demoted.to_string().contains("replica"), "{demoted}");
     let away = backend.renew(session, held(token)).await.expect_err("a renewal of a replica");
     assert!(away.to_string().contains("replica"), "{away}");

@@ -7,7 +7,7 @@ use std::{
 
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, SessionId, Token, Value,
-    backend::{Backend, Bid, Connect, ConnectError, StoreError},
+    backend::{AcquireRequest, Backend, Connect, ConnectError, StoreError},
     timing::Ttl,
 };
 use tenure_testkit::{TEST_TIMEOUT, assert_safe, servers::Redis};
@@ -23,19 +23,19 @@ fn connect(url: &str, process: u64, ttl: Duration) -> Connect {
     Connect { url: url.into(), process, ttl, timeout: TEST_TIMEOUT, only_looks: false }
 }
 
-async fn bid(
+async fn acquire_request(
     backend: &Arc<dyn Backend>,
     connect: &Connect,
 ) -> Result<(Option<Token>, Option<Duration>), StoreError> {
     let session = SessionId { process: connect.process, number: 1 };
-    let bid = Bid {
+    let request = AcquireRequest {
         session,
         election: ElectionName::new("e").expect("a name"),
         candidate: CandidateId::new("c").expect("an id"),
         value: Value::default(),
         ttl: connect.ttl,
     };
-    let holding = backend.acquire(bid).await?;
+    let holding = backend.acquire(request).await?;
     Ok((holding.token_of(session), holding.again))
 }
 
@@ -43,7 +43,7 @@ async fn elected(url: &str, process: u64, ttl: Duration) -> (Arc<dyn Backend>, T
     let connect = connect(url, process, ttl);
     let backend = tenure_redis::connect(&connect).await.expect("Redis");
     loop {
-        match bid(&backend, &connect).await.expect("an answer") {
+        match acquire_request(&backend, &connect).await.expect("an answer") {
             (Some(token), _) => return (backend, token),
             (None, retry_after) => {
                 tokio::time::sleep(retry_after.expect("when to ask again")).await;
@@ -88,6 +88,6 @@ async fn ttl_above_maximum_is_rejected() {
     let (_holder, _) = elected(&redis.url_for(LONG), 1, SHORT).await;
     let other = connect(&redis.url_for(SHORT), 2, SHORT);
     let backend = tenure_redis::connect(&other).await.expect("Redis");
-    let refused = bid(&backend, &other).await.expect_err("a mismatched maximum ttl");
+    let refused = acquire_request(&backend, &other).await.expect_err("a mismatched maximum ttl");
     assert!(refused.to_string().contains("maximum lease of 2s"), "{refused}");
 }

@@ -185,7 +185,7 @@ fn format_change(change: &LeaderChange<'_>, styler: Styler) -> String {
 #[cfg(test)]
 mod tests {
     use tenure_core::{
-        CandidateId, Leader, Revision, Sighting, Value, View, WallTime, ledger::PastTenure,
+        CandidateId, Leader, Observation, Revision, Value, View, WallTime, ledger::PastTenure,
         timing::Ttl,
     };
     use tenure_quorum::wire::{ElectionSummary, FailoverTrace};
@@ -208,7 +208,7 @@ mod tests {
         };
         let view = View::Led(leader);
         let revision = Revision::new(9);
-        let sighting = Sighting { view, revision, age: Duration::ZERO, reason: None };
+        let observation = Observation { view, revision, age: Duration::ZERO, reason: None };
         let election = ElectionName::new("billing").unwrap();
         let past = PastTenure {
             candidate: CandidateId::new("a").unwrap(),
@@ -228,7 +228,7 @@ mod tests {
         let detail = ElectionDetail {
             line: ElectionSummary {
                 election,
-                sighting,
+                sighting: observation,
                 candidates: 1,
                 paused: false,
                 left: None,

@@ -25,7 +25,7 @@ pub(super) async fn resign(
 ) -> CliResult<Succession> {
     let (elector, mut observer) = store::observe(url, election, global).await?;
     let initial_state = timeout(global.request_timeout(), observer.changed()).await.ok().flatten();
-    let old_leader = match initial_state.map(|sighting| (sighting.view, sighting.reason)) {
+    let old_leader = match initial_state.map(|observation| (observation.view, observation.reason)) {
         Some((View::Led(leader), _)) => leader,
         Some((View::Vacant, _)) => {
             let election = election.clone();
@@ -44,9 +44,9 @@ pub(super) async fn resign(
         let remaining = time_limit.saturating_sub(started_at.elapsed());
         // Every waiting candidate tries to acquire a vacant Lease within one TTL.
         let wait = if is_vacant { remaining.min(old_leader.ttl.get()) } else { remaining };
-        let Ok(Some(sighting)) = timeout(wait, observer.changed()).await else { break None };
-        is_vacant = sighting.view == View::Vacant;
-        if let Some(leader) = sighting.view.leader().filter(|leader| leader.token > token) {
+        let Ok(Some(observation)) = timeout(wait, observer.changed()).await else { break None };
+        is_vacant = observation.view == View::Vacant;
+        if let Some(leader) = observation.view.leader().filter(|leader| leader.token > token) {
             break Some(leader.clone());
         }
     };

@@ -72,8 +72,8 @@ impl<'a> Holders<'a> {
         for entry in &self.shown {
             let problem = work::styled(entry, now, styler).filter(|_| entry.is_problem());
             let problem = problem.map(|text| format!("   {text}")).unwrap_or_default();
-            let sighting = human::sighting(&entry.summary.sighting, now, styler);
-            lines.push(format!("  {}   {sighting}{problem}", entry.name()));
+            let observation = human::observation(&entry.summary.sighting, now, styler);
+            lines.push(format!("  {}   {observation}{problem}", entry.name()));
         }
         lines.push(format!("for details: tenure ls {name}/"));
         lines.join("\n")

@@ -4,8 +4,8 @@ use super::{Applier, CommandResult, limit_refusal};
 use crate::{
     CandidateId, ElectionName, Revision, SessionId, Value,
     ledger::{
-        Candidate, EndReason, EventKind, Ledger, MAX_CANDIDATES, MAX_ELECTIONS, Outcome, Refusal,
-        Standing, Versions,
+        Candidate, EndReason, EventKind, Ledger, MAX_CANDIDATES, MAX_ELECTIONS, Outcome,
+        Precedence, Refusal, Versions,
     },
 };
 
@@ -16,7 +16,7 @@ impl Applier<'_> {
         name: ElectionName,
         id: CandidateId,
         value: Value,
-        standing: Standing,
+        standing: Precedence,
     ) -> CommandResult {
         if !self.ledger.sessions.contains_key(&session) {
             return Err(Refusal::NoSession { session });
@@ -76,7 +76,7 @@ impl Applier<'_> {
         name: &ElectionName,
         id: CandidateId,
         value: Value,
-        standing: Standing,
+        standing: Precedence,
     ) {
         self.emit(EventKind::CandidateJoined { election: name.clone(), candidate: id.clone() });
         let arrival_revision = self.ledger.revision;
@@ -119,11 +119,11 @@ impl Applier<'_> {
         Ok(Outcome::Done)
     }
 
-    pub(super) fn update_standing(
+    pub(super) fn update_precedence(
         &mut self,
         session: SessionId,
         name: &ElectionName,
-        standing: Standing,
+        standing: Precedence,
     ) -> CommandResult {
         self.require_session(session)?;
         let election = self.election(name)?;
@@ -227,7 +227,7 @@ mod tests {
             for election in ["done", "a", "b", "more"].map(name) {
                 let candidate = CandidateId::new("c").expect("a name");
                 let value = Value::default();
-                let standing = Standing::default();
+                let standing = Precedence::default();
                 let slot = Value::new("v1").expect("a text");
                 let campaign = Command::Campaign {
                     session,

@@ -9,7 +9,7 @@ use alloc::collections::BTreeSet;
 use super::Applier;
 use crate::{
     CandidateId, ElectionName, Revision, SessionId, Token, Value, View,
-    ledger::{EndReason, EventKind, Standing, records::Blob},
+    ledger::{EndReason, EventKind, Precedence, records::Blob},
 };
 
 impl Applier<'_> {
@@ -89,7 +89,7 @@ impl Applier<'_> {
                 // records.
                 let _ = self.make_room(name);
                 self.ledger.elections.get_or_default(name);
-                self.join(session, name, id, value, Standing::default());
+                self.join(session, name, id, value, Precedence::default());
                 self.set_candidate_key(name, session, create_revision);
             }
             // The key's candidate was evicted, or has resigned through the election API, so delete

@@ -49,7 +49,7 @@ impl<'a> Applier<'a> {
             }
             Command::Withdraw { session, election } => self.withdraw(session, &election),
             Command::Stand { session, election, standing } => {
-                self.update_standing(session, &election, standing)
+                self.update_precedence(session, &election, standing)
             }
             Command::Resign { session, election, token } => self.resign(session, &election, token),
             Command::Transfer { session, election, token, to } => {

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
     use crate::{
         Incarnation, SessionId, Value, WallTime,
-        ledger::{Command, Outage, SessionEnd, Standing},
+        ledger::{Command, Outage, Precedence, SessionEnd},
         timing::Ttl,
         work::{
             EndCause, ExitStatus, FailureReason, RunResult, ServiceFailure, ServiceState,
@@ -123,7 +123,7 @@ mod tests {
             election: name(election),
             candidate: "a".parse().expect("a valid id"),
             value: Value::default(),
-            standing: Standing::default(),
+            standing: Precedence::default(),
         };
         let Outcome::Leading { token } = ledger.apply(None, NOW, campaign).outcome else {
             panic!("{election} is held");

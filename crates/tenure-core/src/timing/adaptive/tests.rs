@@ -43,7 +43,7 @@ proptest! {
         let mut estimator = TtlEstimator::new(range);
         for sample in samples {
             record(&mut estimator, sample);
-            prop_assert!((range.shortest()..=range.longest()).contains(&estimator.target()));
+            prop_assert!((range.min_ttl()..=range.max_ttl()).contains(&estimator.target()));
         }
     }
 
@@ -74,7 +74,7 @@ proptest! {
             for &(rtt, overdue, wake_delay) in &samples[from..=index] {
                 let slack = target.get() - target.renew_interval();
                 let survives = slack >= ms(overdue) && slack >= ms(3 * (rtt + wake_delay));
-                prop_assert!(survives || target == range.longest(), "{target} after {index}");
+                prop_assert!(survives || target == range.max_ttl(), "{target} after {index}");
             }
         }
     }
@@ -115,7 +115,7 @@ proptest! {
         for _ in 0..(WINDOW_BUCKETS as u32 + 12) * SAMPLES_PER_BUCKET {
             estimator.record_ack(ms(2), ms(3));
         }
-        prop_assert_eq!(estimator.target(), range.shortest());
+        prop_assert_eq!(estimator.target(), range.min_ttl());
     }
 }
 
@@ -131,7 +131,7 @@ fn ttl_starts_at_the_maximum_and_falls_by_at_most_half() {
         }
     }
     assert!(ttls.windows(2).all(|pair| pair[1].get() * 2 >= pair[0].get()), "{ttls:?}");
-    assert_eq!(ttls.last(), Some(&range.shortest()), "{ttls:?}");
+    assert_eq!(ttls.last(), Some(&range.min_ttl()), "{ttls:?}");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn ttl_stays_at_the_minimum_under_normal_latency() {
     assert_eq!(estimator.target().get(), ms(2_000));
     estimator.set_reserve(ms(1_000));
     assert_eq!(estimator.target().get(), ms(2_500));
-    assert_eq!(range.at_least(ms(2_537)).shortest().get(), ms(2_537));
+    assert_eq!(range.at_least(ms(2_537)).min_ttl().get(), ms(2_537));
     assert!(range.at_least(ms(60_000)).is_fixed());
 }
 

@@ -4,7 +4,9 @@
 //! cached state to be resent, and clears an "unknown" state if it has the same token.
 
 use core::time::Duration;
-use tenure_core::{ByName, ElectionName, Moment, Revision, Sighting, View, ledger::MAX_ELECTIONS};
+use tenure_core::{
+    ByName, ElectionName, Moment, Observation, Revision, View, ledger::MAX_ELECTIONS,
+};
 
 use crate::{
     server::{client_registry::ElectionViews, subscriptions::UnwatchedScopes},
@@ -33,7 +35,7 @@ impl ElectionViews for CacheView<'_> {
 pub(super) struct ElectionCache {
     /// Older state is reported as unknown.
     max_staleness: Duration,
-    /// The last known state of each observed election. If its `sighting` (the view with its
+    /// The last known state of each observed election. If its `observation` (the view with its
     /// revision and age) has a reason, a voter has since reported the election as unknown.
     entries: ByName<Push>,
     /// Elections that were not vacant when the current voter connected, and that it has not pushed
@@ -197,15 +199,15 @@ impl ElectionCache {
         }
     }
 
-    pub(super) fn sighting(&self, election: &ElectionName, now: Moment) -> Sighting {
+    pub(super) fn observation(&self, election: &ElectionName, now: Moment) -> Observation {
         let cached = self.entries.get(election).map(|push| &push.sighting);
         match (cached, self.age(now)) {
             // If the voter last reported the election as unknown, so does this node.
             (Some(cached), Some(age)) if age < self.max_staleness => match cached.reason {
-                Some(_) => Sighting { view: View::Unknown, ..cached.clone() },
-                None => Sighting { age, ..cached.clone() },
+                Some(_) => Observation { view: View::Unknown, ..cached.clone() },
+                None => Observation { age, ..cached.clone() },
             },
-            (cached, age) => Sighting {
+            (cached, age) => Observation {
                 view: View::Unknown,
                 revision: cached.map_or(Revision::default(), |cached| cached.revision),
                 age: age.unwrap_or(Duration::MAX),
@@ -216,10 +218,10 @@ impl ElectionCache {
 
     /// The push to send to subscribers of an election.
     fn push(&self, election: &ElectionName, now: Moment) -> Push {
-        let sighting = self.sighting(election, now);
+        let observation = self.observation(election, now);
         match self.entries.get(election) {
-            Some(cached) => Push { sighting, ..cached.clone() },
-            None => Push::of(election.clone(), sighting),
+            Some(cached) => Push { sighting: observation, ..cached.clone() },
+            None => Push::of(election.clone(), observation),
         }
     }
 }

@@ -6,8 +6,8 @@ mod queue;
 mod sessions;
 
 use tenure_core::{
-    CandidateId, Leader, RequestId, Revision, Sighting, Token, Value, View,
-    ledger::{Outcome, Standing, records::Transaction},
+    CandidateId, Leader, Observation, RequestId, Revision, Token, Value, View,
+    ledger::{Outcome, Precedence, records::Transaction},
     timing::Ttl,
 };
 
@@ -142,7 +142,7 @@ fn leader_push(revision: u64) -> Push {
     let revision = Revision::new(revision);
     Push {
         election: demo_election(),
-        sighting: Sighting { view, revision, age: Duration::ZERO, reason: None },
+        sighting: Observation { view, revision, age: Duration::ZERO, reason: None },
         holder: None,
         next: None,
         handover: false,
@@ -263,8 +263,8 @@ fn pending_requests_are_resent_on_reconnect() {
     fixture.now = fixture.now + 100 * MS;
     fixture.ack_keepalive(Vec::new());
     let outputs = fixture.request(1, 2, ClientRequest::View { election: demo_election() });
-    let [(1, 2, Reply::View(sighting))] = responses(&outputs)[..] else { panic!("{outputs:?}") };
-    assert_eq!(sighting.age, 100 * MS);
+    let [(1, 2, Reply::View(observation))] = responses(&outputs)[..] else { panic!("{outputs:?}") };
+    assert_eq!(observation.age, 100 * MS);
 }
 
 #[test]
@@ -288,8 +288,8 @@ fn stale_cache_is_reported_as_unknown_with_reason() {
     assert_eq!((&push.sighting.view, push.sighting.revision), (&View::Unknown, Revision::new(9)));
     assert!(push.sighting.reason.as_ref().unwrap().contains("no route"));
     let outputs = fixture.request(2, 2, ClientRequest::View { election: demo_election() });
-    let [(2, 2, Reply::View(sighting))] = responses(&outputs)[..] else { panic!("{outputs:?}") };
-    assert_eq!(sighting.view, View::Unknown);
+    let [(2, 2, Reply::View(observation))] = responses(&outputs)[..] else { panic!("{outputs:?}") };
+    assert_eq!(observation.view, View::Unknown);
     assert!(responses(&fixture.advance(5000 * MS)).iter().any(|(.., reply)| {
         matches!(reply, Reply::Unavailable { why: reason } if reason.contains("no route"))
     }));
@@ -396,15 +396,15 @@ fn lagging_voter_with_same_token_revalidates_cache() {
     let mut fixture = Fixture::new();
     fixture.subscribe(1, Interest::Observes);
     let push_frame = |revision, view, reason| {
-        let sighting = Sighting { view, revision: Revision::new(revision), age: MS, reason };
-        NodeFrame::Push(Box::new(Push { sighting, ..leader_push(4) }))
+        let observation = Observation { view, revision: Revision::new(revision), age: MS, reason };
+        NodeFrame::Push(Box::new(Push { sighting: observation, ..leader_push(4) }))
     };
     let view = |fixture: &mut Fixture| {
         let outputs = fixture.request(1, 2, ClientRequest::View { election: demo_election() });
-        let [(1, 2, Reply::View(sighting))] = responses(&outputs)[..] else {
+        let [(1, 2, Reply::View(observation))] = responses(&outputs)[..] else {
             panic!("{outputs:?}")
         };
-        sighting.view.clone()
+        observation.view.clone()
     };
     let led_view = leader_push(4).sighting.view;
     fixture.receive(push_frame(9, led_view.clone(), None));
@@ -526,7 +526,7 @@ fn withdrawal_unsubscribes_unless_client_rejoins() {
         election: demo_election(),
         candidate: CandidateId::new("c").unwrap(),
         value: Value::default(),
-        standing: Standing::default(),
+        standing: Precedence::default(),
     };
     let withdraw = || Command::Withdraw { session: session(1), election: demo_election() };
     let is_subscribed =

@@ -2,7 +2,7 @@
 
 use core::{cmp::Reverse, time::Duration};
 use tenure_core::{
-    ElectionName, Moment, Sighting, View,
+    ElectionName, Moment, Observation, View,
     candidate::HolderStatus,
     ledger::{Election, Ledger},
     work::Work,
@@ -45,7 +45,7 @@ impl ElectionViews for LedgerReader<'_> {
             handover: tenure.is_some_and(|tenure| tenure.handover.is_some()),
             revoked: tenure.is_some_and(|tenure| tenure.revoked.is_some()),
             candidates: state.map_or(0, |state| saturating_u32(state.candidates())),
-            ..Push::of(election.clone(), self.sighting(election))
+            ..Push::of(election.clone(), self.observation(election))
         })
     }
 
@@ -81,14 +81,14 @@ impl<'a> LedgerReader<'a> {
 
     /// The leader of an election and the age of that information. Unknown, with a reason, if the
     /// view is stale.
-    pub(super) fn sighting(self, election: &ElectionName) -> Sighting {
+    pub(super) fn observation(self, election: &ElectionName) -> Observation {
         let (view, revision) = self.ledger().view(election);
         let age = self.age.unwrap_or(Duration::MAX);
         if self.is_fresh {
-            return Sighting { view, revision, age, reason: None };
+            return Observation { view, revision, age, reason: None };
         }
         let reason = Some(self.replica.unavailable_reason(self.now));
-        Sighting { view: View::Unknown, revision, age, reason }
+        Observation { view: View::Unknown, revision, age, reason }
     }
 
     pub(super) fn list(self, prefix: &str, after: Option<&ElectionName>) -> Reply {
@@ -192,7 +192,7 @@ impl<'a> LedgerReader<'a> {
     ) -> ElectionSummary {
         ElectionSummary {
             election: name.clone(),
-            sighting: self.sighting(name),
+            sighting: self.observation(name),
             candidates: saturating_u32(election.candidates()),
             paused: election.is_paused(),
             left: election

@@ -24,7 +24,8 @@ use tokio::{
 use super::{MockNode, connect, election, fast_options, pause_request, push, replying, responsive};
 use crate::{
     client::{
-        Client, ClientError, ClientEvent, ClientOptions, Connected, Endpoint, Fate, RenewalOutcome,
+        Client, ClientError, ClientEvent, ClientOptions, Connected, DeliveryStatus, Endpoint,
+        RenewalOutcome,
     },
     transport::{
         NodeIdentity, TransportEvent, local_pair,
@@ -201,9 +202,9 @@ async fn throttled_proxy(node: &MockNode) -> Endpoint {
 /// Regression: the client disconnected in the middle of a response and retried.
 #[tokio::test]
 async fn slow_large_response_does_not_trigger_idle_timeout() {
-    let mut sighting = push("e", 1, View::Vacant).sighting;
-    sighting.reason = Some("x".repeat(1 << 20));
-    let large_reply = Reply::View(sighting);
+    let mut observation = push("e", 1, View::Vacant).sighting;
+    observation.reason = Some("x".repeat(1 << 20));
+    let large_reply = Reply::View(observation);
     let response = large_reply.clone();
     let node = MockNode::start(
         1,
@@ -235,7 +236,7 @@ async fn timed_out_write_is_unknown_and_read_is_unavailable() {
     let client = connect(&[&node], fast_options()).await.with_timeout(Duration::from_millis(100));
     let error = client.wish(pause_request()).await.unwrap_err();
     assert!(matches!(error, ClientError::Unknown { .. }), "{error}");
-    assert_eq!(error.fate(), Fate::Unknown);
+    assert_eq!(error.delivery_status(), DeliveryStatus::Unknown);
     let error = client.ask(ClientRequest::Confirm).await.unwrap_err();
     assert!(matches!(error, ClientError::Unavailable { .. }), "{error}");
 }
@@ -248,7 +249,7 @@ async fn unsent_write_reports_not_sent() {
     eventually("the disconnect", || client.connected().is_none()).await;
     let error = client.wish(pause_request()).await.unwrap_err();
     assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
-    assert_eq!(error.fate(), Fate::NotSent);
+    assert_eq!(error.delivery_status(), DeliveryStatus::NotSent);
 }
 
 #[tokio::test]
@@ -265,7 +266,7 @@ async fn write_is_retried_without_quorum() {
     let client = connect(&[&node], fast_options()).await.with_timeout(Duration::from_millis(300));
     let error = client.wish(pause_request()).await.unwrap_err();
     assert!(error.to_string().contains("no quorum: 1 of 3"), "{error}");
-    assert_eq!(error.fate(), Fate::Unknown);
+    assert_eq!(error.delivery_status(), DeliveryStatus::Unknown);
 }
 
 #[tokio::test]
@@ -294,7 +295,7 @@ async fn denied_request_reports_reason() {
     let request = RequestId { process: Incarnation::from_random(1), number: 1 };
     let error = client.wish_as(request, pause_request()).await.unwrap_err();
     assert_eq!(error, ClientError::Refused { why: String::from("not yours") });
-    assert_eq!(error.fate(), Fate::Refused);
+    assert_eq!(error.delivery_status(), DeliveryStatus::Refused);
 }
 
 /// For example, the second node belongs to another user, or the client exceeds its watch limit
@@ -312,7 +313,7 @@ async fn write_denied_after_failover_is_unknown() {
     eventually("the write request", || one.requests().len() == 1).await;
     one.stop().await;
     let error = call.await.unwrap().unwrap_err();
-    assert_eq!(error.fate(), Fate::Unknown, "{error}");
+    assert_eq!(error.delivery_status(), DeliveryStatus::Unknown, "{error}");
     assert!(error.to_string().contains("not yours"), "{error}");
 }
 
@@ -420,7 +421,7 @@ async fn posted_frames_are_separate_from_client_requests() {
     node.stop().await;
     assert!(matches!(next().await, ClientEvent::Disconnected { .. }));
     let error = client.post(ClientFrame { number: 8, question: ClientRequest::Ping }).unwrap_err();
-    assert_eq!(error.fate(), Fate::NotSent);
+    assert_eq!(error.delivery_status(), DeliveryStatus::NotSent);
 }
 
 #[tokio::test]
@@ -452,7 +453,10 @@ async fn in_process_client_needs_no_socket() {
     drop(node.await.unwrap());
     assert!(matches!(events.recv().await, Some(ClientEvent::Disconnected { .. })));
     let short_timeout_client = client.with_timeout(Duration::from_millis(50));
-    assert_eq!(short_timeout_client.wish(pause_request()).await.unwrap_err().fate(), Fate::NotSent);
+    assert_eq!(
+        short_timeout_client.wish(pause_request()).await.unwrap_err().delivery_status(),
+        DeliveryStatus::NotSent
+    );
 }
 
 /// Regression: the request failed immediately, so its caller retried in a busy loop forever.

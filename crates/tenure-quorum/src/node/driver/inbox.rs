@@ -207,7 +207,7 @@ impl Driver {
 mod tests {
     use tenure_core::{
         CandidateId, ElectionName, Incarnation, NodeId, RequestId, SessionId, Value, WallTime,
-        ledger::Standing,
+        ledger::Precedence,
     };
     use tokio::sync::mpsc::unbounded_channel;
 
@@ -223,7 +223,7 @@ mod tests {
             election: ElectionName::new("e").unwrap(),
             candidate: CandidateId::new("me").unwrap(),
             value: Value::default(),
-            standing: Standing::default(),
+            standing: Precedence::default(),
         });
         ClientRequest::Wish { request: RequestId { process: PROCESS, number: 1 }, wish: write }
     }

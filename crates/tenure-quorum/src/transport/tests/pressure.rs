@@ -1,7 +1,7 @@
 //! Clients that do not read, and full queues.
 
 use tenure_core::{
-    ElectionName, NodeName, Revision, Sighting, View, WallTime,
+    ElectionName, NodeName, Observation, Revision, View, WallTime,
     ledger::{Event, EventKind, Outcome, Refusal},
 };
 
@@ -29,7 +29,7 @@ async fn wait_for_client(test_node: &mut TestNode) -> (u64, ClientSender) {
 fn push(number: u64) -> NodeFrame {
     NodeFrame::Push(Box::new(Push {
         election: ElectionName::new(format!("e{number}")).unwrap(),
-        sighting: Sighting {
+        sighting: Observation {
             view: View::Vacant,
             revision: Revision::new(number),
             age: std::time::Duration::ZERO,

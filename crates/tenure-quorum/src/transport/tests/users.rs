@@ -7,7 +7,7 @@ use std::{
 };
 
 use tenure_core::{
-    Incarnation, NodeName, RequestId, Revision, SessionId, Sighting, Token, View,
+    Incarnation, NodeName, Observation, RequestId, Revision, SessionId, Token, View,
     candidate::HolderStatus,
     ledger::{Command as LedgerCommand, Location},
 };
@@ -112,7 +112,7 @@ async fn another_user_cannot_evict_or_see_other_sessions() {
     let to = serving.await;
     let session = |process| SessionId { process, number: 7 };
     let push = |process| {
-        let view = Sighting {
+        let view = Observation {
             view: View::Vacant,
             revision: Revision::new(1),
             age: std::time::Duration::ZERO,

@@ -17,7 +17,7 @@ fn with_slow_disks(nodes: &[u64], millis: u32) -> Cluster {
 
 fn open_session(cluster: &mut Cluster, number: u32) -> SessionId {
     let session = SessionId { process: Incarnation::from_random(7), number };
-    let open = Command::OpenSession { session, ttl: Ttl::USUAL, supersedes: None };
+    let open = Command::OpenSession { session, ttl: Ttl::DEFAULT, supersedes: None };
     cluster.write(1, WriteRequest::Command(open));
     session
 }

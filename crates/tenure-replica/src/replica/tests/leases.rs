@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{Proposal, decode};
-use tenure_core::{CandidateId, ElectionName, Value, ledger::Standing};
+use tenure_core::{CandidateId, ElectionName, Value, ledger::Precedence};
 
 /// The commands that a single voter with this initial state proposes within two seconds.
 fn proposed_commands(ledger: Ledger) -> Vec<Command> {
@@ -36,7 +36,7 @@ fn evicted_lease_loses_its_tenure_only_by_expiring() {
     let session = SessionId::lease(7);
     let ttl = Ttl::try_from(100).expect("a ttl in range");
     let value = Value::default();
-    let standing = Standing::default();
+    let standing = Precedence::default();
     for command in [
         Command::Member(ledger.members().raise_to(2)),
         Command::OpenSession { session, ttl, supersedes: None },
@@ -69,7 +69,7 @@ fn renewal_does_not_wait_for_all_sessions_of_a_dead_process() {
             let election = ElectionName::new(format!("{session}-{number}")).expect("a short name");
             let candidate = CandidateId::new("c").expect("a name of letters");
             let value = Value::default();
-            let standing = Standing::default();
+            let standing = Precedence::default();
             let campaign = Command::Campaign { session, election, candidate, value, standing };
             ledger.apply(None, WallTime::default(), campaign);
         }

@@ -3,7 +3,7 @@
 use super::*;
 use tenure_core::{
     CandidateId, ElectionName, Value,
-    ledger::{SessionEnd, Standing},
+    ledger::{Precedence, SessionEnd},
 };
 
 const LEASE: SessionId = SessionId::lease(7);
@@ -72,7 +72,7 @@ fn lease_expires_if_the_revocation_has_no_effect() {
         election: election.clone(),
         candidate: CandidateId::new("c").expect("a name of letters"),
         value: Value::default(),
-        standing: Standing::default(),
+        standing: Precedence::default(),
     });
     cluster.run(20);
     cluster.submit(Command::Evict { election: election.clone(), if_token: None, ban: None });

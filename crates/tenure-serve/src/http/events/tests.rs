@@ -8,8 +8,8 @@ use super::*;
 fn vacant_push(election: &str, revision: u64) -> Arc<Push> {
     let view = View::Vacant;
     let revision = Revision::new(revision);
-    let sighting = Sighting { view, revision, age: Duration::ZERO, reason: None };
-    summary_to_push(lease_only_summary(ElectionName::new(election).unwrap(), sighting)).into()
+    let observation = Observation { view, revision, age: Duration::ZERO, reason: None };
+    summary_to_push(lease_only_summary(ElectionName::new(election).unwrap(), observation)).into()
 }
 
 /// Subscribes to one election, on a hub with this heartbeat interval.
@@ -58,8 +58,8 @@ async fn idle_stream_gets_heartbeats_while_other_elections_change() {
 fn new_election_on_a_lease_only_store_is_reported_once() {
     let mut log = EventLog::default();
     // This election was already sent to a reader.
-    let Push { election, sighting, .. } = Arc::unwrap_or_clone(vacant_push("old", 1));
-    log.mark_sent(&lease_only_summary(election, sighting));
+    let Push { election, sighting: observation, .. } = Arc::unwrap_or_clone(vacant_push("old", 1));
+    log.mark_sent(&lease_only_summary(election, observation));
     for _ in 0..2 {
         log.apply(&vacant_push("old", 1));
         log.apply(&vacant_push("new", 2));

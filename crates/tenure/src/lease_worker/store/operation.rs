@@ -3,7 +3,7 @@
 use core::time::Duration;
 use tenure_core::{
     ElectionName, Span,
-    backend::{Backend, Hold, LeaderRequest, StoreError, StoreOperation, StoreResponse},
+    backend::{Backend, HeldLease, LeaderRequest, StoreError, StoreOperation, StoreResponse},
 };
 
 /// An operation that has ended.
@@ -12,7 +12,7 @@ pub(super) struct Completion {
     pub(super) number: u64,
     pub(super) kind: OperationKind,
     pub(super) result: Result<StoreResponse, StoreError>,
-    pub(super) requests: Vec<(Hold, LeaderRequest)>,
+    pub(super) requests: Vec<(HeldLease, LeaderRequest)>,
     pub(super) round_trip: Duration,
 }
 
@@ -27,7 +27,7 @@ pub(super) enum OperationKind {
 impl OperationKind {
     pub(super) fn of(operation: &StoreOperation) -> Self {
         match operation {
-            StoreOperation::Acquire(bid) => Self::Acquire(bid.election.clone()),
+            StoreOperation::Acquire(request) => Self::Acquire(request.election.clone()),
             StoreOperation::Look(_) => Self::Read,
             _ => Self::Other,
         }
@@ -46,7 +46,7 @@ pub(super) fn is_throttled(operation: &StoreOperation) -> bool {
 pub(super) async fn execute(
     backend: &dyn Backend,
     operation: StoreOperation,
-    requests: &mut Vec<(Hold, LeaderRequest)>,
+    requests: &mut Vec<(HeldLease, LeaderRequest)>,
 ) -> Result<StoreResponse, StoreError> {
     Ok(match operation {
         StoreOperation::Open { session, ttl } => {
@@ -55,7 +55,9 @@ pub(super) async fn execute(
         StoreOperation::Close { session } => {
             backend.close(session).await.map(|()| StoreResponse::Done)?
         }
-        StoreOperation::Acquire(bid) => StoreResponse::Stood(vec![backend.acquire(bid).await?]),
+        StoreOperation::Acquire(request) => {
+            StoreResponse::Stood(vec![backend.acquire(request).await?])
+        }
         StoreOperation::Withdraw { session, election } => {
             backend.withdraw(session, election).await.map(|()| StoreResponse::Done)?
         }
@@ -64,7 +66,7 @@ pub(super) async fn execute(
                 return backend.renew(session, holds).await.map(StoreResponse::Lapsed);
             };
             let read = controls.renew_and_read(session, holds.clone()).await?;
-            let lapsed = Hold::lapsed(&holds, &read);
+            let lapsed = HeldLease::lapsed(&holds, &read);
             requests.extend(holds.into_iter().zip(read).filter_map(|(hold, it)| Some((hold, it?))));
             StoreResponse::Lapsed(lapsed)
         }

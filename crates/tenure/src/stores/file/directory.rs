@@ -1,7 +1,4 @@
 //! Reads and writes the files in an election directory.
-//!
-//! A `Bid` is an acquire request, a `Hold` is a held tenure, and a `Holding` is an election's
-//! state.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +15,7 @@ use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use tenure_core::{
     ElectionName, Incarnation, Leader, Revision, SessionId, Token,
-    backend::{Bid, Hold, Holding, RecordKind, RunRecords, Slot, StoreError},
+    backend::{AcquireRequest, ElectionState, HeldLease, RecordKind, RunRecords, Slot, StoreError},
 };
 
 use super::{
@@ -126,9 +123,12 @@ impl Directory {
     /// Returns the current holder. The lock is checked before the record is read. In the opposite
     /// order, the previous leader's record and the new leader's lock would look as if the previous
     /// leader had returned.
-    pub(super) fn current_holding(&self, election: &ElectionName) -> Result<Holding, StoreError> {
+    pub(super) fn current_state(
+        &self,
+        election: &ElectionName,
+    ) -> Result<ElectionState, StoreError> {
         let state = LockState::probe(&self.lock_path(election))?;
-        let mut holding = self.last_holding(election)?;
+        let mut holding = self.last_state(election)?;
         if state == LockState::Held {
             return Ok(holding);
         }
@@ -162,10 +162,10 @@ impl Directory {
     }
 
     /// Returns the last recorded holder.
-    pub(super) fn last_holding(&self, election: &ElectionName) -> Result<Holding, StoreError> {
+    pub(super) fn last_state(&self, election: &ElectionName) -> Result<ElectionState, StoreError> {
         let last_token = self.last_token(election)?;
         let holder = self.load_record(election)?.map(LeaderRecord::holder);
-        Ok(Holding { holder, revision: Revision::new(last_token), position: 1, again: None })
+        Ok(ElectionState { holder, revision: Revision::new(last_token), position: 1, again: None })
     }
 
     /// Reads and caches the record in the current directory.
@@ -214,7 +214,7 @@ impl Directory {
 
     /// Whether the file locked for this tenure is still the one at the lock path, according to the
     /// cached record.
-    pub(super) fn is_lock_file_current(&self, hold: &Hold) -> bool {
+    pub(super) fn is_lock_file_current(&self, hold: &HeldLease) -> bool {
         let cached = self.cache().get(&hold.election).cloned();
         let cached = cached.filter(|record| record.leader.token == hold.token);
         let Some(inode) = cached.and_then(|record| record.inode) else { return true };
@@ -223,7 +223,7 @@ impl Directory {
 
     /// Records that this tenure's work has ended, so that a successor need not wait for its lease
     /// if the files are deleted later.
-    pub(super) fn on_tenure_ended(&self, hold: &Hold) {
+    pub(super) fn on_tenure_ended(&self, hold: &HeldLease) {
         let mut cache = self.cache();
         if let Some(record) = cache.get_mut(&hold.election)
             && record.leader.token == hold.token
@@ -241,38 +241,42 @@ impl Directory {
 
     /// Records a grant with the next token. The caller holds the lock. The record is durable before
     /// the grant is reported, so that no token is issued twice.
-    pub(super) fn grant(&self, bid: &Bid, lock: &mut ElectionLock) -> Result<Holding, StoreError> {
+    pub(super) fn grant(
+        &self,
+        request: &AcquireRequest,
+        lock: &mut ElectionLock,
+    ) -> Result<ElectionState, StoreError> {
         let cached_token =
-            self.cache().get(&bid.election).map_or(0, |record| record.leader.token.get());
-        let last_token = match self.last_token(&bid.election)?.max(cached_token) {
+            self.cache().get(&request.election).map_or(0, |record| record.leader.token.get());
+        let last_token = match self.last_token(&request.election)?.max(cached_token) {
             // The files may have been lost. Every tenure takes longer than a microsecond, so the
             // current time exceeds all earlier tokens.
             0 => system::wall_time().as_micros(),
             last_token => last_token,
         };
         let leader = Leader {
-            id: bid.candidate.clone(),
-            value: bid.value.clone(),
+            id: request.candidate.clone(),
+            value: request.value.clone(),
             token: Token::new(last_token + 1),
-            ttl: bid.ttl,
+            ttl: request.ttl,
             since: system::wall_time(),
         };
         let record = LeaderRecord {
             leader: leader.clone(),
-            process: bid.session.process.get(),
-            session: bid.session.number,
+            process: request.session.process.get(),
+            session: request.session.number,
             pid: std::process::id(),
             inode: lock.inode(),
         };
-        let path = self.file_path(&bid.election, "json");
-        let temp = self.file_path(&bid.election, "new");
+        let path = self.file_path(&request.election, "json");
+        let temp = self.file_path(&request.election, "new");
         let write_result = record.to_json().and_then(|text| self.replace(&path, &temp, &text));
         write_result.map_err(|error| store_error(&path, &error))?;
-        self.cache_record(&bid.election, &record);
+        self.cache_record(&request.election, &record);
         lock.grant(leader.token)?;
         let revision = Revision::new(leader.token.get());
-        let holder = Some((bid.session, leader));
-        Ok(Holding { holder, revision, position: 1, again: None })
+        let holder = Some((request.session, leader));
+        Ok(ElectionState { holder, revision, position: 1, again: None })
     }
 
     /// How long to wait before a newly acquired lock can be granted. If the previous holder's lock
@@ -501,7 +505,7 @@ mod tests {
         let election = ElectionName::new("demo").unwrap();
         for damage in ["", "{\"leader\":", "[]"] {
             fs::write(directory.file_path(&election, "json"), damage).unwrap();
-            let error = directory.last_holding(&election).unwrap_err();
+            let error = directory.last_state(&election).unwrap_err();
             assert!(error.to_string().contains("demo.json"), "{error}");
             assert_eq!(fs::read_to_string(directory.file_path(&election, "json")).unwrap(), damage);
         }

@@ -12,9 +12,7 @@
 //! holder's lease. To keep this safe when the record is deleted too, processes cache the record,
 //! and a process that may be leading restores it.
 //!
-//! `internals/stores.md` describes each file. In the `Backend` trait, a `Bid` is an acquire
-//! request, a `Hold` is a held tenure, a `Holding` is an election's state, and an `Answer` is the
-//! future of an operation.
+//! `internals/stores.md` describes each file.
 
 mod access;
 mod directory;
@@ -39,8 +37,8 @@ use core::{future::Future, pin::Pin, time::Duration};
 use tenure_core::{
     CandidateId, ElectionName, SessionId,
     backend::{
-        Answer, Backend, Bid, Capabilities, Change, Connect, ConnectError, Guarantee, Hold,
-        Holding, RecordKind, RunRecords, Slot, StoreError,
+        AcquireRequest, Backend, Capabilities, Change, Connect, ConnectError, ElectionState,
+        Guarantee, HeldLease, RecordKind, RunRecords, Slot, StoreError, StoreFuture,
     },
     timing::Ttl,
 };
@@ -268,7 +266,7 @@ impl FileStore {
         &self,
         queue: IoQueue,
         work: impl FnOnce(&Directory, &OpenFiles) -> Result<T, StoreError> + Send + 'static,
-    ) -> Answer<'static, T> {
+    ) -> StoreFuture<'static, T> {
         let directory = self.directory.clone();
         let open_files = Arc::clone(&self.open_files);
         Box::pin(async move {
@@ -287,7 +285,7 @@ impl FileStore {
         &self,
         election: ElectionName,
         write: impl FnOnce(&Directory) -> Result<T, StoreError> + Send + 'static,
-    ) -> Answer<'_, T> {
+    ) -> StoreFuture<'_, T> {
         self.run_blocking(self.open_files.queue(&election), move |directory, open_files| {
             let entry = open_files.get_or_insert(&election);
             let state = lock(&entry.state);
@@ -305,7 +303,7 @@ impl FileStore {
         &self,
         election: ElectionName,
         write: impl FnOnce(&Directory) -> Result<T, StoreError> + Send + 'static,
-    ) -> Answer<'_, T> {
+    ) -> StoreFuture<'_, T> {
         self.run_blocking(Arc::clone(&self.queues.reads), move |directory, _| {
             let mut lock = directory.lock_file(&election)?;
             if !lock.try_lock()? {
@@ -323,7 +321,7 @@ impl FileStore {
         &self,
         queue: IoQueue,
         work: impl FnOnce(&Directory, &OpenFiles) -> Result<T, StoreError> + Send + 'static,
-    ) -> Answer<'static, T> {
+    ) -> StoreFuture<'static, T> {
         let work = self.run_blocking(queue, work);
         Box::pin(async move {
             let result = tokio::spawn(work).await;
@@ -339,7 +337,7 @@ impl FileStore {
         work: impl FnOnce(&Directory, &OpenFiles, &CallerGuard) -> Result<T, StoreError>
         + Send
         + 'static,
-    ) -> Answer<'static, T> {
+    ) -> StoreFuture<'static, T> {
         let alive = Arc::new(());
         let caller = CallerGuard(Arc::downgrade(&alive));
         let result = self
@@ -357,12 +355,12 @@ impl Backend for FileStore {
         &self.capabilities
     }
 
-    fn open(&self, session: SessionId, _ttl: Ttl) -> Answer<'_, ()> {
+    fn open(&self, session: SessionId, _ttl: Ttl) -> StoreFuture<'_, ()> {
         self.open_files.min_session.fetch_max(session.number, Ordering::SeqCst);
         Box::pin(core::future::ready(Ok(())))
     }
 
-    fn close(&self, session: SessionId) -> Answer<'_, ()> {
+    fn close(&self, session: SessionId) -> StoreFuture<'_, ()> {
         self.open_files.min_session.fetch_max(session.number.saturating_add(1), Ordering::SeqCst);
         self.run_to_completion(Arc::clone(&self.queues.closes), move |directory, open_files| {
             let elections: Vec<_> = lock(&open_files.entries).keys().cloned().collect();
@@ -377,26 +375,26 @@ impl Backend for FileStore {
         })
     }
 
-    fn acquire(&self, bid: Bid) -> Answer<'_, Holding> {
+    fn acquire(&self, request: AcquireRequest) -> StoreFuture<'_, ElectionState> {
         let was_recently_closed = self.watcher.closed_recently();
         self.run_cancellable(
-            self.open_files.queue(&bid.election),
+            self.open_files.queue(&request.election),
             move |directory, open_files, caller| {
-                let election = &bid.election;
+                let election = &request.election;
                 let entry = open_files.get_or_insert(election);
                 let mut state = lock(&entry.state);
                 if caller.is_cancelled() {
                     let reason = String::from("the operation was cancelled before it started");
                     return Err(StoreError::Unavailable { why: reason });
                 }
-                if bid.session.number < open_files.min_session.load(Ordering::SeqCst) {
-                    return Err(StoreError::NoSession { session: bid.session });
+                if request.session.number < open_files.min_session.load(Ordering::SeqCst) {
+                    return Err(StoreError::NoSession { session: request.session });
                 }
                 let mut lock = match state.take() {
                     Some((holder, mut lock))
                         if lock.is_same_file(&directory.lock_path(election)) =>
                     {
-                        if holder != bid.session {
+                        if holder != request.session {
                             // A new session of this process implies that the previous session's work
                             // has stopped.
                             lock.end_tenure();
@@ -413,10 +411,10 @@ impl Backend for FileStore {
                     };
                     let mut holding = match lock.is_locked() {
                         true if was_granted || replacement_wait.is_some() => {
-                            directory.last_holding(election)?
+                            directory.last_state(election)?
                         }
-                        true => directory.grant(&bid, &mut lock)?,
-                        false => directory.current_holding(election)?,
+                        true => directory.grant(&request, &mut lock)?,
+                        false => directory.current_state(election)?,
                     };
                     if !lock.is_granted() {
                         let legacy_poll = lock.has_legacy_locks().then_some(LEGACY_POLL_INTERVAL);
@@ -431,15 +429,15 @@ impl Backend for FileStore {
                     result = lock.unlock_if_ungranted().and(result);
                 }
                 if lock.is_granted() {
-                    entry.extend(bid.ttl);
+                    entry.extend(request.ttl);
                 }
-                *state = Some((bid.session, lock));
+                *state = Some((request.session, lock));
                 result
             },
         )
     }
 
-    fn withdraw(&self, session: SessionId, election: ElectionName) -> Answer<'_, ()> {
+    fn withdraw(&self, session: SessionId, election: ElectionName) -> StoreFuture<'_, ()> {
         self.run_cancellable(self.open_files.queue(&election), move |_, open_files, caller| {
             let should_remove =
                 |holder: SessionId, _: &ElectionLock| holder == session && !caller.is_cancelled();
@@ -448,9 +446,13 @@ impl Backend for FileStore {
         })
     }
 
-    fn renew(&self, session: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>> {
+    fn renew(
+        &self,
+        session: SessionId,
+        holds: Vec<HeldLease>,
+    ) -> StoreFuture<'_, Vec<ElectionName>> {
         self.run_blocking(Arc::clone(&self.queues.renewals), move |directory, open_files| {
-            let is_held = |hold: &Hold| {
+            let is_held = |hold: &HeldLease| {
                 let Some(entry) = open_files.get(&hold.election) else { return false };
                 match entry.state.try_lock() {
                     Ok(state) => {
@@ -477,7 +479,7 @@ impl Backend for FileStore {
         })
     }
 
-    fn release(&self, hold: Hold, _successor: Option<CandidateId>) -> Answer<'_, bool> {
+    fn release(&self, hold: HeldLease, _successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
         // The token identifies the tenure, so a late release cannot end a later one.
         self.run_to_completion(
             self.open_files.queue(&hold.election),
@@ -495,7 +497,7 @@ impl Backend for FileStore {
         )
     }
 
-    fn look(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Holding>> {
+    fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {
         self.run_blocking(Arc::clone(&self.queues.reads), move |directory, open_files| {
             let read_state = |election: &ElectionName| {
                 // Restore a deleted record: it is the only way for a new process to learn of this
@@ -505,25 +507,29 @@ impl Backend for FileStore {
                 {
                     tracing::warn!(%election, %error, "cannot restore the leader's record");
                 }
-                directory.current_holding(election)
+                directory.current_state(election)
             };
             elections.iter().map(read_state).collect()
         })
     }
 
-    fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {
+    fn list(&self, prefix: String) -> StoreFuture<'_, Vec<ElectionName>> {
         self.run_blocking(Arc::clone(&self.queues.reads), move |directory, _| {
             directory.list(&prefix, ".json")
         })
     }
 
-    fn read_record(&self, kind: RecordKind, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+    fn read_record(
+        &self,
+        kind: RecordKind,
+        election: ElectionName,
+    ) -> StoreFuture<'_, Option<Vec<u8>>> {
         self.run_blocking(Arc::clone(&self.queues.reads), move |directory, _| {
             directory.read_record(kind, &election)
         })
     }
 
-    fn list_records(&self, kind: RecordKind, prefix: String) -> Answer<'_, RunRecords> {
+    fn list_records(&self, kind: RecordKind, prefix: String) -> StoreFuture<'_, RunRecords> {
         self.run_blocking(Arc::clone(&self.queues.reads), move |directory, _| {
             directory.list_records(kind, &prefix)
         })
@@ -535,7 +541,7 @@ impl Backend for FileStore {
         election: ElectionName,
         expected: Option<Vec<u8>>,
         record: Option<String>,
-    ) -> Answer<'_, bool> {
+    ) -> StoreFuture<'_, bool> {
         let (name, is_removal) = (election.clone(), record.is_none());
         let swap = move |directory: &Directory| {
             directory.swap_record(kind, &name, expected.as_deref(), record)
@@ -552,15 +558,15 @@ impl Backend for FileStore {
         }
     }
 
-    fn take(&self, slot: Slot) -> Answer<'_, Slot> {
+    fn take(&self, slot: Slot) -> StoreFuture<'_, Slot> {
         self.while_held(slot.election.clone(), move |directory| directory.take_slot(&slot))
     }
 
-    fn amend_slot(&self, slot: Slot) -> Answer<'_, Slot> {
+    fn amend_slot(&self, slot: Slot) -> StoreFuture<'_, Slot> {
         self.while_vacant(slot.election.clone(), move |directory| directory.take_slot(&slot))
     }
 
-    fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
+    fn slot(&self, election: ElectionName) -> StoreFuture<'_, Option<Slot>> {
         self.run_blocking(Arc::clone(&self.queues.reads), move |directory, _| {
             directory.slot(&election)
         })

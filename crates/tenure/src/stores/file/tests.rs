@@ -4,21 +4,24 @@ use super::*;
 use std::sync::mpsc;
 use tenure_core::{Incarnation, Value};
 
-fn open_store(directory: &std::path::Path, process: u64) -> (Arc<dyn Backend>, Locks, Bid) {
+fn open_store(
+    directory: &std::path::Path,
+    process: u64,
+) -> (Arc<dyn Backend>, Locks, AcquireRequest) {
     let process = Incarnation::from_random(process);
     let url = format!("file://{}", directory.display());
     let ttl = Ttl::new(SECOND).unwrap();
     let url = url.into();
     let options = Connect { url, process, ttl, timeout: SECOND, only_looks: false };
     let (backend, locks) = connect(&options, false).unwrap();
-    let bid = Bid {
+    let request = AcquireRequest {
         session: SessionId { process, number: 1 },
         election: ElectionName::new("demo").unwrap(),
         candidate: CandidateId::new("c").unwrap(),
         value: Value::new("").unwrap(),
         ttl,
     };
-    (backend, locks, bid)
+    (backend, locks, request)
 }
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -26,18 +29,18 @@ const SECOND: Duration = Duration::from_secs(1);
 #[tokio::test]
 async fn failed_grant_unlocks_without_closing_the_file() {
     let dir = tempfile::tempdir().unwrap();
-    let (first, locks, bid) = open_store(dir.path(), 1);
-    let (second, _, second_bid) = open_store(dir.path(), 2);
+    let (first, locks, request) = open_store(dir.path(), 1);
+    let (second, _, second_request) = open_store(dir.path(), 2);
     // Renaming a file over a directory fails.
     let record = dir.path().join("demo.json");
     std::fs::create_dir(&record).unwrap();
-    first.acquire(bid.clone()).await.unwrap_err();
+    first.acquire(request.clone()).await.unwrap_err();
     // The file stays open: closing it would trigger an immediate retry.
-    let entry = locks.0.get(&bid.election).unwrap();
+    let entry = locks.0.get(&request.election).unwrap();
     assert!(lock(&entry.state).as_ref().is_some_and(|(_, lock)| !lock.is_locked()));
     std::fs::remove_dir(&record).unwrap();
-    let granted = second.acquire(second_bid.clone()).await.unwrap();
-    assert!(granted.token_of(second_bid.session).is_some(), "{granted:?}");
+    let granted = second.acquire(second_request.clone()).await.unwrap();
+    assert!(granted.token_of(second_request.session).is_some(), "{granted:?}");
 }
 
 /// Simulates a disk that hangs on one election's operations.
@@ -83,7 +86,11 @@ impl StalledDisk {
 }
 
 /// Cancels an operation that is blocked on a stalled disk, and then ends the stall.
-async fn cancel_while_stalled<T>(locks: &Locks, election: &ElectionName, operation: Answer<'_, T>) {
+async fn cancel_while_stalled<T>(
+    locks: &Locks,
+    election: &ElectionName,
+    operation: StoreFuture<'_, T>,
+) {
     let stall = StalledDisk::begin(locks, election);
     tokio::select! {
         _ = operation => panic!("the operation was not blocked"),
@@ -97,13 +104,13 @@ async fn cancel_while_stalled<T>(locks: &Locks, election: &ElectionName, operati
 #[tokio::test]
 async fn cancelled_operations_have_no_effect() {
     let dir = tempfile::tempdir().unwrap();
-    let (store, locks, bid) = open_store(dir.path(), 1);
-    let session = bid.session;
-    let election = bid.election.clone();
+    let (store, locks, request) = open_store(dir.path(), 1);
+    let session = request.session;
+    let election = request.election.clone();
     let is_held = || locks.duplicate_fd(&election).unwrap().is_some();
-    cancel_while_stalled(&locks, &election, store.acquire(bid.clone())).await;
+    cancel_while_stalled(&locks, &election, store.acquire(request.clone())).await;
     assert!(!is_held());
-    store.acquire(bid).await.unwrap();
+    store.acquire(request).await.unwrap();
     cancel_while_stalled(&locks, &election, store.withdraw(session, election.clone())).await;
     assert!(is_held());
 }
@@ -113,19 +120,19 @@ async fn cancelled_operations_have_no_effect() {
 #[tokio::test]
 async fn late_release_ends_only_its_own_tenure() {
     let dir = tempfile::tempdir().unwrap();
-    let (store, locks, bid) = open_store(dir.path(), 1);
-    let session = bid.session;
-    let election = bid.election.clone();
-    let ttl = bid.ttl;
+    let (store, locks, request) = open_store(dir.path(), 1);
+    let session = request.session;
+    let election = request.election.clone();
+    let ttl = request.ttl;
     let is_held = || locks.duplicate_fd(&election).unwrap().is_some();
-    let hold = |granted: Holding| {
+    let hold = |granted: ElectionState| {
         let token = granted.token_of(session).expect("the only candidate wins");
-        Hold { session, election: election.clone(), token, ttl }
+        HeldLease { session, election: election.clone(), token, ttl }
     };
-    let first = hold(store.acquire(bid.clone()).await.unwrap());
+    let first = hold(store.acquire(request.clone()).await.unwrap());
     cancel_while_stalled(&locks, &election, store.release(first.clone(), None)).await;
     assert!(!is_held());
-    let second = hold(store.acquire(bid).await.unwrap());
+    let second = hold(store.acquire(request).await.unwrap());
     assert!(!store.release(first, None).await.unwrap(), "the first tenure has already ended");
     assert!(is_held());
     assert!(store.release(second, None).await.unwrap());
@@ -139,14 +146,14 @@ fn stalled_disk_blocks_one_thread_per_election() {
     let runtime = two_threads.max_blocking_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
         let dir = tempfile::tempdir().unwrap();
-        let (store, locks, bid) = open_store(dir.path(), 1);
-        let stall = StalledDisk::begin(&locks, &bid.election);
+        let (store, locks, request) = open_store(dir.path(), 1);
+        let stall = StalledDisk::begin(&locks, &request.election);
         for _ in 0..3 {
             let acquired =
-                tokio::time::timeout(RELEASE_RETRY_DELAY, store.acquire(bid.clone())).await;
+                tokio::time::timeout(RELEASE_RETRY_DELAY, store.acquire(request.clone())).await;
             assert!(acquired.is_err(), "{acquired:?}");
         }
-        let renewed = tokio::time::timeout(30 * SECOND, store.renew(bid.session, Vec::new()));
+        let renewed = tokio::time::timeout(30 * SECOND, store.renew(request.session, Vec::new()));
         assert_eq!(renewed.await.expect("a thread for renewals"), Ok(Vec::new()));
         stall.end().await;
     });
@@ -157,10 +164,10 @@ fn stalled_disk_blocks_one_thread_per_election() {
 #[tokio::test]
 async fn failed_grant_is_retried_after_an_earlier_tenure() {
     let dir = tempfile::tempdir().unwrap();
-    let (store, _, bid) = open_store(dir.path(), 1);
-    let first = store.acquire(bid.clone()).await.unwrap().token_of(bid.session).unwrap();
-    let session = SessionId { number: bid.session.number + 1, ..bid.session };
-    let next = Bid { session, ..bid };
+    let (store, _, request) = open_store(dir.path(), 1);
+    let first = store.acquire(request.clone()).await.unwrap().token_of(request.session).unwrap();
+    let session = SessionId { number: request.session.number + 1, ..request.session };
+    let next = AcquireRequest { session, ..request };
     let record = dir.path().join("demo.json");
     let backup = dir.path().join("aside");
     std::fs::rename(&record, &backup).unwrap();
@@ -178,20 +185,20 @@ async fn failed_grant_is_retried_after_an_earlier_tenure() {
 #[tokio::test]
 async fn closed_session_cannot_acquire() {
     let dir = tempfile::tempdir().unwrap();
-    let (store, locks, bid) = open_store(dir.path(), 1);
-    let closed_session = bid.session;
-    let election = bid.election.clone();
-    let ttl = bid.ttl;
+    let (store, locks, request) = open_store(dir.path(), 1);
+    let closed_session = request.session;
+    let election = request.election.clone();
+    let ttl = request.ttl;
     let no_session = StoreError::NoSession { session: closed_session };
     store.close(closed_session).await.unwrap();
-    assert_eq!(store.acquire(bid.clone()).await.unwrap_err(), no_session);
+    assert_eq!(store.acquire(request.clone()).await.unwrap_err(), no_session);
     assert!(locks.duplicate_fd(&election).unwrap().is_none());
     let session = SessionId { number: closed_session.number + 2, ..closed_session };
     store.open(session, ttl).await.unwrap();
-    let granted = store.acquire(Bid { session, ..bid.clone() }).await.unwrap();
+    let granted = store.acquire(AcquireRequest { session, ..request.clone() }).await.unwrap();
     let token = granted.token_of(session).expect("the only candidate wins");
-    assert_eq!(store.acquire(bid).await.unwrap_err(), no_session);
-    let hold = Hold { session, election, token, ttl };
+    assert_eq!(store.acquire(request).await.unwrap_err(), no_session);
+    let hold = HeldLease { session, election, token, ttl };
     assert_eq!(store.renew(session, vec![hold]).await.unwrap(), []);
 }
 
@@ -200,14 +207,14 @@ async fn closed_session_cannot_acquire() {
 #[tokio::test]
 async fn closing_a_session_releases_locks_of_earlier_sessions() {
     let dir = tempfile::tempdir().unwrap();
-    let (store, locks, bid) = open_store(dir.path(), 1);
-    store.acquire(bid.clone()).await.unwrap();
-    let session = SessionId { number: bid.session.number + 1, ..bid.session };
-    store.open(session, bid.ttl).await.unwrap();
+    let (store, locks, request) = open_store(dir.path(), 1);
+    store.acquire(request.clone()).await.unwrap();
+    let session = SessionId { number: request.session.number + 1, ..request.session };
+    store.open(session, request.ttl).await.unwrap();
     // The work of the earlier session may still be stopping.
-    assert!(locks.duplicate_fd(&bid.election).unwrap().is_some());
+    assert!(locks.duplicate_fd(&request.election).unwrap().is_some());
     store.close(session).await.unwrap();
-    assert!(locks.duplicate_fd(&bid.election).unwrap().is_none());
+    assert!(locks.duplicate_fd(&request.election).unwrap().is_none());
 }
 
 /// Regression: after an election's files were moved, both directories had a leader.
@@ -217,14 +224,14 @@ async fn holder_in_legacy_directory_blocks_candidates() {
     let legacy_dir = dir.path().join("a%20b");
     let current_dir = dir.path().join("a b");
     std::fs::create_dir(&legacy_dir).unwrap();
-    let (first, _, bid) = open_store(&legacy_dir, 1);
-    let granted = first.acquire(bid.clone()).await.unwrap();
+    let (first, _, request) = open_store(&legacy_dir, 1);
+    let granted = first.acquire(request.clone()).await.unwrap();
     assert!(current_dir.join("demo.json").exists(), "%20 is a space");
-    let session = bid.session;
-    let election = bid.election.clone();
-    let ttl = bid.ttl;
+    let session = request.session;
+    let election = request.election.clone();
+    let ttl = request.ttl;
     let token = granted.token_of(session).expect("the only candidate wins");
-    let hold = Hold { session, election: election.clone(), token, ttl };
+    let hold = HeldLease { session, election: election.clone(), token, ttl };
     assert!(first.release(hold, None).await.unwrap());
     // Move the files to where a version that did not decode `%20` would have put them.
     for file in ["demo.json", "demo.lock"] {
@@ -235,14 +242,14 @@ async fn holder_in_legacy_directory_blocks_candidates() {
     let mut legacy_lock = ElectionLock::new(legacy_lock, Vec::new());
     assert!(legacy_lock.try_lock().unwrap());
     legacy_lock.grant(token).unwrap();
-    let (second, _, second_bid) = open_store(&legacy_dir, 2);
-    let waiting = second.acquire(second_bid.clone()).await.unwrap();
+    let (second, _, second_request) = open_store(&legacy_dir, 2);
+    let waiting = second.acquire(second_request.clone()).await.unwrap();
     assert_eq!(waiting.token_of(session), Some(token), "{waiting:?}");
     assert_eq!(second.look(vec![election]).await.unwrap()[0].holder, waiting.holder);
     assert!(waiting.again.is_some());
     legacy_lock.release(&legacy_dir.join("demo.lock"));
-    let granted = second.acquire(second_bid.clone()).await.unwrap();
-    assert!(granted.token_of(second_bid.session).is_some(), "{granted:?}");
+    let granted = second.acquire(second_request.clone()).await.unwrap();
+    assert!(granted.token_of(second_request.session).is_some(), "{granted:?}");
     assert_eq!(granted.revision.get(), token.get() + 1, "the token sequence continues");
 }
 
@@ -255,12 +262,12 @@ async fn unreadable_legacy_lock_blocks_election() {
     // A symlink to itself cannot be opened.
     let legacy_lock_path = legacy_dir.join("demo.lock");
     std::os::unix::fs::symlink(&legacy_lock_path, &legacy_lock_path).unwrap();
-    let (store, _, bid) = open_store(&legacy_dir, 1);
-    let error = store.acquire(bid.clone()).await.unwrap_err();
+    let (store, _, request) = open_store(&legacy_dir, 1);
+    let error = store.acquire(request.clone()).await.unwrap_err();
     assert!(error.to_string().contains("demo.lock"), "{error}");
     std::fs::remove_file(&legacy_lock_path).unwrap();
-    let granted = store.acquire(bid.clone()).await.unwrap();
-    assert!(granted.token_of(bid.session).is_some(), "{granted:?}");
+    let granted = store.acquire(request.clone()).await.unwrap();
+    assert!(granted.token_of(request.session).is_some(), "{granted:?}");
 }
 
 /// Regression: renewals kept succeeding while a slot write was stalled on the disk, so the
@@ -268,13 +275,13 @@ async fn unreadable_legacy_lock_blocks_election() {
 #[tokio::test]
 async fn deleted_lock_file_is_detected_during_disk_stall() {
     let dir = tempfile::tempdir().unwrap();
-    let (store, locks, bid) = open_store(dir.path(), 1);
-    let session = bid.session;
-    let election = bid.election.clone();
-    let ttl = bid.ttl;
-    let granted = store.acquire(bid).await.unwrap();
+    let (store, locks, request) = open_store(dir.path(), 1);
+    let session = request.session;
+    let election = request.election.clone();
+    let ttl = request.ttl;
+    let granted = store.acquire(request).await.unwrap();
     let token = granted.token_of(session).expect("the only candidate wins");
-    let holds = vec![Hold { session, election: election.clone(), token, ttl }];
+    let holds = vec![HeldLease { session, election: election.clone(), token, ttl }];
     let stall = StalledDisk::begin(&locks, &election);
     assert_eq!(store.renew(session, holds.clone()).await.unwrap(), []);
     std::fs::remove_file(dir.path().join("demo.lock")).unwrap();
@@ -283,11 +290,11 @@ async fn deleted_lock_file_is_detected_during_disk_stall() {
 }
 
 /// Returns the next token, and how long it took to be granted.
-async fn acquire_with_retries(store: &dyn Backend, bid: &Bid) -> (u64, Duration) {
+async fn acquire_with_retries(store: &dyn Backend, request: &AcquireRequest) -> (u64, Duration) {
     let started = std::time::Instant::now();
     loop {
-        let holding = store.acquire(bid.clone()).await.unwrap();
-        if let Some(token) = holding.token_of(bid.session) {
+        let holding = store.acquire(request.clone()).await.unwrap();
+        if let Some(token) = holding.token_of(request.session) {
             return (token.get(), started.elapsed());
         }
         tokio::time::sleep(holding.again.expect("a retry delay")).await;
@@ -304,40 +311,40 @@ async fn deleting_record_and_lock_preserves_lease_and_token_order() {
             std::fs::remove_file(dir.path().join(file)).unwrap();
         }
     };
-    let (first, _, bid) = open_store(dir.path(), 1);
-    let (second, _, second_bid) = open_store(dir.path(), 2);
-    let first_token = first.acquire(bid.clone()).await.unwrap().revision.get();
-    second.acquire(second_bid.clone()).await.unwrap();
+    let (first, _, request) = open_store(dir.path(), 1);
+    let (second, _, second_request) = open_store(dir.path(), 2);
+    let first_token = first.acquire(request.clone()).await.unwrap().revision.get();
+    second.acquire(second_request.clone()).await.unwrap();
     delete();
     // The second candidate has cached the leader's record.
-    let (token, waited) = acquire_with_retries(&*second, &second_bid).await;
+    let (token, waited) = acquire_with_retries(&*second, &second_request).await;
     assert!(token == first_token + 1 && waited >= SECOND, "token {token} after {waited:?}");
     delete();
     // The holder notices the deletion, and restores the record for processes that never saw it.
-    let demo = vec![bid.election];
+    let demo = vec![request.election];
     let holding = second.look(demo.clone()).await.unwrap().remove(0);
     assert_eq!((holding.holder, holding.revision.get()), (None, token));
-    let (third, _, third_bid) = open_store(dir.path(), 3);
-    let (token, waited) = acquire_with_retries(&*third, &third_bid).await;
+    let (third, _, third_request) = open_store(dir.path(), 3);
+    let (token, waited) = acquire_with_retries(&*third, &third_request).await;
     assert!(token == first_token + 2 && waited >= SECOND, "token {token} after {waited:?}");
     // With no leader, deleted files are not restored, and there is no wait.
-    let session = third_bid.session;
-    let election = third_bid.election.clone();
-    let ttl = third_bid.ttl;
-    let hold = Hold { session, election, token: tenure_core::Token::new(token), ttl };
+    let session = third_request.session;
+    let election = third_request.election.clone();
+    let ttl = third_request.ttl;
+    let hold = HeldLease { session, election, token: tenure_core::Token::new(token), ttl };
     assert!(third.release(hold, None).await.unwrap());
     delete();
     for former_leader in [&second, &third] {
         assert_eq!(former_leader.look(demo.clone()).await.unwrap()[0].holder, None);
     }
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
-    let granted = third.acquire(third_bid).await.unwrap();
+    let granted = third.acquire(third_request).await.unwrap();
     assert_eq!(granted.revision.get(), first_token + 3, "{granted:?}");
     // No remaining process has seen the tokens, but a fence might have.
     drop((first, second, third));
     delete();
-    let (fourth, _, bid) = open_store(dir.path(), 4);
-    let granted = fourth.acquire(bid).await.unwrap();
+    let (fourth, _, request) = open_store(dir.path(), 4);
+    let granted = fourth.acquire(request).await.unwrap();
     assert!(granted.revision.get() > first_token + 3, "{granted:?}");
 }
 

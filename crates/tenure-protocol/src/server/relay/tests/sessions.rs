@@ -21,7 +21,7 @@ fn neither_renewals_nor_new_sessions_wait_behind_a_mass_of_campaigns() {
             election: ElectionName::new(format!("e{number}")).unwrap(),
             candidate: CandidateId::new("c").unwrap(),
             value: Value::default(),
-            standing: Standing::default(),
+            standing: Precedence::default(),
         }),
     };
     let mut sent = Vec::new();

@@ -5,11 +5,11 @@ use alloc::string::String;
 use core::time::Duration;
 
 use super::{
-    super::{Bid, ElectionUpdate, Hold, Holding, LeaderRequest},
+    super::{AcquireRequest, ElectionState, ElectionUpdate, HeldLease, LeaderRequest},
     StoreOperation,
 };
 use crate::{
-    CandidateId, ElectionName, Moment, RequestId, Revision, SessionId, Sighting, Token, View,
+    CandidateId, ElectionName, Moment, Observation, RequestId, Revision, SessionId, Token, View,
     candidate::HolderStatus, timing::Ttl,
 };
 
@@ -17,22 +17,22 @@ use crate::{
 #[derive(Debug, Clone)]
 pub(super) enum PendingEnd {
     Withdraw { request: RequestId },
-    Release { request: RequestId, hold: Hold, successor: Option<CandidateId> },
+    Release { request: RequestId, hold: HeldLease, successor: Option<CandidateId> },
 }
 
 /// The latest state reported by the store, and when it was received.
 #[derive(Debug)]
 struct LastReport {
-    state: Holding,
+    state: ElectionState,
     received_at: Moment,
 }
 
 /// The next operation for an election.
 #[derive(Debug)]
 pub(super) enum Task {
-    Acquire(Bid),
-    Withdraw(Bid),
-    Release(Hold, Option<CandidateId>),
+    Acquire(AcquireRequest),
+    Withdraw(AcquireRequest),
+    Release(HeldLease, Option<CandidateId>),
     Read,
 }
 
@@ -41,7 +41,7 @@ pub(super) struct ElectionEntry {
     /// Since when the election is followed.
     pub(super) followed_since: Option<Moment>,
     /// The acquire request, while this process is a candidate.
-    pub(super) bid: Option<Bid>,
+    pub(super) acquire: Option<AcquireRequest>,
     /// The pending campaign request.
     pub(super) pending_campaign: Option<RequestId>,
     /// The current session's token, and the id of the store operation that last confirmed it.
@@ -66,7 +66,7 @@ pub(super) struct ElectionEntry {
     /// An operator's latest request, and the token of the tenure that it names.
     pub(super) request: Option<(Token, LeaderRequest)>,
     /// The candidate that the store lists as a standby, and when it was last announced.
-    pub(super) announced: Option<(Bid, Moment)>,
+    pub(super) announced: Option<(AcquireRequest, Moment)>,
     min_revision: Revision,
     /// Since when the store has reported only states older than `min_revision`.
     behind_since: Option<Moment>,
@@ -78,7 +78,7 @@ impl ElectionEntry {
     pub(super) fn new() -> Self {
         Self {
             followed_since: None,
-            bid: None,
+            acquire: None,
             pending_campaign: None,
             held_tenure: None,
             pending_end: None,
@@ -100,7 +100,7 @@ impl ElectionEntry {
 
     pub(super) fn is_idle(&self) -> bool {
         self.followed_since.is_none()
-            && self.bid.is_none()
+            && self.acquire.is_none()
             && self.pending_end.is_none()
             && !self.is_in_flight
     }
@@ -125,7 +125,7 @@ impl ElectionEntry {
 
     /// Clears the tenure and the requests of a session that has ended.
     pub(super) fn reset_session_state(&mut self) {
-        self.bid = None;
+        self.acquire = None;
         self.pending_campaign = None;
         self.held_tenure = None;
         self.pending_end = None;
@@ -139,9 +139,9 @@ impl ElectionEntry {
             self.is_dirty = true;
             return None;
         }
-        if let (Some(pending_end), Some(bid)) = (&self.pending_end, &self.bid) {
+        if let (Some(pending_end), Some(acquire)) = (&self.pending_end, &self.acquire) {
             return Some(match pending_end {
-                PendingEnd::Withdraw { .. } => Task::Withdraw(bid.clone()),
+                PendingEnd::Withdraw { .. } => Task::Withdraw(acquire.clone()),
                 PendingEnd::Release { hold, successor, .. } => {
                     Task::Release(hold.clone(), successor.clone())
                 }
@@ -152,15 +152,15 @@ impl ElectionEntry {
         {
             self.deferred_until = None;
         }
-        match &self.bid {
-            Some(bid)
+        match &self.acquire {
+            Some(acquire)
                 if self.held_tenure.is_none()
                     && self.deferred_until.is_none()
                     && !self.needs_read =>
             {
-                Some(Task::Acquire(bid.clone()))
+                Some(Task::Acquire(acquire.clone()))
             }
-            _ => (self.followed_since.is_some() || self.bid.is_some()).then_some(Task::Read),
+            _ => (self.followed_since.is_some() || self.acquire.is_some()).then_some(Task::Read),
         }
     }
 
@@ -171,7 +171,7 @@ impl ElectionEntry {
     }
 
     /// Records the state reported by the store. Returns whether it changed.
-    pub(super) fn record_state(&mut self, state: Holding, now: Moment) -> bool {
+    pub(super) fn record_state(&mut self, state: ElectionState, now: Moment) -> bool {
         // Ignore a response that arrived out of order.
         if !core::mem::take(&mut self.accepts_older_report) && state.revision < self.min_revision {
             self.behind_since.get_or_insert(now);
@@ -224,7 +224,7 @@ impl ElectionEntry {
         now: Moment,
     ) -> ElectionUpdate {
         self.held_tenure = None;
-        self.bid = None;
+        self.acquire = None;
         self.min_revision = self.min_revision.max(Revision::new(token.get()));
         self.last_report = None;
         self.reported_unknown = true;
@@ -285,13 +285,17 @@ impl ElectionEntry {
             self.last_report.as_ref().filter(|_| !self.is_report_outdated)?;
         let holder = state.holder.as_ref();
         let view = holder.map_or(View::Vacant, |(_, leader)| View::Led(leader.clone()));
-        let sighting =
-            Sighting { view, revision: state.revision, age: now.since(*received_at), reason: None };
+        let observation = Observation {
+            view,
+            revision: state.revision,
+            age: now.since(*received_at),
+            reason: None,
+        };
         let holder = holder.map(|(session, leader)| (*session, leader.token));
         let own_tenure = holder.filter(|(holder, _)| Some(*holder) == session);
         let is_confirmed = own_tenure.is_none_or(|(_, token)| self.held_token() == Some(token));
         let seen = is_confirmed.then(|| self.holder_status(state.revision, holder));
-        Some(ElectionUpdate { election: election.clone(), sighting, seen })
+        Some(ElectionUpdate { election: election.clone(), sighting: observation, seen })
     }
 
     fn holder_status(
@@ -316,7 +320,7 @@ impl ElectionEntry {
         now: Moment,
     ) -> Option<ElectionUpdate> {
         let token = self.held_token().filter(|token| self.request_for(*token).is_some())?;
-        let session = self.bid.as_ref()?.session;
+        let session = self.acquire.as_ref()?.session;
         let update = self.to_update(election, Some(session), now);
         let update = update.unwrap_or_else(|| {
             self.unknown_update(election, "the store has not reported this tenure", now)
@@ -334,13 +338,13 @@ impl ElectionEntry {
         now: Moment,
     ) -> ElectionUpdate {
         let received_at = self.last_report.as_ref().map(|last_report| last_report.received_at);
-        let sighting = Sighting {
+        let observation = Observation {
             view: View::Unknown,
             revision: self.min_revision,
             age: received_at.map_or(Duration::ZERO, |received_at| now.since(received_at)),
             reason: Some(String::from(reason)),
         };
-        ElectionUpdate { election: election.clone(), sighting, seen: None }
+        ElectionUpdate { election: election.clone(), sighting: observation, seen: None }
     }
 
     /// The release operation, if the contender has given up this tenure.
@@ -357,8 +361,8 @@ impl ElectionEntry {
     }
 
     /// The held tenure to include in a renewal.
-    pub(super) fn tenure_to_renew(&self, election: &ElectionName, ttl: Ttl) -> Option<Hold> {
-        let (bid, (token, _)) = self.bid.as_ref().zip(self.active_tenure())?;
-        Some(Hold { session: bid.session, election: election.clone(), token, ttl })
+    pub(super) fn tenure_to_renew(&self, election: &ElectionName, ttl: Ttl) -> Option<HeldLease> {
+        let (acquire, (token, _)) = self.acquire.as_ref().zip(self.active_tenure())?;
+        Some(HeldLease { session: acquire.session, election: election.clone(), token, ttl })
     }
 }

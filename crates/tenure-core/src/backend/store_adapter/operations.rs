@@ -2,7 +2,7 @@
 
 use alloc::{string::String, vec::Vec};
 
-use super::super::{Bid, Hold, Holding, StoreEvent};
+use super::super::{AcquireRequest, ElectionState, HeldLease, StoreEvent};
 use crate::{
     CandidateId, ElectionName, Moment, RequestId, SessionId, ledger::Refusal, timing::Ttl,
 };
@@ -44,7 +44,7 @@ pub enum StoreOperation {
     },
     /// Acquires an election: [`super::super::Backend::acquire`]. The response is
     /// [`StoreResponse::Stood`] with one election state.
-    Acquire(Bid),
+    Acquire(AcquireRequest),
     /// [`super::super::Backend::withdraw`], reported with [`StoreResponse::Done`].
     Withdraw {
         /// The candidate's session.
@@ -57,12 +57,12 @@ pub enum StoreOperation {
         /// The session.
         session: SessionId,
         /// The tenures that the session holds.
-        holds: Vec<Hold>,
+        holds: Vec<HeldLease>,
     },
     /// [`super::super::Backend::release`], reported with [`StoreResponse::Released`].
     Release {
         /// The tenure that ends.
-        hold: Hold,
+        hold: HeldLease,
         /// The next leader, if the store supports transfers.
         successor: Option<CandidateId>,
     },
@@ -77,7 +77,7 @@ pub enum StoreResponse {
     /// The operation completed.
     Done,
     /// The state of the elections, in request order.
-    Stood(Vec<Holding>),
+    Stood(Vec<ElectionState>),
     /// The elections in the renewal that the session does not hold.
     Lapsed(Vec<ElectionName>),
     /// Whether the election was held with the token that was to be released.
@@ -99,11 +99,11 @@ pub(super) enum PendingOperation {
     },
     Renew {
         session: SessionId,
-        holds: Vec<Hold>,
+        holds: Vec<HeldLease>,
     },
-    Acquire(Bid),
+    Acquire(AcquireRequest),
     /// A withdrawal or release requested by the candidate.
-    EndCandidacy(Bid),
+    EndCandidacy(AcquireRequest),
     Read(Vec<ElectionName>),
 }
 

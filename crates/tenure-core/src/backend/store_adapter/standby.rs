@@ -36,15 +36,17 @@ impl StoreAdapter {
         let Some(entry) = self.entries.get_mut(election) else { return };
         let is_waiting =
             self.has_controls && entry.held_tenure.is_none() && entry.pending_end.is_none();
-        let waiting = entry.bid.as_ref().filter(|_| is_waiting);
-        if let Some((bid, _)) = entry.announced.take_if(|(bid, _)| Some(&*bid) != waiting) {
-            self.announcements.push_back(Announcement { bid, lifetime: Duration::ZERO });
+        let waiting = entry.acquire.as_ref().filter(|_| is_waiting);
+        if let Some((request, _)) =
+            entry.announced.take_if(|(request, _)| Some(&*request) != waiting)
+        {
+            self.announcements.push_back(Announcement { request, lifetime: Duration::ZERO });
         }
         let is_due = entry.announced.as_ref().is_none_or(|(_, at)| *at + ANNOUNCE_INTERVAL <= now);
-        if let Some(bid) = waiting.filter(|_| is_due).cloned() {
-            entry.announced = Some((bid.clone(), now));
+        if let Some(request) = waiting.filter(|_| is_due).cloned() {
+            entry.announced = Some((request.clone(), now));
             let lifetime = ANNOUNCEMENT_LIFETIME + self.ttl;
-            self.announcements.push_back(Announcement { bid, lifetime });
+            self.announcements.push_back(Announcement { request, lifetime });
         }
     }
 }

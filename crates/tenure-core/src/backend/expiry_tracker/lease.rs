@@ -3,7 +3,7 @@
 use alloc::string::String;
 use core::time::Duration;
 
-use super::super::{Bid, Slot};
+use super::super::{AcquireRequest, Slot};
 use crate::{CandidateId, Leader, SessionId, Token};
 
 /// One version of the object that stores an election.
@@ -91,7 +91,7 @@ impl Holder {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LeaseEdit {
     /// Starts a tenure for this acquire request, with this token.
-    Grant(Bid, Token),
+    Grant(AcquireRequest, Token),
     /// Updates the lease's stamp.
     Renew,
     /// Ends the tenure, optionally naming a successor.

@@ -3,7 +3,7 @@
 use alloc::string::ToString;
 
 use super::*;
-use crate::{ElectionName, Incarnation, Leader, SessionId, Value, WallTime, backend::Hold};
+use crate::{ElectionName, Incarnation, Leader, SessionId, Value, WallTime, backend::HeldLease};
 
 fn ttl(seconds: u64) -> Ttl {
     Ttl::new(Duration::from_secs(seconds)).unwrap()
@@ -51,9 +51,14 @@ fn contend(
 ) -> CasAction<()> {
     let election = ElectionName::new("x").unwrap();
     let candidate = CandidateId::new("me").unwrap();
-    let bid =
-        Bid { session: session(1), election, candidate, value: Value::default(), ttl: ttl(10) };
-    let mut operation = CasOperation::from(LeaseRequest::Acquire(bid));
+    let request = AcquireRequest {
+        session: session(1),
+        election,
+        candidate,
+        value: Value::default(),
+        ttl: ttl(10),
+    };
+    let mut operation = CasOperation::from(LeaseRequest::Acquire(request));
     operation.next(tracker, at(millis));
     operation.on_response(tracker, CasResponse::Read(stored), at(millis));
     operation.next(tracker, at(millis))
@@ -82,11 +87,11 @@ fn abandoned_lease_is_shown_vacant_but_still_waited_out() {
     let abandoned = |version| Lease { looks_abandoned: true, ..held_lease(version, version) };
     let tracker = &mut ExpiryTracker::new(ttl(10));
     assert_eq!(granted_token(&contend(tracker, Some(abandoned(10)), 1_000)), None);
-    let holding = tracker.holding(at(1_000));
+    let holding = tracker.election_state(at(1_000));
     assert_eq!((holding.holder, holding.again), (None, Some(Duration::from_secs(10))));
     // The holder renews: only the wall clocks made the lease look abandoned.
     tracker.on_watch_event(abandoned(11), at(2_000));
-    assert!(tracker.holding(at(2_000)).holder.is_some());
+    assert!(tracker.election_state(at(2_000)).holder.is_some());
 }
 
 #[test]
@@ -132,7 +137,7 @@ fn acquire_is_refused_if_foreign_lease_duration_is_too_short() {
 fn one_write_satisfies_all_earlier_renewals() {
     let election = ElectionName::new("x").unwrap();
     let token = Token::new(7);
-    let hold = Hold { session: session(2), election, token, ttl: ttl(10) };
+    let hold = HeldLease { session: session(2), election, token, ttl: ttl(10) };
     let [mut first, mut second, mut third] = [1_100, 1_200, 1_400].map(|requested_at| {
         CasOperation::from(LeaseRequest::Renew(hold.clone(), at(requested_at)))
     });

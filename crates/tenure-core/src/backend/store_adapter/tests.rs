@@ -9,8 +9,8 @@ use super::{AdapterEffect, StoreAdapter, StoreOperation, StoreResponse};
 use crate::{
     CandidateId, ElectionName, Incarnation, Leader, Moment, RequestId, Revision, SessionId, Token,
     Value, View, WallTime,
-    backend::{Change, Holding, StoreError, StoreEvent},
-    ledger::{Command, Outcome, SessionEnd, Standing},
+    backend::{Change, ElectionState, StoreError, StoreEvent},
+    ledger::{Command, Outcome, Precedence, SessionEnd},
     timing::Ttl,
 };
 
@@ -101,12 +101,12 @@ fn campaign(session: SessionId, election: &ElectionName) -> Command {
         election: election.clone(),
         candidate: CandidateId::new("p").expect("a name of letters"),
         value: Value::default(),
-        standing: Standing::default(),
+        standing: Precedence::default(),
     }
 }
 
 /// The state of an election that this session holds.
-fn held_state(session: SessionId, token: Token) -> Holding {
+fn held_state(session: SessionId, token: Token) -> ElectionState {
     let leader = Leader {
         id: CandidateId::new("p").expect("a name of letters"),
         value: Value::default(),
@@ -115,7 +115,7 @@ fn held_state(session: SessionId, token: Token) -> Holding {
         since: WallTime::default(),
     };
     let revision = Revision::new(token.get());
-    Holding { holder: Some((session, leader)), revision, position: 1, again: None }
+    ElectionState { holder: Some((session, leader)), revision, position: 1, again: None }
 }
 
 fn outcomes(effects: &[AdapterEffect]) -> Vec<(u64, bool)> {
@@ -337,7 +337,8 @@ fn a_new_observer_does_not_see_a_tenure_that_was_released() {
 
     adapter.unfollow(&election);
     adapter.follow(&election, now);
-    let vacant = Holding { holder: None, revision: Revision::new(6), position: 1, again: None };
+    let vacant =
+        ElectionState { holder: None, revision: Revision::new(6), position: 1, again: None };
     adapter.on_result(read, Ok(StoreResponse::Stood(Vec::from([vacant]))), now);
     let views = effects(&mut adapter).into_iter().filter_map(|effect| match effect {
         AdapterEffect::Say(StoreEvent::Seen(update)) => Some(update.sighting.view),
@@ -356,8 +357,11 @@ fn views(effects: &[AdapterEffect]) -> Vec<View> {
 }
 
 /// An adapter that follows an election, and has just read that another process leads it.
-fn following_adapter(election: &ElectionName, now: Moment) -> (StoreAdapter, SessionId, Holding) {
-    let (mut adapter, session) = open_adapter(Ttl::USUAL, now);
+fn following_adapter(
+    election: &ElectionName,
+    now: Moment,
+) -> (StoreAdapter, SessionId, ElectionState) {
+    let (mut adapter, session) = open_adapter(Ttl::DEFAULT, now);
     let other = SessionId { process: Incarnation::from_random(2), number: 1 };
     let holding = held_state(other, Token::new(5));
     adapter.follow(election, now);
@@ -381,7 +385,7 @@ fn a_view_expires_after_one_lease_for_present_and_later_followers() {
         now = adapter.next_deadline().expect("a timer for the expiry");
         adapter.tick(now);
     }
-    assert_eq!(now, start + Ttl::USUAL.get());
+    assert_eq!(now, start + Ttl::DEFAULT.get());
     adapter.follow(&election, now);
     assert_eq!(views(&effects(&mut adapter)), [View::Unknown]);
     adapter.unfollow(&election);
@@ -398,7 +402,7 @@ fn a_candidate_whose_acquisitions_are_refused_still_knows_who_leads() {
     let request = RequestId { process: session.process, number: 2 };
     adapter.submit(request, campaign(session, &election), start);
     let mut now = start;
-    while now < start + Ttl::USUAL.get() * 3 {
+    while now < start + Ttl::DEFAULT.get() * 3 {
         while let Some(effect) = adapter.poll() {
             assert_ne!(views(core::slice::from_ref(&effect)), [View::Unknown]);
             let AdapterEffect::Run { number, step } = effect else { continue };
@@ -419,9 +423,10 @@ fn store_that_stays_behind_ends_the_session_and_is_followed_again() {
     let start = Moment::from_nanos(1);
     let election = ElectionName::new("x").expect("a name of letters");
     let (mut adapter, session, _) = following_adapter(&election, start);
-    let restored = Holding { holder: None, revision: Revision::new(2), position: 1, again: None };
+    let restored =
+        ElectionState { holder: None, revision: Revision::new(2), position: 1, again: None };
     let (mut now, mut gone_at, mut seen) = (start, Vec::new(), Vec::new());
-    while now < start + Ttl::USUAL.get() * 4 {
+    while now < start + Ttl::DEFAULT.get() * 4 {
         while let Some(effect) = adapter.poll() {
             seen.extend(views(core::slice::from_ref(&effect)));
             match effect {
@@ -436,7 +441,7 @@ fn store_that_stays_behind_ends_the_session_and_is_followed_again() {
         now = adapter.next_deadline().expect("a poll");
         adapter.tick(now);
     }
-    assert!(matches!(gone_at[..], [at] if at > start + Ttl::USUAL.get()), "{gone_at:?}");
+    assert!(matches!(gone_at[..], [at] if at > start + Ttl::DEFAULT.get()), "{gone_at:?}");
     assert_eq!(seen, [View::Unknown, View::Vacant]);
 }
 
@@ -454,7 +459,7 @@ fn unannounced_tenure_is_not_renewed_forever() {
     );
     let mut before_restore = Some(holding);
     for renewal in 0..12 {
-        let now = start + Ttl::USUAL.get() / 4 * renewal;
+        let now = start + Ttl::DEFAULT.get() / 4 * renewal;
         adapter.renew(session, renewal.into());
         adapter.tick(now);
         while let Some(effect) = adapter.poll() {
@@ -483,7 +488,7 @@ fn view_goes_back_only_to_a_revision_that_the_store_reports() {
     let entry = adapter.entry(&election);
     entry.forget_reports();
     assert_eq!(entry.unknown_update(&election, "", now).sighting.revision, holding.revision);
-    let older = |revision| Holding { revision: Revision::new(revision), ..holding.clone() };
+    let older = |revision| ElectionState { revision: Revision::new(revision), ..holding.clone() };
     assert!(entry.record_state(older(2), now));
     assert!(!entry.record_state(older(1), now));
 }

@@ -22,7 +22,7 @@ use crate::{
 };
 
 #[doc(hidden)]
-pub use crate::compat::line::*;
+pub use crate::compat::client_connection::*;
 
 /// Maximum number of elections per subscribe frame. Names are at most a few hundred bytes.
 const MAX_ELECTIONS_PER_FRAME: usize = 256;

@@ -1,13 +1,10 @@
 //! Campaigns, withdrawals and releases, and the store's responses to them.
-//!
-//! A [`Bid`] is an acquire request, a [`Hold`] a held tenure, and a [`Holding`] an election's state
-//! in the store.
 
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{
-    super::{Bid, Hold, Holding, LeaderRequest, StoreError, StoreEvent},
+    super::{AcquireRequest, ElectionState, HeldLease, LeaderRequest, StoreError, StoreEvent},
     StoreAdapter, StoreResponse,
     entry::{ElectionEntry, PendingEnd},
 };
@@ -17,8 +14,8 @@ use crate::{
 };
 
 impl StoreAdapter {
-    pub(super) fn campaign(&mut self, request: RequestId, bid: Bid, now: Moment) {
-        let election = bid.election.clone();
+    pub(super) fn campaign(&mut self, request: RequestId, acquire: AcquireRequest, now: Moment) {
+        let election = acquire.election.clone();
         let entry = self.entry(&election);
         if let Some(superseded) = entry.pending_campaign.replace(request) {
             // The newer campaign supersedes the older one.
@@ -32,7 +29,7 @@ impl StoreAdapter {
             return self.emit_request(&election, now);
         }
         if entry.pending_end.is_none() {
-            entry.bid = Some(bid);
+            entry.acquire = Some(acquire);
         }
         // Respond now: a contender cannot withdraw while its campaign is pending.
         if entry.deferred_until.is_some() && entry.pending_end.is_none() {
@@ -61,7 +58,7 @@ impl StoreAdapter {
             let election = election.clone();
             return self.refuse(request, Refusal::Leads { election, token });
         }
-        if entry.bid.is_none() {
+        if entry.acquire.is_none() {
             self.refuse(request, Refusal::NotCandidate { election: election.clone() });
             return self.remove_if_idle(election);
         }
@@ -92,7 +89,7 @@ impl StoreAdapter {
             Some(LeaderRequest::Handover(to)) => successor.or_else(|| to.clone()),
             _ => successor,
         };
-        let hold = Hold { session, election: election.clone(), token, ttl };
+        let hold = HeldLease { session, election: election.clone(), token, ttl };
         entry.pending_end = Some(PendingEnd::Release { request, hold, successor });
         self.process_now(&election, now);
     }
@@ -121,19 +118,19 @@ impl StoreAdapter {
     pub(super) fn on_acquire_result(
         &mut self,
         operation_id: u64,
-        bid: &Bid,
+        acquire: &AcquireRequest,
         result: Result<StoreResponse, StoreError>,
         now: Moment,
     ) {
-        let election = &bid.election;
+        let election = &acquire.election;
         let acknowledged_operation = self.renewals.acknowledged_operation();
         let poll_interval = self.poll_interval;
         let entry = self.entry(election);
         debug_assert!(entry.is_in_flight, "an entry has one operation in flight at a time");
         entry.is_in_flight = false;
-        if entry.bid.as_ref() != Some(bid) {
+        if entry.acquire.as_ref() != Some(acquire) {
             // The request was sent under a session that has ended.
-            self.release_late_grant(bid, &result, now);
+            self.release_late_grant(acquire, &result, now);
             return self.process_now(election, now);
         }
         // A refusal shows that the store is reachable, so read the state to keep the followers'
@@ -145,7 +142,7 @@ impl StoreAdapter {
             return self.retry_later(election, now);
         };
         let Some(state) = states.pop() else { return self.retry_later(election, now) };
-        let token = state.token_of(bid.session);
+        let token = state.token_of(acquire.session);
         // A later renewal that did not include this tenure was already acknowledged. Acquire again,
         // so that the tenure's lease lasts at least as long as that renewal promises.
         if token.is_some() && acknowledged_operation > operation_id {
@@ -163,7 +160,7 @@ impl StoreAdapter {
             .take_if(|ending| token.is_some() && matches!(ending, PendingEnd::Withdraw { .. }));
         // This comes first, so that a grant starts with the lease that its own request got.
         if self.renewals.has_skipped_before(operation_id) {
-            self.acknowledge_renewals(bid.session, operation_id);
+            self.acknowledge_renewals(acquire.session, operation_id);
         }
         self.update_announcement(election, now);
         if let (Some(token), Some(PendingEnd::Withdraw { request })) = (token, withdrawal) {
@@ -180,11 +177,11 @@ impl StoreAdapter {
 
     pub(super) fn on_end_result(
         &mut self,
-        bid: &Bid,
+        acquire: &AcquireRequest,
         result: &Result<StoreResponse, StoreError>,
         now: Moment,
     ) {
-        let election = &bid.election;
+        let election = &acquire.election;
         // A candidate that is not notified needs its next poll, and the time for a response.
         let margin = if self.has_controls { self.retry_delay } else { Duration::ZERO };
         let deferred_until = now + self.poll_interval + margin;
@@ -192,13 +189,13 @@ impl StoreAdapter {
         let entry = self.entry(election);
         debug_assert!(entry.is_in_flight, "an entry has one operation in flight at a time");
         entry.is_in_flight = false;
-        if entry.bid.as_ref() != Some(bid) {
+        if entry.acquire.as_ref() != Some(acquire) {
             return self.process_now(election, now);
         }
         let Ok(response) = result else { return self.retry_later(election, now) };
         let Some(ending) = entry.pending_end.take() else { return };
         if entry.pending_campaign.is_none() {
-            entry.bid = None;
+            entry.acquire = None;
         }
         let (request, outcome) = match ending {
             PendingEnd::Withdraw { request } => (request, Outcome::Done),
@@ -231,7 +228,7 @@ impl StoreAdapter {
     ) {
         let mut states = match result {
             Ok(StoreResponse::Stood(states)) => states.into_iter().map(Some).collect(),
-            _ => Vec::<Option<Holding>>::new(),
+            _ => Vec::<Option<ElectionState>>::new(),
         };
         states.resize(elections.len(), None);
         for (election, state) in elections.into_iter().zip(states) {
@@ -251,7 +248,7 @@ impl StoreAdapter {
     pub(super) fn on_election_state(
         &mut self,
         election: &ElectionName,
-        state: Holding,
+        state: ElectionState,
         now: Moment,
     ) {
         let session = self.session.map(|(session, _)| session);

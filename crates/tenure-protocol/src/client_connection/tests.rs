@@ -2,7 +2,7 @@
 
 use tenure_core::{
     CandidateId, Incarnation, Token, Value,
-    ledger::{SessionEnd, Standing},
+    ledger::{Precedence, SessionEnd},
     timing::Ttl,
 };
 
@@ -90,7 +90,7 @@ fn campaign(number: u64) -> Command {
         election: election(number),
         candidate: CandidateId::new("me").unwrap(),
         value: Value::default(),
-        standing: Standing::default(),
+        standing: Precedence::default(),
     }
 }
 

@@ -4,8 +4,7 @@
 //! knows who holds which lease until when. The adapter tracks what this process contends for, holds
 //! and follows, and produces [`StoreOperation`]s for the store and [`StoreEvent`]s for the
 //! contender. Like the contender it does no I/O: the caller runs the operations, reports their
-//! results with [`StoreAdapter::on_result`], and supplies the time. A [`Bid`] is a request to
-//! acquire an election.
+//! results with [`StoreAdapter::on_result`], and supplies the time.
 //!
 //! **Invariant:** a renewal is acknowledged to the contender only if every tenure that the
 //! contender considers held was confirmed by that renewal, or by an operation sent after it. The
@@ -40,7 +39,7 @@ use renewals::RenewalTracker;
 use sessions::CloseRetry;
 use timers::Timers;
 
-use super::{Announcement, Bid, Change, StoreError, StoreEvent};
+use super::{AcquireRequest, Announcement, Change, StoreError, StoreEvent};
 use crate::{
     ElectionName, Moment, RequestId, SessionId,
     ledger::{Command, Outcome, Refusal},
@@ -154,7 +153,11 @@ impl StoreAdapter {
                 if !standing.eligible {
                     return self.refuse(request, unsupported("a candidate that is not eligible"));
                 }
-                self.campaign(request, Bid { session, election, candidate, value, ttl }, now);
+                self.campaign(
+                    request,
+                    AcquireRequest { session, election, candidate, value, ttl },
+                    now,
+                );
             }
             Command::Withdraw { session, election } => {
                 self.withdraw(request, session, &election, now);
@@ -319,12 +322,12 @@ impl StoreAdapter {
                     self.on_renew_result(operation_id, session, &holds, &lapsed, now);
                 }
             }
-            PendingOperation::Acquire(bid) => {
+            PendingOperation::Acquire(acquire) => {
                 self.acquisitions_in_flight -= 1;
-                self.on_acquire_result(operation_id, &bid, result, now);
+                self.on_acquire_result(operation_id, &acquire, result, now);
                 self.start_queued_acquisitions(now);
             }
-            PendingOperation::EndCandidacy(bid) => self.on_end_result(&bid, &result, now),
+            PendingOperation::EndCandidacy(acquire) => self.on_end_result(&acquire, &result, now),
             PendingOperation::Read(elections) => self.on_read_result(elections, result, now),
         }
     }
@@ -416,26 +419,26 @@ impl StoreAdapter {
         entry.is_dirty = core::mem::take(&mut entry.needs_read);
         match task {
             Task::Read => reads.push(election.clone()),
-            Task::Acquire(bid) => {
+            Task::Acquire(acquire) => {
                 self.acquisitions_in_flight += 1;
                 self.start_operation(
-                    StoreOperation::Acquire(bid.clone()),
-                    PendingOperation::Acquire(bid),
+                    StoreOperation::Acquire(acquire.clone()),
+                    PendingOperation::Acquire(acquire),
                 );
             }
-            Task::Withdraw(bid) => {
+            Task::Withdraw(acquire) => {
                 let operation = StoreOperation::Withdraw {
-                    session: bid.session,
-                    election: bid.election.clone(),
+                    session: acquire.session,
+                    election: acquire.election.clone(),
                 };
-                self.start_operation(operation, PendingOperation::EndCandidacy(bid));
+                self.start_operation(operation, PendingOperation::EndCandidacy(acquire));
             }
             Task::Release(hold, successor) => {
-                debug_assert!(entry.bid.is_some(), "only a candidate releases");
-                let Some(bid) = self.entry(election).bid.clone() else { return };
+                debug_assert!(entry.acquire.is_some(), "only a candidate releases");
+                let Some(acquire) = self.entry(election).acquire.clone() else { return };
                 self.start_operation(
                     StoreOperation::Release { hold, successor },
-                    PendingOperation::EndCandidacy(bid),
+                    PendingOperation::EndCandidacy(acquire),
                 );
             }
         }

@@ -21,11 +21,11 @@ use core::time::Duration;
 pub use lease::{CarriedOver, Holder, Lease, LeaseEdit};
 pub use operation::{CasAction, CasOperation, CasOutcome, CasResponse, LeaseRequest};
 
-use super::{Bid, Holding, Slot, StoreError};
+use super::{AcquireRequest, ElectionState, Slot, StoreError};
 use crate::{CandidateId, Moment, Revision, Span, Token, timing::Ttl};
 
 #[doc(hidden)]
-pub use crate::compat::backend_judge::*;
+pub use crate::compat::backend_expiry_tracker::*;
 
 /// Added to the holder's ttl in the duration written to the lease. client-go compares renewal times
 /// in whole seconds, so it may count from a renewal up to a second older than the latest.
@@ -90,13 +90,13 @@ impl<T> ExpiryTracker<T> {
     /// Handles a version from a watch, which may be arbitrarily stale. Returns whether the
     /// election's state changed. A renewal does not change it.
     pub fn on_watch_event(&mut self, lease: Lease<T>, now: Moment) -> bool {
-        let previous_state = self.holding(now);
+        let previous_state = self.election_state(now);
         if self.latest.as_ref().is_none_or(|latest| latest.version < lease.version) {
             self.accept(lease, now);
         }
         // `again` is the remaining wait, which changes with time, so leave it out of the
         // comparison.
-        previous_state != Holding { again: previous_state.again, ..self.holding(now) }
+        previous_state != ElectionState { again: previous_state.again, ..self.election_state(now) }
     }
 
     /// Handles the response to a request sent at `sent_at`. Returns false if the response is too
@@ -170,7 +170,11 @@ impl<T> ExpiryTracker<T> {
     }
 
     /// The token with which this request may acquire the lease now, or `None` if it must wait.
-    fn acquirable_token(&self, request: &Bid, now: Moment) -> Result<Option<Token>, StoreError> {
+    fn acquirable_token(
+        &self,
+        request: &AcquireRequest,
+        now: Moment,
+    ) -> Result<Option<Token>, StoreError> {
         debug_assert!(
             self.lease().is_some(),
             "the operation creates the lease before it acquires it"
@@ -240,11 +244,11 @@ impl<T> ExpiryTracker<T> {
 
     /// The election's state, as last observed.
     #[must_use]
-    pub fn holding(&self, now: Moment) -> Holding {
+    pub fn election_state(&self, now: Moment) -> ElectionState {
         let lease = self.lease().filter(|_| now < self.held_until && !self.is_abandoned);
         let tenure = lease.and_then(|lease| lease.holder.tenure());
         let available_at = self.available_at();
-        Holding {
+        ElectionState {
             holder: tenure.map(|(session, leader)| (session, leader.clone())),
             revision: Revision::new(self.revision),
             position: 1,
@@ -253,6 +257,6 @@ impl<T> ExpiryTracker<T> {
     }
 
     fn outcome(&self, written: bool, now: Moment) -> CasOutcome {
-        CasOutcome { written, holding: self.holding(now), slot: self.slot() }
+        CasOutcome { written, holding: self.election_state(now), slot: self.slot() }
     }
 }

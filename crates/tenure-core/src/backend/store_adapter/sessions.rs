@@ -6,7 +6,7 @@ use alloc::{
 };
 
 use super::{
-    super::{Bid, Hold, StoreError, StoreEvent},
+    super::{AcquireRequest, HeldLease, StoreError, StoreEvent},
     StoreAdapter, StoreOperation, StoreResponse,
     entry::{ElectionEntry, PendingEnd},
     operations::PendingOperation,
@@ -121,20 +121,20 @@ impl StoreAdapter {
     /// process.
     pub(super) fn release_late_grant(
         &mut self,
-        bid: &Bid,
+        acquire: &AcquireRequest,
         result: &Result<StoreResponse, StoreError>,
         now: Moment,
     ) {
         let Ok(StoreResponse::Stood(states)) = result else { return };
-        let token = states.first().and_then(|state| state.token_of(bid.session));
+        let token = states.first().and_then(|state| state.token_of(acquire.session));
         // If the request belongs to the current session, that session may be contending for the
         // election again.
-        let has_session_ended = self.session.is_none_or(|(current, _)| current != bid.session);
+        let has_session_ended = self.session.is_none_or(|(current, _)| current != acquire.session);
         if let Some(token) = token.filter(|_| has_session_ended) {
-            let session = bid.session;
-            let election = bid.election.clone();
-            let ttl = bid.ttl;
-            let hold = Hold { session, election, token, ttl };
+            let session = acquire.session;
+            let election = acquire.election.clone();
+            let ttl = acquire.ttl;
+            let hold = HeldLease { session, election, token, ttl };
             let operation = StoreOperation::Release { hold, successor: None };
             self.send_close(None, operation, now + self.ttl);
         }
@@ -204,7 +204,7 @@ impl StoreAdapter {
         &mut self,
         operation_id: u64,
         session: SessionId,
-        holds: &[Hold],
+        holds: &[HeldLease],
         lost_elections: &[ElectionName],
         now: Moment,
     ) {

@@ -16,7 +16,7 @@ impl Standby {
     /// Its first acquisition is in flight.
     fn start() -> Self {
         let now = Moment::from_nanos(1);
-        let (adapter, session) = open_adapter(Ttl::USUAL, now);
+        let (adapter, session) = open_adapter(Ttl::DEFAULT, now);
         let election = ElectionName::new("x").expect("a name of letters");
         let mut standby = Self { adapter: adapter.with_controls(), session, election, now };
         standby.submit(campaign(session, &standby.election));

@@ -1,7 +1,7 @@
 //! One backend operation, executed as reads and conditional writes.
 
 use super::{
-    super::{Bid, Hold, Holding, Slot, StoreError},
+    super::{AcquireRequest, ElectionState, HeldLease, Slot, StoreError},
     CarriedOver, ExpiryTracker, Lease, LeaseEdit,
 };
 use crate::{CandidateId, Moment, SessionId, Token};
@@ -15,10 +15,10 @@ pub enum LeaseRequest {
     /// Read the lease's state.
     Look,
     /// Acquire the lease.
-    Acquire(Bid),
+    Acquire(AcquireRequest),
     /// Extend the held tenure's lease to one ttl from this moment, when the contender requested the
     /// renewal.
-    Renew(Hold, Moment),
+    Renew(HeldLease, Moment),
     /// Release this session's tenure with this token (or any token), optionally to a successor.
     Release(SessionId, Option<Token>, Option<CandidateId>),
     /// Claim a slot.
@@ -78,7 +78,7 @@ pub struct CasOutcome {
     /// Whether the requested write was made.
     pub written: bool,
     /// The election's state.
-    pub holding: Holding,
+    pub holding: ElectionState,
     /// The recorded slot.
     pub slot: Option<Slot>,
 }
