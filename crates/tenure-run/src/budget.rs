@@ -8,6 +8,8 @@
 //! <----------------------------- ttl x (1 + drift), counted from receipt -->
 //! ```
 
+pub(crate) mod cpu_quota;
+
 use std::time::Duration;
 
 use clap::Args;
@@ -21,7 +23,7 @@ use tenure_core::{
     timing::{Drift, RenewalMode, Ttl, adaptive::TtlRange, holder_deadline},
 };
 
-use crate::cpu_quota::{CpuQuota, DEFAULT_KILL_MARGIN};
+use self::cpu_quota::{CpuQuota, DEFAULT_KILL_MARGIN};
 
 /// The processor time that is reserved for each command if many must be killed at once.
 const CPU_TIME_PER_KILL: Duration = Duration::from_millis(10);

@@ -1,6 +1,8 @@
 //! The supervisor's child processes: the command, hooks and checks. Leadership is not released
 //! while any of them, or any descendant, is alive.
 
+pub(crate) mod environment;
+pub(crate) mod output_labels;
 mod signalling;
 
 use std::{
@@ -20,17 +22,18 @@ use rustix::{
 use tenure_command::process::to_pid;
 use tenure_core::{CandidateId, Moment};
 
+use self::environment::{FAILURE_EVENT, HookContext};
 use crate::{
-    cgroup, claim,
-    environment::{self, FAILURE_EVENT, HookContext},
-    hooks::Hook,
-    launch::LaunchSpec,
-    options::StdinFrom,
-    output_labels, process_tree,
-    recipients::Signalled,
-    settings::Settings,
-    systemd,
-    terminal::{self, Terminal},
+    machine::recipients::Signalled,
+    process::{
+        cgroup,
+        launch::LaunchSpec,
+        systemd,
+        terminal::{self, Terminal},
+        tree,
+    },
+    settings::{Settings, hooks::Hook, options::StdinFrom},
+    store::host_lock,
 };
 
 /// The role of a child process.
@@ -198,7 +201,7 @@ impl Children {
         self.exec_error = Some(exec_error);
         let pid = self.spawn(command, ChildKind::Command, None)?;
         self.command_group = to_pid(pid);
-        claim::report_clash(&self.settings);
+        host_lock::report_clash(&self.settings);
         Ok(pid)
     }
 
@@ -335,7 +338,7 @@ impl Children {
     pub(crate) fn unkillable(&self) -> Option<Vec<String>> {
         let command = to_pid(self.command_pid()?)?;
         (test_kill_process(command) == Err(Errno::PERM))
-            .then(|| process_tree::unkillable(std::process::id()))
+            .then(|| tree::unkillable(std::process::id()))
     }
 
     /// Kills all descendants. If all known ones are in the command's group, the first call does not
@@ -353,15 +356,11 @@ impl Children {
             return KillOutcome::Killed;
         }
         let own_pid = std::process::id();
-        let found_any =
-            process_tree::signal_all(own_pid, &[], Signal::KILL).is_ok_and(|count| count > 0);
+        let found_any = tree::signal_all(own_pid, &[], Signal::KILL).is_ok_and(|count| count > 0);
         // A process that forks meanwhile is found in the next round.
-        let has_survivors = found_any && !process_tree::kill_all(own_pid, &[]).unwrap_or(true);
-        let unkillable = if has_survivors && !killed_by_cgroup {
-            process_tree::unkillable(own_pid)
-        } else {
-            Vec::new()
-        };
+        let has_survivors = found_any && !tree::kill_all(own_pid, &[]).unwrap_or(true);
+        let unkillable =
+            if has_survivors && !killed_by_cgroup { tree::unkillable(own_pid) } else { Vec::new() };
         if !unkillable.is_empty() {
             KillOutcome::Denied(unkillable)
         } else if found_any || !self.running.is_empty() {
@@ -381,7 +380,7 @@ impl Children {
     /// Whether the command has its own process group, rather than the front process's. If that
     /// one is outside this PID namespace, the front process decides, by leaving this process in it.
     pub(crate) fn has_own_group(&self) -> bool {
-        !self.settings.options.child.foreground && process_tree::own_group().is_some()
+        !self.settings.options.child.foreground && tree::own_group().is_some()
     }
 
     /// Whether the front process was started with a terminal as its standard input.

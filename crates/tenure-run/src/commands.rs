@@ -6,7 +6,7 @@ use tenure_core::ElectionName;
 
 use crate::{
     address::Address,
-    options::{OnLost, Options},
+    settings::options::{OnLost, Options},
 };
 
 /// Exit codes of `tenure run`. They are close to those of timeout(1), a range that few commands
@@ -155,7 +155,8 @@ impl Job {
             matches.value_source("backoff") == Some(ValueSource::CommandLine);
         options.member.resolve_store_flags(global, matches)?;
         let has_external_store = tenure_command::targets::store_url(global).is_some();
-        options.flag_warnings = crate::unused_flags::warnings(options, has_external_store, matches);
+        options.flag_warnings =
+            crate::settings::unused_flags::warnings(options, has_external_store, matches);
         Ok(())
     }
 

@@ -63,7 +63,7 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
     }
     let mut defaults = flags::FlagParser::new().defaults()?;
     args.shared.apply_to(&mut defaults);
-    let hook = crate::hooks::find_failure_hook(&defaults).map_err(|failure| {
+    let hook = crate::settings::hooks::find_failure_hook(&defaults).map_err(|failure| {
         Failure::usage(failure.message, failure.reason, "give a program that this user may execute")
     });
     if args.dry_run {
@@ -83,11 +83,11 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
         print_ticks(&crontab, global.output())?;
         return Ok(Exit::Success.code());
     }
-    if !crate::process_tree::proc_matches_namespace() {
+    if !crate::process::tree::proc_matches_namespace() {
         return Err(Failure { exit: Exit::Usage, ..startup::foreign_proc_error() });
     }
     hook?;
-    let store = crate::store::find(&defaults.member, global)?;
+    let store = crate::settings::target::find(&defaults.member, global)?;
     let source = args.source(global);
     let rerun = args.rerun.first().map(|name| (name, Reason::Rerun(args.rerun.get(1).cloned())));
     let Some((name, reason)) = rerun.or(args.run.as_ref().map(|name| (name, Reason::Now))) else {

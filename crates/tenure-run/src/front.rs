@@ -17,6 +17,9 @@
 //! freeze longer than the lease.
 
 mod helpers;
+mod predecessor;
+pub(crate) mod sigint;
+pub(crate) mod supervisor_loss;
 
 use std::{
     io::{self, IsTerminal},
@@ -40,22 +43,25 @@ use tenure_command::{
 use tenure_quorum::clock;
 
 use self::helpers::{Helpers, KillDeadline};
+use self::{
+    sigint::{CtrlC, SigintWatcher},
+    supervisor_loss::{REASON_KILLED, REASON_STALLED, advice, report_unconfirmed_kill},
+};
 use crate::{
     address::{self, Address},
-    backstop::Backstop,
     budget::Budget,
-    cgroup, claim, deadman,
-    ipc::{Message, RecvResult, SUPERVISOR_VAR},
+    ipc::{Message, RecvResult, SUPERVISOR_VAR, shared_deadline::SharedDeadline},
     machine::{ALARM, End, FAILED, LOST_KILLED, STOP_SIGNALS},
-    notify::ServiceManager,
-    predecessor,
-    process_tree::{self, WaitResult, own_group},
+    process::{
+        cgroup,
+        notify::ServiceManager,
+        signals::{SIGCHLD, SIGINT, SignalReader, is_terminal_access, suspend_by},
+        terminal::Terminal,
+        tree::{self, WaitResult, own_group},
+    },
     settings::Settings,
-    shared_deadline::SharedDeadline,
-    sigint::{CtrlC, SigintWatcher},
-    signals::{SIGCHLD, SIGINT, SignalReader, is_terminal_access, suspend_by},
-    supervisor_loss::{REASON_KILLED, REASON_STALLED, advice, report_unconfirmed_kill},
-    terminal::Terminal,
+    store::host_lock,
+    watchdog::{backstop::Backstop, deadman},
 };
 
 /// After the deadline, the kill is repeated with backoff while the supervisor is unresponsive.
@@ -65,7 +71,7 @@ const MAX_KILL_INTERVAL: Duration = Duration::from_secs(1);
 /// What to do after the supervisor exits.
 enum NextStep {
     Exit(u8),
-    /// Start a new supervisor, with this value for [`LOST_VAR`](crate::supervisor_loss::LOST_VAR).
+    /// Start a new supervisor, with this value for [`LOST_VAR`](crate::front::supervisor_loss::LOST_VAR).
     Restart(String),
 }
 
@@ -103,7 +109,7 @@ pub(crate) fn run(manager: ServiceManager, settings: &Settings, output: Output) 
         .map_err(|error| Failure::out_of_resources("cannot handle signals", error))?;
     queue::enable();
     predecessor::wait_for_exit(settings, &signals);
-    let inherited = process_tree::descendant_names(std::process::id());
+    let inherited = tree::descendant_names(std::process::id());
     if !inherited.is_empty() {
         let processes = inherited.join(", ");
         tracing::warn!(
@@ -113,7 +119,7 @@ pub(crate) fn run(manager: ServiceManager, settings: &Settings, output: Output) 
     }
     set_child_subreaper(Some(getpid()))
         .map_err(|error| Failure::out_of_resources("cannot adopt orphans", error))?;
-    let _advertisement = claim::advertise(settings);
+    let _advertisement = host_lock::advertise(settings);
     // A group outside this PID namespace has no id here. The command can only inherit it, and could
     // not give the terminal back to it.
     let is_on_terminal = match own_group() {
@@ -359,13 +365,13 @@ impl Front {
             // The process table scan below finds whatever this misses.
             let _ = cgroup::kill(group);
         }
-        let signalled = process_tree::signal_all(std::process::id(), &excluded, Signal::KILL);
+        let signalled = tree::signal_all(std::process::id(), &excluded, Signal::KILL);
         if !armed.has_killed && !matches!(signalled, Ok(0)) {
             armed.has_killed = true;
             // If this process was stopped too, it is late and must report that.
             armed.is_late = now >= self.budget.deadline_from_front_kill(armed.kill_at);
-            let _ = process_tree::kill_all(std::process::id(), &excluded);
-            let unkillable = process_tree::unkillable(std::process::id());
+            let _ = tree::kill_all(std::process::id(), &excluded);
+            let unkillable = tree::unkillable(std::process::id());
             if !unkillable.is_empty() {
                 tracing::error!(
                     processes = unkillable.join(", "),
@@ -386,7 +392,7 @@ impl Front {
     /// Reaps children. Returns the supervisor's exit status once it has exited.
     fn reap_children(&mut self) -> Option<End> {
         loop {
-            match process_tree::try_wait() {
+            match tree::try_wait() {
                 WaitResult::Exited(pid, end) if pid == self.helpers.supervisor => return Some(end),
                 // The backstop's PID may now be reused.
                 WaitResult::Exited(pid, end)
@@ -442,7 +448,7 @@ impl Front {
         let was_armed = self.helpers.armed.is_some();
         let summary = match end {
             // The supervisor exits only when nothing runs, unless it has a bug.
-            End::Code(code) if !was_armed || process_tree::try_wait() == WaitResult::NoChildren => {
+            End::Code(code) if !was_armed || tree::try_wait() == WaitResult::NoChildren => {
                 return NextStep::Exit(code);
             }
             End::Code(code) => format!("supervisor exited with code {code}"),
@@ -491,8 +497,7 @@ impl Front {
             if expired && !armed.has_killed {
                 report_unconfirmed_kill(clock::moment().since(deadline));
             }
-            let any_alive =
-                || !matches!(process_tree::signal_all(own_pid, &[], Signal::KILL), Ok(0));
+            let any_alive = || !matches!(tree::signal_all(own_pid, &[], Signal::KILL), Ok(0));
             armed.is_late || (expired && any_alive())
         });
         let mut delay = Duration::from_millis(1);
@@ -501,10 +506,10 @@ impl Front {
                 let _ = cgroup::kill(group);
             }
             // A failed scan is retried in the next round.
-            let _ = process_tree::kill_all(own_pid, &[]);
-            let mut change = process_tree::try_wait();
+            let _ = tree::kill_all(own_pid, &[]);
+            let mut change = tree::try_wait();
             while matches!(change, WaitResult::Exited(..) | WaitResult::Stopped(..)) {
-                change = process_tree::try_wait();
+                change = tree::try_wait();
             }
             if change == WaitResult::NoChildren {
                 break;

@@ -21,7 +21,7 @@ use tenure_core::{
 use tenure_quorum::{clock, transport::is_listening};
 use tokio::net::{TcpListener, UnixListener};
 
-use crate::{parse::ListenAddress, store_thread::SharedLease};
+use crate::{settings::parse::ListenAddress, store::SharedLease};
 
 /// The state that the endpoints expose.
 #[derive(Debug)]

@@ -1,6 +1,8 @@
 //! Messages between the front process ("front"), which the user started, and its child, the
 //! supervisor.
 
+pub(crate) mod shared_deadline;
+
 use std::{
     fmt, io,
     mem::MaybeUninit,
@@ -183,7 +185,7 @@ impl IpcSocket {
     ///
     /// If the reader is stopped, the buffer fills up and messages are lost. So nothing may depend
     /// on a single message: the deadline is resent on each renewal, and is also in [shared
-    /// memory](crate::shared_deadline).
+    /// memory](crate::ipc::shared_deadline).
     pub(crate) fn send(&self, message: &Message, file: Option<BorrowedFd<'_>>) -> io::Result<()> {
         let text = message.to_string();
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];

@@ -23,65 +23,38 @@
 //! In standby mode, the front process restarts a supervisor that was killed.
 
 mod address;
-mod backstop;
 mod budget;
-mod cgroup;
+mod checks;
 mod children;
-mod claim;
 mod commands;
-mod connection;
-mod cpu_quota;
 mod cron;
-mod deadman;
-mod dry_run;
-mod embedded_node;
-mod environment;
-mod failed_start;
 mod front;
-mod health;
-mod hooks;
 mod http;
 mod ipc;
-mod launch;
-mod leader_tracker;
-mod lease_watch;
 mod machine;
-mod member;
-mod notify;
-mod options;
-mod output_labels;
-mod parse;
 mod partitions;
-mod predecessor;
-mod preempt;
-mod probe;
-mod process_tree;
-mod program;
-mod recipients;
+mod process;
 mod report;
-mod scheduled_tick;
 mod settings;
-mod shared_deadline;
-mod sigint;
-mod signals;
-mod slots;
 mod startup;
 mod store;
-mod store_thread;
 mod supervisor;
-mod supervisor_loss;
-mod systemd;
-mod terminal;
-mod unused_flags;
+mod watchdog;
 
 use std::process::ExitCode;
 
 use tenure_command::{error::CliResult, global::GlobalArgs, log};
 
+use crate::{
+    front::sigint,
+    process::{launch, probe, signals},
+    watchdog::backstop,
+};
+
+pub use children::environment::is_nested;
 pub use commands::{EXITS, Job};
 pub use cron::{CronArgs, cron};
-pub use environment::is_nested;
-pub use notify::{Notify, ServiceManager};
+pub use process::notify::{Notify, ServiceManager};
 
 /// Call this first in `main`: a job re-executes the binary for each of its helper processes.
 /// Returns the exit code if this process was a helper.

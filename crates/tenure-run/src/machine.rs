@@ -14,6 +14,7 @@
 
 mod eligibility;
 mod exit;
+pub(crate) mod recipients;
 mod restart;
 mod stop;
 #[cfg(test)]

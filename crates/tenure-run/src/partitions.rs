@@ -42,16 +42,16 @@ use tokio::{
 use tracing::{info, warn};
 
 use crate::{
-    connection,
-    environment::candidate_id,
+    children::environment::candidate_id,
     machine::{INELIGIBLE, SIGNAL_DEBOUNCE, STOP_SIGNALS},
-    notify::{self, Notify, ServiceManager},
-    preempt::AbortOnDrop,
-    process_tree::{self, WaitResult},
+    process::{
+        notify::{self, Notify, ServiceManager},
+        signals::is_read_by,
+        tree::{self, WaitResult},
+    },
     report::{Event, EventLog},
     settings::Settings,
-    signals::is_read_by,
-    store_thread::warn_if_both_forms_run,
+    store::{connection, preempt::AbortOnDrop, warn_if_both_forms_run},
 };
 use checks::{FailingChecks, ReadyCheck};
 use probes::Probes;
@@ -143,7 +143,7 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
     let mut signals = Signals::register(&settings.options.child.forward.0)
         .map_err(|error| io_failure("cannot handle signals", &error))?;
     // Do not wait for inherited children (`helper & exec tenure run ...`).
-    let has_no_children = process_tree::try_wait() == WaitResult::NoChildren;
+    let has_no_children = tree::try_wait() == WaitResult::NoChildren;
     let id = candidate_id(&settings, std::process::id())?;
     let probes = Probes::start(&settings, &id, partitions)?;
     let args = &settings.options.candidate;
@@ -369,7 +369,7 @@ impl Coordinator {
         tenure_command::client_env::pass_on(&mut command);
         command.env("TENURE_ID", self.id.as_str());
         // The id comes from this process, so the holder must not consider itself nested.
-        command.env_remove(super::environment::EVENT_VAR);
+        command.env_remove(crate::children::environment::EVENT_VAR);
         notify::NOTIFY_VARS.iter().for_each(|variable| _ = command.env_remove(variable));
         command.env(PARTITION_VAR, format!("{partition}:{}", std::process::id()));
         command.envs(self.permits_name.iter().map(|name| (checks::PERMITS_VAR, name)));
@@ -464,7 +464,7 @@ fn send_signal(pid: u32, signal: Signal) {
 async fn reap_all_children() -> io::Result<()> {
     let mut signals = signal(SignalKind::child())?;
     loop {
-        match process_tree::try_wait() {
+        match tree::try_wait() {
             WaitResult::NoChildren => return Ok(()),
             WaitResult::NoChange => _ = signals.recv().await,
             WaitResult::Exited(..) | WaitResult::Stopped(..) => {}

@@ -25,7 +25,7 @@ use tenure_core::{CandidateId, ElectionName, Token, job::SkipReason};
 
 use crate::{
     machine::{End, StopCause},
-    options::MonitoringArgs,
+    settings::options::MonitoringArgs,
 };
 
 /// Lines beyond this backlog are dropped and counted.

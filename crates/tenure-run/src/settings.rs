@@ -1,5 +1,15 @@
 //! The settings derived from the command line, validated before anything starts.
 
+pub(crate) mod hooks;
+pub(crate) mod node_flags;
+pub(crate) mod options;
+pub(crate) mod parse;
+pub(crate) mod program;
+pub(crate) mod scheduled_tick;
+pub(crate) mod slots;
+pub(crate) mod target;
+pub(crate) mod unused_flags;
+
 use std::time::Duration;
 
 use tenure_command::{
@@ -20,17 +30,18 @@ use tenure_core::{
 };
 use tenure_quorum::clock;
 
-use crate::{
-    address,
-    budget::{Budget, Defaults},
-    cpu_quota::CpuQuota,
-    hooks::{self, Hooks},
-    machine::{Config, OnExit, SIGNAL_DEBOUNCE},
+use self::{
+    hooks::Hooks,
     options::{self as args, OnLost, Options, RestartArgs},
     parse::ListenAddress,
     program::{Program, StartError, resolve_program},
-    slots::{self, OncePer},
-    store::{self, StoreTarget},
+    slots::OncePer,
+    target::StoreTarget,
+};
+use crate::{
+    address,
+    budget::{Budget, Defaults, cpu_quota::CpuQuota},
+    machine::{Config, OnExit, SIGNAL_DEBOUNCE},
 };
 
 /// The validated settings of one job.
@@ -134,7 +145,7 @@ impl Settings {
         }
         check_listen_exposure(&options).map_err(to_start_error)?;
         let hooks = hooks::find(&options).map_err(to_start_error);
-        let store = store::find(&options.member, global).map_err(to_start_error)?;
+        let store = target::find(&options.member, global).map_err(to_start_error)?;
         if let (Some(_), StoreTarget::Files(url)) = (&job.slot, &store) {
             files::refuse_ephemeral(url.expose()).map_err(to_start_error)?;
         }

@@ -1,5 +1,8 @@
 //! The start of each process of `tenure run`: checks the options, and selects the process's role.
 
+mod dry_run;
+mod failed_start;
+
 use std::os::unix::process::CommandExt;
 
 use tenure_command::{
@@ -10,8 +13,12 @@ use tenure_command::{
 use tenure_core::ElectionName;
 
 use crate::{
-    dry_run, failed_start, front, ipc, launch, machine::FAILED, notify::ServiceManager,
-    options::Options, partitions, process_tree, settings::Settings, supervisor, systemd,
+    front, ipc,
+    machine::FAILED,
+    partitions,
+    process::{launch, notify::ServiceManager, systemd, tree},
+    settings::{Settings, options::Options},
+    supervisor,
 };
 
 pub(crate) fn run_with_options(
@@ -28,7 +35,7 @@ pub(crate) fn run_with_options(
         output.failure(&Failure { exit, ..failure });
         Ok(code)
     };
-    if !process_tree::proc_matches_namespace() {
+    if !tree::proc_matches_namespace() {
         return fail((FAILED, foreign_proc_error()));
     }
     let own_partition = match partitions::own_partition() {

@@ -1,384 +1,219 @@
-//! Selects the store: a URL, a local cluster, a quorum with an embedded node, or this user's files
-//! on this host.
+//! The supervisor's store thread. It has its own async runtime, so that store I/O cannot block the
+//! supervision of the command.
 
-use std::{path::PathBuf, time::Duration};
+mod campaigner;
+mod channel;
+pub(crate) mod connection;
+pub(crate) mod embedded_node;
+pub(crate) mod host_lock;
+mod job;
+mod lease;
+mod pause;
+pub(crate) mod preempt;
+mod reports;
+mod siblings;
 
-use tenure::{Elector, ElectorBuilder, Error};
+use tenure::Elector;
 use tenure_command::{
-    client_env,
-    cluster::Cluster,
-    dirs,
-    error::{CliResult, Exit, Failure},
-    global::GlobalArgs,
-    node::{EtcdArgs, RaftTiming, local_peer, require_loopback},
-    realtime::ThreadHook,
-    service, store,
-    targets::{self, Target},
-    web,
+    args,
+    error::{CliResult, Failure},
+    realtime,
 };
-use tenure_core::{
-    NodeName, Zone,
-    backend::{StoreProfile, StoreUrl},
-    timing::{Drift, Ttl},
+use tenure_core::{CandidateId, ElectionName, View};
+use tenure_quorum::node::Node;
+use tenure_serve::http::{BoundServer, Leads};
+use tokio::{
+    sync::{
+        mpsc::UnboundedReceiver,
+        watch::{self, Sender},
+    },
+    task::JoinSet,
 };
-use tenure_quorum::{
-    client::Endpoint,
-    node::{Node, NodeConfig, NodeError, Start},
-    tls::Files,
-};
-use tenure_serve::http::StoreAccess;
 
-use crate::{embedded_node, member::MemberArgs};
+use self::preempt::AbortOnDrop;
+use crate::{ipc::shared_deadline::SharedDeadline, settings::Settings};
+use campaigner::Campaigner;
+use job::JobRunner;
 
-/// The store that holds the election.
-#[derive(Debug, Clone)]
-pub(crate) enum StoreTarget {
-    /// A store URL, with default certificates that the URL may override.
-    Url(StoreUrl, Option<Files>),
-    /// A cluster on this machine, by the endpoints of its nodes.
-    Local(Vec<Endpoint>),
-    /// In files, for this user on this machine.
-    Files(StoreUrl),
-    /// A quorum of which this process is a member.
-    Quorum(Box<Membership>),
+pub(crate) use channel::{CommandSender, EventSender, StoreCommand, StoreEvent, Waker};
+pub(crate) use lease::SharedLease;
+pub(crate) use reports::ServiceUpdates;
+pub(crate) use siblings::{observed_slot_count, warn_if_both_forms_run};
+
+/// State shared by the supervisor and the store thread.
+pub(crate) struct Shared {
+    pub(crate) lease: SharedLease,
+    pub(crate) leadership_registry: Leads,
+    pub(crate) updates: ServiceUpdates,
 }
 
-/// The configuration of the embedded node.
-#[derive(Debug, Clone)]
-pub(crate) struct Membership {
-    name: NodeName,
-    pub(crate) data_dir: PathBuf,
-    listen: String,
-    advertise: String,
-    peers: Vec<(NodeName, String)>,
-    /// `--join`: a new node joins the existing cluster instead of founding one.
-    is_joining: bool,
-    zone: Option<Zone>,
-    certificates: Option<Files>,
-    etcd: EtcdArgs,
-}
-
-/// Selects the store from the command line.
-pub(crate) fn find(member: &MemberArgs, global: &GlobalArgs) -> CliResult<StoreTarget> {
-    if !member.peers.is_empty() {
-        return membership(member, global.certificates())
-            .map(|member| StoreTarget::Quorum(Box::new(member)));
+/// Connects, then executes commands until their channel closes. `shm` records in which tenure, if
+/// any, this instance took its slot.
+pub(crate) async fn serve(
+    settings: Settings,
+    candidate: CandidateId,
+    Shared { lease, leadership_registry, updates }: Shared,
+    http_server: BoundServer,
+    events: EventSender,
+    shm: SharedDeadline,
+    mut commands: UnboundedReceiver<StoreCommand>,
+) {
+    let budget = settings.budget;
+    let builder = tenure_command::store::candidate_builder()
+        .adaptive_ttl(args::ttl_bounds(settings.ttl_range));
+    let builder =
+        realtime::with_hook(builder, settings.realtime).time_to_stop(budget.time_to_stop());
+    // The command and its children may outlive the process that holds the lease by a moment.
+    let builder = builder.drift(budget.drift).timeout(settings.request_timeout).local_proof(false);
+    let mut http_server = Some(http_server);
+    // Serve HTTP while connecting, too; the leader is unknown until then.
+    if let Err(failure) =
+        serve_http(&settings, &candidate, &mut http_server, &leadership_registry, None)
+    {
+        return report_fatal(failure, &events, &mut commands).await;
     }
-    Ok(match targets::for_job(global)? {
-        Target::Store(url) if targets::is_explicit(global) => {
-            StoreTarget::Url(url, global.certificates())
-        }
-        Target::Store(url) => StoreTarget::Files(url),
-        Target::Cluster(cluster) => StoreTarget::Local(cluster.endpoints),
+    let sender = events.clone();
+    let (elector, node) = match connection::open(&settings, &builder, |error| {
+        sender.send(StoreEvent::Unreachable(error));
     })
-}
-
-impl StoreTarget {
-    /// A short description, without secrets.
-    pub(crate) fn describe(&self) -> String {
-        match self {
-            Self::Url(url, _) => url.to_string(),
-            Self::Local(endpoints) => format!("the local cluster, {} endpoints", endpoints.len()),
-            Self::Files(url) => format!("{url} (this machine only)"),
-            Self::Quorum(member) => format!(
-                "a quorum of {} processes, of which this is {}",
-                member.peers.len(),
-                member.name
-            ),
+    .await
+    {
+        Ok(connected) => connected,
+        Err(failure) => return report_fatal(failure, &events, &mut commands).await,
+    };
+    leadership_registry.count_renewals(&elector);
+    if settings.options.candidate.preempt && elector.client().is_none() {
+        let failure = Failure::usage(
+            "--preempt is not supported here",
+            format!("{} does not support priorities", elector.capabilities().store),
+            "a quorum of Tenure nodes (--peers, tenure://...) does; or omit --preempt",
+        );
+        return report_fatal(failure, &events, &mut commands).await;
+    }
+    if let Err(failure) =
+        serve_http(&settings, &candidate, &mut http_server, &leadership_registry, node.as_ref())
+    {
+        return report_fatal(failure, &events, &mut commands).await;
+    }
+    events.send(StoreEvent::Connected);
+    let sender = events.clone();
+    let node = connection::spawn_node_supervisor(&settings, node, &elector, move |vote| {
+        sender.send(StoreEvent::VotingChanged(vote));
+    });
+    let (vacant_tx, vacancy) = watch::channel(false);
+    let observer_task =
+        forward_observations(elector.clone(), settings.election.clone(), events.clone(), vacant_tx);
+    let observer_task = tokio::spawn(observer_task);
+    let refusal_task = tokio::spawn(forward_refusals(elector.clone(), events.clone()));
+    let job = JobRunner::new(&settings, &candidate, &elector, events.clone(), shm);
+    let mut campaigner = Campaigner {
+        settings,
+        candidate,
+        elector,
+        lease,
+        leadership_registry,
+        events,
+        vacancy,
+        campaigns: Vec::new(),
+        withdrawals: JoinSet::new(),
+        socket_lock: None,
+        lock_conflict_reported: false,
+        has_unused_campaign: false,
+        job,
+        updates,
+    };
+    while let Some(command) = commands.recv().await {
+        match command {
+            StoreCommand::Campaign { has_priority } => {
+                campaigner.contend(has_priority, &mut commands).await;
+            }
+            StoreCommand::Release { .. } => campaigner.leave_queues().await,
+            StoreCommand::ReadSlot => _ = campaigner.report_settled_slot().await,
+            StoreCommand::Finished(..) => {}
         }
     }
-
-    /// Describes what must be reachable before a leader can be elected.
-    pub(crate) fn describe_requirements(&self) -> String {
-        match self {
-            Self::Quorum(member) if member.peers.len() > 1 => {
-                let peer_list: Vec<_> = member
-                    .other_peers()
-                    .map(|(peer, address)| format!("{peer}={address}"))
-                    .collect();
-                let name = &member.name;
-                let peer_list = peer_list.join(", ");
-                let total = member.peers.len();
-                // Bootstrapping needs every founder to confirm that it is new.
-                let bootstrap_note = if member.is_joining {
-                    String::new()
-                } else {
-                    format!(", and all {total} the first time")
-                };
-                format!(
-                    "a quorum: {} of its {total} peers must run{bootstrap_note}; this is {name}, others are {peer_list}",
-                    total / 2 + 1
-                )
-            }
-            _ => self.describe(),
-        }
-    }
-
-    /// The number of voters, if this process is one.
-    pub(crate) fn voter_count(&self) -> Option<usize> {
-        match self {
-            Self::Quorum(member) => Some(member.peers.len()),
-            _ => None,
-        }
-    }
-
-    /// The scope of the election if no store was configured. Several hosts would each have their
-    /// own leader.
-    pub(crate) fn local_scope(&self) -> Option<&'static str> {
-        matches!(self, Self::Files(_)).then_some("this user's processes on this machine")
-    }
-
-    /// Describes when the store temporarily elects no leader.
-    pub(crate) fn idle_reason(&self) -> Option<&'static str> {
-        match self {
-            Self::Url(url, _) => StoreProfile::of(url).grace_period_note,
-            _ => None,
-        }
-    }
-
-    /// The same, for the log of a candidate that waits.
-    pub(crate) fn waiting_note(&self) -> Option<&'static str> {
-        let Self::Url(url, _) = self else { return None };
-        StoreProfile::of(url).waiting_note()
-    }
-
-    /// Describes how much later than other stores this one expires a lease.
-    pub(crate) fn expiry_lag_note(&self) -> Option<&'static str> {
-        match self {
-            Self::Url(url, _) => StoreProfile::of(url).expiry_delay_note,
-            _ => None,
-        }
-    }
-
-    /// How long the store may elect no leader although nobody leads.
-    pub(crate) fn grace_period(&self, ttl: Ttl) -> Duration {
-        match self {
-            Self::Url(url, _) => store::grace_period(url, ttl),
-            _ => Duration::ZERO,
-        }
-    }
-
-    /// The value of `TENURE_URL` for the command.
-    pub(crate) fn url(&self) -> Option<String> {
-        match self {
-            Self::Url(url, _) => Some(url.without_secrets()),
-            Self::Files(url) => Some(url.expose().to_owned()),
-            Self::Local(endpoints) => endpoints.iter().find_map(|endpoint| match endpoint {
-                Endpoint::Tcp(address) => Some(format!("tenure://{address}")),
-                Endpoint::Unix(_) => None,
-            }),
-            Self::Quorum(member) => Some(format!("tenure://{}", member.advertise)),
-        }
-    }
-
-    /// Connects. A quorum member also starts its node, with timing that suits `ttl` if given; the
-    /// caller must keep the node.
-    pub(crate) async fn connect(
-        &self,
-        builder: ElectorBuilder,
-        ttl: Option<Ttl>,
-        drift: Drift,
-        realtime: Option<ThreadHook>,
-    ) -> CliResult<(Elector, Option<Node>)> {
-        let elector = match self {
-            Self::Url(url, Some(files)) => {
-                builder.certificates(files.clone()).connect(url.expose()).await
-            }
-            Self::Url(url, None) => builder.connect(url.expose()).await,
-            Self::Files(url) => builder.connect(url.expose()).await,
-            Self::Local(endpoints) => builder.reach(endpoints.clone()).await,
-            Self::Quorum(member) => {
-                let timing = RaftTiming::choose(ttl, None, None)?;
-                let node = Node::start(member.config(timing, drift, realtime));
-                let node = node.await.map_err(|error| node_failure(&error))?;
-                let fallback_endpoints =
-                    member.other_peers().map(|(_, address)| Endpoint::Tcp(address.clone()));
-                let builder = match &member.certificates {
-                    Some(files) => builder.certificates(files.clone()),
-                    None => builder,
-                };
-                let elector = builder.on_node_or(&node, fallback_endpoints.collect()).await;
-                let elector = elector.map_err(|error| self.to_failure(&error))?;
-                // Open the etcd port last: it stays open, and a failure in an earlier step is
-                // retried.
-                member.etcd.clone().open(&node, &member.name)?;
-                return Ok((elector, Some(node)));
-            }
-        };
-        Ok((elector.map_err(|error| self.to_failure(&error))?, None))
-    }
-
-    /// How the HTTP server reaches the store. `None` until the embedded node has started.
-    pub(crate) fn store_access(&self, node: Option<&Node>) -> Option<StoreAccess> {
-        Some(match self {
-            Self::Quorum(member) => {
-                let node = node?;
-                let socket = node.socket().map(|path| Endpoint::Unix(path.into()));
-                let endpoint = socket.unwrap_or_else(|| Endpoint::Tcp(member.listen.clone()));
-                let certificates = member.certificates.clone();
-                let cluster = node.cluster();
-                let end = node.local_end();
-                StoreAccess::Node { end, endpoint, certificates, cluster, is_kept: true }
-            }
-            Self::Local(endpoints) => {
-                web::store_access(Target::Cluster(Cluster::new(endpoints.clone(), None)))
-            }
-            Self::Url(url, default_certificates) if url.expose().starts_with("tenure") => {
-                web::store_access(Target::Cluster(
-                    Cluster::parse(url, default_certificates.clone()).ok()?,
-                ))
-            }
-            Self::Url(url, _) | Self::Files(url) => {
-                web::store_access(Target::Store(service::strip_params(url)))
-            }
-        })
-    }
-
-    /// Converts an error that prevents campaigning into a failure.
-    pub(crate) fn to_failure(&self, error: &Error) -> Failure {
-        match error {
-            Error::Refused(_) | Error::Client(_) | Error::OtherCluster { .. } => {
-                store::to_failure(error)
-            }
-            _ => Failure::new(
-                // A waiting instance retries transient errors.
-                if error.is_retryable() { Exit::Unavailable } else { Exit::Internal },
-                format!("cannot campaign on {}", self.describe()),
-                error,
-                match client_env::applied() {
-                    Some(file) => format!("check {}, which names this store", file.path.display()),
-                    None => String::from(
-                        "check --url or TENURE_URL, and the login and files that it names",
-                    ),
-                },
-            ),
-        }
+    observer_task.abort();
+    refusal_task.abort();
+    campaigner.elector.close();
+    if let Some(node) = node {
+        node.abort();
+        // Dropping the task stops the node, which hands over its quorum leadership.
+        let _ = node.await;
     }
 }
 
-impl Membership {
-    /// The addresses on which the node listens.
-    pub(crate) fn ports(&self) -> impl Iterator<Item = &String> {
-        [Some(&self.listen), self.etcd.etcd.as_ref()].into_iter().flatten()
+/// Reports a fatal error. Nothing is held, so every later command is answered with `Released`.
+async fn report_fatal(
+    failure: Failure,
+    events: &EventSender,
+    commands: &mut UnboundedReceiver<StoreCommand>,
+) {
+    events.send(StoreEvent::Failed(failure));
+    while commands.recv().await.is_some() {
+        events.send(StoreEvent::Released);
     }
+}
 
-    fn other_peers(&self) -> impl Iterator<Item = &(NodeName, String)> {
-        self.peers.iter().filter(|(peer, _)| *peer != self.name)
-    }
-
-    /// The node's configuration.
-    pub(super) fn config(
-        &self,
-        timing: RaftTiming,
-        drift: Drift,
-        realtime: Option<ThreadHook>,
-    ) -> NodeConfig {
-        let start = if self.is_joining {
-            Start::Join {
-                contacts: self.other_peers().map(|(_, address)| address.clone()).collect(),
-            }
-        } else {
-            Start::Found { peers: self.peers.clone(), cluster: None }
-        };
-        let name = self.name.clone();
-        let dir = self.data_dir.clone();
-        let listen = self.listen.clone();
-        NodeConfig {
-            advertise: Some(self.advertise.clone()),
-            heartbeat: timing.heartbeat,
-            election_timeout: timing.election_timeout,
-            election_timeout_least: timing.min_election_timeout,
+/// Starts the HTTP server, if configured and not yet started.
+fn serve_http(
+    settings: &Settings,
+    candidate: &CandidateId,
+    http_server: &mut Option<BoundServer>,
+    leadership_registry: &Leads,
+    node: Option<&Node>,
+) -> CliResult<()> {
+    let Some(store_access) = settings.store.store_access(node) else {
+        // The embedded node has to start first.
+        return http_server.as_mut().map_or(Ok(()), tenure_command::web::serve_probes);
+    };
+    let Some(http_server) = http_server.take().filter(BoundServer::is_open) else { return Ok(()) };
+    let drift = settings.budget.drift;
+    let leadership_registry = leadership_registry.clone();
+    let candidacies = settings.elections().into_iter().map(|slot| (slot, candidate.to_string()));
+    let candidacies = candidacies.collect();
+    tenure_command::web::serve(
+        http_server,
+        tenure_command::web::ServerSetup {
+            reach: store_access,
             drift,
-            on_thread_start: realtime,
-            voters: self.peers.len().clamp(1, 7),
-            zone: self.zone.clone(),
-            certificates: self.certificates.clone(),
-            ..NodeConfig::new(name, dir, listen, start)
-        }
-    }
-}
-
-fn membership(member: &MemberArgs, certificates: Option<Files>) -> CliResult<Membership> {
-    let name = match &member.node_id {
-        Some(name) => name.clone(),
-        None => local_peer(&member.peers, "--node-id")?,
-    };
-    let Some((_, advertise)) = member.peers.iter().find(|(peer, _)| *peer == name) else {
-        return Err(Failure::usage(
-            format!("{name} is not in --peers"),
-            "every process must be in the --peers list that they all share",
-            "give the name of one of the peers with --node-id",
-        ));
-    };
-    let listen = member.node_listen.clone().unwrap_or_else(|| advertise.clone());
-    if !member.insecure_listen && certificates.is_none() {
-        [&listen, advertise]
-            .into_iter()
-            .try_for_each(|address| require_loopback(address, &name))?;
-    }
-    let data_dir = member.data_dir.clone().unwrap_or_else(|| dirs::default_data_dir(&name));
-    let advertise = advertise.clone();
-    let peers = member.peers.clone();
-    let zone = member.zone.clone();
-    let is_joining = member.join;
-    let open_to_all = member.insecure_listen;
-    let restarts_node = true;
-    let etcd = EtcdArgs { open_to_all, restarts_node, ..member.etcd.clone() };
-    Ok(Membership {
-        name,
-        data_dir,
-        listen,
-        advertise,
-        peers,
-        is_joining,
-        zone,
-        certificates,
-        etcd,
-    })
-}
-
-fn node_failure(error: &NodeError) -> Failure {
-    if let NodeError::Certificates { .. } | NodeError::Bearer { .. } = error {
-        return tenure_command::node::start_failure(error);
-    }
-    Failure::new(
-        Exit::Internal,
-        "cannot start the embedded node",
-        embedded_node::adapt_advice(&error.to_string()),
-        "check --peers, --node-id and --data-dir; see tenure node --help",
+            leads: leadership_registry,
+            contends: candidacies,
+        },
     )
 }
 
-#[cfg(test)]
-mod tests {
-    use clap::Parser;
-
-    use super::*;
-
-    #[derive(Parser)]
-    struct Cli {
-        #[command(flatten)]
-        member: MemberArgs,
+/// Forwards the store's refusals, so that the instance does not wait silently with no leader.
+async fn forward_refusals(elector: Elector, events: EventSender) {
+    let mut refusals = elector.refusals();
+    while let Some(error) = refusals.next().await {
+        events.send(StoreEvent::Denied(error));
     }
+}
 
-    #[test]
-    fn bootstrap_needs_all_peers_and_joining_a_majority() {
-        let describe_requirements = |extra: &str| {
-            let args = "run --node-id a --peers a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3";
-            let args = args.split(' ').chain(extra.split_whitespace());
-            let Cli { member } = Cli::parse_from(args);
-            StoreTarget::Quorum(Box::new(membership(&member, None).unwrap()))
-                .describe_requirements()
-        };
-        assert_eq!(
-            describe_requirements(""),
-            "a quorum: 2 of its 3 peers must run, and all 3 the first time; this is a, others are \
-             b=127.0.0.1:2, c=127.0.0.1:3"
-        );
-        // The cluster was founded before.
-        assert!(
-            describe_requirements("--join")
-                .starts_with("a quorum: 2 of its 3 peers must run; this is a")
-        );
+/// Forwards each change of the election, and reports when the leader stays unknown.
+async fn forward_observations(
+    elector: Elector,
+    election: ElectionName,
+    events: EventSender,
+    vacancy: Sender<bool>,
+) {
+    let Ok(mut observer) = elector.observe(election.as_str()).await else { return };
+    let mut timeout_task = None;
+    let mut grant_timer = None;
+    while let Some(observation) = observer.changed().await {
+        if let Some(token) = observation.view.leader().map(|leader| leader.token)
+            && grant_timer.as_ref().is_none_or(|(timed_token, _)| *timed_token != token)
+        {
+            let timer = events.send_after_timeout(StoreEvent::GrantOverdue(token));
+            grant_timer = Some((token, AbortOnDrop(timer)));
+        }
+        if observation.view != View::Unknown {
+            timeout_task = None;
+        } else if timeout_task.is_none() {
+            // A new reason for the same outage does not restart the timer.
+            timeout_task = Some(AbortOnDrop(events.send_after_timeout(StoreEvent::Unresponsive)));
+        }
+        vacancy.send_replace(observation.view == View::Vacant);
+        events.send(StoreEvent::Observed(Box::new(observation)));
     }
 }

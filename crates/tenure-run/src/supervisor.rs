@@ -13,6 +13,8 @@ mod checks;
 mod eligibility;
 mod exits;
 mod front;
+mod leader_tracker;
+mod lease_watch;
 mod messages;
 mod safeguards;
 mod signalling;
@@ -35,24 +37,29 @@ use tenure_command::{
 use tenure_core::work::RunResult;
 use tenure_quorum::clock;
 
+use self::lease_watch::LeaseWatch;
 use self::{
     candidacy::Candidacy, eligibility::Eligibility, front::FrontHandle, safeguards::Safeguards,
     tenure::TenureState, tick::TickState, workload::Workload,
 };
 use crate::{
     address::Addresses,
-    children::{ChildKind, Children, KillOutcome, grow_descriptor_table},
-    environment::{HookContext, candidate_id},
-    health::Health,
+    checks::Health,
+    children::{
+        ChildKind, Children, KillOutcome,
+        environment::{HookContext, candidate_id},
+        grow_descriptor_table,
+    },
+    front::supervisor_loss::previous_loss,
     http::SharedStatus,
-    lease_watch::LeaseWatch,
     machine::{Effect, End, FAILED, Input, Phase, StateMachine, StopCause},
-    process_tree::{self, WaitResult},
+    process::{
+        signals::SignalReader,
+        tree::{self, WaitResult},
+    },
     report::{Event, EventLog},
     settings::Settings,
-    signals::SignalReader,
-    store_thread::{SharedLease, StoreCommand},
-    supervisor_loss::previous_loss,
+    store::{SharedLease, StoreCommand},
 };
 
 /// How often to poll a network device whose link is down.
@@ -92,13 +99,13 @@ pub(crate) fn run(settings: Settings, output: Output) -> CliResult<u8> {
         supervisor.poll_all();
     };
     supervisor.run_final_hooks();
-    crate::output_labels::flush();
+    crate::children::output_labels::flush();
     supervisor.event_log.finish();
     let Supervisor { machine, candidacy, settings, workload, .. } = &supervisor;
     let failure = workload.failure.as_ref();
     messages::print_exit_messages(code, machine.cause(), failure, candidacy, output);
     if settings.options.tick.is_some() {
-        crate::scheduled_tick::ScheduledTick::flush_log(workload.children.stdin());
+        crate::settings::scheduled_tick::ScheduledTick::flush_log(workload.children.stdin());
     }
     Ok(code)
 }
@@ -441,8 +448,7 @@ impl Supervisor {
         let deadline = clock::moment() + timeout;
         loop {
             self.start_next_hook();
-            while let change @ (WaitResult::Exited(..) | WaitResult::Stopped(..)) =
-                process_tree::try_wait()
+            while let change @ (WaitResult::Exited(..) | WaitResult::Stopped(..)) = tree::try_wait()
             {
                 if let WaitResult::Exited(pid, status) = change {
                     self.on_child_exit(pid, status);
@@ -458,7 +464,7 @@ impl Supervisor {
         }
         self.workload.children.kill_overdue(clock::moment() + timeout);
         // A hook that runs as another user survives this, but it was not part of the work.
-        let _ = process_tree::kill_all(std::process::id(), &[]);
-        while !matches!(process_tree::try_wait(), WaitResult::NoChildren | WaitResult::NoChange) {}
+        let _ = tree::kill_all(std::process::id(), &[]);
+        while !matches!(tree::try_wait(), WaitResult::NoChildren | WaitResult::NoChange) {}
     }
 }

@@ -1,4 +1,4 @@
-//! Sends signals to the processes that [`crate::recipients`] selects.
+//! Sends signals to the processes that [`crate::machine::recipients`] selects.
 //!
 //! Each function takes the time of the supervisor's next step, and gives up its search for processes
 //! by then. Under a CPU quota, that search could otherwise delay the kill by seconds.
@@ -10,8 +10,8 @@ use tenure_quorum::clock;
 
 use super::{Children, signal_group};
 use crate::{
-    process_tree,
-    recipients::{Process, ProcessTree, Recipients, SignalScope, bypasses_trap},
+    machine::recipients::{Process, ProcessTree, Recipients, SignalScope, bypasses_trap},
+    process::tree,
 };
 
 impl Children {
@@ -57,7 +57,7 @@ impl Children {
             });
         let is_first = self.signalled.is_empty();
         let processes = self.signalled.add(&tree, recipients, signal);
-        let names = process_tree::describe(&processes);
+        let names = tree::describe(&processes);
         // A suspended process cannot exit.
         self.send(&processes, &[signal, Signal::CONT.as_raw()], deadline);
         // Shells catch SIGINT even without a trap.
@@ -104,7 +104,7 @@ impl Children {
         // `/proc` shows a group outside this PID namespace as 0.
         let group = group.map_or(0, from_pid);
         let command = self.command_pid();
-        let mut processes = process_tree::list_descendants(deadline);
+        let mut processes = tree::list_descendants(deadline);
         if let Some(pid) = command {
             match processes.iter_mut().find(|process| process.pid == pid) {
                 // It must have the same identity whether it is found or not.
@@ -123,7 +123,7 @@ impl Children {
                 if Some(process.pid) == command {
                     let _ = to_pid(process.pid).map(|pid| kill_process(pid, signal));
                 } else if deadline.is_none_or(|deadline| clock::moment() < deadline) {
-                    process_tree::send(process, signal);
+                    tree::send(process, signal);
                 }
             }
         }

@@ -25,11 +25,16 @@ use super::{
 };
 use crate::{
     budget::{DEFAULT_DRAIN_TIMEOUT, DEFAULT_STOP_TIMEOUT},
-    environment::is_tenure_var,
-    machine::{End, workers_delay},
-    process_tree::{self, is_group_empty},
-    recipients::{ProcessTree, Recipients, Signalled},
-    signals,
+    children::environment::is_tenure_var,
+    machine::{
+        End,
+        recipients::{ProcessTree, Recipients, Signalled},
+        workers_delay,
+    },
+    process::{
+        signals,
+        tree::{self, is_group_empty},
+    },
 };
 
 const BOOT_VAR: &str = "TENURE_CRON_BOOT";
@@ -127,10 +132,10 @@ impl BootStop {
         } else {
             Recipients::All
         };
-        let processes = process_tree::list_groups(|group| boot.0.contains_key(&group));
+        let processes = tree::list_groups(|group| boot.0.contains_key(&group));
         let tree = ProcessTree { processes, ..ProcessTree::default() };
         for process in self.signalled.add(&tree, recipients, Signal::TERM.as_raw()) {
-            process_tree::send(&process, Signal::TERM);
+            tree::send(&process, Signal::TERM);
         }
     }
 }

@@ -3,7 +3,7 @@
 use tenure_command::args;
 use tenure_core::job::{Calendar, Schedule};
 
-use crate::slots::Zone;
+use crate::settings::slots::Zone;
 
 pub(super) const REBOOT: &str = "@reboot";
 

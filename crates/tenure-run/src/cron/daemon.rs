@@ -49,12 +49,13 @@ use super::{
     versions::Versions,
 };
 use crate::{
-    launch::NOT_FOUND,
     machine::{End, FAILED, SIGNAL_DEBOUNCE, STOP_SIGNALS},
-    process_tree::{self, WaitResult},
-    scheduled_tick::ProgressPipe,
-    signals::{CANCEL_SIGNAL, SignalReader},
-    store::StoreTarget,
+    process::{
+        launch::NOT_FOUND,
+        signals::{CANCEL_SIGNAL, SignalReader},
+        tree::{self, WaitResult},
+    },
+    settings::{scheduled_tick::ProgressPipe, target::StoreTarget},
 };
 
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -367,7 +368,7 @@ impl Daemon<'_> {
     /// Also reaps orphans, as process 1 must.
     fn reap(&mut self) {
         loop {
-            let change = process_tree::try_wait();
+            let change = tree::try_wait();
             // A process's reports come before its exit.
             while let Some((id, progress)) = self.progress.next() {
                 self.scheduler.on_progress(id, progress);

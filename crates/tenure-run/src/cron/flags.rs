@@ -11,11 +11,13 @@ use tenure_command::{
 use tenure_core::{backend::StoreProfile, job::Schedule};
 
 use crate::{
-    options::{Options, StdinFrom},
-    recipients::SignalScope,
-    settings::Settings,
-    slots::OncePer,
-    store::StoreTarget,
+    machine::recipients::SignalScope,
+    settings::{
+        Settings,
+        options::{Options, StdinFrom},
+        slots::OncePer,
+        target::StoreTarget,
+    },
 };
 
 /// The flags that an entry may have. The test below lists the others, with the reasons.

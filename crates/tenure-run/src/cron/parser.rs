@@ -17,7 +17,7 @@ use super::{
     flags::{self, FlagParser},
     names, user,
 };
-use crate::{hooks, settings::Settings, slots::Zone};
+use crate::settings::{Settings, hooks, slots::Zone};
 
 const MAX_ENTRIES: usize = 1000;
 /// The limit for a line, and for all variables together. They reach a job's process in one

@@ -22,7 +22,7 @@ use tokio::{
 };
 
 use super::tick_log::notice;
-use crate::store::StoreTarget;
+use crate::settings::target::StoreTarget;
 
 const STORE_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);

@@ -24,8 +24,10 @@ use super::{
     flags::{self, FlagParser},
 };
 use crate::{
-    environment::TICK_VAR, ipc::SUPERVISOR_VAR, notify::NOTIFY_VARS, options::Options,
-    process_tree::is_shell, scheduled_tick::ScheduledTick, signals,
+    children::environment::TICK_VAR,
+    ipc::SUPERVISOR_VAR,
+    process::{notify::NOTIFY_VARS, signals, tree::is_shell},
+    settings::{options::Options, scheduled_tick::ScheduledTick},
 };
 
 pub(crate) const START_VAR: &str = "TENURE_CRON_START";

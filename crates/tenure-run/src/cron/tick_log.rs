@@ -20,9 +20,8 @@ use tenure_core::{CandidateId, ElectionName, Token, WallTime, job::scheduler::Ca
 
 use super::{crontab::Entry, flags::FlagParser};
 use crate::{
-    options::MonitoringArgs,
     report::{Event, EventLog},
-    store::StoreTarget,
+    settings::{options::MonitoringArgs, target::StoreTarget},
 };
 
 /// Logs a line that concerns no single tick. `Err` is a warning.

@@ -10,7 +10,7 @@ use super::{
     columns::split_word,
     command::{ends_in_background, is_interpreter},
 };
-use crate::program::find_program;
+use crate::settings::program::find_program;
 
 /// The builtins and keywords of sh and bash that can begin a command.
 const BUILTINS: &str = ". : alias builtin case cd command declare echo eval exec exit export false for \

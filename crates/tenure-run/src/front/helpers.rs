@@ -14,12 +14,10 @@ use tenure_core::{Moment, Token};
 use tenure_quorum::clock;
 
 use crate::{
-    backstop::Backstop,
-    ipc::{IpcSocket, Message, SUPERVISOR_VAR},
-    notify::ServiceManager,
-    shared_deadline::SharedDeadline,
-    sigint::SigintWatcher,
-    supervisor_loss::LOST_VAR,
+    front::{sigint::SigintWatcher, supervisor_loss::LOST_VAR},
+    ipc::{IpcSocket, Message, SUPERVISOR_VAR, shared_deadline::SharedDeadline},
+    process::notify::ServiceManager,
+    watchdog::backstop::Backstop,
 };
 
 /// When the supervisor's descendants must be killed.

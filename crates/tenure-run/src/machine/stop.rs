@@ -7,7 +7,7 @@ use std::time::Duration;
 use tenure_core::Moment;
 
 use super::{Effect, Phase, SIGHUP, SIGNAL_DEBOUNCE, STOP_SIGNALS, StateMachine, StopCause};
-use crate::recipients::Recipients;
+use crate::machine::recipients::Recipients;
 
 /// The workers get the stop signal for the last 1/N of the time to stop.
 const WORKERS_SHARE_DIVISOR: u32 = 5;

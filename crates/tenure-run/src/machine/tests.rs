@@ -10,7 +10,7 @@ use tenure_core::timing::{Drift, Ttl};
 use super::*;
 use crate::{
     budget::Budget,
-    recipients::{Recipients, SignalScope},
+    machine::recipients::{Recipients, SignalScope},
 };
 
 fn ms(ms: u64) -> Duration {

@@ -7,7 +7,7 @@ use tenure_core::Moment;
 use super::End;
 use crate::{
     budget::Budget,
-    recipients::{Recipients, SignalScope},
+    machine::recipients::{Recipients, SignalScope},
 };
 
 /// The state machine's configuration, from the command line.

@@ -24,14 +24,12 @@ use tokio::{
 };
 
 use crate::{
-    children,
-    environment::HookContext,
-    health::{CheckExit, check_error},
-    hooks::Hook,
+    checks::{CheckExit, check_error},
+    children::{self, environment::HookContext},
     machine::End,
+    process::signals,
     report::{Event, EventLog},
-    settings::Settings,
-    signals,
+    settings::{Settings, hooks::Hook},
 };
 
 /// The name that an instance's holders share for their permits. Not passed on to the command.

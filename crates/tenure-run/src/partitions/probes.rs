@@ -12,9 +12,8 @@ use tenure_serve::http::Leads;
 
 use crate::{
     http::{self, SharedStatus},
-    preempt::AbortOnDrop,
     settings::Settings,
-    store_thread::SharedLease,
+    store::{SharedLease, preempt::AbortOnDrop},
 };
 
 /// The state that the ports serve.

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs::File, future::poll_fn, io, task::Poll};
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::signal::unix::{self, SignalKind};
 
-use crate::{machine::STOP_SIGNALS, signals::handled_signals};
+use crate::{machine::STOP_SIGNALS, process::signals::handled_signals};
 
 /// What a signal asks for.
 pub(super) enum SignalRequest {

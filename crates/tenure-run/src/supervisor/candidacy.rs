@@ -19,15 +19,14 @@ use tokio::sync::watch;
 
 use crate::{
     http::{self, SharedStatus},
-    leader_tracker::LeaderTracker,
+    ipc::shared_deadline::SharedDeadline,
     report::Event,
-    settings::Settings,
-    shared_deadline::SharedDeadline,
-    store::StoreTarget,
-    store_thread::{
+    settings::{Settings, target::StoreTarget},
+    store::{
         self, CommandSender, EventSender, ServiceUpdates, Shared, SharedLease, StoreCommand,
         StoreEvent, Waker,
     },
+    supervisor::leader_tracker::LeaderTracker,
 };
 
 /// The state of this instance's campaign and store connection.
@@ -96,16 +95,8 @@ impl Candidacy {
                     http::start(listener, status);
                 }
                 sender.send_after_timeout(StoreEvent::Unresponsive);
-                store_thread::serve(
-                    settings,
-                    id,
-                    shared,
-                    http_server,
-                    sender.clone(),
-                    shm,
-                    command_rx,
-                )
-                .await;
+                store::serve(settings, id, shared, http_server, sender.clone(), shm, command_rx)
+                    .await;
                 Ok(())
             });
             if let Err(failure) = outcome {
@@ -124,7 +115,7 @@ impl Candidacy {
             leader_tracker: LeaderTracker::new(
                 id.clone(),
                 settings.options.candidate.slots > 1,
-                store_thread::observed_slot_count(settings),
+                store::observed_slot_count(settings),
             ),
             is_connected: false,
             has_tried_store: false,

@@ -8,8 +8,8 @@ use tenure_quorum::clock;
 use super::Supervisor;
 use crate::{
     address::no_link_message,
+    checks::{CheckExit, CheckOutcome, check_error},
     children::ChildKind,
-    health::{CheckExit, CheckOutcome, check_error},
     machine::{Input, Phase},
     report::Event,
 };

@@ -8,12 +8,12 @@ use tokio::sync::oneshot;
 
 use super::Supervisor;
 use crate::{
+    checks::{CheckExit, check_error},
     children::ChildKind,
-    health::{CheckExit, check_error},
     ipc::Message,
     machine::{Input, Phase},
     partitions::CheckPermit,
-    store_thread::StoreCommand,
+    store::StoreCommand,
 };
 
 /// How often the holder of a partition tries to get its permit.

@@ -4,18 +4,19 @@ use super::{Supervisor, messages};
 use crate::{
     children::ChildKind,
     ipc::Message,
-    machine::{End, Input, LOST, Phase},
-    process_tree::{self, WaitResult},
-    recipients::Recipients,
+    machine::{End, Input, LOST, Phase, recipients::Recipients},
+    process::{
+        signals::SIGINT,
+        tree::{self, WaitResult},
+    },
     report::Event,
-    signals::SIGINT,
 };
 
 impl Supervisor {
     pub(super) fn reap_children(&mut self) {
         let mut has_exits = false;
         loop {
-            match process_tree::try_wait() {
+            match tree::try_wait() {
                 WaitResult::Exited(pid, status) => {
                     has_exits = true;
                     self.on_child_exit(pid, status);

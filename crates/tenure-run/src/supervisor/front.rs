@@ -12,12 +12,11 @@ use tenure_command::{
 };
 
 use crate::{
-    backstop::BackstopPipe,
     children::InheritedState,
     front,
-    ipc::{IpcSocket, Message, RecvResult},
-    process_tree,
-    shared_deadline::SharedDeadline,
+    ipc::{IpcSocket, Message, RecvResult, shared_deadline::SharedDeadline},
+    process::tree,
+    watchdog::backstop::BackstopPipe,
 };
 
 /// The supervisor's handle to the front process.
@@ -56,7 +55,7 @@ impl FrontHandle {
             _ => None,
         });
         let pid = from_pid(parent);
-        let front_group = process_tree::group_of(pid).and_then(to_pid);
+        let front_group = tree::group_of(pid).and_then(to_pid);
         let inherited =
             InheritedState { stdin, is_on_terminal, front_pid: pid, front_group, signal_mask };
         Ok((

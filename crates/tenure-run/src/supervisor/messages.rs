@@ -10,12 +10,14 @@ use tenure_quorum::clock;
 use super::{candidacy::Candidacy, tenure::TenureState};
 use crate::{
     machine::{ALARM, End, FAILED, Input, LEADER_UNKNOWN, StopCause},
-    options::RestartArgs,
     report::Event,
-    settings::Settings,
-    slots::{
-        self, OncePer,
-        advice::{replica_advice, rerun_flag},
+    settings::{
+        Settings,
+        options::RestartArgs,
+        slots::{
+            self, OncePer,
+            advice::{replica_advice, rerun_flag},
+        },
     },
 };
 

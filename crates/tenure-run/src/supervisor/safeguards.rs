@@ -12,15 +12,16 @@ use tenure_core::{Moment, Token};
 
 use super::front::FrontHandle;
 use crate::{
-    backstop::BackstopPipe,
     budget::Budget,
-    cgroup::Cgroup,
-    deadman::{Deadman, KillTimer},
-    ipc::Message,
+    ipc::{Message, shared_deadline::SharedDeadline},
     machine::StateMachine,
+    process::cgroup::Cgroup,
     settings::Settings,
-    shared_deadline::SharedDeadline,
-    store_thread::SharedLease,
+    store::SharedLease,
+    watchdog::{
+        backstop::BackstopPipe,
+        deadman::{Deadman, KillTimer},
+    },
 };
 
 /// The safeguards and their current deadline.

@@ -9,10 +9,9 @@ use tenure_quorum::clock;
 use super::Supervisor;
 use crate::{
     ipc::{Message, RecvResult},
-    machine::{Input, STOP_SIGNALS, StopCause},
-    recipients::Recipients,
+    machine::{Input, STOP_SIGNALS, StopCause, recipients::Recipients},
+    process::signals::{CANCEL_SIGNAL, SIGINT, SIGTSTP, is_terminal_access},
     report::Event,
-    signals::{CANCEL_SIGNAL, SIGINT, SIGTSTP, is_terminal_access},
 };
 
 impl Supervisor {

@@ -9,9 +9,9 @@ use tenure_quorum::clock;
 
 use super::Supervisor;
 use crate::{
-    environment::{FAILURE_EVENT, HookContext},
+    children::environment::{FAILURE_EVENT, HookContext},
     machine::{FAILED, Input, Phase, StopCause},
-    store_thread::StoreCommand,
+    store::StoreCommand,
 };
 
 impl Supervisor {

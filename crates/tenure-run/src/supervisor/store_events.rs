@@ -15,12 +15,12 @@ use tenure_quorum::clock;
 
 use super::{Supervisor, messages, tick::Claim};
 use crate::{
-    environment::HookContext,
+    children::environment::HookContext,
     ipc::Message,
     machine::{Input, Phase, StopCause},
     report::Event,
-    slots::advice::rerun_flag,
-    store_thread::StoreEvent,
+    settings::slots::advice::rerun_flag,
+    store::StoreEvent,
 };
 
 impl Supervisor {

@@ -9,7 +9,7 @@ use tenure_core::{
 use tenure_quorum::clock;
 
 use crate::{
-    environment::HookContext,
+    children::environment::HookContext,
     machine::{End, StateMachine, StopCause},
     report::Event,
 };

@@ -13,12 +13,11 @@ use tenure_quorum::clock;
 use super::{front::FrontHandle, safeguards::Safeguards};
 use crate::{
     address::{Addresses, is_device_unavailable},
-    children::{ChildKind, Children},
-    environment::HookContext,
+    children::{ChildKind, Children, environment::HookContext},
     ipc::Message,
     machine::{FAILED, Input, LOST, StateMachine},
     report::{Event, EventLog},
-    store_thread::SharedLease,
+    store::SharedLease,
 };
 
 /// The resources of a leader. A method that fails returns the input to pass to the state machine.

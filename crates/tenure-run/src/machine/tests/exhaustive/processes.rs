@@ -1,8 +1,8 @@
 //! The single processes of a command: a script that runs a master, which has a worker.
 
 use super::model::{TICK, require};
-use crate::{
-    machine::{Config, Effect, Input, SIGINT},
+use crate::machine::{
+    Config, Effect, Input, SIGINT,
     recipients::{Process, ProcessTree, Recipients, SignalScope, Signalled},
 };
 

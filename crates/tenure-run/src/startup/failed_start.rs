@@ -16,13 +16,15 @@ use tenure_quorum::clock;
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    children, connection,
-    environment::{FAILURE_EVENT, HookContext, candidate_id},
+    children::{
+        self,
+        environment::{FAILURE_EVENT, HookContext, candidate_id},
+        output_labels,
+    },
     machine::StopCause,
-    output_labels,
-    settings::{Settings, WorkKind},
-    signals,
-    slots::OncePer,
+    process::signals,
+    settings::{Settings, WorkKind, slots::OncePer},
+    store::connection,
 };
 
 /// Hosts that can run the job go first: with `--no-wait`, they would give up while this one leads.

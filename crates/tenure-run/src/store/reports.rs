@@ -18,7 +18,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{preempt::AbortOnDrop, settings::WorkKind};
+use crate::{settings::WorkKind, store::preempt::AbortOnDrop};
 
 /// How long the end of a tenure waits for its last reports.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);

@@ -17,7 +17,7 @@ use tenure_command::process::{from_pid, to_pid};
 use tenure_core::Moment;
 use tenure_quorum::clock;
 
-use crate::{machine::End, recipients::Process};
+use crate::machine::{End, recipients::Process};
 
 /// Maximum number of leftover processes to name in a message.
 const MAX_NAMES: usize = 8;

@@ -57,7 +57,7 @@ pub(super) async fn supervise(
 }
 
 /// Rewrites a node's advice, which assumes `tenure node`, for `tenure run`.
-pub(super) fn adapt_advice(error: &str) -> String {
+pub(crate) fn adapt_advice(error: &str) -> String {
     error.replace(tenure_replica::JOIN_COMMAND, "the same `tenure run` line and `--join`, once,")
 }
 

@@ -31,8 +31,7 @@ use tenure_quorum::clock;
 
 use crate::{
     machine::{FAILED, LOST},
-    process_tree, signals, systemd,
-    terminal::Terminal,
+    process::{signals, systemd, terminal::Terminal, tree},
 };
 
 /// First argument of the launcher process.
@@ -101,7 +100,7 @@ impl LaunchSpec {
             // From a background group, `tcsetpgrp` would stop this process with SIGTTOU, but the
             // mask inherited from the supervisor blocks it. If the call fails, the command runs in
             // the background.
-            let group = process_tree::own_group();
+            let group = tree::own_group();
             Terminal::open(io::stdin(), group).zip(group).map(|(tty, group)| tty.give_to(group));
         }
         signals::restore_mask(self.signal_mask)

@@ -1,5 +1,5 @@
 //! What systemd.exec(5) and systemd.service(5) expect of a unit's main process, apart from
-//! [notifications](crate::notify).
+//! [notifications](crate::process::notify).
 
 use std::{
     ffi::{OsStr, OsString},
@@ -8,7 +8,7 @@ use std::{
 
 use nix::sys::signal::Signal;
 
-use crate::signals;
+use crate::process::signals;
 
 /// Variables that name the process they are meant for.
 const PID_VARIABLES: [&str; 3] = ["LISTEN_PID", "WATCHDOG_PID", "SYSTEMD_EXEC_PID"];

@@ -13,7 +13,7 @@ use tenure_core::{
 };
 
 use super::{OncePer, name};
-use crate::options::Options;
+use crate::settings::options::Options;
 
 /// The job of these flags, without its owner. The start time selects the slot, not the time of the
 /// election.

@@ -15,12 +15,14 @@ use tenure_core::{CandidateId, Value, work::Deadline};
 use crate::{
     address::Address,
     budget::TimingArgs,
-    member::MemberArgs,
-    notify::Notify,
-    parse::{self, CompatEnv, ListenAddress, SignalList},
-    recipients::SignalScope,
-    scheduled_tick::ScheduledTick,
-    slots::{self, OncePer},
+    machine::recipients::SignalScope,
+    process::notify::Notify,
+    settings::{
+        node_flags::MemberArgs,
+        parse::{self, CompatEnv, ListenAddress, SignalList},
+        scheduled_tick::ScheduledTick,
+        slots::{self, OncePer},
+    },
 };
 
 /// The flags that both commands share.

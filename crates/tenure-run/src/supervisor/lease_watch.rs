@@ -9,7 +9,7 @@ use tenure_core::{
 };
 use tenure_quorum::clock;
 
-use crate::{budget::Budget, report::Event, store_thread::SharedLease};
+use crate::{budget::Budget, report::Event, store::SharedLease};
 
 /// Smaller wall clock changes are normal corrections.
 const MAX_SLEW: Duration = Duration::from_millis(500);

@@ -74,7 +74,7 @@ pub(super) fn is_plain_duration(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::slots::{OncePer, once_per};
+    use crate::settings::slots::{OncePer, once_per};
 
     #[test]
     fn templates_comments_and_schedules_are_refused_with_their_cause() {

@@ -3,7 +3,7 @@
 
 use clap::{ArgMatches, parser::ValueSource};
 
-use crate::options::{OnExit, OnLost, Options};
+use crate::settings::options::{OnExit, OnLost, Options};
 
 /// One warning for each flag on the command line that would be ignored.
 pub(crate) fn warnings(

@@ -31,9 +31,11 @@ use super::{
     siblings::{is_count_published, observe_slots, warn_if_both_forms_run},
 };
 use crate::{
-    claim::{SocketLock, lock_election},
-    preempt::{AbortOnDrop, preempt},
     settings::{Settings, WorkKind},
+    store::{
+        host_lock::{SocketLock, lock_election},
+        preempt::{AbortOnDrop, preempt},
+    },
 };
 
 /// How long to wait for the store to acknowledge a release.

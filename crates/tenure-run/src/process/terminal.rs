@@ -16,7 +16,7 @@ use rustix::{
     termios::{tcgetpgrp, tcsetpgrp},
 };
 
-use crate::{process_tree::is_group_empty, signals};
+use crate::process::{signals, tree::is_group_empty};
 
 /// The terminal of a process group.
 #[derive(Debug)]

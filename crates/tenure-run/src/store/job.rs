@@ -12,9 +12,8 @@ use tokio::time::timeout;
 
 use super::channel::{EventSender, StoreEvent};
 use crate::{
-    settings::{Settings, WorkKind},
-    shared_deadline::SharedDeadline,
-    slots,
+    ipc::shared_deadline::SharedDeadline,
+    settings::{Settings, WorkKind, slots},
 };
 
 /// Timeout for reading a record outside the job machine. Such reads are repeated later.

@@ -32,8 +32,10 @@ use tenure_core::Moment;
 use tenure_quorum::clock;
 
 use crate::{
-    budget::Budget, cgroup, process_tree, shared_deadline::SharedDeadline,
-    store_thread::SharedLease,
+    budget::Budget,
+    ipc::shared_deadline::SharedDeadline,
+    process::{cgroup, tree},
+    store::SharedLease,
 };
 
 /// After the deadline, the kill is repeated with exponential backoff from this interval.
@@ -98,7 +100,7 @@ impl Deadman {
                     if let Some(group) = cgroup {
                         let _ = cgroup::kill(group);
                     }
-                    let _ = process_tree::kill_all(std::process::id(), &[]);
+                    let _ = tree::kill_all(std::process::id(), &[]);
                     sleep_until(now + interval);
                     interval = (interval * 2).min(MAX_KILL_INTERVAL);
                 }

@@ -23,7 +23,7 @@ use rustix::{
 };
 use tenure_command::{error::Exit, process::to_pid};
 
-use crate::{process_tree, signals::SignalReader};
+use crate::process::{signals::SignalReader, tree};
 
 /// First argument of the backstop process.
 pub(crate) const SUBCOMMAND: &str = "__guard";
@@ -86,7 +86,7 @@ impl BackstopPipe {
     /// Clears the group if it is empty, and returns whether it is.
     pub(crate) fn clear_if_empty(&mut self) -> bool {
         let group = self.group.and_then(to_pid);
-        let is_empty = group.is_some_and(process_tree::is_group_empty);
+        let is_empty = group.is_some_and(tree::is_group_empty);
         if is_empty {
             self.set_group(None);
         }

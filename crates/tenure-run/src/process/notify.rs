@@ -33,7 +33,7 @@ use tenure_command::{
     process::from_pid,
 };
 
-use crate::process_tree;
+use crate::process::tree;
 
 /// Variables that are meant for this process and not for the command.
 pub(crate) const NOTIFY_VARS: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"];
@@ -85,7 +85,7 @@ impl Notification {
     fn is_from_command(&self) -> bool {
         let Some(sender) = &self.sender else { return false };
         let pid = from_pid(sender.pid);
-        match process_tree::is_descendant(pid, std::process::id()) {
+        match tree::is_descendant(pid, std::process::id()) {
             Some(is_descendant) => is_descendant,
             None => sender.uid == geteuid(),
         }

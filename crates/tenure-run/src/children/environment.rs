@@ -7,9 +7,11 @@ use tenure_core::{CandidateId, ElectionName, Token, work::RunResult};
 
 use crate::{
     machine::{FAILED, LOST, TIME_LIMIT},
-    notify::{NOTIFY_VARS, Notify},
-    parse::{CompatEnv, ListenAddress},
-    settings::Settings,
+    process::notify::{NOTIFY_VARS, Notify},
+    settings::{
+        Settings,
+        parse::{CompatEnv, ListenAddress},
+    },
 };
 
 /// Set only for processes that `tenure run` starts.

@@ -11,14 +11,17 @@ use tenure_core::Backoff;
 use tenure_quorum::node::Node;
 use tokio::{task::JoinHandle, time::sleep};
 
-use crate::{embedded_node, settings::Settings, store::StoreTarget};
+use crate::{
+    settings::{Settings, target::StoreTarget},
+    store::embedded_node,
+};
 
 /// Delays before retrying an unreachable store.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 
 /// Connects to the store. After a boot the store may not be up yet, so transient errors are retried
 /// unless `--no-wait` is set.
-pub(super) async fn open(
+pub(crate) async fn open(
     settings: &Settings,
     builder: &ElectorBuilder,
     on_error: impl Fn(Failure),

@@ -15,7 +15,10 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tenure_quorum::{client::is_loopback, storage::is_in_use, transport::is_listening};
 use tokio::net::TcpSocket;
 
-use crate::{parse::ListenAddress, settings::Settings, signals::SignalReader, store::StoreTarget};
+use crate::{
+    process::signals::SignalReader,
+    settings::{Settings, parse::ListenAddress, target::StoreTarget},
+};
 
 /// Total timeout. Most supervisors exit in milliseconds. Without a quorum, a supervisor needs 2 s
 /// to time out its release, and a moment to flush its events.

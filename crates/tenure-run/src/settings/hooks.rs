@@ -13,10 +13,11 @@ use tenure_command::{
 };
 
 use crate::{
-    launch::start_failure,
-    options::Options,
-    probe,
-    program::{check_interpreter, find_program, search_path},
+    process::{launch::start_failure, probe},
+    settings::{
+        options::Options,
+        program::{check_interpreter, find_program, search_path},
+    },
 };
 
 /// A program that runs on an event.

@@ -32,7 +32,7 @@ use tenure_command::{
 use crate::{
     ipc::Message,
     machine::End,
-    signals::{self, SignalReader},
+    process::signals::{self, SignalReader},
 };
 
 /// First argument of the helper process.

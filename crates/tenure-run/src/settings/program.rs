@@ -13,9 +13,9 @@ use tenure_command::error::{Exit, Failure};
 
 use crate::{
     address,
-    launch::{self, start_failure},
     machine::FAILED,
-    options::{ChildArgs, Options},
+    process::launch::{self, start_failure},
+    settings::options::{ChildArgs, Options},
 };
 
 /// The kernel reads at most this many bytes of a `#!` line.
