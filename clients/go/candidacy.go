@@ -248,60 +248,58 @@ func (c *candidacy) awaitResume() {
 // release tells the port that no body runs.
 func (c *candidacy) release(ctx context.Context, result error) {
 	c.mu.Lock()
-	reg := c.reg
-	token := c.token
-	connected := c.connected
-	key := c.resumeKey
-	held := c.deadline > now()
+	reg, token, key := c.reg, c.token, c.resumeKey
+	connected, held := c.connected, c.deadline > now()
 	c.mu.Unlock()
 	defer reg.close()
-	query := url.Values{}
+	if token == 0 && !connected {
+		return
+	}
+	first, retry := c.releaseQueries(reg, token, key, result)
+	_, err := reg.call(ctx, c.requestTimeout(), http.MethodDelete, c.path+reg.pinned(first), new(struct{}))
+	needsRetry := token != 0 && (held || retry.Has("result"))
+	canRetry := retry.Has("resume") || !hasNothingToRetry(err)
+	if err == nil {
+		// The port ends the stream once its store has the release. Until then, a new attempt would fail.
+		select {
+		case <-reg.ended:
+		case <-time.After(c.requestTimeout()):
+		}
+	} else if needsRetry && canRetry {
+		reg.close()
+		action := "release"
+		if retry.Has("result") {
+			action = "record the result and release"
+		}
+		c.log.Warn("tenure: could not "+action+"; retrying until the lease expires", "token", token, "error", err)
+		c.ports.advance()
+		c.deliver(ctx, action, c.requestTimeout(), http.MethodDelete, c.path+"?"+retry.Encode())
+	}
+}
+
+// releaseQueries builds the parameters of the first DELETE, which goes to reg's port, and of its retries.
+func (c *candidacy) releaseQueries(reg *registration, token uint64, key string, result error) (first, retry url.Values) {
+	first = url.Values{}
 	if token != 0 {
-		query.Set("token", strconv.FormatUint(token, 10))
-	} else if !connected {
-		return
-	}
-	if token != 0 && c.reportsRun(reg) {
-		c.addResult(query, result)
-	}
-	first := reg.pinned(query)
-	if c.finished && c.reportsService(reg) {
-		// Not in a retry: another port would record a job.
-		withResult := maps.Clone(query)
-		c.addResult(withResult, result)
-		first = reg.pinned(withResult)
-	}
-	if key != "" && reg.supports("release") {
-		query.Set("resume", key)
-		query.Set("slot", c.slot)
-		c.addJobOptions(query)
-	}
-	if c.single { // Only a single attempt waits for the store to confirm.
-		first = reg.pinned(query)
-	}
-	if _, err := reg.call(ctx, c.requestTimeout(), http.MethodDelete, c.path+first, new(struct{})); err != nil {
-		if query.Has("resume") {
-			query.Del("port") // With the key, any port can release.
-		} else if hasNothingToRetry(err) {
-			return
+		first.Set("token", strconv.FormatUint(token, 10))
+		if c.reportsRun(reg) {
+			c.addResult(first, result)
 		}
-		if token != 0 && (held || query.Has("result")) {
-			reg.close()
-			action := "release"
-			if query.Has("result") {
-				action = "record the result and release"
-			}
-			c.log.Warn("tenure: could not "+action+"; retrying until the lease expires", "token", token, "error", err)
-			c.ports.advance()
-			c.deliver(ctx, action, c.requestTimeout(), http.MethodDelete, c.path+"?"+query.Encode())
-		}
-		return
 	}
-	// The port ends the stream once its store has the release. Until then, a new attempt would fail.
-	select {
-	case <-reg.ended:
-	case <-time.After(c.requestTimeout()):
+	retry = maps.Clone(first)
+	if key != "" && reg.supports("release") { // With the key, any port can release.
+		retry.Set("resume", key)
+		retry.Set("slot", c.slot)
+		c.addJobOptions(retry)
+	} else if reg.portID != "" {
+		retry.Set("port", reg.portID)
 	}
+	if c.single {
+		first = maps.Clone(retry) // The key also makes the port wait for the store to confirm.
+	} else if c.finished && c.reportsService(reg) {
+		c.addResult(first, result) // Not in a retry: another port would record a job.
+	}
+	return first, retry
 }
 
 func notify(c chan<- struct{}) {
