@@ -44,6 +44,15 @@ def is_uwsgi_master() -> bool:
 
 
 def awaits_result(caller: FrameType) -> bool:
-    """Whether the call that `caller` is making is the operand of `await`."""
-    following = (op for op in dis.get_instructions(caller.f_code) if op.offset > caller.f_lasti)
-    return next(following).opname == "GET_AWAITABLE"
+    """Whether the call that `caller` is making is the operand of `await`.
+
+    `await campaign.lead(lambda it: work(it))` needs a coroutine, while the same call without
+    `await` must block. Only the caller's bytecode tells them apart before the body has run.
+    Bytecode is no stable interface, so anything unexpected counts as a blocking call, which
+    logs a warning that names the async method.
+    """
+    try:
+        following = (op for op in dis.get_instructions(caller.f_code) if op.offset > caller.f_lasti)
+        return next(following).opname == "GET_AWAITABLE"
+    except Exception:
+        return False
