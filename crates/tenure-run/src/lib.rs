@@ -4,8 +4,32 @@
 //!
 //! There are four processes: the `front` process that the user started, the `supervisor` that holds
 //! the lease, its child the command, and the `backstop`, which kills the command's process group if
-//! the others die. See `front` for why they are separate. `machine` is the pure state machine; the
-//! other modules do its I/O. `cron` is a layer above them all, and none of them imports it.
+//! the others die. See `front` for why they are separate.
+//!
+//! Each module imports only those above it in this table:
+//!
+//! | module | subject |
+//! |---|---|
+//! | `budget` | how the lease is divided into the times to stop and to kill |
+//! | `machine` | the pure state machine, which decides when to start, stop and release |
+//! | `process` | starting processes, signals, the terminal, cgroups and systemd |
+//! | `ipc` | messages and shared memory between the front and the supervisor |
+//! | `address` | the IP addresses of `--address` |
+//! | `settings` | flags, and their validation |
+//! | `report` | events and log lines |
+//! | `store` | connecting, campaigning and recording runs |
+//! | `watchdog` | killing the command when the supervisor cannot |
+//! | `children` | the supervisor's command, hooks and checks, with their environment and output |
+//! | `checks` | when health checks run, and what their failures mean |
+//! | `http` | the endpoints of `--listen` |
+//! | `front` | the front process |
+//! | `partitions` | the parent process of `--partitions` |
+//! | `supervisor` | the supervisor's main loop, which does the I/O for `machine` |
+//! | `startup` | which of these roles a new process takes |
+//! | `cron` | `tenure cron`, which starts one `tenure run` for each tick |
+//! | `commands` | the command lines |
+//!
+//! When one of the processes fails:
 //!
 //! | failure | result |
 //! |---|---|

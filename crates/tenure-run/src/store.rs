@@ -1,10 +1,10 @@
-//! The supervisor's store thread. It has its own async runtime, so that store I/O cannot block the
-//! supervision of the command.
+//! All communication with the store. The supervisor runs it in the *store thread*, which has its own
+//! async runtime, so that store I/O cannot block the supervision of the command.
 
 mod campaigner;
 mod channel;
 pub(crate) mod connection;
-pub(crate) mod embedded_node;
+mod embedded_node;
 pub(crate) mod host_lock;
 mod job;
 mod lease;

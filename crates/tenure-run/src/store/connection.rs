@@ -12,7 +12,7 @@ use tenure_quorum::node::Node;
 use tokio::{task::JoinHandle, time::sleep};
 
 use crate::{
-    settings::{Settings, target::StoreTarget},
+    settings::{Settings, node_flags::adapt_advice, target::StoreTarget},
     store::embedded_node,
 };
 
@@ -57,7 +57,7 @@ pub(super) fn spawn_node_supervisor(
     let timing = RaftTiming::choose(settings.explicit_ttl(), None, None).ok()?;
     let config = member.config(timing, settings.budget.drift, settings.realtime);
     let on_voting_change = move |vote: Result<(), String>| {
-        on_voting_change(vote.map_err(|reason| embedded_node::adapt_advice(&reason)));
+        on_voting_change(vote.map_err(|reason| adapt_advice(&reason)));
     };
     Some(tokio::spawn(async move {
         embedded_node::supervise(node, config, client, on_voting_change).await;

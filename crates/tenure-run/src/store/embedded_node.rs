@@ -56,11 +56,6 @@ pub(super) async fn supervise(
     }
 }
 
-/// Rewrites a node's advice, which assumes `tenure node`, for `tenure run`.
-pub(crate) fn adapt_advice(error: &str) -> String {
-    error.replace(tenure_replica::JOIN_COMMAND, "the same `tenure run` line and `--join`, once,")
-}
-
 /// The restart delay after this uptime. The backoff grows only if the node stops again soon.
 fn restart_delay(uptime: Duration, delay: Duration) -> Duration {
     if uptime < MAX_RESTART_DELAY { delay } else { MIN_RESTART_DELAY }
@@ -90,6 +85,7 @@ mod tests {
     use tenure_core::NodeName;
 
     use super::*;
+    use crate::settings::node_flags::adapt_advice;
 
     /// Regression: a removed host was advised to run `tenure node`.
     #[test]
