@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use core::time::Duration;
-use tenure_core::{Moment, NodeId, SessionId};
+use tenure_core::{Moment, NodeId, SessionId, hash::mix64};
 
 /// A read-index request from one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -135,13 +135,10 @@ pub(crate) struct Confirmation {
 impl PendingReads {
     /// `seed` should differ on every start. If it does not, `now` still does.
     pub(crate) fn new(seed: u64, now: Moment) -> Self {
-        // splitmix64, so that similar seeds give distant numbers.
-        let mut number = seed ^ now.as_nanos().rotate_left(32);
-        number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        // Similar seeds must give distant numbers.
+        let number = mix64(seed ^ now.as_nanos().rotate_left(32));
         // Leave headroom, so that the counter cannot overflow.
-        let last_number = (number ^ (number >> 31)) >> 1;
-        Self::starting_after(last_number)
+        Self::starting_after(number >> 1)
     }
 
     /// The first request gets the number `last_number + 1`.

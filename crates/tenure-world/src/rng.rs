@@ -1,7 +1,8 @@
-//! A deterministic random number generator: `SplitMix64` (G. Steele, D. Lea, C. Flood, OOPSLA
-//! 2014).
+//! A deterministic random number generator.
 
 use core::time::Duration;
+
+use tenure_core::hash;
 
 /// A seeded pseudorandom number generator.
 #[derive(Debug, Clone)]
@@ -19,8 +20,7 @@ impl Rng {
 
     /// Returns the next random number.
     pub fn draw(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        mix64(self.0)
+        hash::splitmix64(&mut self.0)
     }
 
     /// Returns a number below `bound`, or zero if `bound` is zero.
@@ -64,7 +64,5 @@ impl Rng {
 /// The `SplitMix64` finalizer, which hashes one number to another.
 #[must_use]
 pub fn mix64(number: u64) -> u64 {
-    let hash = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    hash ^ (hash >> 31)
+    hash::mix64(number)
 }

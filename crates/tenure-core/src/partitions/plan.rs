@@ -2,7 +2,7 @@
 
 use alloc::{collections::BTreeMap, vec, vec::Vec};
 
-use crate::CandidateId;
+use crate::{CandidateId, hash};
 
 /// How many of a family's partitions a participant takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,12 +120,8 @@ fn shares<'a>(
 
 /// The participant's rendezvous hash for this partition.
 pub(super) fn rank(participant: &CandidateId, partition: usize) -> (u64, &CandidateId) {
-    // FNV-1a over the name and the number, and a finalizer (splitmix64) that spreads them.
     let bytes = participant.as_str().bytes().chain((partition as u64).to_le_bytes());
-    let mut hash = crate::hash::fnv1a(bytes);
-    hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    (hash ^ (hash >> 31), participant)
+    (hash::mix64(hash::fnv1a(bytes)), participant)
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Exponential backoff with seeded jitter.
 
 use core::time::Duration;
-use tenure_core::Moment;
+use tenure_core::{Moment, hash::splitmix64};
 
-/// A seeded random number generator (`SplitMix64`).
+/// A seeded random number generator.
 #[derive(Debug)]
 pub(super) struct Jitter(u64);
 
@@ -14,9 +14,7 @@ impl Jitter {
 
     /// A random duration from zero to `max`.
     pub(super) fn up_to(&mut self, max: Duration) -> Duration {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let bits = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        let bits = splitmix64(&mut self.0);
         max * u32::try_from(bits >> 48).unwrap_or(0) / u32::from(u16::MAX)
     }
 }

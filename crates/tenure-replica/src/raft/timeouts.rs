@@ -1,6 +1,7 @@
 //! Deterministic election timeouts, derived from a seed.
 
 use ::raft::StateRole;
+use tenure_core::hash::splitmix64;
 
 /// Chooses the randomized election timeout, once per reset of the election timer.
 ///
@@ -24,19 +25,10 @@ impl ElectionTimeouts {
         if self.drawn_for != Some((term, role)) {
             self.drawn_for = Some((term, role));
             let spread = self.election_ticks as u64;
-            let extra = usize::try_from(self.next_random() % spread).unwrap_or(0);
+            let extra = usize::try_from(splitmix64(&mut self.rng_state) % spread).unwrap_or(0);
             self.current = self.election_ticks + extra;
         }
         self.current
-    }
-
-    /// splitmix64: good enough to avoid split votes, and identical on every platform.
-    fn next_random(&mut self) -> u64 {
-        self.rng_state = self.rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.rng_state;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
     }
 }
 

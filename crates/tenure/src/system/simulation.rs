@@ -42,11 +42,10 @@ pub(crate) fn set_fault_percent(percent: u64) {
 
 /// The next number of SplitMix64, or `None` outside of a simulation.
 pub(super) fn random() -> Option<u64> {
-    let mut x = RANDOM_STATE.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
-    RANDOM_STATE.set(x);
-    x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    is_active().then_some(x ^ (x >> 31))
+    let mut state = RANDOM_STATE.get();
+    let number = tenure_core::hash::splitmix64(&mut state);
+    RANDOM_STATE.set(state);
+    is_active().then_some(number)
 }
 
 pub(crate) fn below(bound: u64) -> u64 {

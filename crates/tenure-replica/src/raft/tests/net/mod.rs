@@ -14,7 +14,7 @@ use crate::status::RaftRole;
 use core::time::Duration;
 use disk::{State, decode_state, encode_state};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use tenure_core::NodeId;
+use tenure_core::{NodeId, hash::splitmix64};
 
 pub(super) const MS: u64 = 1_000_000;
 pub(super) const TICK: u64 = 10 * MS;
@@ -166,11 +166,7 @@ impl Net {
     }
 
     pub(super) fn random(&mut self, upper_bound: u64) -> u64 {
-        self.rng = self.rng.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.rng;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % upper_bound.max(1)
+        splitmix64(&mut self.rng) % upper_bound.max(1)
     }
 
     fn random_in(&mut self, (low, high): (u64, u64)) -> u64 {
