@@ -224,7 +224,7 @@ pub(crate) fn run(args: NodeArgs, global: &GlobalArgs, output: Output) -> CliRes
 
 /// A node is itself a store. Two hosts that each start one to reach the same database both lead.
 fn warn_if_given_a_store(global: &GlobalArgs) {
-    let is_external = |url: &&StoreUrl| !StoreProfile::of(url).feature.is_empty();
+    let is_external = |url: &&StoreUrl| StoreProfile::of(url).kind.is_some();
     if let Some(store) = global.url.as_ref().filter(is_external) {
         tracing::warn!(
             %store,

@@ -25,7 +25,7 @@ pub use capabilities::{Capabilities, Guarantee};
 pub use controls::{Announcement, Controls, LeaderRequest, MAX_STANDBYS, MarkWrite, Marks};
 pub use hints::Hints;
 pub use pem::{PemKind, decode_text, normalize_pem, tls_error_hint};
-pub use profile::StoreProfile;
+pub use profile::{StoreKind, StoreProfile};
 pub use record::Record;
 pub use store_adapter::{AdapterEffect, StoreAdapter, StoreOperation, StoreResponse};
 pub use url::{Host, Login, Secret, StoreUrl, UrlParts};

@@ -5,11 +5,26 @@ use core::time::Duration;
 use super::StoreUrl;
 use crate::timing::{RenewalMode, Ttl};
 
+/// An external store. The enum is exhaustive, so that the compiler finds every place that a new
+/// store must change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum StoreKind {
+    Etcd,
+    Kubernetes,
+    Postgres,
+    Redis,
+    ZooKeeper,
+}
+
 /// The URL schemes, defaults and limits of one kind of store. What depends on a server's
 /// configuration is in [`super::Capabilities`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoreProfile {
+    /// Which store it is, if it is an external one.
+    #[doc(hidden)]
+    pub kind: Option<StoreKind>,
     /// The Cargo feature that enables the store.
     pub feature: &'static str,
     /// Its URL schemes, including aliases.
@@ -40,6 +55,7 @@ pub struct StoreProfile {
 impl StoreProfile {
     /// Files, memory, and an application's own store.
     const OTHER: Self = Self {
+        kind: None,
         feature: "",
         schemes: &[],
         url_forms: "",
@@ -56,6 +72,7 @@ impl StoreProfile {
 
     /// etcd.
     pub const ETCD: Self = Self {
+        kind: Some(StoreKind::Etcd),
         feature: "etcd",
         schemes: &["etcd", "etcds", "http", "https"],
         url_forms: "etcd://host:port,host:port",
@@ -67,6 +84,7 @@ impl StoreProfile {
 
     /// Kubernetes Leases.
     pub const KUBERNETES: Self = Self {
+        kind: Some(StoreKind::Kubernetes),
         feature: "kubernetes",
         schemes: &["k8s", "kubernetes"],
         url_forms: "k8s://namespace",
@@ -80,6 +98,7 @@ impl StoreProfile {
 
     /// PostgreSQL.
     pub const POSTGRES: Self = Self {
+        kind: Some(StoreKind::Postgres),
         feature: "postgres",
         schemes: &["postgres", "postgresql"],
         url_forms: "postgres://user@host/database",
@@ -94,6 +113,7 @@ impl StoreProfile {
     /// Redis and Valkey. `longest=` in the URL overrides the maximum ttl.
     #[rustfmt::skip]
     pub const REDIS: Self = Self {
+        kind: Some(StoreKind::Redis),
         feature: "redis",
         schemes: &[
             "redis", "rediss", "redis+sentinel", "rediss+sentinel", "redis-sentinel",
@@ -112,6 +132,7 @@ impl StoreProfile {
 
     /// A single ZooKeeper server. Its client backs off between connection attempts.
     pub const ZOOKEEPER: Self = Self {
+        kind: Some(StoreKind::ZooKeeper),
         feature: "zookeeper",
         schemes: &["zk", "zookeeper"],
         url_forms: "zk://host:port,host:port/path",
@@ -135,7 +156,7 @@ impl StoreProfile {
     pub const ALL: &[Self] =
         &[Self::ETCD, Self::KUBERNETES, Self::POSTGRES, Self::REDIS, Self::ZOOKEEPER];
 
-    /// The profile for this URL. Every other store gets the defaults, and an empty `feature`.
+    /// The profile for this URL. Every other store gets the defaults, and no `kind`.
     #[must_use]
     pub fn of(url: &StoreUrl) -> Self {
         match Self::ALL.iter().copied().find(|profile| profile.schemes.contains(&url.scheme())) {
@@ -153,7 +174,8 @@ impl StoreProfile {
     /// The [`Self::grace_period_note`], unless the store logs its grace period when one applies.
     #[must_use]
     pub fn waiting_note(self) -> Option<&'static str> {
-        self.grace_period_note.filter(|_| !matches!(self.feature, "postgres" | "redis"))
+        let is_logged = matches!(self.kind, Some(StoreKind::Postgres | StoreKind::Redis));
+        self.grace_period_note.filter(|_| !is_logged)
     }
 
     /// Parses the value of `longest=`: a positive whole number and `ms`, `s`, `m` or `h`.

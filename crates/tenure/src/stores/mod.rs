@@ -7,7 +7,9 @@ mod mem;
 use std::sync::Arc;
 
 use core::{fmt, pin::Pin};
-use tenure_core::backend::{Backend, Connect, ConnectError, Guarantee, StoreProfile, StoreUrl};
+use tenure_core::backend::{
+    Backend, Connect, ConnectError, Guarantee, StoreKind, StoreProfile, StoreUrl,
+};
 
 pub(crate) use file::Locks;
 pub(crate) use mem::MemStoreHandle;
@@ -51,18 +53,20 @@ impl StoreOpener {
                 Some(Self(Box::new(|connect| Box::pin(async move { $open(&connect).await }))))
             };
         }
-        match (StoreProfile::of(url).feature, mode) {
+        match (StoreProfile::of(url).kind?, mode) {
             #[cfg(has = "postgres")]
-            ("postgres", ConnectMode::Shared) => opener!(tenure_postgres::connect_shared),
+            (StoreKind::Postgres, ConnectMode::Shared) => opener!(tenure_postgres::connect_shared),
             // Only the probe can satisfy `require=push`.
             #[cfg(has = "postgres")]
-            ("postgres", ConnectMode::OneShot) if url.without("require").1.is_empty() => {
+            (StoreKind::Postgres, ConnectMode::OneShot) if url.without("require").1.is_empty() => {
                 opener!(tenure_postgres::connect_one_shot)
             }
             #[cfg(has = "postgres")]
-            ("postgres", ConnectMode::DryRun) => opener!(tenure_postgres::connect_dry_run),
+            (StoreKind::Postgres, ConnectMode::DryRun) => opener!(tenure_postgres::connect_dry_run),
             #[cfg(has = "zookeeper")]
-            ("zookeeper", ConnectMode::DryRun) => opener!(tenure_zookeeper::connect_dry_run),
+            (StoreKind::ZooKeeper, ConnectMode::DryRun) => {
+                opener!(tenure_zookeeper::connect_dry_run)
+            }
             _ => None,
         }
     }
@@ -109,9 +113,11 @@ pub(crate) async fn connect(
         capabilities.require(name).map_err(|reason| {
             let store = capabilities.store.clone();
             let why = format!("the URL requires {name}, but {reason}");
-            match (store.as_str(), name, &capabilities.pushed) {
+            match (StoreProfile::of(&connect.url).kind, name, &capabilities.pushed) {
                 // The server was too full for the test, which may pass later.
-                ("postgres", "push", Guarantee::If(_)) => ConnectError::Unavailable { store, why },
+                (Some(StoreKind::Postgres), "push", Guarantee::If(_)) => {
+                    ConnectError::Unavailable { store, why }
+                }
                 _ => ConnectError::Unusable { store, why },
             }
         })?;
@@ -119,56 +125,63 @@ pub(crate) async fn connect(
     Ok(opened)
 }
 
+/// Connects to an external store.
 async fn open(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
-    let scheme = connect.url.scheme();
-    match StoreProfile::of(&connect.url).feature {
-        #[cfg(has = "etcd")]
-        "etcd" => tenure_etcd::connect(connect).await,
-        #[cfg(has = "zookeeper")]
-        "zookeeper" => tenure_zookeeper::connect(connect).await,
-        #[cfg(has = "redis")]
-        "redis" => tenure_redis::connect(connect).await,
-        #[cfg(has = "postgres")]
-        "postgres" => tenure_postgres::connect(connect).await,
-        #[cfg(has = "kubernetes")]
-        "kubernetes" => tenure_kubernetes::connect(connect).await,
-        _ if matches!(scheme, "tenure" | "tenure+unix") => Err(ConnectError::Url {
-            what: format!("{scheme}://..."),
-            why: String::from(
-                "this build has no quorum client: build the library with its feature client, or \
-                 with tls if the nodes have certificates",
-            ),
-        }),
-        feature if !feature.is_empty() => Err(ConnectError::Url {
-            what: format!("{scheme}://..."),
-            why: format!(
-                "this build was made without {feature}: build the command with --features stores, \
-                 or the library with its feature {feature}",
-            ),
-        }),
-        _ if scheme.is_empty() => Err(ConnectError::Url {
-            // Do not echo the URL: it may contain secrets.
-            what: String::from("this URL"),
-            why: format!("it has no scheme; supported schemes: {}", supported_urls()),
-        }),
-        _ if ["mysql", "mariadb", "mongodb"].iter().any(|name| scheme.starts_with(name)) => {
-            Err(ConnectError::Url {
-                what: format!("{scheme}://..."),
-                why: String::from(
-                    "Tenure cannot hold elections in MySQL, MariaDB or MongoDB; keep your data \
-                     there, and elect in Redis, in Kubernetes Leases or on three Tenure nodes \
-                     (docs/stores.md)",
-                ),
-            })
+    // No wildcard, so that a forgotten store does not compile.
+    match StoreProfile::of(&connect.url).kind {
+        Some(StoreKind::Etcd) => {
+            #[cfg(has = "etcd")]
+            return tenure_etcd::connect(connect).await;
         }
-        _ => Err(ConnectError::Url {
-            what: format!("{scheme}://..."),
-            why: format!(
-                "there is no store of that kind in this build; supported schemes: {}",
-                supported_urls()
-            ),
-        }),
+        Some(StoreKind::Kubernetes) => {
+            #[cfg(has = "kubernetes")]
+            return tenure_kubernetes::connect(connect).await;
+        }
+        Some(StoreKind::Postgres) => {
+            #[cfg(has = "postgres")]
+            return tenure_postgres::connect(connect).await;
+        }
+        Some(StoreKind::Redis) => {
+            #[cfg(has = "redis")]
+            return tenure_redis::connect(connect).await;
+        }
+        Some(StoreKind::ZooKeeper) => {
+            #[cfg(has = "zookeeper")]
+            return tenure_zookeeper::connect(connect).await;
+        }
+        None => {}
     }
+    Err(unsupported_url(&connect.url))
+}
+
+/// Explains why this build has no store for a URL.
+fn unsupported_url(url: &StoreUrl) -> ConnectError {
+    let scheme = url.scheme();
+    let why = if let StoreProfile { kind: Some(_), feature, .. } = StoreProfile::of(url) {
+        format!(
+            "this build was made without {feature}: build the command with --features stores, \
+             or the library with its feature {feature}",
+        )
+    } else if matches!(scheme, "tenure" | "tenure+unix") {
+        String::from(
+            "this build has no quorum client: build the library with its feature client, or \
+             with tls if the nodes have certificates",
+        )
+    } else if ["mysql", "mariadb", "mongodb"].iter().any(|name| scheme.starts_with(name)) {
+        String::from(
+            "Tenure cannot hold elections in MySQL, MariaDB or MongoDB; keep your data \
+             there, and elect in Redis, in Kubernetes Leases or on three Tenure nodes \
+             (docs/stores.md)",
+        )
+    } else if scheme.is_empty() {
+        format!("it has no scheme; supported schemes: {}", supported_urls())
+    } else {
+        let supported = supported_urls();
+        format!("there is no store of that kind in this build; supported schemes: {supported}")
+    };
+    // Do not echo the URL: it may contain secrets.
+    let what = if scheme.is_empty() { String::from("this URL") } else { format!("{scheme}://...") };
+    ConnectError::Url { what, why }
 }
 
 fn supported_urls() -> String {

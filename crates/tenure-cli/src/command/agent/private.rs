@@ -71,7 +71,7 @@ pub(super) fn exec(mut args: AgentArgs, global: &GlobalArgs, output: Output) -> 
 
 async fn check_url(target: Target, global: &GlobalArgs) -> CliResult<()> {
     let is_unsupported =
-        matches!(&target, Target::Store(url) if StoreProfile::of(url).feature.is_empty());
+        matches!(&target, Target::Store(url) if StoreProfile::of(url).kind.is_none());
     let limit = if is_unsupported { global.request_timeout() } else { URL_CHECK_TIMEOUT };
     match timeout(limit, target.connect(store::elector_builder(global).one_shot())).await {
         Ok(Err(failure)) if failure.exit == Exit::Usage => Err(failure),
