@@ -176,14 +176,16 @@ fn sources() -> Vec<PathBuf> {
     found
 }
 
+/// The other metrics are explained by their own help texts.
 #[test]
-fn every_metric_is_explained() {
-    let types = sources().into_iter().flat_map(|path| {
-        let text = fs::read_to_string(path).unwrap();
-        let named = text.split("# TYPE ").skip(1).filter_map(|rest| rest.split(' ').next());
-        named.filter(|name| name.starts_with("tenure_")).map(str::to_owned).collect::<Vec<_>>()
+fn every_metric_of_the_proxy_is_explained() {
+    let registrations = include_str!("../proxy/status.rs").split(".register(\"").skip(1);
+    let names = registrations.map(|rest| {
+        let name = format!("tenure_fence_{}", rest.split('"').next().unwrap());
+        let counter = format!("{name}_total");
+        if find(&counter).is_empty() { name } else { counter }
     });
-    assert_explained("metric", types.collect::<BTreeSet<_>>());
+    assert_explained("metric", names.collect::<BTreeSet<_>>());
 }
 
 #[test]

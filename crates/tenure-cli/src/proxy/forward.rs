@@ -45,12 +45,12 @@ pub(crate) async fn handle_request(
     match result {
         Ok(response) => {
             proxy.log.lock().on_response();
-            proxy.counts.increment(election, "passed");
+            proxy.counts.on_response(election);
             response
         }
         Err(rejection) => {
             proxy.log.lock().on_rejection(election, &rejection);
-            proxy.counts.increment(election, rejection.code());
+            proxy.counts.on_rejection(election, &rejection);
             rejection.to_response(election).map(ResponseBody::Local)
         }
     }

@@ -1,32 +1,57 @@
 //! Probes and Prometheus metrics. They need their own port, because every path on the main port
 //! belongs to the upstream.
 
-use std::{collections::BTreeMap, fmt::Write, sync::Arc};
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 
 use hyper::StatusCode;
-use parking_lot::Mutex;
+use prometheus_client::{
+    encoding::text::encode,
+    metrics::{counter::Counter, family::Family, gauge::Gauge},
+    registry::Registry,
+};
 use tenure_command::http::{HttpListener, Page, TEXT};
 use tenure_core::ElectionName;
+use tenure_serve::metrics::to_legacy_format;
 use tokio::net::TcpListener;
 
-use super::Proxy;
+use super::{Proxy, rejection::Rejection};
 
-/// Request counts by election and outcome.
+type Label = (&'static str, String);
+
+/// What has become of the requests so far.
 #[derive(Debug, Default)]
-pub(crate) struct RequestCounters(Mutex<BTreeMap<(String, &'static str), u64>>);
+pub(crate) struct RequestCounters {
+    by_outcome: Family<[Label; 2], Counter>,
+    stale: Family<[Label; 1], Counter>,
+    /// Whether storing a high-water mark has failed, after which all requests are rejected.
+    has_storage_failure: AtomicBool,
+}
 
 impl RequestCounters {
-    pub(crate) fn increment(&self, election: Option<&ElectionName>, outcome: &'static str) {
-        let election = election.map(ToString::to_string).unwrap_or_default();
-        let mut counts = self.0.lock();
-        *counts.entry((election, outcome)).or_default() += 1;
+    pub(crate) fn on_response(&self, election: Option<&ElectionName>) {
+        self.count(election, "passed");
     }
 
-    /// Whether storing a high-water mark has failed, after which all requests are rejected.
-    fn has_storage_failure(&self) -> bool {
-        let counts = self.0.lock();
-        counts.keys().any(|(_, outcome)| *outcome == "mark")
+    pub(crate) fn on_rejection(&self, election: Option<&ElectionName>, rejection: &Rejection) {
+        self.count(election, rejection.code());
+        if matches!(rejection, Rejection::Stale { .. } | Rejection::Superseded { .. }) {
+            self.stale.get_or_create(&[label(election)]).inc();
+        } else if matches!(rejection, Rejection::MarkStorage { .. }) {
+            self.has_storage_failure.store(true, Ordering::Relaxed);
+        }
     }
+
+    fn count(&self, election: Option<&ElectionName>, outcome: &str) {
+        self.by_outcome.get_or_create(&[label(election), ("outcome", outcome.into())]).inc();
+    }
+}
+
+/// Election names need no escaping: they contain neither quotes nor backslashes.
+fn label(election: Option<&ElectionName>) -> Label {
+    ("election", election.map(ToString::to_string).unwrap_or_default())
 }
 
 /// Spawns the status server.
@@ -37,7 +62,7 @@ pub(crate) fn start(listener: TcpListener, proxy: Arc<Proxy>) {
 fn page(path: &str, proxy: &Proxy) -> Page {
     let (code, text) = match path {
         "/livez" => (StatusCode::OK, String::from("alive\n")),
-        "/readyz" if proxy.counts.has_storage_failure() => (
+        "/readyz" if proxy.counts.has_storage_failure.load(Ordering::Relaxed) => (
             StatusCode::SERVICE_UNAVAILABLE,
             String::from(
                 "the proxy cannot store a mark, and rejects all requests until you restart it\n",
@@ -50,48 +75,24 @@ fn page(path: &str, proxy: &Proxy) -> Page {
     Page { code, content_type: TEXT, text }
 }
 
-/// Election names need no escaping: they contain neither quotes nor backslashes.
 fn metrics(proxy: &Proxy) -> String {
-    let mut text = String::from(
-        "# HELP tenure_fence_requests_total Requests, by election and outcome.\n\
-         # TYPE tenure_fence_requests_total counter\n",
-    );
-    let counts = proxy.counts.0.lock().clone();
-    let mut rejections = BTreeMap::<&str, u64>::new();
+    let RequestCounters { by_outcome, stale, .. } = &proxy.counts;
+    let [tokens, in_flight]: [Family<[Label; 1], Gauge>; 2] = Default::default();
     for gate in &proxy.gates {
-        rejections.insert(gate.election().as_str(), 0);
+        let labels = [label(Some(gate.election()))];
+        // Start at zero, so that the first rejection is an increase.
+        stale.get_or_create(&labels).inc_by(0);
+        tokens.get_or_create(&labels).set(gate.newest_token().get().try_into().unwrap_or(i64::MAX));
+        in_flight.get_or_create(&labels).set(gate.in_flight().try_into().unwrap_or(i64::MAX));
     }
-    for ((election, outcome), count) in &counts {
-        let labels = format!("election=\"{election}\",outcome=\"{outcome}\"");
-        let _ = writeln!(text, "tenure_fence_requests_total{{{labels}}} {count}");
-        if matches!(*outcome, "stale" | "overtaken") {
-            *rejections.entry(election).or_default() += count;
-        }
-    }
-    text.push_str(
-        "# HELP tenure_fence_rejections_total Requests rejected for a stale token.\n\
-         # TYPE tenure_fence_rejections_total counter\n",
-    );
-    for (election, count) in rejections {
-        let _ = writeln!(text, "tenure_fence_rejections_total{{election=\"{election}\"}} {count}");
-    }
-    text.push_str(
-        "# HELP tenure_fence_newest_token Highest fencing token seen.\n\
-         # TYPE tenure_fence_newest_token gauge\n",
-    );
-    for gate in &proxy.gates {
-        let election = gate.election();
-        let token = gate.newest_token();
-        let _ = writeln!(text, "tenure_fence_newest_token{{election=\"{election}\"}} {token}");
-    }
-    text.push_str(
-        "# HELP tenure_fence_under_way Admitted requests with a token that are still in \
-         progress.\n# TYPE tenure_fence_under_way gauge\n",
-    );
-    for gate in &proxy.gates {
-        let election = gate.election();
-        let count = gate.in_flight();
-        let _ = writeln!(text, "tenure_fence_under_way{{election=\"{election}\"}} {count}");
-    }
-    text
+    let mut registry = Registry::with_prefix("tenure_fence");
+    registry.register("requests", "Requests, by election and outcome", by_outcome.clone());
+    registry.register("rejections", "Requests rejected for a stale token", stale.clone());
+    registry.register("newest_token", "Highest fencing token seen", tokens);
+    let help = "Admitted requests with a token that are still in progress";
+    registry.register("under_way", help, in_flight);
+    let mut text = String::new();
+    // Writing to a string does not fail.
+    let _ = encode(&mut text, &registry);
+    to_legacy_format(&text)
 }

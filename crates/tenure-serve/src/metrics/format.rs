@@ -22,7 +22,7 @@ pub(crate) fn negotiate_format(headers: &HeaderMap, text: String) -> (&'static s
 
 /// The older format has no `# EOF`, and includes a counter's `_total` suffix in its `HELP` and
 /// `TYPE` lines.
-fn to_legacy_format(text: &str) -> String {
+pub fn to_legacy_format(text: &str) -> String {
     let counter =
         |line: &str| line.strip_prefix("# TYPE ")?.strip_suffix(" counter").map(String::from);
     let counters: BTreeSet<String> = text.lines().filter_map(counter).collect();
