@@ -56,7 +56,7 @@ impl fmt::Debug for Moment {
 
 /// Microseconds since 1970-01-01 UTC by the wall clock of the process that stamped it.
 ///
-/// For display and history only: no deadline is ever computed from it.
+/// For display, history and the schedules of jobs. No lease deadline is ever computed from it.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -4,9 +4,9 @@
 //! [`Output`]s until there are none. The caller (the shell) owns the sockets, disk and clocks and
 //! drives the state machine.
 //!
-//! **Invariant:** neither this crate nor its dependencies use a clock, randomness, sockets, files
-//! or an async runtime: time and seeds are arguments, effects are values. The same seed and inputs
-//! produce byte-identical outputs.
+//! **Invariant:** this crate uses no clock, randomness, socket, file or async runtime: time and
+//! seeds are arguments, effects are values. The same seed and inputs produce byte-identical outputs.
+//! The `raft` library does draw a random election timeout, which we overwrite with a seeded one.
 //!
 //! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a hidden
 //! alias), but anything added later is not stable unless the `tenure` crate re-exports it.

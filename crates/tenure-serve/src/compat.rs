@@ -1,5 +1,4 @@
-//! Aliases for released public names that were renamed. A re-export is only hidden,
-//! because rustc ignores `#[deprecated]` on it.
+//! Aliases for released names that were renamed: see "Compatibility" in CONTRIBUTING.md.
 #![allow(deprecated, missing_docs)]
 
 pub(crate) mod etcd {

@@ -105,7 +105,11 @@ fn check_that_hangs_after_the_grant_takes_no_slot() {
     let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let replicas = Replicas::new(dir.path(), "--once-per v1 --check-interval 1s");
-    replicas.write_script("check", "test $TENURE_ID = b || mkdir asked || exec sleep 600");
+    let hangs_the_second_time = "
+        if [ $TENURE_ID = b ]; then exit 0; fi
+        if [ -e has-run ]; then exec sleep 600; fi
+        touch has-run";
+    replicas.write_script("check", hangs_the_second_time);
     let mut hung = replicas.start("a", "", SLEEPER);
     assert!(hung.wait_for("refused").text("reason").contains("releasing leadership"));
     let mut healthy = replicas.start("b", "", "echo attempt $TENURE_ATTEMPT");
@@ -123,10 +127,13 @@ fn returning_to_the_queue_needs_no_ready_check_and_stops_no_hook() {
     let replicas = Replicas::new(dir.path(), "--forever --check-interval 500ms");
     let leader = replicas.start_in_sync("a", "", "child_started");
     let ready = replicas.write_script("ready", "test -e a.in-sync");
-    let hook = replicas.write_script(
-        "resync",
-        "mkdir once || exit 0; rm a.in-sync b.in-sync; until test -e go; do sleep 0.1; done; touch b.in-sync",
-    );
+    let resyncs_once = "
+        if [ -e has-run ]; then exit 0; fi
+        touch has-run
+        rm a.in-sync b.in-sync
+        until [ -e go ]; do sleep 0.1; done
+        touch b.in-sync";
+    let hook = replicas.write_script("resync", resyncs_once);
     let args = format!("--ready-check {ready} --on-standby {hook} --hook-timeout 60s");
     let standby = replicas.start_in_sync("b", &args, "refused");
     leader.process.request_stop(Signal::TERM);
@@ -142,8 +149,13 @@ fn command_is_restarted_only_while_eligible() {
     let dir = tempfile::tempdir().unwrap();
     let replicas = Replicas::new(dir.path(), "--forever --check-interval 1h");
     replicas.set_in_sync("a", true);
+    // The command crashes once while in sync, and then again after it has fallen behind.
     let script = format!(
-        "cd {}; mkdir once && exit 1; until test -e go; do sleep 0.1; done; rm a.in-sync; exit 1",
+        "cd {}
+        if [ ! -e has-run ]; then touch has-run; exit 1; fi
+        until [ -e go ]; do sleep 0.1; done
+        rm a.in-sync
+        exit 1",
         dir.path().display()
     );
     let leader = replicas.start("a", "--on-demote true", &script);
@@ -193,7 +205,11 @@ fn flapping_check_preempts_only_once() {
     let cluster = ClusterSpec::new(1).without_candidates().start();
     let args = format!("--forever --check-interval 500ms --url {}", cluster.url());
     let replicas = Replicas::new(cluster.path(), &args);
-    replicas.write_script("check", "test $TENURE_ID = a || mkdir odd || ! rmdir odd");
+    let fails_every_second_time = "
+        if [ $TENURE_ID = a ]; then exit 0; fi
+        if [ -e passed ]; then rm passed; exit 1; fi
+        touch passed";
+    replicas.write_script("check", fails_every_second_time);
     let leader = replicas.start("a", "", SLEEPER);
     leader.wait_for("child_started");
     let flapping = replicas.start("b", "--priority 1 --preempt", SLEEPER);
@@ -273,8 +289,9 @@ fn checks_of_many_partitions_are_bounded() {
     let args = "--forever --partitions 40 --check-interval 30s --ttl 30s";
     let replicas = Replicas::new(dir.path(), args);
     fs::create_dir(dir.path().join("running")).unwrap();
-    let body = "touch running/$$; ls running | wc -l >>counts; sleep 0.3; rm running/$$";
-    replicas.write_script("check", body);
+    let counts_running_checks =
+        "touch running/$$; ls running | wc -l >>counts; sleep 0.3; rm running/$$";
+    replicas.write_script("check", counts_running_checks);
     let worker = replicas.start("a", "", PRINTS_PARTITION);
     replicas.journal.wait_until("40 commands", |lines| (owners(lines).len() == 40).then_some(()));
     let counts = fs::read_to_string(dir.path().join("counts")).unwrap();

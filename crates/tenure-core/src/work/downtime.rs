@@ -65,7 +65,7 @@ impl fmt::Display for EndCause {
     }
 }
 
-/// The causes of an election's gaps. The ledger records them from cluster version 6 on.
+/// Why an election had no leader. The ledger records this from cluster version 6 on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Downtime {
@@ -84,7 +84,7 @@ impl Downtime {
         self.causes.iter().find(|(known, _)| *known == token).map(|(_, cause)| *cause)
     }
 
-    /// The sum of all gaps that followed this cause.
+    /// The total time without a leader that followed this cause.
     #[must_use]
     pub fn total(&self, cause: EndCause) -> Duration {
         self.totals.get(&cause).copied().unwrap_or_default()
@@ -99,8 +99,8 @@ impl Downtime {
         self.causes.drain(..self.causes.len().saturating_sub(HISTORY_LENGTH));
     }
 
-    pub(crate) fn record_gap(&mut self, cause: EndCause, gap: Duration) {
-        self.totals.insert(cause, self.total(cause).saturating_add(gap));
+    pub(crate) fn record_vacancy(&mut self, cause: EndCause, duration: Duration) {
+        self.totals.insert(cause, self.total(cause).saturating_add(duration));
     }
 
     pub(super) fn summary(&self) -> Self {

@@ -124,8 +124,7 @@ impl Fixture {
                 self.submit(Command::Campaign { session, election, candidate, value, standing });
             }
             Op::Leave(participant @ Participant::Lease(_)) => {
-                let keys = KeyRange::one(key(self.session(participant)));
-                self.transact(Vec::new(), Operation::Delete { keys, tell: false });
+                self.transact(Vec::new(), delete(&key(self.session(participant))));
             }
             Op::Leave(participant) => {
                 let session = self.session(participant);
@@ -151,8 +150,7 @@ impl Fixture {
                 self.transact(Vec::new(), put(&format!("{NAME}/plan"), SessionBinding::Nothing));
             }
             Op::UnrelatedRecord(false) => {
-                let keys = KeyRange::one(format!("{NAME}/plan"));
-                self.transact(Vec::new(), Operation::Delete { keys, tell: false });
+                self.transact(Vec::new(), delete(&format!("{NAME}/plan")));
             }
             Op::Restart => {
                 let json = serde_json::to_string(&self.ledger).expect("serializes");
@@ -198,11 +196,17 @@ fn key(session: SessionId) -> String {
     format!("{NAME}/{}{:x}", if number < 0 { "-" } else { "" }, number.unsigned_abs())
 }
 
+/// A write that does not ask for the previous value (`tell` is etcd's `prev_kv`).
 fn put(key: &str, session: SessionBinding) -> Operation {
     let value = Some("here\nand there".into());
     Operation::Put(Put { key: key.into(), value, session, tell: false })
 }
 
+fn delete(key: &str) -> Operation {
+    Operation::Delete { keys: KeyRange::one(key), tell: false }
+}
+
+/// etcd's comparison `create_revision(key) = 0`.
 fn key_is_absent(key: &str) -> Condition {
     let target = Property::Created(Revision::default());
     let relation = Relation::Equal;

@@ -46,28 +46,9 @@ impl JobBuilder {
             if let Some(skip) = driver.settled().await {
                 break skip;
             }
-            let mut campaign = candidate.clone().start()?;
-            let leadership = candidate.wait_until_elected(&mut campaign).await?;
-            let decision = driver.begin(&leadership).await;
-            let outcome = match &decision {
-                Decision::Start(start) => {
-                    let run = job_run(&leadership, start);
-                    Some(catch_panic(self.attempt(&leadership, async { work(run).await })).await)
-                }
-                _ => None,
-            };
-            let end = outcome.as_ref().map_or(RunEnd::NOT_STARTED, run_end);
-            let recorded = driver.finish(&leadership, end).await;
-            if let Some(error) =
-                [recorded.run, recorded.slot].into_iter().find_map(|write| write?.err())
-            {
-                tracing::warn!(election = %leadership.election(), %error, "could not record the result of a run");
-            }
-            drop(leadership);
-            campaign.withdraw(WITHDRAW_TIMEOUT).await;
-            match (decision, outcome.transpose().unwrap_or_else(|panic| resume_unwind(panic))) {
+            match self.lead_once(&mut driver, &mut work).await? {
                 (Decision::Start(start), Some(outcome))
-                    if end.result == RunResult::Succeeded || !start.has_attempts_left =>
+                    if matches!(outcome, JobOutcome::Succeeded(_)) || !start.has_attempts_left =>
                 {
                     return Ok(outcome);
                 }
@@ -89,6 +70,37 @@ impl JobBuilder {
         })
     }
 
+    /// One tenure: waits for the lease, runs the work if it is due, records the result, and releases
+    /// the lease. Returns the decision, and the outcome if the work ran.
+    async fn lead_once<T, E, W: Future<Output = Result<T, E>>>(
+        &self,
+        driver: &mut JobDriver,
+        work: &mut impl FnMut(JobRun) -> W,
+    ) -> Result<(Decision, Option<JobOutcome<T, E>>), Error> {
+        let mut campaign = self.candidate.clone().start()?;
+        let leadership = self.candidate.wait_until_elected(&mut campaign).await?;
+        let decision = driver.begin(&leadership).await;
+        let outcome = match &decision {
+            Decision::Start(start) => {
+                let run = job_run(&leadership, start);
+                Some(catch_panic(self.attempt(&leadership, async { work(run).await })).await)
+            }
+            _ => None,
+        };
+        let end = outcome.as_ref().map_or(RunEnd::NOT_STARTED, run_end);
+        let recorded = driver.finish(&leadership, end).await;
+        if let Some(error) =
+            [recorded.run, recorded.slot].into_iter().find_map(|write| write?.err())
+        {
+            tracing::warn!(election = %leadership.election(), %error, "could not record the result of a run");
+        }
+        drop(leadership);
+        campaign.withdraw(WITHDRAW_TIMEOUT).await;
+        // A panic resumes only now that it is recorded and the lease is free.
+        Ok((decision, outcome.transpose().unwrap_or_else(|panic| resume_unwind(panic))))
+    }
+
+    /// Runs the work until it ends. After a handover request or the time limit, it gets the grace period.
     async fn attempt<T, E>(
         &self,
         lead: &Lead,

@@ -250,7 +250,7 @@ impl ElectionMut<'_> {
         );
         self.election.vacant_since = None;
         if let Some((cause, gap)) = downtime {
-            self.election.work.get_or_insert_default().downtime.record_gap(cause, gap);
+            self.election.work.get_or_insert_default().downtime.record_vacancy(cause, gap);
         }
         if self.rules != MergeRules::Version4
             && let Some(work) = self.election.work.as_mut().filter(|work| work.is_lock)

@@ -387,31 +387,49 @@ impl System {
     }
 
     /// The next event when nothing fails. Processes still ignore the stop signal.
+    ///
+    /// Events that are due now come first, because the store's responses have no deadline.
     fn next_healthy_input(&self) -> Option<Input> {
+        self.next_due_event().or_else(|| self.next_response())
+    }
+
+    /// A timer, the end of a process or a renewal. Their order is an arbitrary choice: one way to
+    /// recover is enough here, and `steps` tries every order.
+    fn next_due_event(&self) -> Option<Input> {
         let environment = &self.environment;
         let needs_renewal = environment.lease_left.is_some_and(|left| left < LEASE);
+        if self.is_timer_due() {
+            Some(Input::Tick)
+        } else if environment.kill_sent {
+            Some(Input::TreeEmpty)
+        } else if environment.hook == Tree::Running {
+            Some(Input::HookDone { succeeded: true })
+        } else if needs_renewal && !environment.is_lost {
+            Some(Input::Renewed(self.after_ticks(LEASE)))
+        } else {
+            None
+        }
+    }
+
+    /// The response of the store or of a check for which the machine waits.
+    fn next_response(&self) -> Option<Input> {
+        let environment = &self.environment;
         let waits_for_check =
             self.machine.waits_for_failed_check() || self.bug == Some(Bug::WaitsForFailedCheck);
-        Some(match environment.pending {
-            _ if self.is_timer_due() => Input::Tick,
-            _ if environment.kill_sent => Input::TreeEmpty,
-            _ if environment.hook == Tree::Running => Input::HookDone { succeeded: true },
-            _ if needs_renewal && !environment.is_lost => Input::Renewed(self.after_ticks(LEASE)),
-            Some(Request::Prepare) if waits_for_check && environment.is_check_failing => {
-                return None;
-            }
-            Some(Request::Prepare) => Input::Prepared,
-            _ if self.machine.phase() == Phase::Ineligible => Input::Eligible(true),
+        let passed_check = self.machine.needs_eligibility().then_some(Input::Eligible(true));
+        match environment.pending {
+            Some(Request::Prepare) if waits_for_check && environment.is_check_failing => None,
+            Some(Request::Prepare) => Some(Input::Prepared),
+            // An ineligible instance has left the queue, and only a passing check brings it back.
+            _ if self.machine.phase() == Phase::Ineligible => Some(Input::Eligible(true)),
             Some(Request::Campaign) if self.holds_back_grant() => match environment.grant {
-                Grant::None => Input::Granted,
-                _ if self.machine.needs_eligibility() => Input::Eligible(true),
-                _ => return None,
+                Grant::None => Some(Input::Granted),
+                _ => passed_check,
             },
-            Some(Request::Campaign) => Input::Elected(self.after_ticks(LEASE)),
-            Some(Request::Release) => Input::Released,
-            None if self.machine.needs_eligibility() => Input::Eligible(true),
-            None => return None,
-        })
+            Some(Request::Campaign) => Some(Input::Elected(self.after_ticks(LEASE))),
+            Some(Request::Release) => Some(Input::Released),
+            None => passed_check,
+        }
     }
 }
 
