@@ -319,7 +319,9 @@ signal.signal(signal.SIGINT, signal.SIG_IGN)
 if os.fork(): os._exit(os.write(2, b'worker ended with %d' % os.wait()[1]))
 signal.signal(signal.SIGINT, signal.SIG_DFL)
 signal.signal(signal.SIGCONT, lambda *_: os.write(2, b'resumed'))
-print('up', file=sys.stderr); time.sleep(50)";
+print('up', file=sys.stderr)
+# If the signal arrives just before a sleep, Python runs its handler only after that sleep.
+for _ in range(2500): time.sleep(0.02)";
     std::fs::write(&script, master).unwrap();
     let line = format!("tenure lock a --drain-timeout 1m -- python3 {} | cat", script.display());
     let dialogue =
