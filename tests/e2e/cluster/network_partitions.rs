@@ -10,9 +10,12 @@ use crate::support::{Cluster, DEMO, Leader, cluster::ClusterSpec, journal::now};
 
 /// Minimum duration of a partition, in TTLs. It outlasts any lease held when it began.
 const PARTITION_LEASES: u32 = 3;
-/// Maximum request latency, in election timeouts, when no leader has to be replaced. The margin
-/// above the measured value is for busy hosts.
+/// Maximum time to find another route, in election timeouts. The margin above the measured value is
+/// for busy hosts.
 const MAX_REROUTE_TIMEOUTS: u32 = 3;
+/// Maximum request latency, in election timeouts, when no leader has to be replaced. A lost request
+/// is retried after one timeout, three and seven, and the second retry must get through.
+const MAX_RETRY_TIMEOUTS: u32 = 6;
 /// Maximum request latency, in election timeouts, when the quorum leader is replaced.
 const MAX_FAILOVER_TIMEOUTS: u32 = 10;
 
@@ -94,7 +97,7 @@ impl Fixture {
     fn assert_no_disruption(&self, journal_pos: usize) {
         let max_latency = self.max_request_latency(&self.cluster.names());
         self.assert_unchanged_since(journal_pos);
-        self.assert_within(max_latency, MAX_REROUTE_TIMEOUTS, "max request latency");
+        self.assert_within(max_latency, MAX_RETRY_TIMEOUTS, "max request latency");
         let unknown_time = self.max_unknown_time_since(journal_pos);
         self.assert_within(unknown_time, MAX_REROUTE_TIMEOUTS, "max time with an unknown leader");
         self.links().heal();
@@ -180,7 +183,7 @@ fn voter_that_cannot_receive_causes_no_disruption() {
     let other_nodes: Vec<_> =
         fixture.cluster.names().into_iter().filter(|name| name != "n5").collect();
     let max_latency = fixture.max_request_latency(&other_nodes);
-    fixture.assert_within(max_latency, MAX_REROUTE_TIMEOUTS, "max request latency");
+    fixture.assert_within(max_latency, MAX_RETRY_TIMEOUTS, "max request latency");
     // The voter that receives nothing reports the leader as unknown.
     let view = fixture.cluster.tenure_at("n5", &format!("leader {DEMO} --timeout 1s"));
     view.run().expect(3).assert_error(&["no quorum: 1 of 5"]);

@@ -1,6 +1,9 @@
 //! Voters are spread across zones, move to zones without a voter, and can be chosen by an operator.
 
-use std::{collections::BTreeMap, time::Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use serde_json::Value;
 
@@ -54,7 +57,9 @@ fn join(cluster: &mut Cluster, name: &str) {
 
 #[test]
 fn voters_of_dead_zone_are_replaced_evenly_from_other_zones() {
-    let mut cluster = ClusterSpec::new(5).with_zones(3).with_args("--replace-after=1s").start();
+    // With the default of one second, a surviving leader can lose its lease while the quorum recovers.
+    let spec = ClusterSpec::new(5).with_ttl(Duration::from_secs(10));
+    let mut cluster = spec.with_zones(3).with_args("--replace-after=1s").start();
     for name in ["n6", "n7", "n8", "n9"] {
         join(&mut cluster, name);
     }
