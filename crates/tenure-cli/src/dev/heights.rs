@@ -4,11 +4,11 @@
 pub(super) const COLUMNS: [(&str, u16, u16); 7] = [
     ("", 1, 0),
     ("node", 6, 0),
-    ("pid", 7, 59),
+    ("pid", 7, 60),
     ("process", 13, 0),
-    ("quorum", 10, 51),
-    ("sees", 17, 0),
-    ("address", 15, 75),
+    ("Raft role", 13, 52),
+    ("sees", 15, 0),
+    ("address", 15, 76),
 ];
 
 /// Number of node rows that take priority over everything but the headline.

@@ -182,10 +182,10 @@ fn process_cell(node: &NodeState, theme: Theme) -> Cell<'static> {
     }
 }
 
-/// Avoids the word "leader", which is reserved for the leader of the election.
-fn quorum_cell(node: &NodeState, is_leader: bool) -> Cell<'static> {
+/// The role of a node in the quorum. A bare "leader" is reserved for the leader of the election.
+fn quorum_cell(node: &NodeState, is_quorum_leader: bool) -> Cell<'static> {
     let label = match node.role {
-        _ if is_leader => "leader",
+        _ if is_quorum_leader => "leads quorum",
         Some(role @ (RaftRole::Learner | RaftRole::Relay)) if node.is_live() => role_name(role),
         Some(_) if node.is_live() => "voter",
         _ => "",
