@@ -26,7 +26,8 @@ pub(crate) fn run(args: &ExploreArgs) -> Outcome {
     for (package, cargo_args) in PACKAGES {
         let mut cargo = install::cargo();
         cargo.arg("test").args(cargo_args);
-        cargo.args(["--", "exhaustive", "--skip", "planted", "--nocapture", "--test-threads=1"]);
+        cargo.args(["--", "exhaustive", "--skip", "planted", "--include-ignored"]);
+        cargo.args(["--nocapture", "--test-threads=1"]);
         cargo.env("TENURE_EXPLORE_FAULTS", args.faults.to_string());
         let status = cargo.current_dir(install::workspace()).status().map_err(|error| {
             Failure::new("the exploration did not run", error, "check that cargo is installed")

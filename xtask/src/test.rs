@@ -2,7 +2,7 @@
 //!
 //! Tests spend most of their time waiting, so the lints run concurrently at idle priority.
 
-mod basic;
+pub(crate) mod basic;
 mod plan;
 mod shell;
 mod step;

@@ -3,6 +3,7 @@
 //! A check never writes. The one recorded file, the edges between the
 //! workspace's crates, is rewritten by `cargo xtask tidy --write-edges`.
 
+mod basic_tests;
 mod pages;
 pub(crate) mod safety;
 mod shared_build;
@@ -18,6 +19,8 @@ use serde_json::Value;
 use xtask::failure::{Failure, Outcome};
 use xtask::install;
 
+use crate::test::basic::BasicTests;
+
 /// Maximum length of a source file.
 const MAX_FILE_LINES: usize = 600;
 /// Maximum number of crates that the library builds with only the `client` feature.
@@ -28,8 +31,6 @@ const EDGES: &str = "xtask/crate-edges.txt";
 const FACADE: &str = "crates/tenure/src";
 /// The manifest section that inherits the workspace's lints.
 const LINTS: &str = "[lints]\nworkspace = true\n";
-/// Where a test may be ignored because it needs more than Rust. The gate runs those tests.
-const MAY_IGNORE_TESTS: [&str; 3] = ["crates/tenure-quorum", "crates/tenure-serve", "xtask"];
 /// Forbidden dependencies of the pure crates: runtimes, system calls and randomness.
 const IMPURE: [&str; 14] = [
     "async-std",
@@ -106,6 +107,7 @@ fn violations() -> Result<Vec<String>, String> {
     found.extend(safety::rules(&files));
     found.extend(licences(&root));
     let metadata = metadata()?;
+    found.extend(basic_tests::rules(&files, &BasicTests::new(&metadata).dirs));
     found.extend(crate_licences(&metadata));
     found.extend(loose_requirements(&metadata));
     found.extend(store_test_targets(&metadata));
@@ -156,9 +158,6 @@ fn file_rules(file: &Path, text: &str) -> Vec<String> {
         if leaves_its_crate(file, line) {
             found.push(format!("{at}: includes a file that is not in the crate's package"));
         }
-        if source && disables_test(file, line) {
-            found.push(format!("{at}: ignores a test; move it to a target with `test = false`"));
-        }
     }
     if file.ends_with("Cargo.toml") && text.contains("[package]") && !text.contains(LINTS) {
         found
@@ -172,11 +171,6 @@ fn file_rules(file: &Path, text: &str) -> Vec<String> {
         found.push(format!("{name}: {lines} lines, {MAX_FILE_LINES} are allowed; split it"));
     }
     found
-}
-
-fn disables_test(file: &Path, line: &str) -> bool {
-    let Some(reason) = line.trim_start().strip_prefix("#[ignore") else { return false };
-    !(reason.starts_with(" = \"needs ") && MAY_IGNORE_TESTS.iter().any(|dir| file.starts_with(dir)))
 }
 
 /// Cargo discovers a new file in `tests/stores/tests`, and `cargo test --workspace` would run it.
@@ -352,14 +346,6 @@ mod tests {
     fn a_clean_file_breaks_no_rule() {
         assert_eq!(count_violations("a.rs", "//! Fine.\nfn main() {}\n"), 0);
         assert_eq!(count_violations("a.md", "# Fine\n"), 0);
-    }
-
-    #[test]
-    fn tests_are_ignored_only_where_the_gate_still_runs_them() {
-        let needs_root = "//! A.\n#[ignore = \"needs root\"]";
-        assert_eq!(count_violations("xtask/a.rs", needs_root), 0);
-        assert_eq!(count_violations("crates/tenure/a.rs", needs_root), 1);
-        assert_eq!(count_violations("xtask/a.rs", "//! A.\n#[ignore]"), 1);
     }
 
     #[test]

@@ -11,9 +11,9 @@ use crate::failure::{Failure, Outcome};
 pub enum Tier {
     /// Formatting, tidy, cargo-deny, clippy, feature combinations and rustdoc
     Lint,
-    /// Plain `cargo test`: the pure crates, the simulator, the library and the program
+    /// Plain `cargo test`: the pure crates, the node, the library and the program
     Basic,
-    /// The other tests that need no server, and the exhaustive explorations
+    /// The other tests that need no server, the simulator and the exhaustive explorations
     Unit,
     /// The binary, with real processes, signals and third-party clients
     E2e,

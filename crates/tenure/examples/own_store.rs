@@ -1,9 +1,9 @@
 //! A custom store: elections in one PostgreSQL table, using the application's existing client. The
 //! same statements work with another library's connection pool.
 //!
-//! `cargo run -p tenure --example own_store postgres://user@localhost/database [NAME] [TICKS]`.
-//! The `postgres` feature does more: it pushes changes, reconnects, and monitors the server's
-//! clock.
+//! `cargo run -p tenure --features postgres --example own_store postgres://user@localhost/database [NAME] [TICKS]`.
+//! The example needs that feature only for its client. Tenure's own PostgreSQL store does more: it
+//! pushes changes, reconnects, and monitors the server's clock.
 #![allow(clippy::print_stdout)] // examples print their results
 
 use std::{error, future, pin::Pin, sync::Arc, time::Duration};

@@ -8,15 +8,15 @@ use crate::tidy::{packages, targets};
 
 /// The tests of the workspace's default members.
 #[derive(Default)]
-pub(super) struct BasicTests {
+pub(crate) struct BasicTests {
     /// Nextest's ids of their test binaries.
     pub(super) binary_ids: Vec<String>,
     /// Their directories, with which the names of their doctests begin.
-    pub(super) dirs: Vec<String>,
+    pub(crate) dirs: Vec<String>,
 }
 
 impl BasicTests {
-    pub(super) fn new(metadata: &Value) -> Self {
+    pub(crate) fn new(metadata: &Value) -> Self {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let members = metadata["workspace_default_members"].as_array();
         let is_default = |package: &&Value| members.is_some_and(|ids| ids.contains(&package["id"]));
@@ -53,10 +53,7 @@ mod tests {
     fn only_tested_targets_of_default_members_are_basic() {
         let tests = BasicTests::new(&crate::tidy::metadata().unwrap());
         let is_basic = |id: &str| tests.binary_ids.iter().any(|basic| basic == id);
-        assert_eq!(
-            ["tenure", "tenure-cli::bin/tenure", "tenure-sim::seeds"].map(is_basic),
-            [true; 3]
-        );
+        assert_eq!(["tenure", "tenure-cli::bin/tenure", "tenure::api"].map(is_basic), [true; 3]);
         assert_eq!(
             ["tenure-cli::e2e", "tenure::cluster", "tenure-serve"].map(is_basic),
             [false; 3]

@@ -13,7 +13,7 @@ fn instance(url: &str, name: &str, ticks: &str) -> Child {
     // target/PROFILE/deps/this-test, and target/PROFILE/examples beside it.
     let test_exe = std::env::current_exe().expect("a path");
     let path = test_exe.ancestors().nth(2).expect("a directory").join("examples/own_store");
-    assert!(path.is_file(), "{} is missing: cargo build -p tenure --examples", path.display());
+    assert!(path.is_file(), "{} is missing: cargo build --workspace --examples", path.display());
     Command::new(path).args([url, name, ticks]).stdout(Stdio::piped()).spawn().expect("a process")
 }
 

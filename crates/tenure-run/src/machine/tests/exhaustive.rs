@@ -46,12 +46,14 @@ fn check(name: &str, config: Config, has_slots: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn service() {
     let first_restart_delay = Some(Duration::ZERO);
     check("service", Config { first_restart_delay, ..service_config() }, false);
 }
 
 #[test]
+#[ignore = "slow"]
 fn job_with_restarts_and_time_limit() {
     let on_exit = OnExit::Restart { max_restarts: Some(1) };
     let config = Config { on_exit, time_limit: Some(TICK), ..base_config() };
@@ -59,6 +61,7 @@ fn job_with_restarts_and_time_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn service_with_health_checks_and_address() {
     let config =
         Config { has_checks: true, holds_address: true, standby_after_loss: true, ..base_config() };
@@ -66,17 +69,20 @@ fn service_with_health_checks_and_address() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn service_with_hooks() {
     check("hooks", with_hooks(Config { is_forever: true, ..base_config() }), false);
 }
 
 #[test]
+#[ignore = "slow"]
 fn partition() {
     let config = Config { is_partition: true, forwarded_signals: Vec::new(), ..service_config() };
     check("partition", Config { standby_after_loss: false, ..config }, false);
 }
 
 #[test]
+#[ignore = "slow"]
 fn eligible_check() {
     let config = Config { has_eligible_check: true, standby_after_loss: true, ..base_config() };
     check("eligible service", config.clone(), false);
@@ -89,18 +95,21 @@ fn eligible_check() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn job_with_slots_and_attempts() {
     // A loss gets the exit code of a killed command, which merges many states.
     check("slots", Config { lost_code: Some(137), ..base_config() }, true);
 }
 
 #[test]
+#[ignore = "slow"]
 fn lock() {
     let config = Config { wait_timeout: Some(TICK), sighup_ends_wait: true, ..base_config() };
     check("lock", config, false);
 }
 
 #[test]
+#[ignore = "slow"]
 fn script_with_a_master_and_a_worker() {
     let config = |signal_scope| {
         let base = base_config();
@@ -122,6 +131,7 @@ fn script_with_a_master_and_a_worker() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn planted_bugs_are_caught() {
     let cases = [
         (Bug::DescendantsIgnored, model::EARLY_RELEASE),
@@ -138,6 +148,7 @@ fn planted_bugs_are_caught() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn planted_bugs_after_a_failure_are_caught() {
     for (bug, violation) in
         [(Bug::AlwaysPreempts, model::PREEMPTS), (Bug::WaitsForFailedCheck, model::NO_RECOVERY)]

@@ -1,5 +1,4 @@
 //! Abandoned campaigns and unclaimed grants.
-#![allow(clippy::unwrap_used)] // tests may panic
 
 use core::time::Duration;
 use tenure::{Elector, Loss, View};

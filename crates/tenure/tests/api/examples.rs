@@ -1,5 +1,4 @@
 //! Runs each example as a user would.
-#![allow(clippy::unwrap_used)] // tests may panic
 
 use std::{
     io::{BufRead, BufReader, Lines, Read, Write},

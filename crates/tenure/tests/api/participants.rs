@@ -1,5 +1,4 @@
 //! Participants that divide one set of partitions and share an elector.
-#![allow(clippy::unwrap_used)] // tests may panic
 
 use core::time::Duration;
 use std::collections::BTreeSet;

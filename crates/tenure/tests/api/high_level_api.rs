@@ -1,5 +1,4 @@
 //! The library's high-level API: running work while leading.
-#![allow(clippy::unwrap_used)] // tests may panic
 
 use core::time::Duration;
 use std::sync::{
@@ -172,10 +171,8 @@ async fn withdraw_right_after_transfer_completes() {
         let elector = Elector::connect(&url).await.unwrap();
         let mut campaign = elector.campaign("e", "one").start().unwrap();
         let leadership = with_timeout(campaign.elected()).await.unwrap();
-        let started = std::time::Instant::now();
         leadership.transfer(tenure::CandidateId::new("nobody").unwrap());
-        campaign.withdraw(Duration::from_secs(15)).await;
-        assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
+        with_timeout(campaign.withdraw(Duration::from_secs(3600))).await;
     }
 }
 
@@ -252,11 +249,12 @@ fn blocking_api_elects_and_observes() {
 async fn renewal_latencies_are_reported_until_close() {
     let ttl = Duration::from_secs(6);
     let elector = Elector::builder().ttl(ttl).connect("mem://renewals").await.unwrap();
+    let started = std::time::Instant::now();
     let mut renewals = elector.renewals();
     let mut campaign = elector.campaign("e", "one").start().unwrap();
     let leadership = with_timeout(campaign.elected()).await.unwrap();
     for _ in 0..2 {
-        assert!(with_timeout(renewals.next()).await.unwrap() < ttl);
+        assert!(with_timeout(renewals.next()).await.unwrap() <= started.elapsed());
     }
     // The stream ends even though a handle still exists.
     elector.close();
