@@ -132,4 +132,14 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn connection_is_kept_while_a_large_frame_is_arriving() {
+        let mut idle = IdleTracker::new(SECOND, true);
+        let actions = [1, 2, 3, 3].map(|bytes| idle.poll(bytes, idle.next_deadline()));
+        assert_eq!(
+            actions,
+            [Some(IdleAction::Ping), None, None, Some(IdleAction::Disconnect(SECOND))]
+        );
+    }
 }

@@ -33,7 +33,7 @@ mod pending;
 mod raw;
 mod read;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod watch;
 mod watches;
 mod work;

@@ -3,6 +3,7 @@
 mod certificates;
 mod clusters;
 mod requests;
+mod timers;
 mod watching;
 
 use std::{
@@ -22,8 +23,8 @@ use tokio::task::JoinHandle;
 use super::{Client, ClientOptions, Endpoint};
 use crate::{
     transport::{
-        ClientSender, NodeIdentity, TransportConfig, TransportEvent,
-        tests::{TestNode, identity},
+        ClientSender, NodeIdentity, TransportEvent,
+        tests::{HOUR, TEST_TIMEOUT, TestNode, identity, patient_config},
     },
     wire::{ClientFrame, ClientRequest, NodeFrame, Push, Reply},
 };
@@ -35,7 +36,7 @@ type Behaviour = Box<dyn FnMut(&ClientFrame, &ClientSender) -> Option<Reply> + S
 struct MockNode {
     address: String,
     socket: String,
-    requests: Arc<Mutex<Vec<ClientRequest>>>,
+    frames: Arc<Mutex<Vec<ClientFrame>>>,
     clients: Arc<Mutex<Vec<ClientSender>>>,
     task: JoinHandle<()>,
 }
@@ -50,15 +51,15 @@ impl MockNode {
     }
 
     fn with_identity(identity: NodeIdentity, address: &str, behaviour: Behaviour) -> Self {
-        Self::serve(TestNode::with_config(identity, TransportConfig::default(), address), behaviour)
+        Self::serve(TestNode::with_config(identity, patient_config(), address), behaviour)
     }
 
     fn serve(test_node: TestNode, mut behaviour: Behaviour) -> Self {
         let address = test_node.address.to_string();
         let socket = test_node.transport.socket().unwrap().to_owned();
-        let requests = Arc::new(Mutex::new(Vec::new()));
+        let frames = Arc::new(Mutex::new(Vec::new()));
         let clients = Arc::new(Mutex::new(Vec::new()));
-        let recorded_requests = requests.clone();
+        let recorded_frames = frames.clone();
         let connected_clients = clients.clone();
         let task = tokio::spawn(async move {
             // Move the whole test node into the task, or the listener would be dropped immediately.
@@ -73,16 +74,7 @@ impl MockNode {
                     TransportEvent::ClientFrame { client, frame, .. } => {
                         let sender = &senders[&client];
                         let number = frame.number;
-                        let is_probe = number == u64::MAX
-                            && matches!(frame.question, ClientRequest::View { .. });
-                        if !is_probe
-                            && !matches!(
-                                frame.question,
-                                ClientRequest::Ping | ClientRequest::Voters
-                            )
-                        {
-                            recorded_requests.lock().unwrap().push(frame.question.clone());
-                        }
+                        recorded_frames.lock().unwrap().push(frame.clone());
                         if let Some(reply) = behaviour(&frame, sender) {
                             sender.send(NodeFrame::Answer { number, reply });
                         }
@@ -91,15 +83,25 @@ impl MockNode {
                 }
             }
         });
-        Self { address, socket, requests, clients, task }
+        Self { address, socket, frames, clients, task }
     }
 
     fn endpoint(&self) -> Endpoint {
         Endpoint::Tcp(self.address.clone())
     }
 
+    /// The requests received so far, except those that a client sends by itself.
     fn requests(&self) -> Vec<ClientRequest> {
-        self.requests.lock().unwrap().clone()
+        let frames = self.frames.lock().unwrap();
+        let requests = frames.iter().filter(|frame| !is_automatic(frame));
+        requests.map(|frame| frame.question.clone()).collect()
+    }
+
+    /// How often a client that wanted to fail over has asked whether this node has a quorum.
+    fn failover_attempts(&self) -> usize {
+        let frames = self.frames.lock().unwrap();
+        let probes = frames.iter().filter(|frame| is_automatic(frame));
+        probes.filter(|frame| frame.question == ClientRequest::Confirm).count()
     }
 
     /// Stops the node and closes its connections.
@@ -112,6 +114,11 @@ impl MockNode {
     fn disconnect_all(&self) {
         self.clients.lock().unwrap().drain(..).for_each(|client| client.close());
     }
+}
+
+/// Whether a client sends this frame by itself. A stall can cause more of these at any time.
+fn is_automatic(frame: &ClientFrame) -> bool {
+    frame.number == u64::MAX || frame.question == ClientRequest::Voters
 }
 
 /// Responds successfully to pings, writes, renewals, confirmations and subscriptions.
@@ -131,16 +138,17 @@ fn replying(replies: impl IntoIterator<Item = Reply>) -> Behaviour {
     let mut replies: VecDeque<_> = replies.into_iter().collect();
     Box::new(move |frame, _| match frame.question {
         ClientRequest::Ping => Some(Reply::Pong),
-        ClientRequest::Voters => None,
-        ClientRequest::View { .. } if frame.number == u64::MAX => None,
+        _ if is_automatic(frame) => None,
         _ => replies.pop_front(),
     })
 }
 
-fn fast_options() -> ClientOptions {
+/// Timeouts that a stalled machine does not reach. A test of a timeout shortens only that one.
+pub(crate) fn patient_options() -> ClientOptions {
     ClientOptions {
-        timeout: Duration::from_millis(1500),
-        silence: Duration::from_millis(400),
+        timeout: TEST_TIMEOUT,
+        silence: HOUR,
+        attempt: TEST_TIMEOUT,
         ..ClientOptions::default()
     }
 }

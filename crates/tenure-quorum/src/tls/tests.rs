@@ -1,6 +1,6 @@
 //! Loading, validating and reloading certificate files.
 
-use std::{fs, path::PathBuf, sync::Arc};
+use std::{fs, path::PathBuf, sync::Arc, time::SystemTime};
 
 use core::time::Duration;
 use rcgen::{
@@ -94,6 +94,8 @@ impl Ca {
         fs::write(&files.ca, self.pem()).unwrap();
         fs::write(&files.key, key.serialize_pem()).unwrap();
         fs::write(&files.cert, certificate.pem()).unwrap();
+        // The kernel may give two writes in quick succession the same time, which hides the second.
+        fs::File::open(&files.cert).unwrap().set_modified(SystemTime::now()).unwrap();
         files
     }
 
@@ -222,7 +224,7 @@ async fn files_are_reloaded_without_new_connections() {
 async fn certificate_is_loaded_once_it_becomes_valid() {
     let ca = Ca::new("one");
     let credentials = Credentials::load(ca.issue("n1", &node("n1"))).unwrap();
-    ca.issue("n1", &CertSpec { from: 2, ..node("n1") });
+    ca.issue("n1", &CertSpec { from: 1, ..node("n1") });
     credentials.refresh().await;
     let valid = eventually("a reload", || credentials.generation() == 1);
     tokio::select! {
@@ -231,7 +233,8 @@ async fn certificate_is_loaded_once_it_becomes_valid() {
     }
 }
 
-#[tokio::test]
+/// Paused time stands still during a blocking task, so no reload times out.
+#[tokio::test(start_paused = true)]
 async fn reload_applies_valid_files_and_ignores_invalid_ones() {
     let ca = Ca::new("one");
     let files = ca.issue("n1", &node("n1"));

@@ -266,3 +266,26 @@ fn report_error(shared: &TransportShared, id: NodeId, address: &str, error: Dial
         error => tracing::debug!(peer = %id, address, "no connection: {error}"),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use tenure_test_support::with_timeout;
+
+    use super::*;
+    use crate::transport::{
+        shared::tests::{new_shared, register_peer},
+        tests::{HOUR, node_id},
+    };
+
+    #[tokio::test]
+    async fn a_node_that_dials_is_dialled_back_at_once() {
+        let (shared, _events) = new_shared();
+        let peer_connected = pin!(shared.peer_connected.notified());
+        let waiting = with_timeout(wait_for_retry(&shared, node_id(2), HOUR, peer_connected));
+        let peer = register_peer(&shared, 2, false);
+        let (is_woken, ()) = tokio::join!(biased; waiting, async { peer.announce() });
+        assert!(is_woken);
+    }
+}

@@ -194,6 +194,8 @@ fn parse_proc_address(text: &str) -> Option<SocketAddr> {
 mod tests {
     use std::net::{TcpListener, TcpStream};
 
+    use tenure_test_support::wait_until;
+
     use super::*;
 
     /// Returns the dialling and the accepted end of a connection.
@@ -221,7 +223,8 @@ mod tests {
             );
             drop(dialled);
             // `sock_diag` reports that the socket is gone, so no fallback to /proc is needed.
-            assert_eq!(query_owner(peer, local), Some(None), "{address}");
+            // It lives on briefly in a child that another test is starting.
+            wait_until("the socket to close", || query_owner(peer, local) == Some(None));
             assert_eq!(scan_proc_net(peer, local), None, "{address}");
         }
     }

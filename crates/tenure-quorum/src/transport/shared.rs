@@ -506,7 +506,7 @@ impl Drop for PendingGuard {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::future::ready;
 
     use tokio::{
@@ -520,7 +520,7 @@ mod tests {
     };
     use crate::transport::unix::UnixConn;
 
-    fn new_shared() -> (Arc<TransportShared>, UnboundedReceiver<TransportEvent>) {
+    pub(crate) fn new_shared() -> (Arc<TransportShared>, UnboundedReceiver<TransportEvent>) {
         let (events, receiver) = unbounded_channel();
         (
             Arc::new(TransportShared::new(
@@ -533,7 +533,11 @@ mod tests {
         )
     }
 
-    fn register_peer(shared: &Arc<TransportShared>, id: u64, has_pidfd: bool) -> PeerGuard {
+    pub(crate) fn register_peer(
+        shared: &Arc<TransportShared>,
+        id: u64,
+        has_pidfd: bool,
+    ) -> PeerGuard {
         let (stream, _) = UnixStream::pair().unwrap();
         let conn = Arc::new(Conn::Unix(UnixConn::new(stream).unwrap()));
         shared.register_peer(node_id(id), Incarnation::from_random(id), &conn, has_pidfd).unwrap()

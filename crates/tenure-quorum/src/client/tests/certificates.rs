@@ -2,7 +2,7 @@
 
 use tokio::time::timeout;
 
-use super::{MockNode, connect, fast_options, responsive};
+use super::{MockNode, connect, patient_options, responsive};
 use crate::{
     client::{ClientEvent, ClientOptions},
     clock,
@@ -18,6 +18,7 @@ use crate::{
 
 /// Regression: all clients of a node disconnected at the instant its certificate expired.
 #[tokio::test]
+#[ignore = "depends on real time"]
 async fn client_reconnects_before_certificate_expires() {
     const LIFETIME_SECS: i64 = 6;
     let ca = Ca::new("one");
@@ -31,7 +32,7 @@ async fn client_reconnects_before_certificate_expires() {
         responsive(),
     );
     let credentials = Some(ca.credentials(&client("ci")));
-    let options = ClientOptions { credentials, local_proof: false, ..fast_options() };
+    let options = ClientOptions { credentials, local_proof: false, ..patient_options() };
     let client = connect(&[&node], options).await;
     let mut events = client.subscribe_raw();
     let reason = loop {

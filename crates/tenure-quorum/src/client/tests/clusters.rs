@@ -3,10 +3,11 @@
 use std::time::{Duration, Instant};
 
 use tenure_core::ClusterId;
+use tenure_test_support::free_address;
 
-use super::{Behaviour, MockNode, connect, fast_options, responsive};
+use super::{Behaviour, MockNode, connect, patient_options, responsive};
 use crate::{
-    client::{Client, ClientError, ClientEvent, ClientOptions, RenewalOutcome},
+    client::{Client, ClientError, ClientEvent, ClientOptions, Endpoint, RenewalOutcome},
     transport::{
         NodeIdentity,
         tests::{CLUSTER, TEST_TIMEOUT, eventually, identity},
@@ -31,13 +32,13 @@ async fn two_clusters_behind_one_url_are_refused_with_both_named() {
     let other = foreign_node(2, "127.0.0.1:0");
     for pair in [[&one, &other], [&other, &one]] {
         let endpoints = pair.map(MockNode::endpoint).to_vec();
-        let error = Client::connect(endpoints, fast_options()).await.unwrap_err();
+        let error = Client::connect(endpoints, patient_options()).await.unwrap_err();
         assert!(matches!(error, ClientError::Url { .. }), "{error}");
         let text = error.to_string();
         assert!(mentions_both_clusters(&text) && text.contains("?cluster="), "{text}");
         assert!(text.contains(&one.address) && text.contains(&other.address), "{text}");
         for cluster in [CLUSTER, OTHER_CLUSTER] {
-            let options = ClientOptions { cluster: Some(cluster), ..fast_options() };
+            let options = ClientOptions { cluster: Some(cluster), ..patient_options() };
             let client = connect(&pair, options).await;
             assert_eq!(client.connected().unwrap().cluster, cluster);
         }
@@ -49,7 +50,7 @@ async fn minority_foreign_node_is_skipped() {
     let one = MockNode::start(1, responsive());
     let two = MockNode::start(2, responsive());
     let other = foreign_node(3, "127.0.0.1:0");
-    let client = connect(&[&other, &one, &two], fast_options()).await;
+    let client = connect(&[&other, &one, &two], patient_options()).await;
     assert_eq!(client.connected().unwrap().cluster, CLUSTER);
     one.stop().await;
     assert_eq!(client.ask(ClientRequest::Confirm).await.unwrap(), Reply::Confirmed);
@@ -59,11 +60,9 @@ async fn minority_foreign_node_is_skipped() {
 #[tokio::test]
 async fn late_second_cluster_disconnects_client_until_it_is_gone() {
     let one = MockNode::start(1, responsive());
-    let foreign = foreign_node(2, "127.0.0.1:0");
-    let address = foreign.address.clone();
-    let endpoint = foreign.endpoint();
-    foreign.stop().await;
-    let client = Client::connect(vec![one.endpoint(), endpoint], fast_options()).await.unwrap();
+    let address = free_address();
+    let endpoint = Endpoint::Tcp(address.clone());
+    let client = Client::connect(vec![one.endpoint(), endpoint], patient_options()).await.unwrap();
     let mut events = client.subscribe_raw();
     let foreign = foreign_node(2, &address);
     let disconnected = tokio::time::timeout(TEST_TIMEOUT, async {
@@ -92,9 +91,9 @@ fn remote_node(id: u64) -> MockNode {
 #[tokio::test]
 async fn client_prefers_and_returns_to_local_node() {
     let remote = remote_node(1);
-    let local = MockNode::start(2, responsive());
+    let local = MockNode::start_at(2, &free_address(), responsive());
     let address = local.address.clone();
-    let client = connect(&[&remote, &local], fast_options()).await;
+    let client = connect(&[&remote, &local], patient_options()).await;
     let connected_id = || client.connected().map(|node| node.id.get());
     assert_eq!(connected_id(), Some(2));
     local.stop().await;
@@ -115,7 +114,7 @@ async fn late_response_fails_over_to_node_with_quorum() {
         MockNode::start(2, partitioned()),
         MockNode::start(3, responsive()),
     ];
-    let client = connect(&[&nodes[0], &nodes[1], &nodes[2]], fast_options()).await;
+    let client = connect(&[&nodes[0], &nodes[1], &nodes[2]], patient_options()).await;
     let session = tenure_core::SessionId { process: client.process(), number: 1 };
     let renewing = tokio::spawn({
         let client = client.clone();
@@ -125,7 +124,7 @@ async fn late_response_fails_over_to_node_with_quorum() {
     let started_at = Instant::now();
     while !renewing.is_finished() {
         client.set_late(true);
-        tokio::time::sleep(fast_options().silence / 20).await;
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert_eq!(
         renewing.await.unwrap().unwrap(),
@@ -138,12 +137,13 @@ async fn late_response_fails_over_to_node_with_quorum() {
 
 /// Packet loss delays some responses, whereas overload delays all of them.
 #[tokio::test]
+#[ignore = "depends on real time"]
 async fn timely_response_resets_failover_backoff() {
     let nodes = [MockNode::start(1, partitioned()), MockNode::start(2, partitioned())];
-    let client = connect(&[&nodes[0], &nodes[1]], fast_options()).await;
+    let client = connect(&[&nodes[0], &nodes[1]], patient_options()).await;
     let time_until_attempts = async |count: usize| {
         let started_at = Instant::now();
-        while nodes.iter().map(|node| node.requests().len()).sum::<usize>() < count {
+        while nodes.iter().map(MockNode::failover_attempts).sum::<usize>() < count {
             client.set_late(true);
             tokio::time::sleep(Duration::from_millis(5)).await;
         }

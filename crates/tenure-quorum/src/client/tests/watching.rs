@@ -7,18 +7,37 @@ use std::{
 };
 
 use tenure_core::{Incarnation, Revision, View};
+use tenure_test_support::free_address;
 use tokio::{sync::mpsc, time::timeout};
 
-use super::{Behaviour, MockNode, connect, election, fast_options, push, view_with_leader};
+use super::{Behaviour, MockNode, connect, election, patient_options, push, view_with_leader};
 use crate::{
-    client::{Client, Watch, WatchEvent},
+    client::{Client, ClientOptions, Watch, WatchEvent},
     clock,
     transport::{
-        LocalClient,
-        tests::{TEST_TIMEOUT, eventually},
+        LocalClient, local_pair,
+        tests::{TEST_TIMEOUT, TestNode, eventually, identity, patient_config},
     },
     wire::{ClientRequest, NodeFrame, Push, Reply},
 };
+
+/// For the tests that wait for a ping or for the report of an outage.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(200);
+
+fn short_idle_options() -> ClientOptions {
+    ClientOptions { silence: IDLE_TIMEOUT, ..patient_options() }
+}
+
+/// A node, and a client that dials it only after it has stopped. An in-process connection has no
+/// idle timeout, so a stall cannot cause an outage.
+fn node_with_local_client(behaviour: Behaviour) -> (MockNode, Client) {
+    let test_node = TestNode::with_config(identity(1, 10), patient_config(), &free_address());
+    let (client_end, node_end) = local_pair(Incarnation::from_random(1));
+    test_node.transport.attach(node_end);
+    let node = MockNode::serve(test_node, behaviour);
+    let client = Client::local_or(client_end, vec![node.endpoint()], &short_idle_options());
+    (node, client.unwrap())
+}
 
 /// Responds to pings, and to subscriptions with these pushes.
 fn pushing(pushes: Vec<Push>) -> Behaviour {
@@ -62,7 +81,7 @@ async fn next_push(watch: &mut Watch) -> Push {
 #[tokio::test]
 async fn watch_yields_initial_state_then_changes() {
     let node = MockNode::start(1, pushing(vec![push("e", 3, view_with_leader(3))]));
-    let client = connect(&[&node], fast_options()).await;
+    let client = connect(&[&node], patient_options()).await;
     let mut watch = client.watch(vec![election("e")], None).await.unwrap();
     assert_eq!(next_push(&mut watch).await, push("e", 3, view_with_leader(3)));
     send_push(&node, push("other", 4, view_with_leader(4)));
@@ -73,7 +92,7 @@ async fn watch_yields_initial_state_then_changes() {
 #[tokio::test]
 async fn prefix_watch_includes_new_elections() {
     let node = MockNode::start(1, pushing(Vec::new()));
-    let client = connect(&[&node], fast_options()).await;
+    let client = connect(&[&node], patient_options()).await;
     let mut watch = client.watch(Vec::new(), Some(String::from("jobs/"))).await.unwrap();
     eventually("the subscription", || !node.requests().is_empty()).await;
     send_push(&node, push("other", 4, view_with_leader(4)));
@@ -85,7 +104,7 @@ async fn prefix_watch_includes_new_elections() {
 async fn revision_never_decreases_after_reconnect() {
     let leading_node = MockNode::start(1, pushing(vec![push("e", 9, view_with_leader(9))]));
     let lagging_node = MockNode::start(2, pushing(vec![push("e", 4, view_with_leader(4))]));
-    let client = connect(&[&leading_node, &lagging_node], fast_options()).await;
+    let client = connect(&[&leading_node, &lagging_node], patient_options()).await;
     let mut watch = client.watch(vec![election("e")], None).await.unwrap();
     assert_eq!(next_push(&mut watch).await.sighting.revision, Revision::new(9));
     leading_node.stop().await;
@@ -108,7 +127,7 @@ async fn revision_never_decreases_after_reconnect() {
 async fn lagging_node_with_same_leader_restores_known_state() {
     let leading_node = MockNode::start(1, pushing(vec![push("e", 9, view_with_leader(4))]));
     let lagging_node = MockNode::start(2, pushing(vec![push("e", 6, View::Unknown)]));
-    let client = connect(&[&leading_node, &lagging_node], fast_options()).await;
+    let client = connect(&[&leading_node, &lagging_node], patient_options()).await;
     let mut watch = client.watch(vec![election("e")], None).await.unwrap();
     assert_eq!(next_push(&mut watch).await, push("e", 9, view_with_leader(4)));
     leading_node.stop().await;
@@ -132,7 +151,7 @@ async fn watch_leaves_node_without_quorum() {
         MockNode::start(2, pushing(vec![unknown.clone()])),
         MockNode::start(3, confirming(stale_then_current)),
     ];
-    let client = connect(&[&nodes[0], &nodes[1], &nodes[2]], fast_options()).await;
+    let client = connect(&[&nodes[0], &nodes[1], &nodes[2]], patient_options()).await;
     let mut watch = client.watch(vec![election("e")], None).await.unwrap();
     assert_eq!(next_push(&mut watch).await, push("e", 9, view_with_leader(9)));
     send_push(&nodes[0], unknown.clone());
@@ -152,33 +171,38 @@ async fn empty_prefix_watch_leaves_node_without_quorum() {
     let first = push("jobs/a", 5, view_with_leader(5));
     let nodes =
         [MockNode::start(1, without_quorum), MockNode::start(2, confirming(vec![first.clone()]))];
-    let client = connect(&[&nodes[0], &nodes[1]], fast_options()).await;
+    let client = connect(&[&nodes[0], &nodes[1]], short_idle_options()).await;
     let mut watch = client.watch(Vec::new(), Some(String::from("jobs/"))).await.unwrap();
-    assert_eq!(next_push(&mut watch).await, first);
+    // A stall may be reported as an outage first.
+    let received = loop {
+        if let WatchEvent::Push(push) = next(&mut watch).await {
+            break push;
+        }
+    };
+    assert_eq!(*received, first);
 }
 
 #[tokio::test]
 async fn failover_backs_off_while_no_node_has_quorum() {
     let without_quorum = || pushing(vec![push("e", 9, View::Unknown)]);
     let nodes = [MockNode::start(1, without_quorum()), MockNode::start(2, without_quorum())];
-    let client = connect(&[&nodes[0], &nodes[1]], fast_options()).await;
+    let options = ClientOptions { attempt: Duration::from_millis(100), ..patient_options() };
+    let client = connect(&[&nodes[0], &nodes[1]], options).await;
+    let first_node = client.connected().unwrap();
     let started = Instant::now();
     let mut watch = client.watch(vec![election("e")], None).await.unwrap();
     assert_eq!(next_push(&mut watch).await.sighting.view, View::Unknown);
-    let confirm_count = || {
-        let requests = nodes.iter().flat_map(MockNode::requests);
-        requests.filter(|request| *request == ClientRequest::Confirm).count()
-    };
-    eventually("four attempts", || confirm_count() >= 4).await;
-    assert!(started.elapsed() >= Duration::from_millis(1250), "{:?}", started.elapsed());
-    assert_eq!(client.connected().unwrap().id.get(), 1);
+    let attempts = || nodes.iter().map(MockNode::failover_attempts).sum::<usize>();
+    eventually("four attempts", || attempts() >= 4).await;
+    // Jitter at most halves the delays of 250, 500, 500 and 500 ms.
+    assert!(started.elapsed() >= Duration::from_millis(875), "{:?}", started.elapsed());
+    assert_eq!(client.connected(), Some(first_node));
 }
 
 #[tokio::test]
 async fn watch_reports_outage_and_recovery() {
-    let node = MockNode::start(1, pushing(vec![push("e", 3, view_with_leader(3))]));
+    let (node, client) = node_with_local_client(pushing(vec![push("e", 3, view_with_leader(3))]));
     let address = node.address.clone();
-    let client = connect(&[&node], fast_options()).await;
     let elections = vec![election("e"), election("never-heard-of")];
     let mut watch = client.watch(elections, None).await.unwrap();
     assert_eq!(next_push(&mut watch).await.sighting.view, view_with_leader(3));
@@ -193,7 +217,7 @@ async fn watch_reports_outage_and_recovery() {
         unknown.insert(push.election.to_string(), push.sighting);
     }
     assert_eq!(unknown["e"].revision, Revision::new(3));
-    assert!(unknown["e"].age >= Duration::from_millis(300), "{:?}", unknown["e"].age);
+    assert!(unknown["e"].age >= IDLE_TIMEOUT * 3 / 4, "{:?}", unknown["e"].age);
     assert_eq!(unknown["never-heard-of"].revision, Revision::new(0));
     assert!(matches!(next(&mut watch).await, WatchEvent::Lost { .. }));
     let mut late_watch = client.watch(vec![election("e")], None).await.unwrap();
@@ -210,7 +234,7 @@ async fn watch_reports_outage_when_node_drops_connections() {
         None
     });
     let node = MockNode::start(1, hang_up);
-    let client = connect(&[&node], fast_options()).await;
+    let client = connect(&[&node], short_idle_options()).await;
     let mut watch = client.watch(vec![election("e")], None).await.unwrap();
     assert_eq!(next_push(&mut watch).await.sighting.view, View::Unknown);
     assert!(matches!(next(&mut watch).await, WatchEvent::Lost { .. }));
@@ -222,8 +246,7 @@ async fn watch_reports_outage_when_node_drops_connections() {
 async fn maximum_age_does_not_overflow_on_outage() {
     let mut never_confirmed = push("e", 0, View::Unknown);
     never_confirmed.sighting.age = Duration::MAX;
-    let node = MockNode::start(1, pushing(vec![never_confirmed.clone()]));
-    let client = connect(&[&node], fast_options()).await;
+    let (node, client) = node_with_local_client(pushing(vec![never_confirmed.clone()]));
     let mut watch = client.watch(vec![election("e")], None).await.unwrap();
     assert_eq!(next_push(&mut watch).await, never_confirmed);
     node.stop().await;
@@ -233,7 +256,7 @@ async fn maximum_age_does_not_overflow_on_outage() {
 #[tokio::test]
 async fn slow_reader_gets_latest_state_with_buffered_events() {
     let node = MockNode::start(1, pushing(Vec::new()));
-    let client = connect(&[&node], fast_options()).await;
+    let client = connect(&[&node], patient_options()).await;
     let mut watch = client.watch(vec![election("e"), election("end")], None).await.unwrap();
     let mut other = client.watch(vec![election("end")], None).await.unwrap();
     eventually("the subscriptions", || node.requests().len() == 2).await;
@@ -257,7 +280,7 @@ async fn slow_reader_gets_latest_state_with_buffered_events() {
 #[tokio::test]
 async fn a_watch_ends_with_its_client() {
     let node = MockNode::start(1, pushing(Vec::new()));
-    let client = connect(&[&node], fast_options()).await;
+    let client = connect(&[&node], patient_options()).await;
     let mut watch = client.watch(vec![election("e")], None).await.unwrap();
     drop(client);
     assert_eq!(timeout(TEST_TIMEOUT, watch.next()).await.unwrap(), None);
@@ -268,7 +291,7 @@ async fn a_watch_ends_with_its_client() {
 #[tokio::test]
 async fn dropped_watch_unsubscribes() {
     let node = MockNode::start(1, pushing(Vec::new()));
-    let client = connect(&[&node], fast_options()).await;
+    let client = connect(&[&node], patient_options()).await;
     let one = client.watch(vec![election("a"), election("b")], None).await.unwrap();
     let jobs = Some(String::from("jobs/"));
     let other = client.watch(vec![election("b")], jobs.clone()).await.unwrap();
@@ -307,7 +330,7 @@ async fn subscription_is_retried_when_queue_is_full() {
 #[tokio::test]
 async fn large_subscription_is_split_into_frames() {
     let node = MockNode::start(1, pushing(Vec::new()));
-    let client = connect(&[&node], fast_options()).await;
+    let client = connect(&[&node], patient_options()).await;
     let names: Vec<_> = (0..17_000).map(|number| election(&format!("{number:0>250}"))).collect();
     let count = names.len();
     let _watch = client.watch(names, None).await.unwrap();
@@ -333,7 +356,7 @@ async fn denied_watch_unsubscribes_accepted_part() {
         _ => respond(frame, sender),
     });
     let node = MockNode::start(1, at_watch_limit);
-    let client = connect(&[&node], fast_options()).await;
+    let client = connect(&[&node], patient_options()).await;
     let mut names: Vec<_> = (0..2000).map(|number| election(&format!("e{number}"))).collect();
     names.push(election("last"));
     let count = names.len();
@@ -366,7 +389,7 @@ async fn watch_reports_election_forgotten_between_connections() {
             _ => by_prefix(frame, sender),
         }),
     );
-    let client = connect(&[&first, &second], fast_options()).await;
+    let client = connect(&[&first, &second], patient_options()).await;
     let mut watch = client.watch(Vec::new(), Some(String::from("jobs/"))).await.unwrap();
     for _ in 0..2 {
         next_push(&mut watch).await;

@@ -183,6 +183,7 @@ fn directory_creation_completes_or_can_be_retried() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn founder_with_an_identity_always_has_its_peer_list() {
     let peers = BTreeMap::from([(name("n1"), String::from("a:1"))]);
     let peers = FoundingPeers { peers, cluster: None };
@@ -341,6 +342,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..Default::default() })]
 
     #[test]
+    #[ignore = "slow"]
     fn acknowledged_work_survives_any_history_of_crashes(
         runs in prop::collection::vec(process_run(), 1..6)
     ) {

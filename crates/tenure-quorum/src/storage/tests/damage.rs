@@ -97,6 +97,7 @@ fn last_batch(path: &Path) -> (PathBuf, usize, usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn truncated_last_batch_is_discarded() {
     let mut offsets = Vec::new();
     for votes in [2, 3, 4] {
@@ -158,6 +159,7 @@ fn any_set_of_sectors_may_be_missing_from_the_last_batch() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn flipped_bit_is_always_detected() {
     // This entry has legitimately zero sectors, which must not make a flipped bit look like a torn
     // write.

@@ -125,6 +125,7 @@ fn node_does_not_start_after_an_incomplete_recovery() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn interrupted_restore_can_be_retried_and_blocks_other_use() {
     let replaced_ids = [ClusterId::new(5), ClusterId::new(6)];
     let state = single_voter_state(41);

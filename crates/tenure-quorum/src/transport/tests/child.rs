@@ -11,9 +11,9 @@ use std::{
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, setrlimit};
 use tenure_core::Incarnation;
 
-use super::{TEST_TIMEOUT, TestNode, client_hello, framed, identity, node_id};
+use super::{TEST_TIMEOUT, TestNode, client_hello, framed, identity, node_id, patient_config};
 use crate::{
-    client::{Client, ClientOptions, Endpoint},
+    client::{Client, ClientOptions, Endpoint, tests::patient_options},
     transport::{TransportConfig, TransportEvent},
     wire::MAGIC,
 };
@@ -51,6 +51,12 @@ impl Helper {
 
     pub(super) fn kill(&mut self) {
         self.child.kill().unwrap();
+    }
+
+    /// Returns only when the process is dead.
+    pub(super) fn kill_and_wait(&mut self) {
+        self.kill();
+        self.child.wait().unwrap();
     }
 
     pub(super) fn signal(&self, signal: Signal) {
@@ -94,18 +100,15 @@ fn role() {
 }
 
 async fn client(address: String) {
-    let options = ClientOptions { process: Some(PROCESS), ..ClientOptions::default() };
+    let options = ClientOptions { process: Some(PROCESS), ..patient_options() };
     let client = Client::connect(vec![Endpoint::Tcp(address)], options).await.unwrap();
     report_ready(client.connected().unwrap().local);
     std::future::pending::<()>().await;
 }
 
 async fn node(address: &str) {
-    let mut test_node = TestNode::with_config(
-        identity(2, PROCESS.get()),
-        TransportConfig::default(),
-        "127.0.0.1:0",
-    );
+    let mut test_node =
+        TestNode::with_config(identity(2, PROCESS.get()), patient_config(), "127.0.0.1:0");
     let peers = BTreeMap::from([(node_id(1), address.to_owned())]);
     test_node.transport.set_peers(peers);
     test_node.wait_peer_up(1).await;
@@ -152,8 +155,7 @@ async fn node_with_low_fd_limit() {
     limit.current = Some(40);
     setrlimit(Resource::Nofile, Rlimit { ..limit }).unwrap();
     // Raise the transport's own limits, so that the kernel's limit is hit first.
-    let config =
-        TransportConfig { max_clients: 1000, max_strangers: 1000, ..TransportConfig::default() };
+    let config = TransportConfig { max_clients: 1000, max_strangers: 1000, ..patient_config() };
     let mut test_node = TestNode::with_config(identity(2, 2), config, "127.0.0.1:0");
     report_ready(test_node.address);
     let mut clients = BTreeMap::new();

@@ -10,8 +10,14 @@ use crate::transport::framing::{FrameError, FrameReader, Packet, ReadTimeout, wr
 
 const READ_TIMEOUT: ReadTimeout = ReadTimeout::Whole(Duration::from_secs(5));
 
+/// Runs `work` on paused time.
 fn block_on<T>(work: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(work)
+    tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .unwrap()
+        .block_on(work)
 }
 
 proptest! {

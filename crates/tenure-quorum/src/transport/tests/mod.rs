@@ -1,4 +1,7 @@
 //! The transport over real sockets on loopback.
+//!
+//! Time is never paused over a socket, because Tokio would advance it during I/O. A test that must
+//! outrun a real timer, or wait seconds for one, is ignored; the gate runs it with retries.
 
 mod certificates;
 mod child;
@@ -13,7 +16,7 @@ mod users;
 
 use std::{
     collections::BTreeMap,
-    io::{Read, Write},
+    io::{ErrorKind, Read, Write},
     net::{SocketAddr, TcpStream},
     time::Duration,
 };
@@ -21,6 +24,7 @@ use std::{
 use tempfile::TempDir;
 use tenure_core::{ClusterId, Incarnation, NodeId, NodeName, ledger::Members};
 use tenure_replica::{PeerBody, PeerFrame};
+use tenure_test_support::poll;
 use tokio::{
     sync::mpsc::{UnboundedReceiver, unbounded_channel},
     time::{sleep, timeout},
@@ -34,6 +38,8 @@ use crate::wire::{DiallerKind, Hello, HelloResponse, MAGIC, PROTOCOL};
 
 /// Long enough for a loaded machine.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// A timeout that no test outlasts: code that waits for it fails the test.
+pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 
 pub(crate) const CLUSTER: ClusterId = ClusterId::new(0xc1);
 
@@ -62,11 +68,14 @@ pub(crate) fn identity(id: u64, incarnation: u64) -> NodeIdentity {
     }
 }
 
+/// Timeouts that a stalled machine does not reach.
+pub(crate) fn patient_config() -> TransportConfig {
+    TransportConfig { limit: TEST_TIMEOUT, ..TransportConfig::default() }
+}
+
 impl TestNode {
     pub(crate) fn start(id: u64) -> Self {
-        // Links stay idle for longer in tests than between real nodes.
-        let config = TransportConfig { limit: TEST_TIMEOUT, ..TransportConfig::default() };
-        Self::with_config(identity(id, id * 1000), config, "127.0.0.1:0")
+        Self::with_config(identity(id, id * 1000), patient_config(), "127.0.0.1:0")
     }
 
     pub(crate) fn with_config(
@@ -76,7 +85,10 @@ impl TestNode {
     ) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let socket = directory.path().join("node.sock");
-        let listener = Listener::bind(address, Some(&socket)).unwrap();
+        // A stopped node's listener lives on briefly in a child that another test is starting.
+        let bind = || Listener::bind(address, Some(&socket));
+        let listener = poll(TEST_TIMEOUT, Duration::from_millis(2), || bind().ok())
+            .unwrap_or_else(|| bind().unwrap());
         let address = listener.address();
         let (sender, events) = unbounded_channel();
         let transport = Transport::start(listener, identity, config, sender).unwrap();
@@ -281,8 +293,10 @@ impl RawClient {
 
     /// Waits until the other end has closed the connection.
     pub(crate) fn wait_for_close(&mut self) {
-        let mut rest = [0; 1024];
-        while !matches!(self.0.read(&mut rest), Ok(0) | Err(_)) {}
+        // Unlike `read`, this retries after EINTR, which a socket with a timeout returns after a pause.
+        if let Err(error) = self.0.read_to_end(&mut Vec::new()) {
+            assert_ne!(error.kind(), ErrorKind::WouldBlock, "the connection is still open");
+        }
     }
 }
 

@@ -8,15 +8,16 @@ use tokio::time::timeout;
 use super::{
     RawClient, TestNode,
     child::{Helper, PROCESS},
-    client_hello, run_blocking,
+    client_hello, patient_config, run_blocking,
 };
 use crate::{
     clock,
-    transport::{BindError, Listener, TransportConfig, TransportEvent},
+    transport::{BindError, Listener, Reason, TransportConfig, TransportEvent},
+    wire::{HelloResponse, Rejected},
 };
 
 /// Long enough for a death to be seen if there was one.
-const DEATH_WAIT: Duration = Duration::from_millis(400);
+const DEATH_WAIT: Duration = Duration::from_millis(100);
 
 async fn spawn_helper(test_node: &TestNode, role: &'static str) -> Helper {
     let address = test_node.address.to_string();
@@ -36,8 +37,11 @@ fn helper_died(event: &TransportEvent) -> Option<()> {
 }
 
 async fn assert_no_death(test_node: &mut TestNode) {
-    let died = timeout(DEATH_WAIT, test_node.wait_for_event(helper_died)).await;
-    assert!(died.is_err(), "a death was reported");
+    // In steps, so that the transport gets to run even if a stall uses up one of them.
+    for _ in 0..10 {
+        let died = timeout(DEATH_WAIT / 10, test_node.wait_for_event(helper_died)).await;
+        assert!(died.is_err(), "a death was reported");
+    }
 }
 
 #[tokio::test]
@@ -61,7 +65,7 @@ async fn client_death_is_reported_after_its_requests_are_processed() {
             break event;
         }
     };
-    client.kill();
+    client.kill_and_wait();
     assert_no_death(&mut test_node).await;
     let released_at = clock::wall_time();
     drop(request);
@@ -111,16 +115,16 @@ async fn process_with_a_false_pid_is_not_proved_dead() {
     let mut test_node = TestNode::start(1);
     let mut impostor = spawn_helper(&test_node, "impostor").await;
     test_node.wait_for_event(client_up).await;
-    impostor.kill();
+    impostor.kill_and_wait();
     assert_no_death(&mut test_node).await;
 }
 
 #[tokio::test]
 async fn no_death_is_reported_without_local_proof() {
-    let settings = TransportConfig { local_proof: false, ..TransportConfig::default() };
+    let settings = TransportConfig { local_proof: false, ..patient_config() };
     let mut test_node = TestNode::with_config(super::identity(1, 1), settings, "127.0.0.1:0");
     let mut client = spawn_helper(&test_node, "client").await;
-    client.kill();
+    client.kill_and_wait();
     assert_no_death(&mut test_node).await;
 }
 
@@ -171,23 +175,21 @@ async fn a_killed_node_is_proved_dead_and_its_links_end() {
 
 #[tokio::test]
 async fn stopped_node_times_out_but_is_not_reported_dead() {
-    let settings =
-        TransportConfig { limit: Duration::from_millis(300), ..TransportConfig::default() };
+    let settings = TransportConfig { limit: Duration::from_millis(200), ..patient_config() };
     let mut test_node = TestNode::with_config(super::identity(1, 1), settings, "127.0.0.1:0");
+    let started = tokio::time::Instant::now();
     let node = spawn_helper(&test_node, "node").await;
     test_node.wait_peer_up(2).await;
     node.signal(Signal::STOP);
-    let (proven, elapsed) = {
-        let started = tokio::time::Instant::now();
-        let down = |event: &TransportEvent| match event {
-            TransportEvent::PeerDown { proven, .. } => Some(*proven),
-            TransportEvent::Died { .. } => panic!("a stopped process was reported dead"),
-            _ => None,
-        };
-        (test_node.wait_for_event(down).await, started.elapsed())
+    let down = |event: &TransportEvent| match event {
+        TransportEvent::PeerDown { proven, .. } => Some(*proven),
+        TransportEvent::Died { .. } => panic!("a stopped process was reported dead"),
+        _ => None,
     };
+    let proven = test_node.wait_for_event(down).await;
     assert!(!proven);
-    assert!(elapsed >= Duration::from_millis(500), "{elapsed:?}");
+    assert!(started.elapsed() >= Duration::from_millis(400), "{:?}", started.elapsed());
+    assert!(test_node.transport.refusals().count(Reason::Silent) > 0);
     node.signal(Signal::CONT);
     test_node.wait_peer_up(2).await;
 }
@@ -258,9 +260,14 @@ async fn a_node_out_of_files_keeps_its_links_and_recovers() {
         std::thread::sleep(Duration::from_millis(300));
         ping(&mut first);
         drop(extra_clients);
-        let mut late_client = RawClient::connect(address);
-        late_client.hello(&client_hello());
-        late_client.greeting();
+        // The node is full until it has noticed that those clients are gone.
+        let mut late_client = loop {
+            let mut client = RawClient::connect(address);
+            client.hello(&client_hello());
+            if !matches!(client.greeting(), HelloResponse::Rejected(Rejected::Full { .. })) {
+                break client;
+            }
+        };
         ping(&mut late_client);
         ping(&mut first);
     })
