@@ -103,7 +103,9 @@ mod tests {
     async fn file_store_lists_led_and_vacant_elections() {
         let dir = tempfile::tempdir().unwrap();
         let url = format!("file://{}", dir.path().display());
-        let elector = Elector::connect(&url).await.unwrap();
+        let minute = Duration::from_secs(60);
+        let builder = || Elector::builder().ttl(minute).timeout(minute);
+        let elector = builder().connect(&url).await.unwrap();
         let mut campaign = elector.campaign("jobs/a:1", "me").start().unwrap();
         let leadership = campaign.elected().await.unwrap();
         let leaders = |listed: &[(ElectionName, Observation)]| {
@@ -112,7 +114,7 @@ mod tests {
             };
             listed.iter().map(leader_of).collect::<Vec<_>>()
         };
-        let reader = Elector::builder().only_looks(true).connect(&url).await.unwrap();
+        let reader = builder().only_looks(true).connect(&url).await.unwrap();
         let name = String::from("jobs/a:1");
         let listed = reader.elections("jobs/").await.unwrap();
         assert_eq!(leaders(&listed), [(name.clone(), Some(String::from("me")))]);

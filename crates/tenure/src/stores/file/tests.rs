@@ -311,14 +311,20 @@ async fn deleting_record_and_lock_preserves_lease_and_token_order() {
             std::fs::remove_file(dir.path().join(file)).unwrap();
         }
     };
-    let (first, _, request) = open_store(dir.path(), 1);
-    let (second, _, second_request) = open_store(dir.path(), 2);
+    let (first, _, mut request) = open_store(dir.path(), 1);
+    let (second, _, mut second_request) = open_store(dir.path(), 2);
+    request.ttl = Ttl::new(SECOND / 5).unwrap();
+    // This lease must outlast a stall: only a process that may still lead restores the record.
+    second_request.ttl = Ttl::new(SECOND * 2).unwrap();
     let first_token = first.acquire(request.clone()).await.unwrap().revision.get();
     second.acquire(second_request.clone()).await.unwrap();
     delete();
     // The second candidate has cached the leader's record.
     let (token, waited) = acquire_with_retries(&*second, &second_request).await;
-    assert!(token == first_token + 1 && waited >= SECOND, "token {token} after {waited:?}");
+    assert!(
+        token == first_token + 1 && waited >= request.ttl.get(),
+        "token {token} after {waited:?}"
+    );
     delete();
     // The holder notices the deletion, and restores the record for processes that never saw it.
     let demo = vec![request.election];
@@ -326,7 +332,10 @@ async fn deleting_record_and_lock_preserves_lease_and_token_order() {
     assert_eq!((holding.holder, holding.revision.get()), (None, token));
     let (third, _, third_request) = open_store(dir.path(), 3);
     let (token, waited) = acquire_with_retries(&*third, &third_request).await;
-    assert!(token == first_token + 2 && waited >= SECOND, "token {token} after {waited:?}");
+    assert!(
+        token == first_token + 2 && waited >= second_request.ttl.get(),
+        "token {token} after {waited:?}"
+    );
     // With no leader, deleted files are not restored, and there is no wait.
     let session = third_request.session;
     let election = third_request.election.clone();
