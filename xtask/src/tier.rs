@@ -9,7 +9,7 @@ use crate::failure::{Failure, Outcome};
 /// A group of checks that share their prerequisites.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Tier {
-    /// Formatting, tidy, cargo-deny, clippy, feature combinations and rustdoc
+    /// Formatting, tidy, cargo-deny, clippy, feature checks and rustdoc
     Lint,
     /// Plain `cargo test`: the pure crates, the node, the library and the program
     Basic,

@@ -194,7 +194,7 @@ impl ClusterClient {
         let response = async {
             match write {
                 WriteRequest::Command(command) => self.client.command(command).await,
-                write => self.client.wish(write).await,
+                write => self.client.write(write).await,
             }
         };
         match with_timeout(self.timeout, response).await? {

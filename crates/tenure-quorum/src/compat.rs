@@ -1,9 +1,10 @@
 //! Aliases for released names that were renamed: see "Compatibility" in CONTRIBUTING.md.
 #![allow(deprecated, missing_docs)]
 
-use tenure_core::WallTime;
+use tenure_core::{RequestId, WallTime, ledger::Outcome};
+use tenure_replica::WriteRequest;
 
-use crate::client::{Client, LeaderConnector};
+use crate::client::{Client, ClientError, LeaderConnector};
 #[cfg(node)]
 use crate::storage::{DataDir, Identity, StorageError};
 use crate::tls::Certificate;
@@ -148,7 +149,7 @@ impl DataDir {
         self.start_new_cluster(cluster, state)
     }
 
-    #[deprecated = "renamed to `save_moved`"]
+    #[deprecated = "renamed to `save_address_overrides`"]
     pub fn remember_moved(
         &self,
         moved: &std::collections::BTreeMap<tenure_core::NodeName, crate::storage::AddressChange>,
@@ -242,8 +243,23 @@ impl Certificate {
 }
 
 #[doc(hidden)]
-impl crate::client::ClientError {
+impl ClientError {
     pub fn fate(&self) -> crate::client::DeliveryStatus {
         self.delivery_status()
+    }
+}
+
+#[doc(hidden)]
+impl Client {
+    pub async fn wish(&self, request: WriteRequest) -> Result<Outcome, ClientError> {
+        self.write(request).await
+    }
+
+    pub async fn wish_as(
+        &self,
+        id: RequestId,
+        request: WriteRequest,
+    ) -> Result<Outcome, ClientError> {
+        self.write_as(id, request).await
     }
 }

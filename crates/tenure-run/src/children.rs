@@ -377,13 +377,13 @@ impl Children {
         }
     }
 
-    /// Whether the command has its own process group, rather than the front process's. If that
-    /// one is outside this PID namespace, the front process decides, by leaving this process in it.
+    /// Whether the command has its own process group, rather than the front process's. False with
+    /// `--foreground`, or if the supervisor has inherited a group outside this PID namespace.
     pub(crate) fn has_own_group(&self) -> bool {
         !self.settings.options.child.foreground && tree::own_group().is_some()
     }
 
-    /// Whether the front process was started with a terminal as its standard input.
+    /// Whether the front process was started in the foreground of a terminal.
     pub(crate) fn is_on_terminal(&self) -> bool {
         self.inherited.is_on_terminal
     }

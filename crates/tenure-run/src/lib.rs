@@ -36,7 +36,8 @@
 //! | the front process is killed | the supervisor kills everything at once, confirms it is dead, and resigns |
 //! | the front process is stopped | nothing: the supervisor keeps renewing and supervising |
 //! | the supervisor is killed | the command dies with it, and the front process kills the rest |
-//! | the supervisor is stopped or stuck | its deadman (watchdog) thread, then the front process, kills the command before the deadline |
+//! | the supervisor is stopped or stuck | its deadman thread, then the front process, kills the command before the deadline |
+//! | both are stopped | a kernel timer kills the supervisor before the deadline, and the command dies with it |
 //! | both are killed at once | the kernel kills the command, and the backstop its process group; a descendant that left the group survives, unless a service manager, a container or `systemd-run --scope` kills it |
 //!
 //! Limits: a process that another daemon starts for the command (`at`, `systemd-run`, a container

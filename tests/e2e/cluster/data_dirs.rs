@@ -361,7 +361,7 @@ fn overflow_logs(cluster: &Cluster) {
         let session = SessionId { process: client.process(), number: 1 };
         let ttl = Ttl::new(std::time::Duration::from_secs(60)).unwrap();
         let open = LedgerCommand::OpenSession { session, ttl, supersedes: None };
-        assert_eq!(client.wish(WriteRequest::Command(open)).await.unwrap(), Outcome::Done);
+        assert_eq!(client.write(WriteRequest::Command(open)).await.unwrap(), Outcome::Done);
         for number in 0..400 {
             let command = LedgerCommand::Campaign {
                 session,
@@ -370,7 +370,7 @@ fn overflow_logs(cluster: &Cluster) {
                 value: Value::new("x".repeat(Value::MAX_BYTES)).unwrap(),
                 standing: Precedence::default(),
             };
-            let outcome = client.wish(WriteRequest::Command(command)).await.unwrap();
+            let outcome = client.write(WriteRequest::Command(command)).await.unwrap();
             assert!(matches!(outcome, Outcome::Leading { .. }), "{outcome:?}");
             // Also write a record, as etcd clients do.
             let key = "bulk".into();

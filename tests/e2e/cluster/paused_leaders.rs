@@ -108,7 +108,7 @@ fn assert_stale_requests_rejected(cluster: &Cluster, session: SessionId, token: 
     };
     with_client(cluster, options, async |client| {
         for command in stale_commands {
-            let outcome = client.wish(WriteRequest::Command(command.clone())).await.unwrap();
+            let outcome = client.write(WriteRequest::Command(command.clone())).await.unwrap();
             let is_rejected = matches!(
                 outcome,
                 Outcome::Refused(Refusal::NoSession { .. } | Refusal::NotLeader { .. })

@@ -107,7 +107,7 @@ fn privileged_commands_from_client_are_denied() {
         let endpoints = parse_url(&cluster.url()).unwrap();
         let client = Client::connect(endpoints, ClientOptions::default()).await.unwrap();
         for request in forbidden {
-            let denied = client.wish(request.clone()).await;
+            let denied = client.write(request.clone()).await;
             assert!(matches!(denied, Err(ClientError::Refused { .. })), "{request:?}: {denied:?}");
         }
     });
@@ -147,7 +147,7 @@ fn response_size_is_unbounded_but_watch_size_is_limited() {
             let client = client.clone();
             tasks.spawn(async move {
                 for command in [open_session, campaign] {
-                    let outcome = client.wish(WriteRequest::Command(command)).await.unwrap();
+                    let outcome = client.write(WriteRequest::Command(command)).await.unwrap();
                     assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
                 }
             });

@@ -368,8 +368,8 @@ impl<O: FrameSink> Voter<O> {
     }
 
     /// Called before a renewal is acknowledged. A client that moved here from another node must
-    /// first be notified of the state of the session's elections: an eviction waits out only the
-    /// renewals that preceded it.
+    /// first be notified of the state of the session's elections. Otherwise this renewal could
+    /// extend an evicted leader's deadline beyond the end of the eviction.
     fn register_renewer(&mut self, reader: LedgerReader<'_>, client: u64, id: SessionId) {
         let Some(session) = reader.ledger().session(id) else { return };
         if self.renewers.insert((id, client)) {

@@ -8,7 +8,7 @@
 //! URL would mean two leaders. The responses also show which node is local. The client prefers that
 //! node and returns to it when it recovers.
 //!
-//! - [`Client::ask`] and [`Client::wish`] retry the *same* request across reconnects until it gets
+//! - [`Client::ask`] and [`Client::write`] retry the *same* request across reconnects until it gets
 //!   a response or times out. A write without a response is [`ClientError::Unknown`], not failed.
 //! - [`Client::watch`] follows elections: revisions never decrease, and outages are reported. The
 //!   client leaves a node without a quorum for one that has a quorum.
@@ -424,16 +424,16 @@ impl Client {
     /// # Errors
     /// [`ClientError`]; [`ClientError::Unknown`] if it was sent but got no response. A refusal by
     /// the ledger is not an error but [`Outcome::Refused`].
-    pub async fn wish(&self, wish: WriteRequest) -> Result<Outcome, ClientError> {
-        self.wish_as(self.fresh_request(), wish).await
+    pub async fn write(&self, wish: WriteRequest) -> Result<Outcome, ClientError> {
+        self.write_as(self.fresh_request(), wish).await
     }
 
-    /// Like [`Client::wish`], with a caller-chosen request id, so that it can be retried after
+    /// Like [`Client::write`], with a caller-chosen request id, so that it can be retried after
     /// [`ClientError::Unknown`]. Numbers from 2^63 up are reserved for the client.
     ///
     /// # Errors
-    /// As [`Client::wish`].
-    pub async fn wish_as(
+    /// As [`Client::write`].
+    pub async fn write_as(
         &self,
         request: RequestId,
         wish: WriteRequest,
@@ -448,7 +448,7 @@ impl Client {
     /// retries for most of the request timeout.
     ///
     /// # Errors
-    /// As [`Client::wish`]. If the cluster is still not ready, the outcome is [`Refusal::Later`].
+    /// As [`Client::write`]. If the cluster is still not ready, the outcome is [`Refusal::Later`].
     pub async fn command(&self, command: Command) -> Result<Outcome, ClientError> {
         // Stop early, so that a caller with the same timeout still sees the refusal.
         let deadline = Instant::now() + self.timeout * 4 / 5;
@@ -456,7 +456,7 @@ impl Client {
         // from a node, so the ledger does not record it as the outcome.
         let request = self.fresh_request();
         loop {
-            match self.wish_as(request, WriteRequest::Command(command.clone())).await? {
+            match self.write_as(request, WriteRequest::Command(command.clone())).await? {
                 Outcome::Refused(Refusal::Later { .. }) if Instant::now() < deadline => {
                     sleep(NOT_READY_RETRY_DELAY).await;
                 }

@@ -21,7 +21,7 @@ impl Client {
     /// closest report that it understands.
     ///
     /// # Errors
-    /// As [`Client::wish`], and [`ClientError::Refused`] if the cluster is too old for it.
+    /// As [`Client::write`], and [`ClientError::Refused`] if the cluster is too old for it.
     pub async fn report(
         &self,
         election: ElectionName,

@@ -348,7 +348,7 @@ async fn join(
     // Retried under one request id, with a long timeout: many nodes may join at once.
     match client
         .with_timeout(JOIN_TIMEOUT)
-        .wish(WriteRequest::Member(request))
+        .write(WriteRequest::Member(request))
         .await
         .map_err(join_error)?
     {

@@ -1,4 +1,4 @@
-//! Replaces `trust.rs` in a build without the `tls` feature. Certificates cannot be loaded, so a
+//! Replaces `tls_config.rs` in a build without the `tls` feature. Certificates cannot be loaded, so a
 //! process that is given any fails instead of connecting without them.
 
 use std::path::Path;

@@ -190,6 +190,7 @@ pub(crate) async fn dial_own_cluster(
         result => result?,
     };
     match connection.welcome.founding.zip(founding_id) {
+        // `Rejected` takes the view of the remote node, so `ours` is its cluster.
         Some((ours, theirs)) if ours != theirs => {
             Err(DialError::Rejected(Rejected::Cluster { ours, theirs, replaced: false }))
         }

@@ -31,7 +31,7 @@ pub(crate) fn candidate_id(settings: &Settings, front_pid: u32) -> CliResult<Can
     if let Some(id) = &settings.options.candidate.id {
         return Ok(id.clone());
     }
-    // In a nested `tenure run`, the outer one already uses the pod name. So may an earlier tick.
+    // An outer `tenure run`, or an earlier tick, may already use the pod name as its id.
     let is_unique = !is_nested() && settings.options.tick.is_none();
     let pod = std::env::var("POD_NAME").ok().filter(|_| is_unique);
     let pod = pod.and_then(|name| CandidateId::new(name).ok());

@@ -13,8 +13,8 @@ const LEFT_BEHIND: &str =
     "command exited, stopping its leftover processes; --wait-children lets them finish";
 
 impl Event {
-    /// Under `tenure cron`, most starts only find that another replica runs the tick. So a tick logs
-    /// only its job and its problems.
+    /// Logs the event. A tick of `tenure cron` logs only its job and its problems, and not the
+    /// election, which most replicas lose.
     // One match, so that the compiler finds a forgotten event.
     #[allow(clippy::too_many_lines, clippy::match_same_arms, clippy::enum_glob_use)]
     pub(super) fn log(&self, log: &EventLog) {

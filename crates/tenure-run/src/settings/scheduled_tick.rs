@@ -11,9 +11,9 @@ use tenure_core::{
 };
 use tokio::net::unix::pipe::Receiver;
 
-/// A report is one number: the start's id, followed by one byte that is an index into this list.
+/// A report is a little-endian `u64`: its low byte indexes this list, and the rest is the start's id.
 const REPORTS: [Progress; 3] = [Progress::Waiting, Progress::Running, Progress::Settled];
-/// In place of that index: the number counts lost log lines.
+/// With this low byte, the rest is the number of dropped log lines.
 const LOST_LINES: u8 = u8::MAX;
 
 /// What `tenure cron` has started this process for.
@@ -36,7 +36,7 @@ impl ScheduledTick {
         let _ = rustix::io::write(pipe, &(self.id << 8 | index as u64).to_le_bytes());
     }
 
-    /// Waits for the log. This process cannot outlast a stalled reader, so the scheduler reports the loss.
+    /// Flushes the log, and sends the number of dropped lines to the scheduler, which logs it later.
     pub(crate) fn flush_log(pipe: impl AsFd) {
         if let lost @ 1.. = queue::flush() {
             let _ = rustix::io::write(pipe, &(lost << 8 | u64::from(LOST_LINES)).to_le_bytes());
@@ -66,7 +66,7 @@ impl ProgressPipe {
         let _ = self.reader.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into()));
     }
 
-    /// Asks the kernel, so that it returns every report of a process that has exited.
+    /// Reads directly, because Tokio's cached readiness may miss the last reports of an exited child.
     pub(crate) fn next(&self) -> Option<(u64, Progress)> {
         let mut bytes = [0; 8];
         while rustix::io::read(&self.reader, &mut bytes).ok()? > 0 && bytes[0] == LOST_LINES {

@@ -40,12 +40,12 @@ pub(crate) enum StoreTarget {
     /// In files, for this user on this machine.
     Files(StoreUrl),
     /// A quorum of which this process is a member.
-    Quorum(Box<Membership>),
+    Quorum(Box<EmbeddedNodeConfig>),
 }
 
 /// The configuration of the embedded node.
 #[derive(Debug, Clone)]
-pub(crate) struct Membership {
+pub(crate) struct EmbeddedNodeConfig {
     name: NodeName,
     pub(crate) data_dir: PathBuf,
     listen: String,
@@ -61,7 +61,7 @@ pub(crate) struct Membership {
 /// Selects the store from the command line.
 pub(crate) fn find(member: &MemberArgs, global: &GlobalArgs) -> CliResult<StoreTarget> {
     if !member.peers.is_empty() {
-        return membership(member, global.certificates())
+        return embedded_node_config(member, global.certificates())
             .map(|member| StoreTarget::Quorum(Box::new(member)));
     }
     Ok(match targets::for_job(global)? {
@@ -256,7 +256,7 @@ impl StoreTarget {
     }
 }
 
-impl Membership {
+impl EmbeddedNodeConfig {
     /// The addresses on which the node listens.
     pub(crate) fn ports(&self) -> impl Iterator<Item = &String> {
         [Some(&self.listen), self.etcd.etcd.as_ref()].into_iter().flatten()
@@ -298,7 +298,10 @@ impl Membership {
     }
 }
 
-fn membership(member: &MemberArgs, certificates: Option<Files>) -> CliResult<Membership> {
+fn embedded_node_config(
+    member: &MemberArgs,
+    certificates: Option<Files>,
+) -> CliResult<EmbeddedNodeConfig> {
     let name = match &member.node_id {
         Some(name) => name.clone(),
         None => local_peer(&member.peers, "--node-id")?,
@@ -324,7 +327,7 @@ fn membership(member: &MemberArgs, certificates: Option<Files>) -> CliResult<Mem
     let open_to_all = member.insecure_listen;
     let restarts_node = true;
     let etcd = EtcdArgs { open_to_all, restarts_node, ..member.etcd.clone() };
-    Ok(Membership {
+    Ok(EmbeddedNodeConfig {
         name,
         data_dir,
         listen,
@@ -367,7 +370,7 @@ mod tests {
             let args = "run --node-id a --peers a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3";
             let args = args.split(' ').chain(extra.split_whitespace());
             let Cli { member } = Cli::parse_from(args);
-            StoreTarget::Quorum(Box::new(membership(&member, None).unwrap()))
+            StoreTarget::Quorum(Box::new(embedded_node_config(&member, None).unwrap()))
                 .describe_requirements()
         };
         assert_eq!(

@@ -46,7 +46,7 @@ pub(crate) async fn preempt(
         loop {
             let command =
                 Command::Preempt { election: election.clone(), candidate: candidate.clone() };
-            match client.wish(WriteRequest::Command(command)).await {
+            match client.write(WriteRequest::Command(command)).await {
                 Ok(Outcome::Refused(Refusal::NoSuchCandidate { .. })) | Err(_) => {
                     tokio::time::sleep(RETRY_DELAY).await;
                 }

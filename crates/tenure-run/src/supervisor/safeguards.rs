@@ -36,7 +36,7 @@ pub(super) struct Safeguards {
     /// The front process has received its copy of the file lock.
     lock_is_shared: bool,
     backstop: BackstopPipe,
-    group: Option<Cgroup>,
+    cgroup: Option<Cgroup>,
     reported_delay: Duration,
 }
 
@@ -48,12 +48,12 @@ impl Safeguards {
         backstop: BackstopPipe,
     ) -> CliResult<Self> {
         let budget = settings.budget;
-        let group = settings.options.child.cgroup.then(Cgroup::create).transpose()?;
-        let cgroup = group.as_ref().map(|group| group.path().to_owned());
+        let cgroup = settings.options.child.cgroup.then(Cgroup::create).transpose()?;
+        let path = cgroup.as_ref().map(|cgroup| cgroup.path().to_owned());
         let thread_shm = shm
             .try_clone()
             .map_err(|error| Failure::out_of_resources("cannot start a thread", error))?;
-        let deadman = Deadman::start(lease.clone(), thread_shm, budget, cgroup, settings.realtime)?;
+        let deadman = Deadman::start(lease.clone(), thread_shm, budget, path, settings.realtime)?;
         let kill_timer = KillTimer::new()
             .map_err(|error| Failure::out_of_resources("cannot create a timer", error))?;
         let armed_deadline = None;
@@ -66,14 +66,14 @@ impl Safeguards {
             shm,
             lock_is_shared,
             backstop,
-            group,
+            cgroup,
             reported_delay: Duration::ZERO,
         })
     }
 
     /// The control group in which everything runs, when there is one.
     pub(super) fn cgroup(&self) -> Option<PathBuf> {
-        self.group.as_ref().map(|group| group.path().to_owned())
+        self.cgroup.as_ref().map(|cgroup| cgroup.path().to_owned())
     }
 
     /// Sets the process group to kill, or none.

@@ -44,7 +44,8 @@ impl Supervisor {
             tracing::info!(reason = signal_name(signal), "shutting down");
         }
         self.handle(Input::Signal(signal));
-        // A deploy also sends Sidekiq's "quiet" to a standby, which must still act on SIGTERM.
+        // Suspend only for job control. Deploy tools also send SIGTSTP (Sidekiq's "quiet"), and a
+        // suspended standby could not handle their SIGTERM.
         let children = &self.workload.children;
         let is_job_control = from_terminal || children.is_on_terminal();
         if signal == SIGTSTP && is_job_control && children.command_pid().is_none() {

@@ -77,7 +77,7 @@ impl PendingCampaign {
     async fn roll_back(self) {
         let Self { client, session, target, is_implicit_lease, start_revision, guard } = self;
         // Best effort: whatever fails here is cleaned up when the lease ends.
-        let submit = async |command| client.wish(WriteRequest::Command(command)).await;
+        let submit = async |command| client.write(WriteRequest::Command(command)).await;
         match target {
             _ if is_implicit_lease => {
                 let reason = SessionEnd::Closed;

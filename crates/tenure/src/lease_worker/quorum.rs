@@ -139,7 +139,7 @@ impl QuorumConnection {
         spawn_request(reply, async move {
             let Slot { election, name, token } = slot;
             let command = Command::Take { election: election.clone(), token, slot: name };
-            match client.wish(WriteRequest::Command(command)).await {
+            match client.write(WriteRequest::Command(command)).await {
                 Ok(Outcome::Taken { slot, token }) => Ok(Slot { election, name: slot, token }),
                 Ok(Outcome::Refused(refusal)) => {
                     Err(StoreError::Refused { why: refusal.to_string() })

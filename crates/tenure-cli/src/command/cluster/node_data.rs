@@ -116,6 +116,7 @@ pub(super) struct NodeData {
 impl NodeData {
     /// Reads the state without modifying the directory.
     pub(super) fn read(path: PathBuf) -> CliResult<Self> {
+        // A relay has this file, and no log.
         if path.join("voters.json").exists() {
             let identity = storage::identity(&path).map_err(storage_failure)?;
             return Ok(Self { path, identity, hard_state: HardState::default(), recovered: None });

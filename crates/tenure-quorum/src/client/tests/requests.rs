@@ -41,7 +41,7 @@ async fn local_client_upgrades_to_unix_socket() {
     let connected = client.connected().unwrap();
     assert!(connected.local && connected.cluster == CLUSTER);
     assert_eq!(client.ask(ClientRequest::Confirm).await.unwrap(), Reply::Confirmed);
-    assert_eq!(client.wish(pause_request()).await.unwrap(), Outcome::Done);
+    assert_eq!(client.write(pause_request()).await.unwrap(), Outcome::Done);
     let session = SessionId { process: client.process(), number: 1 };
     assert_eq!(client.renew(session).await.unwrap(), RenewalOutcome::Renewed);
 }
@@ -65,7 +65,7 @@ async fn in_flight_request_fails_over_when_node_stops() {
     let client = connect(&[&unresponsive, &node], patient_options()).await;
     let call = tokio::spawn({
         let client = client.clone();
-        async move { client.wish(pause_request()).await }
+        async move { client.write(pause_request()).await }
     });
     eventually("the write request", || unresponsive.requests().len() == 1).await;
     let sent = unresponsive.requests();
@@ -203,7 +203,7 @@ async fn unsent_write_reports_not_sent() {
         connect(&[&node], patient_options()).await.with_timeout(Duration::from_millis(100));
     node.stop().await;
     eventually("the disconnect", || client.connected().is_none()).await;
-    let error = client.wish(pause_request()).await.unwrap_err();
+    let error = client.write(pause_request()).await.unwrap_err();
     assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
     assert_eq!(error.delivery_status(), DeliveryStatus::NotSent);
 }
@@ -214,7 +214,7 @@ async fn write_is_retried_without_quorum() {
     let node =
         MockNode::start(1, replying([no_quorum(), no_quorum(), Reply::Outcome(Outcome::Done)]));
     let client = connect(&[&node], patient_options()).await;
-    assert_eq!(client.wish(pause_request()).await.unwrap(), Outcome::Done);
+    assert_eq!(client.write(pause_request()).await.unwrap(), Outcome::Done);
     let requests = node.requests();
     assert_eq!(requests.len(), 3);
     assert!(requests.iter().all(|request| *request == requests[0]), "under one request id");
@@ -244,7 +244,7 @@ async fn denied_request_reports_reason() {
     let node = MockNode::start(1, replying([denied]));
     let client = connect(&[&node], patient_options()).await;
     let request = RequestId { process: Incarnation::from_random(1), number: 1 };
-    let error = client.wish_as(request, pause_request()).await.unwrap_err();
+    let error = client.write_as(request, pause_request()).await.unwrap_err();
     assert_eq!(error, ClientError::Refused { why: String::from("not yours") });
     assert_eq!(error.delivery_status(), DeliveryStatus::Refused);
 }
@@ -259,7 +259,7 @@ async fn write_denied_after_failover_is_unknown() {
     let client = connect(&[&one, &two], patient_options()).await;
     let call = tokio::spawn({
         let client = client.clone();
-        async move { client.wish(pause_request()).await }
+        async move { client.write(pause_request()).await }
     });
     eventually("the write request", || one.requests().len() == 1).await;
     one.stop().await;
@@ -409,7 +409,7 @@ async fn in_process_client_needs_no_socket() {
     assert!(matches!(events.recv().await, Some(ClientEvent::Disconnected { .. })));
     let short_timeout_client = client.with_timeout(Duration::from_millis(50));
     assert_eq!(
-        short_timeout_client.wish(pause_request()).await.unwrap_err().delivery_status(),
+        short_timeout_client.write(pause_request()).await.unwrap_err().delivery_status(),
         DeliveryStatus::NotSent
     );
 }
@@ -496,7 +496,7 @@ async fn cancelled_request_is_not_resent() {
     let node = MockNode::start(1, replying([]));
     let client = connect(&[&node], patient_options()).await;
     tokio::select! {
-        result = client.wish(pause_request()) => panic!("{result:?}"),
+        result = client.write(pause_request()) => panic!("{result:?}"),
         () = eventually("the write request", || node.requests().len() == 1) => {}
     }
     let mut events = client.subscribe_raw();

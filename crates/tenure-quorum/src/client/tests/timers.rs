@@ -42,9 +42,9 @@ fn connection() -> (LocalClient, NodeEnd) {
 async fn timed_out_write_is_unknown_and_read_is_unavailable() {
     let (client_end, _node) = connection();
     let client = Client::local(client_end);
-    let error = client.wish(pause_request()).await.unwrap_err();
+    let error = client.write(pause_request()).await.unwrap_err();
     assert!(matches!(error, ClientError::Unknown { .. }), "{error}");
-    assert_eq!(error.fate(), DeliveryStatus::Unknown);
+    assert_eq!(error.delivery_status(), DeliveryStatus::Unknown);
     let error = client.ask(ClientRequest::Confirm).await.unwrap_err();
     assert!(matches!(error, ClientError::Unavailable { .. }), "{error}");
 }
@@ -59,11 +59,11 @@ async fn write_without_quorum_times_out_with_the_reason() {
         }
     };
     let error = tokio::select! {
-        result = client.wish(pause_request()) => result.unwrap_err(),
+        result = client.write(pause_request()) => result.unwrap_err(),
         never = responding => never,
     };
     assert!(error.to_string().contains("no quorum: 1 of 3"), "{error}");
-    assert_eq!(error.fate(), DeliveryStatus::Unknown);
+    assert_eq!(error.delivery_status(), DeliveryStatus::Unknown);
 }
 
 /// Regression: a client learned the nodes only when it connected, and weeks later all of them could

@@ -175,7 +175,7 @@ async fn member_without_log_retries_discovery() {
             zone: None,
             speaks: Versions::SUPPORTED,
         };
-        let outcome = first.client().wish(WriteRequest::Member(request)).await.unwrap();
+        let outcome = first.client().write(WriteRequest::Member(request)).await.unwrap();
         let Outcome::Member { id } = outcome else { panic!("{outcome:?}") };
         let cluster = first.cluster();
         let name = name.clone();
