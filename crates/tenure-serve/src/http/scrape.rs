@@ -101,6 +101,7 @@ pub(super) async fn handle(
     // On an external store, the event hub follows only this process's own elections.
     snapshot.view_counts[0] = snapshot.view_counts[0].max(count_views(&snapshot.elections)[0]);
     snapshot.own_service = own_service(state, &snapshot);
+    snapshot.is_external_store = matches!(state.source.source(), Ok(ElectionSource::External(..)));
     let (content_type, text) = negotiate_format(headers, state.metrics.render(&snapshot));
     Ok(full_response(StatusCode::OK, content_type, text))
 }

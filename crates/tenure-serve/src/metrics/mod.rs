@@ -66,6 +66,8 @@ const REASONS: [EndReason; 6] = [
 pub(crate) struct ScrapeSnapshot {
     /// This port also exports a node's metrics.
     pub(crate) exports_node_metrics: bool,
+    /// The store is not a quorum.
+    pub(crate) is_external_store: bool,
     /// The quorum or store can commit.
     pub(crate) is_store_up: bool,
     pub(crate) is_crontab_valid: Option<bool>,
@@ -96,6 +98,13 @@ pub(crate) struct ScrapeSnapshot {
     /// The latest failures of this process's command, even if it no longer leads.
     pub(crate) own_failures: FailureHistory,
     pub(crate) now: WallTime,
+}
+
+impl ScrapeSnapshot {
+    /// Whether the reasons and gaps of this election's leader changes are known.
+    fn has_events(&self, entry: &Assessment) -> bool {
+        !self.is_external_store && entry.candidates().is_some()
+    }
 }
 
 /// The gap between two tenures, with buckets from 1 ms to about 33 s.
@@ -219,7 +228,7 @@ impl Metrics {
     pub(crate) fn render(&self, snapshot: &ScrapeSnapshot) -> String {
         self.prune_labels(&snapshot.elections);
         for entry in snapshot.elections.iter().filter(|entry| entry.is_listed) {
-            self.election_label(entry.name(), entry.candidates().is_some());
+            self.election_label(entry.name(), snapshot.has_events(entry));
         }
         self.collect(snapshot).encode()
     }
@@ -279,7 +288,7 @@ mod tests {
         Assessment { is_listed: true, ..Assessment::vacant(name.parse().unwrap()) }
     }
 
-    /// The same on nodes.
+    /// The same on a store that lists candidates.
     fn summary(name: &str) -> Assessment {
         let mut entry = leased(name);
         entry.summary.candidates = 0;
@@ -332,8 +341,11 @@ mod tests {
     #[test]
     fn unreported_values_have_no_series() {
         let metrics = Metrics::default();
-        let elections = vec![leased("leased"), Assessment::vacant("absent".parse().unwrap())];
-        let snapshot = ScrapeSnapshot { elections, ..ScrapeSnapshot::default() };
+        // Regression: PostgreSQL and Redis list candidates, and were therefore taken for a quorum.
+        let absent = Assessment::vacant("absent".parse().unwrap());
+        let elections = vec![leased("leased"), summary("listed"), absent];
+        let snapshot =
+            ScrapeSnapshot { elections, is_external_store: true, ..ScrapeSnapshot::default() };
         let changes = r#"tenure_leader_changes_total{election="leased",reason="unknown"}"#;
         assert!(metrics.render(&snapshot).contains(&format!("{changes} 0")));
         metrics.count_leader_change(&ElectionName::new("leased").unwrap());

@@ -137,7 +137,7 @@ pub(super) fn add_downtime(scrape: &mut Scrape, snapshot: &ScrapeSnapshot) {
         scrape.family("tenure_downtime_seconds", help);
     for entry in &snapshot.elections {
         let work = entry.summary.work.as_deref();
-        let is_recorded = entry.candidates().is_some() && !work.is_some_and(Work::is_intermittent);
+        let is_recorded = snapshot.has_events(entry) && !work.is_some_and(Work::is_intermittent);
         // A node that has just started is still replaying its log.
         if !is_recorded || *entry.view() == View::Unknown {
             continue;
