@@ -159,7 +159,7 @@ fn nodes_table(model: &ClusterModel, width: u16, theme: Theme) -> Table<'static>
                 Style::new()
             }),
             Cell::from(node.pid.map(|pid| pid.to_string()).unwrap_or_default()),
-            process_cell(node, theme),
+            process_cell(node, is_leader, theme),
             quorum_cell(node, quorum_leader.as_ref() == Some(&node.name)),
             view_cell(node, theme),
             Cell::from(node.addr.clone()).style(Theme::dim()),
@@ -173,8 +173,9 @@ fn nodes_table(model: &ClusterModel, width: u16, theme: Theme) -> Table<'static>
     Table::new(rows, widths).header(Row::new(header).style(Theme::dim())).column_spacing(1)
 }
 
-fn process_cell(node: &NodeState, theme: Theme) -> Cell<'static> {
+fn process_cell(node: &NodeState, is_leader: bool, theme: Theme) -> Cell<'static> {
     match &node.process_state {
+        ProcessState::Running if is_leader => Cell::from("leading").style(theme.good()),
         ProcessState::Running => Cell::from("running").style(Theme::dim()),
         ProcessState::Starting => Cell::from("starting").style(theme.warning()),
         ProcessState::Paused => Cell::from("paused").style(theme.warning()),
