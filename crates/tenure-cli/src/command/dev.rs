@@ -181,7 +181,7 @@ fn status_text(status: &DevStatus, styler: Styler) -> String {
         .iter()
         .map(|node| {
             let quorum = match &node.role {
-                _ if status.quorum_leader.as_ref() == Some(&node.node) => String::from("leader"),
+                _ if status.quorum_leader.as_ref() == Some(&node.node) => "leads quorum".into(),
                 Some(role) => role.clone(),
                 None => dash(),
             };
@@ -201,7 +201,7 @@ fn status_text(status: &DevStatus, styler: Styler) -> String {
         })
         .collect();
     let table =
-        human::table(&["node", "pid", "process", "quorum", "sees", "address"], &rows, styler);
+        human::table(&["node", "pid", "process", "Raft role", "sees", "address"], &rows, styler);
     let mut lines = vec![head, table];
     for handover in status.handovers.iter().rev().take(5) {
         let from = handover.from.as_ref().map(|from| format!("{from} -> ")).unwrap_or_default();
