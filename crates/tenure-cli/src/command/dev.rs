@@ -266,7 +266,7 @@ mod tests {
         };
         insta::assert_snapshot!(status_text(&status, Styler::default()), @r"
         demo   no node reports a leader   ttl 1 s   /run/tenure/dev
-        node  pid  process  quorum  sees  address
+        node  pid  process  Raft role  sees  address
         paused        n1 -> n2   token 9   after 4.2 s
         ");
     }
