@@ -124,6 +124,11 @@ fn missing_synchronous_standby_is_named() {
         ("*", true),
     ] {
         configure(&server, "synchronous_standby_names", names);
+        if is_up {
+            // A commit that already waits is released only by the standby's next status message.
+            let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+            wait_until("earlier commits", || server.sql(waiting).unwrap() == "0");
+        }
         agents.iter().for_each(|(_, web)| wait_for_store_up(web, is_up.into()));
         let doctor = tenure("doctor").url(&server.url()).run().expect(if is_up { 1 } else { 3 });
         if !is_up {
