@@ -122,6 +122,7 @@ struct Coordinator {
     is_forever: bool,
     check_results: UnboundedReceiver<(u32, bool)>,
     check_interval: Duration,
+    has_checks: bool,
     /// With `--eligible-check`: the name of the holders' [`CheckPermit`]s.
     permits_name: Option<String>,
     /// Stops a holder, which passes it on to its command.
@@ -178,7 +179,7 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
     let name = settings.election.clone();
     let monitoring = &settings.options.monitoring;
     let mut event_log = EventLog::start(name, id.clone(), std::process::id(), monitoring, output)?;
-    let mut ready_check = ReadyCheck::start(&settings, &id)?;
+    let mut ready_check = ReadyCheck::start(&settings, &id);
     tokio::select! {
         () = ready_check.wait_until_ready(&mut event_log) => {}
         () = signals.stopped() => {
@@ -197,6 +198,7 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
         event_log,
         probes,
         permits_name: permits_name.transpose()?.map(|name| format!("tenure/{name}")),
+        has_checks: settings.hooks.eligible_check.is_some() || settings.hooks.ready_check.is_some(),
         check_results,
         check_interval: settings.options.health.check_interval,
         partitions,
@@ -243,6 +245,11 @@ impl Coordinator {
             if manager.should_ping() {
                 manager.on_alive();
             }
+            // A check for a free port or lock file fails while its partition runs, so it is never asked
+            // about one that runs here. A vacant one comes first: another instance may share this host.
+            let next = (self.shares.vacant().chain(0..self.partitions))
+                .find(|partition| !self.holders.contains_key(partition));
+            ready_check.set_partition(next);
             let watchdog = manager.time_to_ping();
             tokio::select! {
                 () = tokio::time::sleep(watchdog.unwrap_or_default()), if watchdog.is_some() => {}
@@ -275,7 +282,7 @@ impl Coordinator {
                 Some((partition, passed)) = self.check_results.recv() => {
                     failing_checks.record(partition, passed);
                 }
-                _ = report_timer.tick(), if self.permits_name.is_some() => {
+                _ = report_timer.tick(), if self.has_checks => {
                     self.event_log.emit_all(failing_checks.report());
                 }
                 Some(event) = self.events.join_next() => {

@@ -1,10 +1,12 @@
 //! An operator's commands, on every kind of store.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use tenure_core::{
     ElectionName,
-    backend::{Backend, ConnectError, Controls, LeaderRequest, MarkWrite, Marks, StoreError},
+    backend::{
+        Backend, ConnectError, Controls, LeaderRequest, MarkWrite, Marks, RecordKind, StoreError,
+    },
     ledger::{Command, EndReason, Outcome, Refusal},
 };
 
@@ -35,6 +37,27 @@ impl Elector {
             Ok(marks)
         })
         .await
+    }
+
+    /// Those of these elections that are paused. All of their names start with `prefix`.
+    #[cfg_attr(not(has = "client"), allow(unused_variables))]
+    pub async fn paused(
+        &self,
+        prefix: &str,
+        elections: BTreeSet<ElectionName>,
+    ) -> Result<BTreeSet<ElectionName>, Error> {
+        #[cfg(has = "client")]
+        if let StoreHandle::Quorum(client) = self.store() {
+            let paused = client.list(prefix).await?.into_iter().filter(|it| it.paused);
+            return Ok(paused.map(|it| it.election).filter(|it| elections.contains(it)).collect());
+        }
+        let marks = self.marks(elections.iter().cloned().collect()).await?;
+        Ok(elections
+            .into_iter()
+            .zip(marks)
+            .filter(|(_, it)| it.is_paused)
+            .map(|(name, _)| name)
+            .collect())
     }
 
     /// Runs an operator's command. Returns `None` if the store does not support it.
@@ -78,7 +101,10 @@ async fn mark(
 ) -> Result<Option<Outcome>, StoreError> {
     let Some(election) = Marks::election_of(&command) else { return Ok(None) };
     loop {
-        let marks = controls.marks(vec![election.clone()]).await?.pop().unwrap_or_default();
+        let mut marks = controls.marks(vec![election.clone()]).await?.pop().unwrap_or_default();
+        // A crontab's job has a record before its first tenure.
+        marks.exists = marks.exists
+            || backend.read_record(RecordKind::Runs, election.clone()).await?.is_some();
         let (token, request) = match marks.plan(&command) {
             Err(refusal) => return Ok(Some(Outcome::Refused(refusal))),
             Ok(MarkWrite::Nothing) => return Ok(Some(Outcome::Done)),

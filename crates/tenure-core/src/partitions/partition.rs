@@ -27,6 +27,8 @@ pub(super) struct Partition {
     pub(super) leader: Option<Option<CandidateId>>,
     /// That report is out of date, as during an outage.
     pub(super) is_stale: bool,
+    /// It is vacant because an operator has paused it.
+    pub(super) is_paused: bool,
     pub(super) last_leader: Option<CandidateId>,
     /// While it is vacant: the participant that the plan assigns it to, and since when.
     pub(super) vacancy: Option<(Option<CandidateId>, Moment)>,

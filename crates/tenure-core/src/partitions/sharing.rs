@@ -151,9 +151,24 @@ impl PartitionBalancer {
     pub fn set_leader(&mut self, partition: u32, leader: Option<CandidateId>) {
         let Some(state) = self.partitions.get_mut(partition as usize) else { return };
         if leader.is_some() {
-            (state.last_leader, state.vacancy) = (leader.clone(), None);
+            (state.last_leader, state.vacancy, state.is_paused) = (leader.clone(), None, false);
         }
         (state.leader, state.is_stale) = (Some(leader), false);
+    }
+
+    /// Records whether a vacant partition is paused. If so, only its assigned participant waits for it.
+    pub fn set_paused(&mut self, partition: u32, is_paused: bool) {
+        let Some(state) = self.partitions.get_mut(partition as usize) else { return };
+        state.is_paused = is_paused && state.leader == Some(None);
+        state.vacancy.take_if(|_| is_paused);
+    }
+
+    /// The partitions that were last reported to have no leader.
+    pub fn vacant(&self) -> impl Iterator<Item = u32> {
+        (0..)
+            .zip(&self.partitions)
+            .filter(|(_, it)| it.leader == Some(None))
+            .map(|(number, _)| number)
     }
 
     /// Records that this partition's leader is unknown. The last report stays in effect, but the

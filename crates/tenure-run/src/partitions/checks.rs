@@ -13,12 +13,14 @@ use std::{
 
 use rustix::process::Signal;
 use tenure::Participant;
-use tenure_command::error::CliResult;
 use tenure_core::CandidateId;
 use tokio::{
     io::AsyncReadExt,
     process::{Child, Command},
-    sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
+    sync::{
+        mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
+        watch,
+    },
     task::JoinSet,
     time::{Instant, sleep_until, timeout_at},
 };
@@ -65,26 +67,41 @@ pub(super) struct ReadyCheck {
     /// The error of each check that has failed.
     results: UnboundedReceiver<Option<String>>,
     is_ready: Option<bool>,
+    partition: watch::Sender<Option<u32>>,
     /// Dropping it kills a running check.
     _task: JoinSet<()>,
 }
 
 impl ReadyCheck {
-    pub(super) fn start(settings: &Settings, id: &CandidateId) -> CliResult<Self> {
-        // The check may expect `$TENURE_PARTITION` to be set.
-        let (settings, id) = (settings.clone().for_partition(0)?, id.clone());
+    pub(super) fn start(settings: &Settings, id: &CandidateId) -> Self {
+        let (settings, id) = (settings.clone(), id.clone());
         let (results_tx, results) = unbounded_channel();
+        let (partition, mut partition_rx) = watch::channel(Some(0));
         let check = settings.hooks.ready_check.clone();
         let repeat = |check: Hook| async move {
             loop {
+                let number = partition_rx.wait_for(Option::is_some).await.ok().and_then(|it| *it);
+                let Some(Ok(settings)) = number.map(|it| settings.clone().for_partition(it)) else {
+                    return;
+                };
                 let next_check_at = Instant::now() + settings.options.health.check_interval;
-                let result = timeout_at(next_check_at, run_check(&settings, &id, &check)).await;
-                let result = result.unwrap_or(Ok((End::Signal(9), String::new())));
-                let _ = results_tx.send(check_error(result, Instant::now() >= next_check_at));
+                tokio::select! {
+                    biased;
+                    _ = partition_rx.wait_for(|current| *current != number) => {}
+                    result = timeout_at(next_check_at, run_check(&settings, &id, &check)) => {
+                        let result = result.unwrap_or(Ok((End::Signal(9), String::new())));
+                        let _ = results_tx.send(check_error(result, Instant::now() >= next_check_at));
+                    }
+                }
                 sleep_until(next_check_at).await;
             }
         };
-        Ok(Self { results, is_ready: None, _task: check.map(repeat).into_iter().collect() })
+        Self { results, is_ready: None, partition, _task: check.map(repeat).into_iter().collect() }
+    }
+
+    /// Sets the check's `$TENURE_PARTITION`, and cancels a check of another one. `None` suspends it.
+    pub(super) fn set_partition(&self, partition: Option<u32>) {
+        self.partition.send_replace(partition);
     }
 
     /// Waits until the result changes, and returns whether the check passed. `None` without a check.

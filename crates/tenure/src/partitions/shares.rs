@@ -19,6 +19,8 @@ use crate::{Elector, Error, system};
 
 /// Delay before retrying a failed subscription to an election.
 const OBSERVE_RETRY_DELAY: Duration = Duration::from_millis(200);
+/// How often to ask whether vacant partitions are paused. Observations do not say so.
+const PAUSE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// An update from one of the family's elections.
 #[derive(Debug)]
@@ -26,6 +28,7 @@ enum FamilyUpdate {
     Seat(u32, Observation),
     Partition(u32, Observation),
     Count(Observation),
+    Paused(u32, bool),
 }
 
 /// Holds a participant's seat, and derives its share from all occupied seats. Dropping it releases
@@ -48,6 +51,7 @@ pub struct Shares {
     /// One task for each followed election.
     watch_tasks: JoinSet<()>,
     followed_seats: u32,
+    vacant: watch::Sender<Vec<u32>>,
 }
 
 impl Shares {
@@ -70,6 +74,8 @@ impl Shares {
                 FamilyUpdate::Count,
             ));
         }
+        let (vacant, vacant_rx) = watch::channel(Vec::new());
+        watch_tasks.spawn(follow_pauses(participant.clone(), vacant_rx, updates_tx.downgrade()));
         let checks = participant.eligible_check.clone().map(|check| CheckRunner::new(check, count));
         let balancer =
             PartitionBalancer::new(participant.id.clone(), count, participant.settle_time);
@@ -83,6 +89,7 @@ impl Shares {
             updates_tx: updates_tx.downgrade(),
             watch_tasks,
             followed_seats: 0,
+            vacant,
             participant,
         }
     }
@@ -99,6 +106,7 @@ impl Shares {
             let now = system::moment();
             let actions = self.membership.decide(now);
             self.follow_new_seats()?;
+            self.vacant.send_replace(self.vacant().collect());
             self.claims.reconcile(
                 self.membership.claims(),
                 &self.participant,
@@ -182,6 +190,12 @@ impl Shares {
         self.membership.balancer.set_ready(is_ready);
     }
 
+    /// The partitions that were last seen without a leader.
+    #[doc(hidden)]
+    pub fn vacant(&self) -> impl Iterator<Item = u32> {
+        self.membership.balancer.vacant()
+    }
+
     /// Releases the seat. Other participants queue for this one's partitions, and shortly
     /// afterwards [`Shares::next`] returns the handovers.
     pub fn leave(&mut self) {
@@ -241,6 +255,9 @@ impl Shares {
                     self.membership.balancer.mark_leader_unknown(number);
                 }
             }
+            FamilyUpdate::Paused(number, is_paused) => {
+                self.membership.balancer.set_paused(number, is_paused);
+            }
             FamilyUpdate::Seat(number, observation) => {
                 if let Some(leader) = known_leader(observation) {
                     let holder = leader.map(|leader| (leader.id, leader.value));
@@ -281,6 +298,31 @@ async fn follow(
             }
             Err(Error::Closed) => return,
             Err(_) => tokio::time::sleep(OBSERVE_RETRY_DELAY).await,
+        }
+    }
+}
+
+/// Reports whether the vacant partitions are paused. Sends no request while all have a leader.
+async fn follow_pauses(
+    participant: Participant,
+    mut vacant: watch::Receiver<Vec<u32>>,
+    updates_tx: mpsc::WeakUnboundedSender<FamilyUpdate>,
+) {
+    let prefix = format!("{}/", participant.family.name);
+    let name = |number: &u32| participant.partition_election(*number).ok();
+    while vacant.wait_for(|numbers| !numbers.is_empty()).await.is_ok() {
+        tokio::time::sleep(PAUSE_POLL_INTERVAL).await;
+        let numbers = vacant.borrow().clone();
+        let read =
+            participant.family.elector.paused(&prefix, numbers.iter().filter_map(name).collect());
+        if !numbers.is_empty()
+            && let Ok(paused) = read.await
+            && let Some(updates_tx) = updates_tx.upgrade()
+        {
+            for number in numbers {
+                let is_paused = name(&number).is_some_and(|name| paused.contains(&name));
+                let _ = updates_tx.send(FamilyUpdate::Paused(number, is_paused));
+            }
         }
     }
 }

@@ -73,6 +73,7 @@ impl PartitionBalancer {
                 }
                 _ if weight == 0 || !self.may_start(state) => None,
                 Some(id) if *id == self.id => Some(Reason::Assigned),
+                _ if state.is_paused => None,
                 _ if is_contending && (owner.is_none() || *owner == state.taken_from) => {
                     Some(Reason::TakingOver)
                 }
@@ -122,7 +123,7 @@ impl PartitionBalancer {
                 let is_over = self.peer_quarantine.until <= self.now;
                 state.taken_from.take_if(|peer| is_over || !participants.contains_key(peer));
                 quarantined.extend(state.taken_from.clone());
-            } else if state.leader == Some(None) && !state.is_stale {
+            } else if state.leader == Some(None) && !state.is_stale && !state.is_paused {
                 if state.vacancy.is_none() {
                     state.failures.on_vacated(self.now);
                 }

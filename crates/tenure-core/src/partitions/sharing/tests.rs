@@ -482,3 +482,21 @@ fn quarantined_participant_lets_the_last_leader_restart() {
     let actions = [0, 14, 30].map(|seconds| broken.decide(now + Duration::from_secs(seconds)));
     assert_eq!(actions, [vec![], vec![], vec![Action::Contend(0)]]);
 }
+
+#[test]
+fn paused_partition_is_not_taken_over_until_it_is_resumed() {
+    let mut world = World::balanced(2);
+    let theirs = world.participants[&1].leads().next().expect("a share");
+    let participant = world.participants.get_mut(&0).expect("a live participant");
+    participant.set_leader(theirs, None);
+    let mut step = |is_paused| {
+        participant.set_paused(theirs, is_paused);
+        world.now = world.now + STABILITY_WINDOW;
+        participant.decide(world.now)
+    };
+    assert_eq!([step(true), step(true)], [[], []]);
+    // The assigned participant gets its time first.
+    assert_eq!(step(false), []);
+    assert_eq!(step(false), [Action::Contend(theirs)]);
+    assert_eq!(step(true), [Action::Leave(theirs)]);
+}
