@@ -128,6 +128,9 @@ pub(crate) fn with_state(job: &Job, result: String, now: WallTime) -> String {
         (_, Some(at), _) => {
             format!("removed from its crontab {} ago, last run {result}", time::span(now.since(at)))
         }
+        (JobState::Succeeded, ..) if job.failed_run().is_some() => {
+            format!("an earlier attempt succeeded, last run {result}")
+        }
         (JobState::Acknowledged, ..) => format!("acknowledged, last run {result}"),
         (JobState::Retrying, _, Some(retry)) => format!("retrying, {retry}, last run {result}"),
         (_, _, Some(retry)) => format!("{result}, {retry}"),

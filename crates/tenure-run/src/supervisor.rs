@@ -82,7 +82,7 @@ struct Supervisor {
     tick: TickState,
     /// With `--wait-children`: how the command exited, while its descendants still run.
     deferred_exit: Option<End>,
-    /// `--on-failure` waits for the release, so that it finds the result recorded.
+    /// `--on-failure` waits for the release, so that it finds the result recorded, unless that is delayed.
     pending_failures: Vec<HookContext>,
     exit_code: Option<u8>,
 }
@@ -216,6 +216,7 @@ impl Supervisor {
             self.on_store_event(event);
         }
         self.poll_tick();
+        self.poll_delayed_result();
         let now = clock::moment();
         self.workload.children.kill_overdue(now);
         self.start_check(now);
@@ -251,7 +252,7 @@ impl Supervisor {
         while let Some(effect) = self.machine.poll() {
             self.execute(effect);
         }
-        if self.machine.phase() != Phase::Releasing {
+        if self.machine.phase() != Phase::Releasing || self.tenure.delayed_result.is_some() {
             for context in self.pending_failures.drain(..) {
                 self.workload.children.queue_hook(context);
             }

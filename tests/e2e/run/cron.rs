@@ -2,6 +2,7 @@
 
 mod failures;
 mod files;
+mod outages;
 mod output;
 mod routine;
 mod scheduler;

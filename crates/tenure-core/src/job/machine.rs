@@ -4,8 +4,8 @@ use alloc::{borrow::ToOwned, boxed::Box, string::String};
 use core::{mem, time::Duration};
 
 use super::{
-    Decision, JobSpec, Mode, Recorder, RunEnd, Schedule, Skip, SkipReason, SlotHolder, Start,
-    StartError, Wait,
+    Decision, JobSpec, Mode, Recorder, RunEnd, RunOptions, Schedule, Skip, SkipReason, SlotHolder,
+    Start, StartError, Wait,
     follow_up::{History, RetryPolicy},
     plan::{Memory, Plan, Planner},
     record::{EncodedRecords, MIN_SLOT, RunStatus, SlotRecord},
@@ -19,6 +19,10 @@ use crate::{
 
 /// A leader that just lost the election may still change the slot record, but not indefinitely.
 const MAX_CONFLICTS: u8 = 8;
+/// How long a late result is retried while a caller waits for the job.
+const MAX_RESULT_DELAY: Duration = Duration::from_secs(30);
+/// The same if nobody waits. It outlasts the failover of a hosted database.
+const MAX_BACKGROUND_RESULT_DELAY: Duration = Duration::from_secs(300);
 
 /// One start of a job, through all its tenures.
 ///
@@ -32,6 +36,7 @@ pub struct JobMachine {
     /// The run that a person asked for, once it has ended. It is not repeated in a later tenure.
     manual_run: Option<Skip>,
     tenure: Tenure,
+    options: RunOptions,
 }
 
 /// Why an instance waits, with the tenure that had taken the slot then.
@@ -99,7 +104,13 @@ impl JobMachine {
     pub fn new(spec: JobSpec, succeeded_in: Option<Token>) -> Self {
         let memory = Memory { succeeded: succeeded_in, ..Memory::default() };
         let tenure = Tenure::new(Token::default(), Duration::ZERO);
-        Self { spec, memory, wait: None, manual_run: None, tenure }
+        Self { spec, memory, wait: None, manual_run: None, tenure, options: RunOptions::default() }
+    }
+
+    /// Sets what only some callers need.
+    #[must_use]
+    pub fn with_options(self, options: RunOptions) -> Self {
+        Self { options, ..self }
     }
 
     /// Whether [`JobMachine::settled`] can ever return a result.
@@ -199,7 +210,12 @@ impl JobMachine {
         if !has_started {
             writes.reverse();
         }
-        Recorder::new(writes.into_iter().flatten(), self.tenure.ttl)
+        let max_delay = if has_started { self.max_result_delay() } else { Duration::ZERO };
+        Recorder::new(writes.into_iter().flatten(), self.tenure.ttl).with_max_delay(max_delay)
+    }
+
+    fn max_result_delay(&self) -> Duration {
+        if self.options.is_background { MAX_BACKGROUND_RESULT_DELAY } else { MAX_RESULT_DELAY }
     }
 
     fn remember(&mut self, run: &Run, has_succeeded: bool) {

@@ -34,5 +34,6 @@ pub use requests::{Machine, Now, Request, Response, Step};
 pub use schedule::Schedule;
 pub use slot::SlotRequest;
 pub use types::{
-    Decision, JobSpec, Mode, RunEnd, Skip, SkipReason, SlotHolder, Start, StartError, Wait, Warning,
+    Decision, JobSpec, Mode, RunEnd, RunOptions, Skip, SkipReason, SlotHolder, Start, StartError,
+    Wait, Warning,
 };

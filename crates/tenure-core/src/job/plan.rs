@@ -116,8 +116,8 @@ impl<'a> Planner<'a> {
     /// The newest slot if its start failed. It is still free, so only the run record names it.
     fn unstarted(&self) -> Option<&'a str> {
         let latest = self.runs().find(|run| !run.is_backfill && !run.slot.as_str().is_empty())?;
-        let is_whole = latest.slot.as_str().len() + size_of::<char>() <= Run::MAX_TEXT_LEN;
-        (latest.reason == Some(RunReason::StartFailed) && is_whole).then(|| latest.slot.as_str())
+        (latest.reason == Some(RunReason::StartFailed) && latest.has_whole_slot())
+            .then(|| latest.slot.as_str())
     }
 
     /// The newest slot as its own host named it, if this host has another period or time zone.

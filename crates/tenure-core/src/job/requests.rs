@@ -12,6 +12,8 @@ use crate::{
 
 /// A short ttl does not make a store faster. A new cluster needs a second to accept reports.
 const MIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// Nor does a long one make it slower, and a connection may hang after a failover.
+const MAX_FIRST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(400));
 
 /// The clocks and the lease, as the caller sees them.
@@ -92,7 +94,7 @@ impl Requests {
             completed: Vec::new(),
             ttl,
             started_at: None,
-            timeout: (ttl / 3).max(MIN_TIMEOUT),
+            timeout: (ttl / 3).clamp(MIN_TIMEOUT, MAX_FIRST_TIMEOUT),
             sent_at: Moment::default(),
             backoff: RETRY_BACKOFF,
             delay: None,

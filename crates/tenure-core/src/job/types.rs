@@ -47,6 +47,14 @@ impl Default for JobSpec {
     }
 }
 
+/// How the caller of a job runs it.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct RunOptions {
+    /// Nobody waits for the run, as with a tick of a crontab.
+    pub is_background: bool,
+}
+
 /// Why a job was started. A start by a person makes one run, without backoff or retries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {

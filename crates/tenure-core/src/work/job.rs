@@ -222,6 +222,11 @@ impl Run {
         end.map(|end| end.since(self.started))
     }
 
+    /// Whether the run has a slot whose name was not cut.
+    pub(crate) fn has_whole_slot(&self) -> bool {
+        (1..=Self::MAX_TEXT_LEN - size_of::<char>()).contains(&self.slot.as_str().len())
+    }
+
     pub(super) fn is_within_bounds(&self) -> bool {
         [&self.slot, &self.host].iter().all(|text| text.as_str().len() <= Self::MAX_TEXT_LEN)
     }

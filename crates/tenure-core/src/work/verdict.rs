@@ -26,7 +26,7 @@ pub enum JobState {
     Acknowledged,
     /// The job's crontab no longer has it.
     Removed,
-    /// The last run succeeded.
+    /// The last run succeeded, or an earlier attempt at its slot did.
     Succeeded,
 }
 
@@ -56,7 +56,7 @@ impl Job {
             _ if self.is_overdue(now) => JobState::Overdue,
             Some(run) if run.result == RunResult::Running => JobState::Running,
             Some(run) if self.is_acknowledged(run.token) => JobState::Acknowledged,
-            Some(run) if run.result != RunResult::Succeeded => JobState::Retrying,
+            Some(run) if !self.is_repaired(run.token) => JobState::Retrying,
             _ => JobState::Succeeded,
         }
     }
@@ -90,7 +90,17 @@ impl Job {
     }
 
     fn is_repaired(&self, token: Token) -> bool {
-        self.is_acknowledged(token) || self.last_success().is_some_and(|run| run.token >= token)
+        self.is_acknowledged(token)
+            || self.last_success().is_some_and(|run| run.token >= token)
+            || self.is_needless_retry(token)
+    }
+
+    /// Whether this run repeated a success whose result was late. A rerun by hand is a first attempt.
+    fn is_needless_retry(&self, token: Token) -> bool {
+        let run = self.runs().iter().find(|run| run.token == token);
+        run.zip(self.last_success()).is_some_and(|(run, success)| {
+            success.has_whole_slot() && run.slot == success.slot && run.attempt > success.attempt
+        })
     }
 
     fn has_failed_for_good(&self, now: WallTime) -> bool {

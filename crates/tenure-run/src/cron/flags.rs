@@ -8,7 +8,7 @@ use tenure_command::{
     command_line::{self, CommandLine},
     error::{CliResult, Failure},
 };
-use tenure_core::{backend::StoreProfile, job::Schedule};
+use tenure_core::{backend::StoreProfile, job::Schedule, timing::adaptive::TtlRange};
 
 use crate::{
     machine::recipients::SignalScope,
@@ -31,6 +31,10 @@ const DEFAULT_MAX_DELAY: Duration = Duration::from_secs(3600);
 /// The flags of `tenure cron` that apply to all entries.
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct SharedFlags {
+    /// Length of every job's lease, unless its entry says otherwise. A job survives a somewhat
+    /// shorter outage of the store, and waits this long after its host has died [default: 15s]
+    #[arg(long, env = "TENURE_TTL", value_name = "DUR[..DUR]", value_parser = args::lease)]
+    ttl: Option<TtlRange>,
     /// Let every job last until its background processes have ended, too
     #[arg(long)]
     wait_children: bool,
@@ -53,6 +57,7 @@ pub(super) struct SharedFlags {
 
 impl SharedFlags {
     pub(super) fn apply_to(&self, options: &mut Options) {
+        options.timing.ttl = options.timing.ttl.or(self.ttl);
         options.job.wait_children |= self.wait_children;
         options.child.label_output |= self.label_output;
         options.hooks.on_failure = options.hooks.on_failure.take().or(self.on_failure.clone());

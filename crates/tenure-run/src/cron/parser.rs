@@ -377,6 +377,14 @@ impl<'a> Parser<'a> {
             Settings::new(name.clone(), options, self.source.global).map_err(|(_, failure)| {
                 format!("{}: {}; {}", failure.message, failure.reason, failure.advice)
             })?;
+        if let Err(failure) = settings.store.check_ttl(settings.options.timing.ttl) {
+            let problem = format!("{name} cannot run: {}; {}", failure.message, failure.advice);
+            // The other entries must keep running. Each tick of this one is a failed run.
+            if self.source.is_dry_run {
+                return Err(problem);
+            }
+            self.warn(&problem);
+        }
         self.crontab.quota_notices.extend(settings.quota_notice.clone());
         self.crontab.entries.push(Entry {
             job: CronJob {

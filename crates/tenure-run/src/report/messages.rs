@@ -77,7 +77,8 @@ impl Event {
                 warn!(expires_in = ?Duration::from_millis(*remaining_ms), "lease renewal is overdue");
             }
             Self::AtRisk { remaining_ms, .. } => {
-                error!(expires_in = ?Duration::from_millis(*remaining_ms), "failed to renew the lease, stopping command");
+                let hint = "a longer --ttl tolerates a longer outage of the store";
+                error!(expires_in = ?Duration::from_millis(*remaining_ms), hint, "failed to renew the lease, stopping command");
             }
             Self::Lost { token, reason } => error!(token = token.get(), reason, "lost leadership"),
             Self::SafetyAlarm { .. } => {

@@ -1,4 +1,4 @@
-//! Records a job whose command cannot be executed as a failed run. Its slot stays free.
+//! Records a job that cannot start as a failed run. Its slot stays free.
 //!
 //! Only a leader may write the record. So this process lets the other hosts go first, contends,
 //! records the failure and withdraws. Then it calls `--on-failure`, once for each slot.
@@ -120,7 +120,7 @@ async fn wait_for_other_hosts(settings: &Settings) {
 async fn contend_and_record(settings: &Settings, code: u8) -> CliResult<Outcome> {
     wait_for_other_hosts(settings).await;
     let limit = settings.options.timing.wait.unwrap_or(Duration::MAX);
-    let limit = limit.min(settings.budget.ttl.get().max(settings.request_timeout));
+    let limit = limit.min(settings.ttl_range.min_ttl().get().max(settings.request_timeout));
     let builder = store::candidate_builder().adaptive_ttl(args::ttl_bounds(settings.ttl_range));
     let builder = builder.drift(settings.budget.drift).timeout(settings.request_timeout);
     let Ok(connected) = timeout(limit, connection::open(settings, &builder, drop)).await else {

@@ -12,7 +12,7 @@ use tenure_command::error::Failure;
 use tenure_core::{
     CandidateId, ElectionName, Observation, Token, WallTime,
     job::{RetryPolicy, RunEnd, Skip, Start, StartError},
-    work::Run,
+    work::{Run, RunResult},
 };
 use tokio::{
     sync::{mpsc::UnboundedSender, oneshot},
@@ -51,6 +51,8 @@ pub(crate) enum StoreEvent {
     RunRefused(StartError),
     /// The next attempt is due after this long.
     AttemptDelayed(Duration),
+    /// The result that the store is slow to record. `None` once the retries have ended.
+    ResultDelayed(Option<RunResult>),
     /// The start or the result of a run could not be recorded, for this reason.
     RunNotRecorded(String),
     /// Nothing to run: this slot or a later one was already taken. The flag says whether this

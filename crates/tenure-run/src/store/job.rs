@@ -1,11 +1,11 @@
 //! Connects the library's job driver to the supervisor's events.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use tenure::{Elector, Lead, job::driver::JobDriver};
 use tenure_core::{
     CandidateId, WallTime,
-    job::{Decision, JobMachine, Recorded, RunEnd, SkipReason, StartError, Wait},
+    job::{Decision, JobMachine, Recorded, RunEnd, RunOptions, SkipReason, StartError, Wait},
     work::RunReason,
 };
 use tokio::time::timeout;
@@ -18,6 +18,8 @@ use crate::{
 
 /// Timeout for reading a record outside the job machine. Such reads are repeated later.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a stop signal and `--on-failure` wait for a result to be recorded.
+const RESULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The job of this instance, if it is one.
 pub(super) struct JobRunner {
@@ -42,7 +44,9 @@ impl JobRunner {
             let program = settings.program.as_ref().map(|program| program.name.as_os_str());
             spec.owner = slots::owner_label(id, program);
         }
-        let machine = JobMachine::new(spec, shm.slot_done_by());
+        let mut options = RunOptions::default();
+        options.is_background = settings.options.tick.is_some();
+        let machine = JobMachine::new(spec, shm.slot_done_by()).with_options(options);
         let driver = JobDriver::new(elector.clone(), settings.election.clone(), machine);
         let kind = settings.work_kind();
         Self {
@@ -112,7 +116,21 @@ impl JobRunner {
 
     /// Records the end of the run, if one is open.
     pub(super) async fn finish(&mut self, lead: &Lead, end: RunEnd, ended_at: WallTime) {
-        let Recorded { run, mut slot } = self.driver.finish_at(lead, end, ended_at).await;
+        let mut recording = pin!(self.driver.finish_at(lead, end, ended_at));
+        let Recorded { run, mut slot } = if let Ok(recorded) =
+            timeout(RESULT_TIMEOUT, &mut recording).await
+        {
+            recorded
+        } else {
+            tracing::warn!(result = %end.result, "the store has not recorded the result yet, retrying");
+            self.events.send(StoreEvent::ResultDelayed(Some(end.result)));
+            let recorded = recording.await;
+            self.events.send(StoreEvent::ResultDelayed(None));
+            if recorded.run == Some(Ok(())) {
+                tracing::info!(result = %end.result, "recorded the result");
+            }
+            recorded
+        };
         if let Some(result) = slot.take_if(|_| end.reason == Some(RunReason::StartFailed)) {
             self.events.send(StoreEvent::SlotRolledBack(result.map_err(|error| error.to_string())));
         }

@@ -2,7 +2,7 @@
 
 use tenure_core::{
     WallTime,
-    job::RunEnd,
+    job::{Mode, RunEnd},
     work::{RunResult, ServiceStatus},
 };
 use tenure_quorum::clock;
@@ -11,6 +11,7 @@ use super::Supervisor;
 use crate::{
     children::environment::{FAILURE_EVENT, HookContext},
     machine::{FAILED, Input, Phase, StopCause},
+    report::Event,
     store::StoreCommand,
 };
 
@@ -91,18 +92,39 @@ impl Supervisor {
     /// The context for `--on-failure`, if this tenure's run has failed and is not tried again.
     fn final_failure(&self, end: RunEnd) -> Option<HookContext> {
         use StopCause::{Exited, PromoteFailed, StartFailed};
-        self.tenure.run.as_ref().and(self.tenure.token)?;
         let tick = self.settings.options.tick.as_ref();
+        let is_repeat = tick.is_some_and(|tick| tick.has_failed_to_start);
+        if self.tenure.run.is_none() {
+            // A store that refuses the start does not record it either, so only the hook can report it.
+            let is_refused = self.machine.cause() == Some(StopCause::Failed)
+                && self.settings.job.mode == Mode::Scheduled;
+            return (is_refused && !is_repeat)
+                .then(|| self.hook_context(FAILURE_EVENT, false).into_failure(end.result));
+        }
+        self.tenure.token?;
         let is_final = if self.tenure.has_started {
             self.tenure.retry_at.is_none()
         } else {
             let has_failed =
                 matches!(self.machine.cause(), Some(Exited | PromoteFailed | StartFailed(FAILED)));
-            has_failed && !tick.is_some_and(|tick| tick.has_failed_to_start)
+            has_failed && !is_repeat
         };
         let result = self.tenure.result.unwrap_or(end.result);
         (is_final && result != RunResult::Succeeded)
             .then(|| self.hook_context(FAILURE_EVENT, false).into_failure(result))
+    }
+
+    /// Neither `--on-failure` nor a requested exit waits for a delayed result. The lease then expires.
+    pub(super) fn poll_delayed_result(&mut self) {
+        let Some(result) = self.tenure.delayed_result else { return };
+        self.run_effects();
+        while self.machine.is_exit_requested() && self.machine.phase() == Phase::Releasing {
+            if self.tenure.delayed_result.take().is_some() {
+                let reason = format!("stopped before the store responded. Result: {result}");
+                self.event_log.emit(&Event::RunNotRecorded { reason });
+            }
+            self.handle(Input::Released);
+        }
     }
 
     /// Records a job's result once the command and all its descendants have exited on their own.

@@ -86,6 +86,7 @@ impl Supervisor {
                 self.on_store_event(StoreEvent::Failed(failure));
             }
             StoreEvent::AttemptDelayed(delay) => self.on_attempt_delayed(delay),
+            StoreEvent::ResultDelayed(result) => self.tenure.delayed_result = result,
             StoreEvent::RunNotRecorded(reason) => event_log.emit(&Event::RunNotRecorded { reason }),
             StoreEvent::SlotUnavailable(state, is_own) => {
                 if let Some((event, input)) = messages::slot_outcome(settings, &state, is_own) {

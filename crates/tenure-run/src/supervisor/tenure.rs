@@ -36,6 +36,8 @@ pub(super) struct TenureState {
     pub(super) abandoned_run: Option<Run>,
     /// The command's result, once it has been sent to the store thread.
     pub(super) result: Option<RunResult>,
+    /// The result that the store is slow to record.
+    pub(super) delayed_result: Option<RunResult>,
     /// The kernel's refusal to deliver a signal has been reported.
     pub(super) kill_denial_reported: bool,
     /// The number of restarts that have been reported.
@@ -66,6 +68,7 @@ impl TenureState {
             retry_at: None,
             abandoned_run: None,
             result: None,
+            delayed_result: None,
             kill_denial_reported: false,
             reported_restarts: 0,
             reported_failures: 0,

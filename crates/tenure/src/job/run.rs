@@ -21,7 +21,7 @@ use crate::{Error, Lead, campaign::WITHDRAW_TIMEOUT};
 
 impl JobBuilder {
     /// Waits for the lease, runs the work if it is due, and records the result. A result that
-    /// cannot be recorded within the lease is logged as a warning.
+    /// cannot be recorded within the lease, or within 30 s if that is lost, is logged as a warning.
     ///
     /// The work is dropped if the lease is lost. Work that was [asked to stop](Lead::stop_asked)
     /// has not succeeded, whatever it returns. A panic is recorded as a failure, and then resumes.

@@ -3,10 +3,10 @@
 use super::*;
 use crate::support::{ports::free_address, web::HttpClient, wrapper::make_executable};
 
-const HOOK: &str = "--on-failure ./notify";
+pub(super) const HOOK: &str = "--on-failure ./notify";
 
 impl Site {
-    fn with_hook(flags: &str, entry: &str) -> Self {
+    pub(super) fn with_hook(flags: &str, entry: &str) -> Self {
         let site = Self::new(None, flags, entry);
         let variables =
             "$TENURE_SLOT $TENURE_ELECTION $TENURE_ENTRY $TENURE_RESULT $TENURE_EXIT_CODE";
@@ -20,7 +20,7 @@ impl Site {
     }
 
     /// The hook's calls, without their slots, none of which may occur twice.
-    fn calls(&self) -> Vec<String> {
+    pub(super) fn calls(&self) -> Vec<String> {
         let lines = self.lines("calls");
         let (slots, calls): (BTreeSet<_>, Vec<_>) =
             lines.iter().filter_map(|it| it.split_once(' ')).unzip();

@@ -178,7 +178,9 @@ impl Simulation {
                 instance.state = state;
                 let response = match reply {
                     Reply::Records(records) => {
-                        self.rules.on_runs_read(instance.token);
+                        if instance.end.is_none() {
+                            self.rules.on_runs_read(instance.token);
+                        }
                         Ok(Response::Runs(records.job))
                     }
                     Reply::Slot(slot) => Ok(Response::Slot(slot)),

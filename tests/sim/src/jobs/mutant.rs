@@ -17,6 +17,8 @@ mutants! {
     JobMutant:
     /// A result is given up after 2 s, although the lease is valid.
     ResultGivenUp = "result-given-up" by "true_record",
+    /// A result is given up once the lease is lost.
+    LateResultDropped = "late-result-dropped" by "result_delivered",
     /// Work that was told to stop counts as a success.
     InterruptionSucceeds = "interruption-succeeds" by "no_false_success",
     /// Only the slot record counts as proof of a success.
@@ -79,6 +81,12 @@ impl Simulation {
     pub(super) fn mutate_now(&self, instance: &Instance, mut now: Now) -> Now {
         if self.mutant == Some(JobMutant::ResultGivenUp)
             && instance.end.is_some_and(|(ended_at, _)| self.world.now() > ended_at + 2000 * MS)
+        {
+            now.moment = now.moment + Duration::from_secs(3600);
+        }
+        if self.mutant == Some(JobMutant::LateResultDropped)
+            && !now.is_leader
+            && instance.end.is_some_and(|(ended_at, _)| self.world.now() > ended_at)
         {
             now.moment = now.moment + Duration::from_secs(3600);
         }

@@ -27,6 +27,43 @@ fn result_is_retried_for_one_ttl() {
 }
 
 #[test]
+fn late_result_is_retried_for_longer_if_nobody_waits() {
+    for (is_background, outage, is_recorded) in
+        [(false, 29, true), (false, 31, false), (true, 299, true), (true, 301, false)]
+    {
+        let mut store = Store::default();
+        let mut machine =
+            store.begin(&named("v1"), NOON).0.with_options(RunOptions { is_background });
+        (store.down_until, store.lease_requests) = (store.now + outage * SECOND, Some(3));
+        let slot = store.text();
+        assert_eq!(store.finish(&mut machine, OK).run.unwrap().is_ok(), is_recorded);
+        assert_eq!((store.job().last_success().is_some(), store.text()), (is_recorded, slot));
+    }
+}
+
+#[test]
+fn late_result_does_not_bring_back_a_forgotten_job() {
+    let mut store = Store::default();
+    let (mut machine, _) = store.begin(&named("v1"), NOON);
+    (store.down_until, store.lease_requests, store.work.job) = (store.now + TTL, Some(0), None);
+    assert!(store.finish(&mut machine, OK).run.unwrap().is_err());
+    assert_eq!(store.work.job, None);
+}
+
+#[test]
+fn late_success_outranks_its_failed_retry_but_not_a_rerun() {
+    let line = JobSpec { max_attempts: 2, ..named("v1") };
+    let mut store = Store::default();
+    let (mut first, _) = store.begin(&line, NOON);
+    store.run(&line, NOON, FAILED).unwrap();
+    assert_eq!(store.job().health(store.wall()), JobHealth::Failed);
+    store.finish(&mut first, OK);
+    assert_eq!(store.job().health(store.wall()), JobHealth::Succeeded);
+    store.run(&again(line), NOON, FAILED).unwrap();
+    assert_eq!(store.job().health(store.wall()), JobHealth::Failed);
+}
+
+#[test]
 fn success_that_only_the_run_record_has_is_final() {
     for line in [daily(NOON), three_attempts(daily(NOON))] {
         let mut store = Store::default();

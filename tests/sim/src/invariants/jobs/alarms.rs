@@ -51,6 +51,19 @@ impl JobRules {
             return;
         }
         let is_failed_at = |time| job.state(wall_time(time)) == JobState::Failed;
+        // A retry of a success whose result was late says nothing about the job.
+        if let Some(success) = job.last_success().map(|it| &self.tenures[&it.token])
+            && success.is_same_slot(run)
+            && success.attempt < run.attempt
+        {
+            if is_failed_at(self.now + 2 * RETRY_GRACE) {
+                self.fail(
+                    "no_false_alarm",
+                    format!("an alarm, although the slot of token {token} has succeeded"),
+                );
+            }
+            return;
+        }
         // The runs since the last success that the store knows of.
         let earlier = self.tenures.range(..token).rev();
         let earlier =

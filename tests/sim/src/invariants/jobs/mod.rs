@@ -2,7 +2,7 @@
 //!
 //! | rule | invariants |
 //! |---|---|
-//! | 1 | `true_record` |
+//! | 1 | `true_record`, `result_delivered` |
 //! | 2 | `no_false_success` |
 //! | 3 | `success_is_final`, `slots_independent` |
 //! | 4 | `attempts_spaced`, `attempts_bounded` |

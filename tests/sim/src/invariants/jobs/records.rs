@@ -4,6 +4,7 @@ use core::{mem, time::Duration};
 
 use tenure_core::{
     Token,
+    backend::StoreError,
     job::{Now, Recorded, Request, RunEnd},
     work::{Deadline, Job, Run, RunResult},
 };
@@ -16,6 +17,8 @@ use crate::{
 
 /// Results are retried for this long if the ttl is shorter.
 const MIN_RETRY_TIME: Duration = Duration::from_secs(3);
+/// The run record gets a result for this long, even without the lease.
+const LATE_RETRY_TIME: Duration = Duration::from_secs(30);
 
 impl JobRules {
     fn retry_time(&self) -> Duration {
@@ -36,6 +39,8 @@ impl JobRules {
             tenure.final_slot_text = Some(text.clone());
         }
         tenure.result_requests += 1;
+        let is_late = !now.is_leader && !matches!(request, Request::TakeSlot(_));
+        let retry_time = if is_late { LATE_RETRY_TIME } else { retry_time };
         // Each of the two records gets one request, however late.
         if tenure.result_requests > 2 && now.moment.since(end.moment) > retry_time {
             self.fail("true_record", format!("token {token} retries its result for too long"));
@@ -62,6 +67,15 @@ impl JobRules {
         if now.is_leader && elapsed < retry_time && !tenure.is_erased {
             let message = format!("token {token} gives up {:?} after {elapsed:?}", end.how);
             self.fail("true_record", message);
+        } else if !now.is_leader
+            && elapsed < LATE_RETRY_TIME
+            && tenure.has_run()
+            && matches!(recorded.run, Some(Err(StoreError::Unavailable { .. })))
+        {
+            self.fail(
+                "result_delivered",
+                format!("token {token} gives up its late result after {elapsed:?}"),
+            );
         } else if !has_warned && self.tenures.range(token..).nth(1).is_none() {
             // Behind later runs, a late result may be trimmed as soon as it is written.
             self.fail("true_record", format!("token {token} drops {:?} silently", end.how));

@@ -1,0 +1,107 @@
+//! Jobs through an outage of the store, and the leases that carry them through it.
+
+use tenure_testkit::servers::{Postgres, Redis};
+
+use super::{failures::HOOK, *};
+
+impl Site {
+    /// Starts a replica, and waits until the job's only tick runs. It ends with `command` once there is a file `gate`.
+    fn with_running_job(url: String, flags: &str, command: &str) -> (Self, Process) {
+        let tick =
+            (jiff::Timestamp::now() + Duration::from_secs(5)).strftime("%-S %-M %-H * * * *");
+        let site = Self {
+            url,
+            ..Self::with_hook(flags, &format!("{tick} {LOG_TICK}; {WAIT_FOR_GATE}; {command}"))
+        };
+        let replica = site.start_with("a", HOOK);
+        site.wait_for_lines("ticks", 1);
+        (site, replica)
+    }
+}
+
+/// Regression: the result was dropped with the lease, so the work ran again.
+#[test]
+fn success_is_recorded_after_an_outage_that_outlasts_the_lease() {
+    let mut server = Postgres::start(&[]).unwrap();
+    let (site, replica) = Site::with_running_job(server.url(), "--ttl 8s --attempts 2", "true");
+    server.crash();
+    site.write("gate", "");
+    // Longer than a job of `tenure run` would retry.
+    sleep(Duration::from_secs(35));
+    server.restart().unwrap();
+    poll_until("the result", || (site.job()["state"] == "succeeded").then_some(()));
+    stop(replica);
+    assert_eq!((site.lines("ticks").len(), site.calls().len()), (1, 0));
+}
+
+#[test]
+fn neither_the_hook_nor_a_shutdown_waits_for_a_delayed_result() {
+    let mut server = Postgres::start(&[]).unwrap();
+    let (site, mut replica) =
+        Site::with_running_job(server.url(), "--ttl 10m --drain-timeout 1s", "exit 3");
+    server.crash();
+    site.write("gate", "");
+    site.wait_for_lines("calls", 1);
+    replica.signal(Signal::TERM);
+    assert_eq!(replica.exit_code(), 0);
+    assert_eq!(site.calls(), ["job crontab:3 failed 3"]);
+    wait_for_log(&replica, "could not record this run");
+}
+
+#[test]
+fn job_that_an_outage_stops_names_the_remedy() {
+    let mut server = Postgres::start(&[]).unwrap();
+    let (_site, replica) = Site::with_running_job(server.url(), "--ttl 6s", "true");
+    server.crash();
+    wait_for_log(&replica, "a longer --ttl");
+}
+
+/// Regression: the variable was ignored.
+#[test]
+fn ttl_comes_from_the_entry_then_the_flag_then_the_variable() {
+    for (entry, flag, ttl) in
+        [("", "", "60000"), ("", "--ttl 40s", "40000"), ("--ttl 20s", "--ttl 40s", "20000")]
+    {
+        let site = Site::new(None, entry, "@daily echo $TENURE_TTL_MS");
+        let run = site.tenure(&format!("cron crontab --run job {flag}")).env("TENURE_TTL", "60s");
+        assert_eq!(run.ok().out.trim(), ttl);
+    }
+}
+
+/// Regression: the job never ran, and only the log said so.
+#[test]
+fn lease_that_redis_refuses_fails_only_its_own_entry() {
+    let mut site = Site::with_hook(
+        "--ttl 90s",
+        &format!("@every 5s true\n# tenure: other\n@every 2s {LOG_TICK}"),
+    );
+    let server = Redis::start(site.dir.path(), &[]).unwrap();
+    site.url = server.url_for(Duration::from_secs(5));
+    for (args, code) in [
+        ("cron crontab --dry-run", 2),
+        ("cron crontab --ttl 90s", 2),
+        ("run job --ttl 90s --dry-run", 125),
+    ] {
+        site.tenure(args).run().expect(code).assert_error(&["longest=90000ms"]);
+    }
+    site.tenure("run job --ttl 5s --dry-run").ok();
+    let replica = site.start_with("a", HOOK);
+    wait_for_log(&replica, "line 3: job cannot run");
+    site.wait_for_next_tick();
+    poll_until("an alarm", || {
+        site.tenure("check --all").run().out.contains("job job: failed").then_some(())
+    });
+    site.wait_for_lines("calls", 1);
+    assert_eq!(site.calls()[0], "job crontab:3 failed 125");
+    stop(replica);
+}
+
+#[test]
+fn refused_login_calls_the_hook() {
+    let mut site = Site::with_hook("", "@daily true");
+    let server = Redis::start(site.dir.path(), &[]).unwrap();
+    server.cli(&["config", "set", "requirepass", "secret"]).unwrap();
+    site.url = server.url();
+    site.tenure(&format!("run job --once-per v1 {HOOK} -- true")).run().expect(125);
+    assert_eq!(site.calls(), ["job failed 125"]);
+}
