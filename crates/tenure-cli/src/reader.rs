@@ -54,6 +54,23 @@ pub(crate) async fn resolve(election: &ElectionName, global: &GlobalArgs) -> Cli
     targets::resolve(election, global).await
 }
 
+/// Those of these elections that PostgreSQL or Redis keeps vacant because it may have lost leases,
+/// and for how much longer.
+pub(crate) async fn grace_periods(
+    elector: &Elector,
+    names: Vec<ElectionName>,
+    timeout: Duration,
+) -> Vec<(ElectionName, Duration)> {
+    if names.is_empty() || !elector.has_controls() {
+        return Vec::new();
+    }
+    let elections = names.clone();
+    let read = elector.with_backend(|store| async move { store.look(elections).await });
+    let Ok(Ok(states)) = tokio::time::timeout(timeout, read).await else { return Vec::new() };
+    let vacant = names.into_iter().zip(states).filter(|(_, state)| state.holder.is_none());
+    vacant.filter_map(|(name, state)| Some((name, state.again?))).collect()
+}
+
 impl Reader {
     /// Connects for a single look. Unless `is_local`, a quorum confirms that the node is current.
     pub(crate) async fn open(
@@ -183,14 +200,13 @@ impl Reader {
         }
     }
 
-    /// How much longer PostgreSQL or Redis elects nobody, after it may have lost leases.
-    pub(crate) async fn grace_period(&self) -> Option<Duration> {
-        let Self::Store { elector, profile, timeout } = self else { return None };
-        // Nothing else can delay an election that nobody uses.
-        let unused = ElectionName::new("tenure/unused").ok().filter(|_| profile.has_controls)?;
-        let read = elector.with_backend(|store| async move { store.look(vec![unused]).await });
-        let state = tokio::time::timeout(*timeout, read).await.ok()?.ok()?.pop()?;
-        state.again.filter(|left| !left.is_zero())
+    /// See [`grace_periods`].
+    pub(crate) async fn grace_periods(
+        &self,
+        names: Vec<ElectionName>,
+    ) -> Vec<(ElectionName, Duration)> {
+        let Self::Store { elector, timeout, .. } = self else { return Vec::new() };
+        grace_periods(elector, names, *timeout).await
     }
 
     /// Whether instances publish a partition count that this user may read.

@@ -69,6 +69,27 @@ impl Ttl {
     pub fn renew_interval(self) -> Duration {
         RenewalMode::Pipelined.interval(self)
     }
+
+    /// The ttl from which renewal intervals, polling and timeouts are derived.
+    ///
+    /// On a store with [`Controls`](crate::backend::Controls), a long lease serves to outlast a
+    /// failover, and an operator's request arrives only with a renewal. So nothing there is slower
+    /// than with a job's default lease. On other stores, a long lease is how users reduce load.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn for_intervals(self, has_controls: bool) -> Self {
+        if has_controls { self.min(Self::OF_JOBS) } else { self }
+    }
+
+    /// How long to keep retrying a release when nothing else is left to do. An abandoned lease
+    /// delays its successor, so this is the time by which it exceeds [`Ttl::for_intervals`], up to
+    /// five minutes.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn release_retry_time(self, has_controls: bool) -> Duration {
+        let excess = self.get().saturating_sub(self.for_intervals(has_controls).get());
+        excess.min(Duration::from_secs(300))
+    }
 }
 
 /// How a store processes renewals, which determines when they are sent. Safety does not depend on

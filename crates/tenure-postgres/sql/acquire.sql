@@ -1,7 +1,7 @@
 -- $1 longest wait for a lock, $2 ttl in ms, $3 election, $4 process, $5 session, $6 candidate,
 -- $7 value
 WITH here AS MATERIALIZED ({here}),
-     kept AS ({keep_line}),
+     {record_failover},
      -- No lease lasts longer than its ttl: the clock was set back since it was renewed.
      capped AS (
          UPDATE {leases} AS lease
@@ -10,12 +10,15 @@ WITH here AS MATERIALIZED ({here}),
           WHERE lease.election = $3 AND lease.process <> $4
             AND lease.expires_at > here.now + lease.ttl_ms * interval '1.5 milliseconds'
      ),
+     -- After a failover, the election waits for any lease that the old server may have granted.
+     grace AS MATERIALIZED (
+         SELECT {grace_end_of_contender} AS until, line.lineage
+           FROM {line} AS line LEFT JOIN {leases} AS lease ON lease.election = $3
+     ),
      may AS (
          SELECT here.now, (extract(epoch FROM here.now) * 1000000)::bigint AS micros
-           FROM here, {line} AS line
-          -- After a failover nobody is granted anything until whatever the old server may
-          -- have granted, and this one never heard of, has run out.
-          WHERE line.lineage = here.lineage AND line.quiet_until <= here.now
+           FROM here, grace
+          WHERE grace.lineage = here.lineage AND grace.until <= here.now
      ),
      paused AS (SELECT FROM {leases} WHERE election = $3 || '!paused' AND value = 'true'),
      granted AS (
@@ -51,11 +54,14 @@ WITH here AS MATERIALIZED ({here}),
           WHERE {own} OR ({older} OR {free}) AND NOT EXISTS (SELECT FROM paused)
          RETURNING *
      ),
+     -- Without a grant, this is the row of the snapshot, which another candidate may have replaced since.
      stands AS (
          SELECT * FROM granted
          UNION ALL
          SELECT * FROM {leases} WHERE election = $3 AND NOT EXISTS (SELECT FROM granted)
      )
 SELECT {holding}, EXISTS (SELECT FROM granted WHERE granted.since = here.now) AS fresh,
-       NOT EXISTS (SELECT FROM may) AS in_grace_period
-  FROM here CROSS JOIN {line} AS line LEFT JOIN stands AS lease ON true
+       EXISTS (SELECT FROM granted) AS is_granted, NOT EXISTS (SELECT FROM may) AS in_grace_period,
+       EXISTS (SELECT FROM marked) OR grace.lineage <> here.lineage AS is_grace_outdated
+  FROM here CROSS JOIN {line} AS line CROSS JOIN grace LEFT JOIN stands AS lease ON true,
+       LATERAL (SELECT greatest(grace.until, lease.reserved_until) AS until) AS vacancy

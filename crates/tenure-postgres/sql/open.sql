@@ -1,3 +1,4 @@
 -- $1 longest wait for a lock, $2 ttl in ms
-WITH here AS MATERIALIZED ({here}), kept AS ({keep_line})
-SELECT count(*) FROM kept
+WITH here AS MATERIALIZED ({here}),
+     {record_failover}
+SELECT here.lineage FROM here

@@ -3,8 +3,9 @@
 //! After a forward jump, leases look expired although they are still valid for their holders. Every
 //! response carries the server's time, which, with the local send and receive times, bounds the
 //! offset between the two clocks. If the offset changes faster than drift can explain, the server's
-//! clock was stepped. After a forward step no grant is accepted for the longest TTL that any
-//! candidate uses, and reads report the leases that the step may have ended as held.
+//! clock was stepped. A forward step shortens a lease by at most its own size. So a grant is accepted
+//! only once it is that old, and reads report an expired lease as held for that long. This lasts
+//! until the longest TTL of any candidate has passed since the step.
 
 use core::time::Duration;
 
@@ -32,6 +33,10 @@ pub(crate) struct ClockJumpDetector {
     pending_jump_at: Option<Moment>,
     /// The server's time in the last response before the current or next grace period.
     trusted_micros: i64,
+    /// An upper bound on the sum of the forward steps since then.
+    stepped_micros: i64,
+    /// The server's time in the last response.
+    server_micros: i64,
 }
 
 fn micros(moment: Moment) -> i64 {
@@ -49,18 +54,26 @@ impl ClockJumpDetector {
         max_ttl: Duration,
     ) -> Option<i64> {
         let jump = self.update_offset(server_micros, sent_at, received_at);
+        self.server_micros = server_micros;
         if let Some(jumped_at) = self.pending_jump_at.take_if(|_| !max_ttl.is_zero()) {
             self.grace_until = self.grace_until.max(jumped_at + max_ttl);
         }
         if self.pending_jump_at.is_none() && self.grace_until <= received_at {
-            self.trusted_micros = server_micros;
+            (self.trusted_micros, self.stepped_micros) = (server_micros, 0);
         }
         jump
     }
 
     /// How much longer the holder may rely on a lease that expired at this time of the server.
     pub(crate) fn lease_grace(&self, expires_micros: i64, now: Moment) -> Option<Duration> {
-        self.grace_remaining(now).filter(|_| expires_micros > self.trusted_micros)
+        self.uncertain_for(expires_micros, now).filter(|_| expires_micros > self.trusted_micros)
+    }
+
+    /// How much longer this time of the server may have come only because the clock was stepped.
+    pub(crate) fn uncertain_for(&self, server_micros: i64, now: Moment) -> Option<Duration> {
+        let age = self.server_micros.saturating_sub(server_micros);
+        let micros = u64::try_from(self.stepped_micros.saturating_sub(age)).ok()?;
+        Some(self.grace_remaining(now)?.min(Duration::from_micros(micros)))
     }
 
     fn update_offset(
@@ -87,6 +100,8 @@ impl ClockJumpDetector {
             self.offset = Some(sample);
             if forward > 0 {
                 self.pending_jump_at = Some(received_at);
+                let max_step = sample.max.saturating_sub(previous.min).saturating_add(drift);
+                self.stepped_micros = self.stepped_micros.saturating_add(max_step);
                 return Some(forward);
             }
             return Some(-backward);
@@ -99,8 +114,8 @@ impl ClockJumpDetector {
         None
     }
 
-    /// How much longer grants must be refused after a forward jump.
-    pub(crate) fn grace_remaining(&self, now: Moment) -> Option<Duration> {
+    /// How much longer a lease from before the last forward jump may last.
+    fn grace_remaining(&self, now: Moment) -> Option<Duration> {
         let remaining = self.grace_until.since(now);
         (!remaining.is_zero()).then_some(remaining)
     }
@@ -158,9 +173,24 @@ mod tests {
         observe_response(&mut detector, 1_000, 0, 0);
         assert!(detector.observe(62_000_000, at(2_000), at(2_000), Duration::ZERO).is_some());
         observe_response(&mut detector, 3_000, 0, 60_000);
-        assert_eq!(detector.lease_grace(1_500_000, at(3_000)), Some(Duration::from_secs(4)));
+        assert_eq!(detector.lease_grace(9_000_000, at(3_000)), Some(Duration::from_secs(4)));
         assert_eq!(detector.lease_grace(500_000, at(3_000)), None, "it expired before the jump");
-        assert_eq!(detector.lease_grace(1_500_000, at(7_000)), None);
+        assert_eq!(detector.lease_grace(9_000_000, at(7_000)), None);
+    }
+
+    #[test]
+    fn grant_waits_for_the_upper_bounds_of_all_steps() {
+        let mut detector = ClockJumpDetector::default();
+        observe_response(&mut detector, 0, 2, 0);
+        // The slow responses hide how large the steps of 300 ms are.
+        observe_response(&mut detector, 1_000, 200, 300).unwrap();
+        observe_response(&mut detector, 1_200, 200, 600).unwrap();
+        let granted_at = 1_900_000;
+        observe_response(&mut detector, 1_899, 0, 600);
+        assert!(detector.uncertain_for(granted_at, at(1_899)).is_some());
+        observe_response(&mut detector, 2_300, 0, 600);
+        assert_eq!(detector.uncertain_for(granted_at, at(2_300)), None);
+        assert!(detector.uncertain_for(2_900_000, at(2_300)).is_some(), "a later grant waits too");
     }
 
     #[test]

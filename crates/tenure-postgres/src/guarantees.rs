@@ -15,14 +15,19 @@ pub(crate) fn capabilities(server: &ServerInfo, notify_support: NotifySupport) -
         (false, _) => Some("fsync is off"),
         (true, false) => Some("full_page_writes is off"),
     };
+    let lease_condition = if server.has_synchronous_standbys {
+        ""
+    } else {
+        "all candidates of an election with a ttl above 15 s use the same ttl, "
+    };
     let one_holder = match unsafe_setting {
         Some(setting) => Guarantee::No(format!(
             "{setting} on the server: a crash of its host can forget leases that were granted"
         )),
-        None => Guarantee::If(String::from(
+        None => Guarantee::If(format!(
             "the server's clock is not set forward while a lease is held (a candidate that was \
-             waiting already is safe even then), no rows are deleted, and after a failover the \
-             old primary no longer serves clients",
+             waiting already is safe even then), no rows are deleted, {lease_condition}and after a \
+             failover the old primary no longer serves clients",
         )),
     };
     let standby_caveat = if server.has_synchronous_standbys {
@@ -38,7 +43,7 @@ pub(crate) fn capabilities(server: &ServerInfo, notify_support: NotifySupport) -
         one_holder,
         monotonic_token: Guarantee::If(format!(
             "after a failover{standby_caveat} or a restore the new server's clock is behind the old \
-             one's by less than the longest ttl"
+             one's by less than the election's ttl"
         )),
         pushed: match notify_support {
             NotifySupport::Working => Guarantee::Yes,

@@ -124,7 +124,7 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
     let migrate = settings.migrate;
     let response_budget = connect.timeout.min(connect.ttl.get());
     // One elector's lease must not set the timeouts for all others.
-    let ttl = if is_shared { Ttl::DEFAULT } else { connect.ttl };
+    let ttl = if is_shared { Ttl::DEFAULT } else { connect.ttl.for_intervals(true) };
     // Half a lease tolerates a slow disk, and still leaves time to replace a dead connection and
     // save the lease, which is renewed every quarter.
     let idle_timeout = (ttl.get() / 2).max(Duration::from_millis(30)).min(connect.timeout);
@@ -175,7 +175,9 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         has_tables: AtomicBool::new(has_tables),
         lacks_standby: AtomicBool::new(false),
         test_commits: Mutex::default(),
-        is_in_grace_period: AtomicBool::new(false),
+        elections_in_grace_period: Mutex::default(),
+        writer_ttl: (!connect.only_looks && mode != Mode::DryRun).then_some(connect.ttl),
+        recorded_lineage: Mutex::default(),
         clock_jumps: Mutex::default(),
         notify_queue: Mutex::default(),
         dialer,

@@ -5,6 +5,8 @@
 
 use core::time::Duration;
 
+use tenure_core::timing::Ttl;
+
 /// Format of the tables that this version reads and writes.
 pub(crate) const FORMAT_VERSION: i32 = 1;
 
@@ -31,21 +33,19 @@ const IS_STANDBY: &str = "(pg_is_in_recovery() \
         SELECT FROM pg_settings WHERE name = 'default_transaction_read_only' \
            AND source IN ('user', 'database user', 'client'))) AS is_standby";
 
-/// Records a failover and the longest TTL that any candidate uses. The grace period after a
-/// failover (`quiet_until`) never exceeds that TTL; if it appears to, the clock was set back.
-const UPDATE_LINEAGE: &str = "UPDATE {line} AS line \
-     SET lineage = here.lineage, \
-         longest_ms = greatest(line.longest_ms, $2), \
-         quiet_until = CASE WHEN line.lineage = here.lineage AND NOT {too_quiet} \
-             THEN line.quiet_until \
-             ELSE here.now + greatest(line.longest_ms, $2) * interval '1 millisecond' END \
-    FROM here \
-   WHERE line.lineage <> here.lineage OR line.longest_ms < $2 OR {too_quiet} \
-   RETURNING 1";
+/// After a failover, every election waits for leases up to this length, if any candidate in the store
+/// has used one. It covers the default leases, which users mix on one name without noticing.
+pub(crate) const MAX_SHARED_GRACE: Duration = Ttl::OF_JOBS.get();
+
+/// The value of the row `!failover`, which ties it to one grace period.
+const FAILOVER_ID: &str =
+    "line.lineage || ' ' || (extract(epoch FROM line.quiet_until) * 1000000)::bigint";
+/// `quiet_until` is never more than the longest TTL ahead; if it appears to be, the clock was set back.
 const GRACE_TOO_LONG: &str = "line.quiet_until > \
      here.now + greatest(line.longest_ms, $2) * interval '1.5 milliseconds'";
 
-/// The columns that describe an election's state. `lease` may be NULL.
+/// The columns that describe an election's state. `lease` may be NULL, and a vacancy lasts at least
+/// until `vacancy.until`.
 const ELECTION_STATE_COLUMNS: &str = "coalesce(lease.expires_at > here.now, false) AS held, \
      lease.process, lease.session, lease.candidate, lease.value, lease.token, lease.ttl_ms, \
      (extract(epoch FROM lease.since) * 1000000)::bigint AS since_micros, \
@@ -53,8 +53,7 @@ const ELECTION_STATE_COLUMNS: &str = "coalesce(lease.expires_at > here.now, fals
      (extract(epoch FROM here.now) * 1000000)::bigint AS now_micros, \
      (CASE WHEN lease.expires_at > here.now \
            THEN least(extract(epoch FROM lease.expires_at - here.now), lease.ttl_ms / 1000.0) \
-           ELSE greatest(extract(epoch FROM line.quiet_until - here.now), \
-                         extract(epoch FROM lease.reserved_until - here.now)) \
+           ELSE extract(epoch FROM vacancy.until - here.now) \
       END * 1000000)::bigint AS wait_micros";
 
 /// Begins a transaction with the settings that a statement cannot change for itself, because they
@@ -104,6 +103,7 @@ pub(crate) struct Statements {
     pub(crate) has_slots: String,
     pub(crate) server_info: String,
     pub(crate) heartbeat: String,
+    pub(crate) heartbeat_with_lineage: String,
     pub(crate) standbys: String,
     pub(crate) test_commit: String,
     pub(crate) check_write_access: String,
@@ -127,7 +127,10 @@ impl Statements {
         let substitute = |text: &str| {
             text.replace("{make_slots}", include_str!("../sql/slots.sql").trim_end())
                 .replace("{here}", CONTEXT_CTE)
-                .replace("{keep_line}", UPDATE_LINEAGE)
+                .replace("{record_failover}", include_str!("../sql/failover.sql").trim_end())
+                .replace("{grace_end}", &grace_end("0"))
+                .replace("{grace_end_of_contender}", &grace_end("$2"))
+                .replace("{failover_id}", FAILOVER_ID)
                 .replace("{too_quiet}", GRACE_TOO_LONG)
                 .replace("{holding}", ELECTION_STATE_COLUMNS)
                 .replace("{own}", &held_by_process(from_upsert, "="))
@@ -167,6 +170,10 @@ impl Statements {
             create_slots: substitute(include_str!("../sql/slots.sql")),
             has_slots: substitute(include_str!("../sql/has_slots.sql")),
             heartbeat: substitute(include_str!("../sql/heartbeat.sql")),
+            heartbeat_with_lineage: substitute(concat!(
+                include_str!("../sql/heartbeat.sql"),
+                ", CASE WHEN NOT pg_is_in_recovery() THEN {lineage} END AS lineage"
+            )),
             standbys: substitute(include_str!("../sql/standbys.sql")),
             test_commit: substitute(include_str!("../sql/test_commit.sql")),
             server_info: substitute(include_str!("../sql/server.sql")),
@@ -178,6 +185,17 @@ impl Statements {
             slots_table,
         }
     }
+}
+
+/// An SQL expression: when the grace period ends for the election in the row `lease`, and a contender
+/// with this TTL. Until the row `!failover` is written, that is `quiet_until`.
+fn grace_end(ttl_ms: &str) -> String {
+    format!(
+        "least(line.quiet_until, \
+           (SELECT since FROM {{leases}} WHERE election = '!failover' AND value = {{failover_id}}) \
+           + greatest({ttl_ms}, lease.ttl_ms, least(line.longest_ms, {})) * interval '1 millisecond')",
+        MAX_SHARED_GRACE.as_millis()
+    )
 }
 
 /// SQL expressions for an acquire request's current time, process, session and candidate.

@@ -2,7 +2,9 @@
 
 mod connections;
 mod controls;
+mod grants;
 mod records;
+mod slots;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,7 +34,6 @@ use tokio_postgres::{Row, types::Type};
 use crate::{
     clock_jump::ClockJumpDetector,
     connection::{Dialer, SqlParam},
-    error::QueryError,
     reconnect::ReconnectingClient,
     sql::Statements,
 };
@@ -40,9 +41,6 @@ use crate::{
 /// How long a release waits before it also tries a new connection. An exiting process cannot wait
 /// until a connection that was silently dropped times out.
 const RELEASE_HEDGE_DELAY: Duration = Duration::from_millis(400);
-
-const GRACE_PERIOD: &str = "PostgreSQL was promoted or restored, and may have lost leases: it elects \
-     no new leader until the longest lease is over";
 
 /// One elector's store, and its pending change notifications.
 #[derive(Debug)]
@@ -69,7 +67,11 @@ pub(crate) struct StoreState {
     pub(crate) has_tables: AtomicBool,
     /// Whether these conditions held at the last check, so that each is logged once.
     pub(crate) lacks_standby: AtomicBool,
-    pub(crate) is_in_grace_period: AtomicBool,
+    pub(crate) elections_in_grace_period: Mutex<BTreeSet<ElectionName>>,
+    /// The lease that this process asks for. `None` if it must not write by itself.
+    pub(crate) writer_ttl: Option<Ttl>,
+    /// The server's lineage when this process last recorded it.
+    pub(crate) recorded_lineage: Mutex<String>,
     /// The first and the last test commit that succeeded while too few standbys were listed.
     pub(crate) test_commits: Mutex<Option<(Moment, Moment)>>,
     pub(crate) clock_jumps: Mutex<ClockJumpDetector>,
@@ -138,56 +140,13 @@ fn to_unsigned(number: i64) -> u64 {
 }
 
 impl StoreState {
-    async fn acquire(
-        self: Arc<Self>,
-        acquire: AcquireRequest,
-    ) -> Result<ElectionState, StoreError> {
-        self.is_candidate.store(true, Ordering::Relaxed);
-        let sent_at = tenure_clock::now();
-        let rows = self
-            .client
-            .query(
-                &self.sql.acquire,
-                &[
-                    (&self.lock_timeout, Type::TEXT),
-                    (&millis(acquire.ttl), Type::INT8),
-                    (&acquire.election.as_str(), Type::TEXT),
-                    (&process_id(acquire.session), Type::INT8),
-                    (&i64::from(acquire.session.number), Type::INT8),
-                    (&acquire.candidate.as_str(), Type::TEXT),
-                    (&acquire.value.as_str(), Type::TEXT),
-                ],
-            )
-            .await?;
-        let row = rows.first().ok_or_else(|| self.missing_lineage_error())?;
-        let state = parse_election_state(row, None)?;
-        self.check_clock(row, sent_at);
-        let is_in_grace_period = row.get("in_grace_period");
-        let is_waiting = is_in_grace_period && state.holder.is_none();
-        if !self.is_in_grace_period.swap(is_waiting, Ordering::Relaxed) && is_waiting {
-            tracing::warn!(why = GRACE_PERIOD, "waiting for the grace period to end");
+    /// Records a lease length, and starts the grace period if there has been a failover.
+    async fn record_lineage(&self, ttl: Ttl) -> Result<(), StoreError> {
+        let params = [(&self.lock_timeout as _, Type::TEXT), (&millis(ttl) as _, Type::INT8)];
+        for row in self.client.query(&self.sql.open_session, &params).await? {
+            *self.recorded_lineage.lock() = row.get("lineage");
         }
-        if is_in_grace_period && state.token_of(acquire.session).is_some() {
-            // The statement did not extend this lease, so it must not confirm the grant.
-            return Err(StoreError::Refused { why: GRACE_PERIOD.into() });
-        }
-        if state.token_of(acquire.session).is_some()
-            && self.clock_jumps.lock().grace_remaining(tenure_clock::now()).is_some()
-        {
-            // Keep the grant, and confirm it again once the grace period is over. The message is
-            // constant so that it is reported only once.
-            return Err(StoreError::Refused {
-                why: format!(
-                    "the database server's clock was set forward: {} gets no leader until the \
-                     earlier leases are over, because its former leader may still act",
-                    acquire.election
-                ),
-            });
-        }
-        if row.get("fresh") {
-            self.notify_grant(acquire.election);
-        }
-        Ok(state)
+        Ok(())
     }
 
     /// Whether the lease table exists, without which there can be no leader. If only the lineage
@@ -274,7 +233,8 @@ impl StoreState {
             (&tokens, Type::INT8_ARRAY),
             (&ttls, Type::INT8_ARRAY),
         ];
-        let delay = holds.first().map_or(Duration::ZERO, |hold| hold.ttl.renew_interval() / 4);
+        let ttl = holds.first().map(|hold| hold.ttl.for_intervals(true));
+        let delay = ttl.map_or(Duration::ZERO, |ttl| ttl.renew_interval() / 4);
         let has_backlog = self.client.backlog();
         // On a shared connection, another elector's renewal may be the slow statement.
         let should_hedge = || !holds.is_empty() && (self.dialer.is_shared || has_backlog());
@@ -323,106 +283,6 @@ impl StoreState {
         Ok(released?.first().is_some_and(|row| row.get("released")))
     }
 
-    /// There is no queue to leave, but an acquire request whose response was lost may have won.
-    /// Release that grant by token, so that a delayed request cannot end a later tenure of the same
-    /// session.
-    async fn withdraw(&self, session: SessionId, election: ElectionName) -> Result<(), StoreError> {
-        let state = self.read_elections(vec![election.clone()]).await?.pop();
-        let own_grant =
-            state.and_then(|state| state.holder).filter(|(holder, _)| *holder == session);
-        let Some((_, Leader { token, ttl, .. })) = own_grant else { return Ok(()) };
-        if self.clock_jumps.lock().grace_remaining(tenure_clock::now()).is_some() {
-            // The grant came early because the clock jumped forward. Let it expire: until then it
-            // blocks candidates that cannot know that a former leader's lease may still be valid
-            // locally.
-            return Ok(());
-        }
-        self.release(HeldLease { session, election, token, ttl }, None).await.map(drop)
-    }
-
-    /// Runs a statement on the slots table. A candidate sends one at a time: if the table is locked
-    /// and the server is full, a renewal waits for the timeout of each statement ahead of it.
-    async fn query_slots(
-        &self,
-        statement: &str,
-        params: &[SqlParam<'_>],
-    ) -> Result<Vec<Row>, QueryError> {
-        let is_candidate = self.is_candidate.load(Ordering::Relaxed);
-        let _guard = if is_candidate { Some(self.slots_lock.lock().await) } else { None };
-        self.client.query(statement, params).await
-    }
-
-    async fn has_slots_table(&self) -> Result<bool, StoreError> {
-        let params =
-            [(&self.lock_timeout as _, Type::TEXT), (&self.sql.slots_table as _, Type::TEXT)];
-        let rows = self.query_slots(&self.sql.has_slots, &params).await;
-        let rows = rows.map_err(|error| self.slots_error(error, &self.read_grant))?;
-        Ok(rows.iter().any(|row| row.get("there")))
-    }
-
-    /// Version 0.1.0 did not create the slots table. Only a leader creates it.
-    async fn ensure_slots_table(&self) -> Result<(), StoreError> {
-        if !self.has_slots_table().await? {
-            let created = self.client.query(&self.sql.create_slots, &[]).await;
-            created.map_err(|error| self.slots_error(error, &self.write_grant))?;
-        }
-        Ok(())
-    }
-
-    async fn take_slot(&self, slot: Slot) -> Result<Slot, StoreError> {
-        self.ensure_slots_table().await?;
-        let rows = self
-            .query_slots(
-                &self.sql.take_slot,
-                &[
-                    (&self.lock_timeout, Type::TEXT),
-                    (&slot.election.as_str(), Type::TEXT),
-                    (&slot.name.as_str(), Type::TEXT),
-                    (&token_to_sql(slot.token), Type::INT8),
-                ],
-            )
-            .await
-            .map_err(|error| self.slots_error(error, &self.write_grant))?;
-        let row = rows.first().ok_or_else(|| self.missing_lineage_error())?;
-        self.parse_slot(slot.election, row)
-    }
-
-    async fn read_slot(&self, election: ElectionName) -> Result<Option<Slot>, StoreError> {
-        let Some(row) = self.slots_row(election.as_str()).await? else { return Ok(None) };
-        Ok(Some(self.parse_slot(election, &row)?).filter(Slot::is_claimed))
-    }
-
-    async fn slots_row(&self, key: &str) -> Result<Option<Row>, StoreError> {
-        if !self.has_slots_table().await? {
-            return Ok(None);
-        }
-        let query = format!("SELECT slot, token FROM {} WHERE election = $1", self.sql.slots_table);
-        let rows = self.query_slots(&query, &[(&key, Type::TEXT)]).await;
-        Ok(rows.map_err(|error| self.slots_error(error, &self.read_grant))?.pop())
-    }
-
-    fn parse_slot(&self, election: ElectionName, row: &Row) -> Result<Slot, StoreError> {
-        let name = Value::new(row.get::<_, &str>("slot")).map_err(|error| {
-            let why = format!("{} contains an invalid slot: {error}", self.sql.slots_table);
-            StoreError::Refused { why }
-        })?;
-        Ok(Slot { election, name, token: Token::new(to_unsigned(row.get("token"))) })
-    }
-
-    /// Makes a temporary error retryable, and adds a hint for users whose privileges were granted
-    /// before the slots table existed.
-    fn slots_error(&self, error: QueryError, grant: &str) -> StoreError {
-        let Some(denial) = error.denial() else { return error.into_retryable() };
-        let mut statements = grant.to_owned();
-        if !error.is_denied_on(&self.sql.slots_table) {
-            statements = format!("{};\n{statements}", self.sql.create_slots);
-        }
-        let why = format!(
-            "{denial}. Slots and runs have a table of their own; let the owner run: {statements};"
-        );
-        StoreError::Refused { why }
-    }
-
     /// Notifies observers of a grant in the background, batching concurrent grants.
     fn notify_grant(self: &Arc<Self>, election: ElectionName) {
         let mut notify_queue = self.notify_queue.lock();
@@ -465,11 +325,7 @@ impl Backend for Postgres {
 
     fn open(&self, _session: SessionId, ttl: Ttl) -> StoreFuture<'_, ()> {
         // Sessions are not stored: each row names its owner.
-        Box::pin(async move {
-            let StoreState { client, sql, lock_timeout, .. } = &*self.0;
-            let params = [(lock_timeout as _, Type::TEXT), (&millis(ttl) as _, Type::INT8)];
-            Ok(client.query(&sql.open_session, &params).await.map(drop)?)
-        })
+        Box::pin(self.0.record_lineage(ttl))
     }
 
     fn close(&self, session: SessionId) -> StoreFuture<'_, ()> {

@@ -100,6 +100,7 @@ pub(crate) struct Defaults {
     /// From the end of an outage until a renewal succeeds.
     recovery_time: Duration,
     renewal_mode: RenewalMode,
+    has_controls: bool,
 }
 
 impl Defaults {
@@ -113,6 +114,7 @@ impl Defaults {
         at_risk_stop_timeout: Duration::from_millis(300),
         recovery_time: DEFAULT_RECOVERY_TIME,
         renewal_mode: RenewalMode::Pipelined,
+        has_controls: false,
     };
     /// For work that is lost if it is interrupted.
     pub(crate) const JOB: Self = Self {
@@ -124,11 +126,17 @@ impl Defaults {
         at_risk_stop_timeout: DEFAULT_STOP_TIMEOUT,
         recovery_time: DEFAULT_RECOVERY_TIME,
         renewal_mode: RenewalMode::Pipelined,
+        has_controls: false,
     };
 
     /// These defaults, for a store that takes longer to recover from an outage.
     pub(crate) fn with_recovery_time(self, recovery_time: Duration) -> Self {
         Self { recovery_time, ..self }
+    }
+
+    /// These defaults, with the intervals of [`Ttl::for_intervals`].
+    pub(crate) fn with_controls(self, has_controls: bool) -> Self {
+        Self { has_controls, ..self }
     }
 
     /// These defaults on Kubernetes, where the lease is longer and an API server restarts in 5 s.
@@ -185,6 +193,8 @@ pub(crate) struct Budget {
     pub(crate) recovery_time: Duration,
     /// Determines the renewal interval.
     pub(crate) renewal_mode: RenewalMode,
+    /// See [`Ttl::for_intervals`].
+    pub(crate) has_controls: bool,
 }
 
 impl Budget {
@@ -307,6 +317,7 @@ impl Budget {
             kill_margin,
             recovery_time,
             renewal_mode: defaults.renewal_mode,
+            has_controls: defaults.has_controls,
         };
         match (timing.stop_timeout, timing.ttl) {
             (Some(_), _) => full_budget,
@@ -376,11 +387,17 @@ impl Budget {
     }
 
     fn max_renewal_gap(&self, ttl: Ttl) -> Duration {
+        let ttl = ttl.for_intervals(self.has_controls);
         self.renewal_mode.interval(ttl) + Self::round_trip(ttl)
     }
 
     pub(crate) fn renew_interval(&self) -> Duration {
-        self.renewal_mode.interval(self.ttl)
+        self.renewal_mode.interval(self.interval_ttl())
+    }
+
+    /// The TTL from which intervals and timeouts are derived.
+    pub(crate) fn interval_ttl(&self) -> Ttl {
+        self.ttl.for_intervals(self.has_controls)
     }
 
     /// The longest store outage that the command survives, whenever it starts.

@@ -21,6 +21,7 @@ use serde_json::Value;
 use tenure_core::ledger::Versions;
 use tenure_testkit::servers::{Etcd, Postgres, Redis, ZooKeeper};
 
+use crate::stores::failover::assert_lost_grants_are_outlasted;
 use crate::support::{
     DEMO, TIMEOUT,
     cluster::{Cluster, ClusterSpec},
@@ -153,8 +154,8 @@ fn restart_with_binary(cluster: &mut Cluster, nodes: &[&str], program: &Path) {
 
 /// A cluster cannot tell, because it raises its version only some time after its start.
 fn supports_current_cluster_version(program: &Path) -> bool {
-    const FIRST_RELEASE: [u32; 3] = [0, 1, 8];
-    assert_eq!(u64::from(Versions::SUPPORTED.most), 8, "update FIRST_RELEASE");
+    const FIRST_RELEASE: [u32; 3] = [0, 1, 9];
+    assert_eq!(u64::from(Versions::SUPPORTED.most), 9, "update FIRST_RELEASE");
     let output = program_at(program).args(["version", "--json"]).output().unwrap();
     let release = serde_json::from_slice::<Value>(&output.stdout).unwrap()["version"].clone();
     let numbers = release.as_str().unwrap().split('.').map(|number| number.parse::<u32>().unwrap());
@@ -296,4 +297,12 @@ fn old_and_new_instances_alternate_on_postgres() {
         let postgres = Postgres::start(&[]).unwrap();
         (postgres.url(), postgres)
     });
+}
+
+#[test]
+fn promotion_that_loses_grants_is_safe_between_releases() {
+    let Some(released) = released_binary() else { return };
+    let current = Path::new(CURRENT_BINARY);
+    assert_lost_grants_are_outlasted(&released, current);
+    assert_lost_grants_are_outlasted(current, &released);
 }

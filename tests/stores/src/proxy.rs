@@ -5,7 +5,7 @@ use std::{
     net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream},
     sync::{
         Arc, Condvar, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering::SeqCst},
     },
     time::Duration,
 };
@@ -40,6 +40,8 @@ struct LinkState {
     faults_injected: AtomicU32,
     /// Discard all data, but keep the connections open.
     blackhole: AtomicBool,
+    /// The port that has replaced the server, or 0.
+    new_server: AtomicU16,
     open_sockets: Mutex<Vec<TcpStream>>,
     /// Number of connections accepted so far.
     connection_count: AtomicU32,
@@ -139,6 +141,13 @@ impl Proxy {
         self.link.blackhole.store(true, SeqCst);
     }
 
+    /// Moves the address to another server, and ends a blackhole. Existing connections hang.
+    pub fn fail_over_to(&self, server: u16) {
+        self.link.new_server.store(server, SeqCst);
+        self.hold_requests();
+        self.link.blackhole.store(false, SeqCst);
+    }
+
     /// Forwards only the first half of each of the next `count` requests, then closes the
     /// connection.
     pub fn truncate_requests(&self, count: u32) {
@@ -194,9 +203,11 @@ fn listen(link: &Arc<LinkState>, server: u16) -> io::Result<u16> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let port = listener.local_addr()?.port();
     let link = Arc::clone(link);
-    let server = SocketAddr::from((Ipv4Addr::LOCALHOST, server));
     std::thread::spawn(move || {
         for client in listener.incoming().map_while(Result::ok) {
+            let port =
+                Some(link.new_server.load(SeqCst)).filter(|port| *port != 0).unwrap_or(server);
+            let server = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
             // If the server is down, the client sees its connection close immediately.
             let Ok(server) = TcpStream::connect(server) else { continue };
             if connect(&link, &client, &server).is_err() {

@@ -91,10 +91,12 @@ pub(crate) async fn run(args: &StatusArgs, global: &GlobalArgs, output: Output) 
         let holders = holders.as_ref().map(|holders| holders.to_text(now, styler));
         own.into_iter().chain(holders).try_for_each(|text| output.data(&text))?;
         if *entry.view() == View::Vacant
-            && let Some(left) = reader.grace_period().await.map(time::span)
+            && let Some((_, left)) = reader.grace_periods(vec![entry.name().clone()]).await.pop()
         {
-            let note =
-                format!("the store elects nobody for another {left}: it is in its grace period");
+            let left = time::span(left);
+            let note = format!(
+                "the store elects nobody for another {left}: this election is in its grace period"
+            );
             output.data(&format!("  {} (tenure explain grace)", styler.warning(note)))?;
         }
     }

@@ -238,6 +238,12 @@ pub trait Backend: fmt::Debug + Send + Sync {
         Box::pin(core::future::ready(Ok(None)))
     }
 
+    /// Problems in the store's setup that do not prevent elections, each as a finding and its remedy.
+    #[doc(hidden)]
+    fn setup_warnings(&self) -> &[(String, String)] {
+        &[]
+    }
+
     /// The number of servers that the URL names and the number that it should name, if it lacks some.
     fn missing_servers(&self) -> StoreFuture<'_, Option<(usize, usize)>> {
         Box::pin(core::future::ready(Ok(None)))

@@ -105,7 +105,8 @@ impl StoreProfile {
         has_controls: true,
         probes_as_candidate: true,
         grace_period_note: Some(
-            "PostgreSQL grace period: no leader is elected for the longest TTL after a failover",
+            "PostgreSQL grace period: no leader is elected for up to 15s after a failover, or for the \
+             election's TTL if that is longer",
         ),
         ..Self::OTHER
     };

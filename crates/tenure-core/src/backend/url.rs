@@ -169,7 +169,7 @@ impl From<&str> for StoreUrl {
         };
         let text = text.trim_matches(is_padding);
         let Some((scheme, rest)) = text.split_once("://") else { return Self(text.to_owned()) };
-        let scheme = scheme.to_ascii_lowercase();
+        let scheme = without_driver(scheme.to_ascii_lowercase());
         // Accept etcdctl's endpoint syntax: http://a:2379,http://b:2379. After a path, the repeated
         // scheme is part of that path.
         let repeated_scheme = format!(",{scheme}://");
@@ -430,6 +430,15 @@ impl StoreUrl {
             query,
             fragment,
         })
+    }
+}
+
+/// Removes the client library from a PostgreSQL scheme, as in `jdbc:postgresql` or `postgresql+psycopg`.
+fn without_driver(scheme: String) -> String {
+    match scheme.trim_start_matches("jdbc:").split('+').next() {
+        Some(plain @ ("postgres" | "postgresql")) => plain.to_owned(),
+        Some("postgis") => String::from("postgres"),
+        _ => scheme,
     }
 }
 

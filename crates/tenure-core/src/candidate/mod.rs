@@ -107,7 +107,15 @@ impl Contender {
     /// Schedules renewals for a store that processes them in this mode.
     #[must_use]
     pub fn with_renewal_mode(mut self, mode: RenewalMode) -> Self {
-        self.session_state.set_renewal_mode(mode);
+        self.session_state.schedule.mode = mode;
+        self
+    }
+
+    /// Schedules renewals according to [`Ttl::for_intervals`].
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_controls(mut self, has_controls: bool) -> Self {
+        self.session_state.schedule.has_controls = has_controls;
         self
     }
 

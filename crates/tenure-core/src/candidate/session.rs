@@ -68,6 +68,19 @@ pub(super) enum GracePeriod {
     None,
 }
 
+/// What determines the renewal interval, apart from the ttl.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct RenewalSchedule {
+    pub(super) mode: RenewalMode,
+    pub(super) has_controls: bool,
+}
+
+impl RenewalSchedule {
+    fn interval(self, ttl: Ttl) -> Duration {
+        self.mode.interval(ttl.for_intervals(self.has_controls))
+    }
+}
+
 /// A renewal in flight, with its send time and the ttl in effect then.
 type PendingRenewal = (RenewalId, Moment, Ttl);
 
@@ -77,7 +90,7 @@ pub(super) struct SessionState {
     estimator: TtlEstimator,
     ttl_state: TtlState,
     drift: Drift,
-    renewal_mode: RenewalMode,
+    pub(super) schedule: RenewalSchedule,
     state: State,
     session_count: u32,
     /// Consecutive sessions without an acknowledged renewal, including the current one.
@@ -96,7 +109,7 @@ impl SessionState {
             ttl_state: TtlState::new(estimator.target()),
             estimator,
             drift,
-            renewal_mode: RenewalMode::default(),
+            schedule: RenewalSchedule::default(),
             state: State::Closed,
             session_count: 0,
             unrenewed_sessions: 0,
@@ -110,10 +123,6 @@ impl SessionState {
     /// The ttl used to compute deadlines.
     pub(super) fn ttl(&self) -> Ttl {
         self.ttl_state.effective()
-    }
-
-    pub(super) fn set_renewal_mode(&mut self, mode: RenewalMode) {
-        self.renewal_mode = mode;
     }
 
     pub(super) fn set_range(&mut self, range: TtlRange) {
@@ -201,7 +210,7 @@ impl SessionState {
         if let State::Opening { previous, .. } = self.state {
             self.last_session = previous;
         }
-        self.state = State::Backoff { retry_at: now + self.renewal_mode.interval(self.ttl()) };
+        self.state = State::Backoff { retry_at: now + self.schedule.interval(self.ttl()) };
     }
 
     /// Returns whether a new session may be opened now. If recent sessions expired before their
@@ -210,7 +219,7 @@ impl SessionState {
     pub(super) fn try_begin(&mut self, process: Incarnation, now: Moment) -> bool {
         let Some(doublings) = self.unrenewed_sessions.checked_sub(3) else { return true };
         let max_backoff =
-            self.renewal_mode.interval(self.ttl()) * (2 << doublings.min(MAX_BACKOFF_DOUBLINGS));
+            self.schedule.interval(self.ttl()) * (2 << doublings.min(MAX_BACKOFF_DOUBLINGS));
         // Jitter: each process picks a different point in the second half of the interval.
         let jitter = process.get().rotate_left(self.session_count) % 1024;
         let backoff = max_backoff / 2 + max_backoff / 2048 * u32::try_from(jitter).unwrap_or(0);
@@ -259,7 +268,7 @@ impl SessionState {
         };
         self.estimator.record_ack(now.since(sent_at), overdue);
         open.acked_sent_at = open.acked_sent_at.max(sent_at);
-        open.planned_renewal_at = open.acked_sent_at + self.renewal_mode.interval(sent_ttl);
+        open.planned_renewal_at = open.acked_sent_at + self.schedule.interval(sent_ttl);
         self.assert_deadline_is_covered();
         self.renew_after_slow_write(now);
         local_expiry.is_some()
@@ -299,7 +308,7 @@ impl SessionState {
         let remaining = match grace {
             GracePeriod::Unlimited => return true,
             GracePeriod::OneTtl => ttl.get(),
-            GracePeriod::OneRenewal => self.renewal_mode.interval(ttl),
+            GracePeriod::OneRenewal => self.schedule.interval(ttl),
             GracePeriod::None => return false,
         };
         let abandon_at =
@@ -320,9 +329,9 @@ impl SessionState {
     /// Called when a write has completed. Sequential renewals that were sent during a slow write
     /// have conflicted with it, so waiting for the next interval would waste part of the lease.
     pub(super) fn renew_after_slow_write(&mut self, now: Moment) {
-        let slow_after = self.renewal_mode.interval(self.ttl()) * 2;
+        let slow_after = self.schedule.interval(self.ttl()) * 2;
         if let State::Open(open) = &mut self.state
-            && self.renewal_mode == RenewalMode::Sequential
+            && self.schedule.mode == RenewalMode::Sequential
             && now.since(open.acked_sent_at) >= slow_after
         {
             open.next_renewal_at = open.next_renewal_at.min(now);
@@ -340,7 +349,7 @@ impl SessionState {
         if !is_due {
             return None;
         }
-        open.next_renewal_at = now + self.renewal_mode.interval(ttl);
+        open.next_renewal_at = now + self.schedule.interval(ttl);
         self.renewal_count += 1;
         let renewal = RenewalId(self.renewal_count);
         if self.in_flight.len() >= MAX_PENDING_RENEWALS {
@@ -381,7 +390,7 @@ impl SessionState {
         let ttl_change = self.ttl_state.next(self.estimator.target(), is_covered);
         // A shorter lease is renewed sooner.
         open.next_renewal_at =
-            open.next_renewal_at.min(now + self.renewal_mode.interval(self.ttl_state.effective()));
+            open.next_renewal_at.min(now + self.schedule.interval(self.ttl_state.effective()));
         let session = open.session;
         self.assert_deadline_is_covered();
         Some((session, ttl_change?))

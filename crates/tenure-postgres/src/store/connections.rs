@@ -50,20 +50,30 @@ impl StoreState {
                 let Some(state) = Weak::upgrade(&state) else { return };
                 state.spare_client.disconnect_if_idle(HEARTBEAT_INTERVAL / 2);
                 // A failure closes the connection, and the next statement reconnects.
-                if state.sample_clock().await.is_ok() {
-                    let _ = state.check_standbys().await;
-                }
+                let _ = state.heartbeat().await;
             }
         });
     }
 
-    pub(crate) async fn sample_clock(&self) -> Result<(), ConnectError> {
-        let sent_at = tenure_clock::now();
-        let rows = self.client.query_untracked(&self.sql.heartbeat, &[]).await;
-        for row in rows.map_err(|error| schema::to_connect_error(&self.dialer, error))? {
-            self.check_clock(&row, sent_at);
+    async fn heartbeat(&self) -> Option<()> {
+        let row = self.sample_clock().await.ok()??;
+        // An idle process starts the grace period too. Otherwise the next job would have to wait for all of it.
+        if let Some(ttl) = self.writer_ttl
+            && row.get::<_, Option<&str>>("lineage")? != *self.recorded_lineage.lock()
+        {
+            let _ = self.record_lineage(ttl).await;
         }
-        Ok(())
+        self.check_standbys().await.ok()
+    }
+
+    /// Returns the row of `heartbeat.sql`.
+    pub(crate) async fn sample_clock(&self) -> Result<Option<Row>, ConnectError> {
+        let sql = &self.sql;
+        let statement = self.writer_ttl.map_or(&sql.heartbeat, |_| &sql.heartbeat_with_lineage);
+        let sent_at = tenure_clock::now();
+        let rows = self.client.query_untracked(statement, &[]).await;
+        let row = rows.map_err(|error| schema::to_connect_error(&self.dialer, error))?.pop();
+        Ok(row.inspect(|row| self.check_clock(row, sent_at)))
     }
 
     /// Fails while commits wait for a synchronous standby, and logs when that begins and ends.

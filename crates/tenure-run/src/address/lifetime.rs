@@ -94,6 +94,7 @@ mod tests {
             kill_margin: Duration::from_millis(100),
             recovery_time: Duration::ZERO,
             renewal_mode: RenewalMode::Pipelined,
+            has_controls: false,
         }
     }
 

@@ -14,6 +14,7 @@ fn budget(ttl: u64, stop: u64, margin: u64) -> Budget {
         kill_margin: Duration::from_millis(margin),
         recovery_time: DEFAULT_RECOVERY_TIME,
         renewal_mode: RenewalMode::Pipelined,
+        has_controls: false,
     }
 }
 

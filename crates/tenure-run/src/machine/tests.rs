@@ -35,6 +35,7 @@ fn default_config() -> Config {
             kill_margin: ms(100),
             recovery_time: Duration::ZERO,
             renewal_mode: tenure_core::timing::RenewalMode::Pipelined,
+            has_controls: false,
         },
         wait_timeout: None,
         start_delay: Duration::ZERO,

@@ -33,7 +33,7 @@ pub(super) fn render(settings: &Settings, as_json: bool) -> String {
             "ttl_ms": millis(ttl),
             "longest_ttl_ms": millis(max_ttl),
             "renew_ms": millis(renew_interval),
-            "round_trip_ms": millis(Budget::round_trip(budget.ttl)),
+            "round_trip_ms": millis(Budget::round_trip(budget.interval_ttl())),
             "soft_stop_ms": millis(soft_stop_offset),
             "hard_kill_ms": millis(kill_offset),
             "guard_ms": millis(front_kill_offset),

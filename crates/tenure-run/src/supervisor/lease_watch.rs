@@ -21,6 +21,7 @@ const MAX_READ_SKEW: Duration = Duration::from_millis(50);
 pub(crate) struct LeaseWatch {
     /// The TTL to assume while no lease is held.
     default_ttl: Ttl,
+    has_controls: bool,
     report_renewals: bool,
     renewals: Renewals,
     clocks: Clocks,
@@ -30,6 +31,7 @@ impl LeaseWatch {
     pub(crate) fn new(budget: &Budget, report_renewals: bool, is_logged: bool) -> Self {
         Self {
             default_ttl: budget.ttl,
+            has_controls: budget.has_controls,
             report_renewals,
             renewals: Renewals { mode: budget.renewal_mode, is_logged, ..Renewals::default() },
             clocks: Clocks::default(),
@@ -41,6 +43,7 @@ impl LeaseWatch {
         let now = clock::moment();
         let deadline = lease.deadline();
         let ttl = lease.ttl().and_then(|ttl| Ttl::new(ttl).ok()).unwrap_or(self.default_ttl);
+        let ttl = ttl.for_intervals(self.has_controls);
         let remaining_ms = deadline.map_or(0, |at| time::millis(at.since(now)));
         let renewal = match (self.renewals.poll(deadline, ttl, now), token) {
             (Some(Renewal::Acknowledged), Some(token)) if self.report_renewals => {

@@ -221,7 +221,8 @@ async fn connect_store(
                 connection.enable_death_proof();
             }
             let contender = Contender::new(connect.process, ttl, drift)
-                .with_renewal_mode(backend.renewal_mode());
+                .with_renewal_mode(backend.renewal_mode())
+                .with_controls(backend.controls().is_some());
             let store = StoreHandle::Store(backend, locks, connection.refusals());
             Ok((store, Connection::Store(connection.into()), contender))
         }

@@ -15,6 +15,7 @@ const CRONTAB: &str = "3. Run a crontab";
 const PROGRAM: &str = "4. Lead from your program";
 const CHECK: &str = "5. Check that everything runs";
 const OPERATE: &str = "6. Operate it";
+const FAILOVER: &str = "When the database fails over";
 const REMOVE: &str = "Remove Tenure";
 
 pub(super) const START_POSTGRES: &str = r#"sh -c 'bin=$(ls -d /usr/lib/postgresql/*/bin | tail -n 1)
@@ -110,7 +111,9 @@ fn operate(reader: &mut Reader, run_now: &str) {
 
 /// Follows the steps with the `store`th alternative, and stops all processes of Tenure.
 fn follow_steps(sandbox: Sandbox, store: usize) -> Reader {
-    assert!(titles(PAGE).eq([DATABASE, SERVICE, CRONTAB, PROGRAM, CHECK, OPERATE, REMOVE]));
+    assert!(
+        titles(PAGE).eq([DATABASE, SERVICE, CRONTAB, PROGRAM, CHECK, OPERATE, FAILOVER, REMOVE])
+    );
     let step = |title| Recipe::from_page(PAGE, title);
     let check = step(CHECK).next_block();
     sandbox.write("app/serve", "#!/bin/sh\nwhile echo serving; do sleep 0.5; done\n");
@@ -139,6 +142,11 @@ fn follow_steps(sandbox: Sandbox, store: usize) -> Reader {
     });
     reader.wait_for_exit_code(check, 2, "shop/report");
     assert!(reader.ok(&format!("rm broken\n{run_now}")).contains("succeeded"));
+
+    reader.sandbox.write("app/long", step(FAILOVER).next_block());
+    let parameters = ["", "?prefix=long&longest=3m"][store];
+    assert!(PAGE.contains(parameters));
+    reader.ok(&format!("tenure cron long --name long --dry-run --url \"$TENURE_URL{parameters}\""));
 
     let mut program = step(PROGRAM);
     reader.sandbox.write("app/bill.py", program.take_file("bill.py"));

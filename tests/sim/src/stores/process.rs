@@ -90,7 +90,8 @@ impl World {
             generation,
             is_up: true,
             incarnation,
-            contender: Contender::new(incarnation, self.ttl, drift),
+            contender: Contender::new(incarnation, self.ttl, drift)
+                .with_controls(self.has_controls),
             ..Process::new(index, clock, self.ttl, drift)
         };
         if self.has_controls {

@@ -131,3 +131,21 @@ async fn reader_sees_no_early_vacancy_after_forward_clock_jump() {
     }
     assert_safe!(started_at.elapsed() >= ttl.get(), "vacant after {:?}", started_at.elapsed());
 }
+
+/// Regression: a small step delayed every election for the longest lease that the store had seen.
+#[test]
+fn small_forward_jump_delays_a_grant_by_its_size_only() {
+    let server = server();
+    let holder = candidate(&server.url(), "web", "a", TTL);
+    holder.wait_for("elected");
+    server.sql("UPDATE tenure_lease_line SET longest_ms = 3600000").expect("a long lease");
+    let waiting = candidate(&server.url(), "web", "b", TTL);
+    waiting.wait_for("campaigning");
+    holder.signal(Signal::STOP);
+    let queried_at = monotonic_nanos();
+    let remaining = "SELECT greatest(0, extract(epoch FROM expires_at - clock_timestamp()) * 1e9)::bigint \
+                     FROM tenure_lease WHERE token > 0";
+    let remaining: u64 = server.sql(remaining).expect("a lease").parse().expect("a number");
+    server.set_clock("+2s").expect("a clock");
+    assert!(waiting.wait_for("elected").mono_ns >= queried_at + remaining, "a second leader");
+}

@@ -235,3 +235,19 @@ async fn locked_row_costs_only_its_own_lease_in_a_pool() {
     let lost: Vec<_> = (0..9).filter(|index| leaders[*index].0.check().is_err()).collect();
     assert_eq!(lost, [0, 4]);
 }
+
+/// Regression: the statement returned the row of its snapshot, which still named this session.
+#[tokio::test]
+async fn repeated_request_confirms_no_grant_that_a_rival_has_taken() {
+    let server = server();
+    let (backend, HeldLease { session, election, ttl, .. }) = acquire(&server.url(), "web").await;
+    let rival = "UPDATE tenure_lease SET process = 2, token = token + 1, revision = revision + 1";
+    server.sql(&format!("BEGIN; {rival}; PREPARE TRANSACTION 'rival'")).expect("a rival");
+    let (candidate, value) = (CandidateId::new("a").expect("an id"), Value::default());
+    let request = backend.acquire(AcquireRequest { session, election, candidate, value, ttl });
+    let (result, ()) = tokio::join!(request, async {
+        wait_for_connections(&server, 1, "wait_event_type = 'Lock'").await;
+        server.sql("COMMIT PREPARED 'rival'").expect("a commit");
+    });
+    assert_safe!(!result.is_ok_and(|state| state.token_of(session).is_some()), "two leaders");
+}

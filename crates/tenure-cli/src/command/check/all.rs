@@ -69,14 +69,20 @@ async fn read(
     if has_limits && !reader.has_controls() {
         stores.push(remark(String::from("--standbys and --changes have no effect on this store")));
     }
+    let mut list = reader.list(prefix).await?;
+    while list.iter().any(Assessment::may_be_moving) && args.wait_for_move().await {
+        list = reader.list(prefix).await?;
+    }
     let mut listed = Vec::new();
-    for entry in reader.list(prefix).await? {
+    for entry in list {
         let mut detail = None;
         if has_limits && reader.has_controls() && entry.kind == Kind::Service && is_work(&entry) {
             detail = reader.read_own(entry.name()).await?.1;
         }
         listed.push((entry, detail));
     }
+    let work = listed.iter().map(|(entry, _)| entry).filter(|entry| is_work(entry));
+    stores.extend(election::grace_note(&reader, work).await.map(remark));
     Ok(listed)
 }
 

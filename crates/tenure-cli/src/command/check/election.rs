@@ -20,7 +20,7 @@ use crate::{
     work,
 };
 
-/// Maximum number of unhealthy partitions to describe.
+/// Maximum number of unhealthy partitions, or of waits, to describe.
 const MAX_DESCRIBED: usize = 3;
 
 /// Checks a name that the user gave.
@@ -29,7 +29,11 @@ pub(super) async fn check(
     name: &ElectionName,
     args: &CheckArgs,
 ) -> CliResult<Finding> {
-    let Named { entry, detail, numbered, .. } = reader.read(name).await?;
+    let mut named = reader.read(name).await?;
+    while named.entry.may_be_moving() && args.wait_for_move().await {
+        named = reader.read(name).await?;
+    }
+    let Named { entry, detail, numbered, .. } = named;
     let has_limits = args.standbys.or(args.changes).is_some();
     let mut finding = if let Kind::Partitioned(coverage) = entry.kind {
         let mut partitions = Vec::new();
@@ -64,7 +68,32 @@ pub(super) async fn check(
     {
         finding.text += " (--standbys has no effect on partitions on this store)";
     }
+    let entries = if numbered.is_empty() { std::slice::from_ref(&entry) } else { &numbered };
+    if let Some(note) = grace_note(reader, entries.iter()).await {
+        finding.text += &format!("; {note}");
+    }
     Ok(finding)
+}
+
+/// Names the elections that wait for the end of the store's grace period, the longest waits first.
+pub(super) async fn grace_note(
+    reader: &Reader,
+    entries: impl Iterator<Item = &Assessment>,
+) -> Option<String> {
+    let vacant = entries.filter(|it| *it.view() == View::Vacant && it.kind != Kind::Internal);
+    let mut waits = reader.grace_periods(vacant.map(|it| it.name().clone()).collect()).await;
+    waits.sort_by_key(|(_, left)| Reverse(*left));
+    let (named, others) = waits.split_at(waits.len().min(MAX_DESCRIBED));
+    let mut texts = Vec::from_iter(
+        named.iter().map(|(name, left)| format!("{} for {name}", time::span(*left))),
+    );
+    texts.extend(
+        others
+            .first()
+            .map(|(_, left)| format!("up to {} for {} more", time::span(*left), others.len())),
+    );
+    (!texts.is_empty())
+        .then(|| format!("the store's grace period lasts another {}", texts.join(", ")))
 }
 
 /// The finding on a service, given those on its partitions.

@@ -13,12 +13,13 @@ use tenure_command::{
     store,
 };
 use tenure_core::{
-    Moment, View,
+    ElectionName, Moment, View,
     backend::{Capabilities, Guarantee, StoreError, StoreProfile},
     timing::{Drift, Ttl, holder_deadline},
 };
 
 use super::{Diagnostic, addresses, directory, is_risky};
+use crate::reader::grace_periods;
 
 /// Number of timed requests.
 const LATENCY_SAMPLES: usize = 9;
@@ -72,6 +73,10 @@ pub(super) async fn probe(
         elector.with_backend(|store| async move { store.missing_servers().await });
     let missing_servers = missing_servers.await.unwrap_or_default();
     let writes = elector.with_backend(|store| async move { store.accepts_writes().await }).await;
+    let warnings = elector.with_backend(|store| async move { Ok(store.setup_warnings().to_vec()) });
+    let warnings = warnings.await.unwrap_or_default();
+    let names = Vec::from_iter(ElectionName::new(election));
+    let waits = grace_periods(&elector, names, global.request_timeout()).await;
     elector.close();
     if let Err(tenure::Error::Work(StoreError::Refused { why })) = writes {
         let advice = "fix that first: nobody is elected until then";
@@ -81,7 +86,23 @@ pub(super) async fn probe(
     let median = latencies[LATENCY_SAMPLES / 2];
     let max_latency = latencies[LATENCY_SAMPLES - 1];
     let mut report = StoreReport::new(elector.capabilities(), ttl, median, max_latency);
-    report.renew_interval = profile.renewal_mode.interval(report.ttl);
+    report.renew_interval =
+        profile.renewal_mode.interval(report.ttl.for_intervals(profile.has_controls));
+    if profile.has_controls {
+        let max_wait = span(store::grace_period(&url.into(), ttl));
+        let mut finding =
+            format!("up to {max_wait} without a new leader after a failover of the store");
+        finding.extend(
+            waits
+                .iter()
+                .map(|(name, left)| format!("; {name} now waits for another {}", span(*left))),
+        );
+        let advice = "it ends by itself; --election NAME shows the wait of another election";
+        report.checks.push(Diagnostic::warn_if(!waits.is_empty(), "grace period", finding, advice));
+    }
+    for (finding, advice) in warnings {
+        report.checks.push(Diagnostic::warn_if(true, "setup", finding, advice));
+    }
     if !missing_permissions.is_empty() {
         let finding = format!("missing permissions: {}", missing_permissions.join(", "));
         report.checks.push(Diagnostic::warn_if(true, "rights", finding, "allow that in the Role"));

@@ -183,8 +183,9 @@ impl StoreAdapter {
     ) {
         let election = &acquire.election;
         // A candidate that is not notified needs its next poll, and the time for a response.
+        // Releases up to 0.1.8 poll only twice in a lease, however long it is.
         let margin = if self.has_controls { self.retry_delay } else { Duration::ZERO };
-        let deferred_until = now + self.poll_interval + margin;
+        let deferred_until = now + self.ttl / 2 + margin;
         let defers_to_successor = self.defers_after_handover;
         let entry = self.entry(election);
         debug_assert!(entry.is_in_flight, "an entry has one operation in flight at a time");

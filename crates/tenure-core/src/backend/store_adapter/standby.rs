@@ -8,7 +8,7 @@ use crate::{ElectionName, Moment, timing::Ttl};
 
 /// A standby announces itself with its first poll after this time.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(25);
-/// With one ttl added, an announcement outlasts the loss of the next one.
+/// With two poll intervals added, an announcement outlasts the loss of the next one.
 const ANNOUNCEMENT_LIFETIME: Duration = Duration::from_secs(55);
 
 impl StoreAdapter {
@@ -16,7 +16,8 @@ impl StoreAdapter {
     /// [`StoreAdapter::poll_announcement`], and report to [`StoreAdapter::on_request`].
     #[must_use]
     pub fn with_controls(self) -> Self {
-        Self { has_controls: true, ..self }
+        let poll_interval = self.poll_interval.min(Ttl::MAX.for_intervals(true).get() / 2);
+        Self { has_controls: true, poll_interval, ..self }
     }
 
     /// Returns the next announcement. Send them in order, before the effects, and without retries.
@@ -27,6 +28,7 @@ impl StoreAdapter {
     /// Whether a renewal without tenures can wait for the next poll, which is due within half a
     /// lease. If that poll is late, renewals resume while three eighths of the lease are left.
     pub(super) fn may_skip_renewal(&self, ttl: Ttl) -> bool {
+        let ttl = ttl.for_intervals(self.has_controls);
         let intervals = u32::try_from(self.renewals.pending_count() + 2).unwrap_or(u32::MAX);
         self.has_controls && ttl.renew_interval() * intervals <= ttl.get() * 5 / 8
     }
@@ -45,7 +47,7 @@ impl StoreAdapter {
         let is_due = entry.announced.as_ref().is_none_or(|(_, at)| *at + ANNOUNCE_INTERVAL <= now);
         if let Some(request) = waiting.filter(|_| is_due).cloned() {
             entry.announced = Some((request.clone(), now));
-            let lifetime = ANNOUNCEMENT_LIFETIME + self.ttl;
+            let lifetime = ANNOUNCEMENT_LIFETIME + self.poll_interval * 2;
             self.announcements.push_back(Announcement { request, lifetime });
         }
     }

@@ -1,0 +1,130 @@
+//! Acquires an election, and decides whether the response confirms a grant.
+
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use tenure_core::{
+    ElectionName, Leader, SessionId, Span, WallTime,
+    backend::{AcquireRequest, ElectionState, HeldLease, StoreError},
+};
+use tokio_postgres::{Row, types::Type};
+
+use super::{StoreState, millis, parse_election_state, process_id};
+
+const GRACE_PERIOD: &str = "PostgreSQL was promoted, restored or reset, and may have lost a lease \
+     whose holder still works";
+/// A statement does not see the grace period that it starts. The next one learns its length.
+const GRACE_POLL_DELAY: Duration = Duration::from_millis(100);
+
+impl StoreState {
+    pub(super) async fn acquire(
+        self: Arc<Self>,
+        acquire: AcquireRequest,
+    ) -> Result<ElectionState, StoreError> {
+        self.is_candidate.store(true, Ordering::Relaxed);
+        let sent_at = tenure_clock::now();
+        let rows = self
+            .client
+            .query(
+                &self.sql.acquire,
+                &[
+                    (&self.lock_timeout, Type::TEXT),
+                    (&millis(acquire.ttl), Type::INT8),
+                    (&acquire.election.as_str(), Type::TEXT),
+                    (&process_id(acquire.session), Type::INT8),
+                    (&i64::from(acquire.session.number), Type::INT8),
+                    (&acquire.candidate.as_str(), Type::TEXT),
+                    (&acquire.value.as_str(), Type::TEXT),
+                ],
+            )
+            .await?;
+        let row = rows.first().ok_or_else(|| self.missing_lineage_error())?;
+        let mut state = parse_election_state(row, None)?;
+        self.check_clock(row, sent_at);
+        match &state.holder {
+            None if row.get("is_grace_outdated") => state.again = Some(GRACE_POLL_DELAY),
+            holder => {
+                let is_waiting = holder.is_none() && row.get("in_grace_period");
+                self.log_grace_period(&acquire.election, state.again.filter(|_| is_waiting));
+            }
+        }
+        if let Some((_, leader)) = state.holder.as_ref().filter(|it| it.0 == acquire.session) {
+            self.confirm_grant(row, &acquire.election, leader.since)?;
+        }
+        if row.get("fresh") {
+            self.notify_grant(acquire.election);
+        }
+        Ok(state)
+    }
+
+    /// Fails if the row names this session as the holder, but the session must not lead yet. The
+    /// messages are constant, so that each is reported only once.
+    fn confirm_grant(
+        &self,
+        row: &Row,
+        election: &ElectionName,
+        since: WallTime,
+    ) -> Result<(), StoreError> {
+        if row.get("in_grace_period") {
+            return Err(StoreError::Refused { why: GRACE_PERIOD.into() });
+        }
+        // Only a row that the statement wrote is current, and has a whole lease left.
+        if !row.get::<_, bool>("is_granted") {
+            let why = format!("{election} changed during the request");
+            return Err(StoreError::Unavailable { why });
+        }
+        if self.may_be_early(since) {
+            // The row keeps the grant, and a later request confirms it.
+            return Err(StoreError::Refused {
+                why: format!(
+                    "the database server's clock was set forward: {election} gets no leader for the \
+                     length of that step, because its former leader may still act"
+                ),
+            });
+        }
+        Ok(())
+    }
+
+    /// Whether a step of the clock may have ended the lease before this grant, while its holder still
+    /// relies on it.
+    fn may_be_early(&self, granted_at: WallTime) -> bool {
+        let granted_at = i64::try_from(granted_at.as_micros()).unwrap_or(i64::MAX);
+        self.clock_jumps.lock().uncertain_for(granted_at, tenure_clock::now()).is_some()
+    }
+
+    /// Warns once when an election begins to wait for its grace period.
+    fn log_grace_period(&self, election: &ElectionName, wait: Option<Duration>) {
+        let mut waiting = self.elections_in_grace_period.lock();
+        match wait.map(Span) {
+            None => _ = waiting.remove(election),
+            Some(remaining) if waiting.insert(election.clone()) => {
+                tracing::warn!(%election, %remaining, why = GRACE_PERIOD, "waiting for the grace period to end");
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// There is no queue to leave, but an acquire request whose response was lost may have won.
+    /// Release that grant by token, so that a delayed request cannot end a later tenure of the same
+    /// session.
+    pub(super) async fn withdraw(
+        &self,
+        session: SessionId,
+        election: ElectionName,
+    ) -> Result<(), StoreError> {
+        self.elections_in_grace_period.lock().remove(&election);
+        let state = self.read_elections(vec![election.clone()]).await?.pop();
+        let own_grant =
+            state.and_then(|state| state.holder).filter(|(holder, _)| *holder == session);
+        let Some((_, Leader { token, ttl, since, .. })) = own_grant else { return Ok(()) };
+        if self.may_be_early(since) {
+            // The grant came early because the clock jumped forward. Let it expire: until then it
+            // blocks candidates that cannot know that a former leader's lease may still be valid
+            // locally.
+            return Ok(());
+        }
+        self.release(HeldLease { session, election, token, ttl }, None).await.map(drop)
+    }
+}

@@ -1,0 +1,100 @@
+//! The slots table, which has the last slot of each job and all records.
+
+use std::sync::atomic::Ordering;
+
+use tenure_core::{
+    ElectionName, Token, Value,
+    backend::{Slot, StoreError},
+};
+use tokio_postgres::{Row, types::Type};
+
+use super::{StoreState, to_unsigned, token_to_sql};
+use crate::{connection::SqlParam, error::QueryError};
+
+impl StoreState {
+    /// Runs a statement on the slots table. A candidate sends one at a time: if the table is locked
+    /// and the server is full, a renewal waits for the timeout of each statement ahead of it.
+    pub(super) async fn query_slots(
+        &self,
+        statement: &str,
+        params: &[SqlParam<'_>],
+    ) -> Result<Vec<Row>, QueryError> {
+        let is_candidate = self.is_candidate.load(Ordering::Relaxed);
+        let _guard = if is_candidate { Some(self.slots_lock.lock().await) } else { None };
+        self.client.query(statement, params).await
+    }
+
+    pub(super) async fn has_slots_table(&self) -> Result<bool, StoreError> {
+        let params =
+            [(&self.lock_timeout as _, Type::TEXT), (&self.sql.slots_table as _, Type::TEXT)];
+        let rows = self.query_slots(&self.sql.has_slots, &params).await;
+        let rows = rows.map_err(|error| self.slots_error(error, &self.read_grant))?;
+        Ok(rows.iter().any(|row| row.get("there")))
+    }
+
+    /// Version 0.1.0 did not create the slots table. Only a leader creates it.
+    pub(super) async fn ensure_slots_table(&self) -> Result<(), StoreError> {
+        if !self.has_slots_table().await? {
+            let created = self.client.query(&self.sql.create_slots, &[]).await;
+            created.map_err(|error| self.slots_error(error, &self.write_grant))?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn take_slot(&self, slot: Slot) -> Result<Slot, StoreError> {
+        self.ensure_slots_table().await?;
+        let rows = self
+            .query_slots(
+                &self.sql.take_slot,
+                &[
+                    (&self.lock_timeout, Type::TEXT),
+                    (&slot.election.as_str(), Type::TEXT),
+                    (&slot.name.as_str(), Type::TEXT),
+                    (&token_to_sql(slot.token), Type::INT8),
+                ],
+            )
+            .await
+            .map_err(|error| self.slots_error(error, &self.write_grant))?;
+        let row = rows.first().ok_or_else(|| self.missing_lineage_error())?;
+        self.parse_slot(slot.election, row)
+    }
+
+    pub(super) async fn read_slot(
+        &self,
+        election: ElectionName,
+    ) -> Result<Option<Slot>, StoreError> {
+        let Some(row) = self.slots_row(election.as_str()).await? else { return Ok(None) };
+        Ok(Some(self.parse_slot(election, &row)?).filter(Slot::is_claimed))
+    }
+
+    pub(super) async fn slots_row(&self, key: &str) -> Result<Option<Row>, StoreError> {
+        if !self.has_slots_table().await? {
+            return Ok(None);
+        }
+        let query = format!("SELECT slot, token FROM {} WHERE election = $1", self.sql.slots_table);
+        let rows = self.query_slots(&query, &[(&key, Type::TEXT)]).await;
+        Ok(rows.map_err(|error| self.slots_error(error, &self.read_grant))?.pop())
+    }
+
+    fn parse_slot(&self, election: ElectionName, row: &Row) -> Result<Slot, StoreError> {
+        let name = Value::new(row.get::<_, &str>("slot")).map_err(|error| {
+            let why = format!("{} contains an invalid slot: {error}", self.sql.slots_table);
+            StoreError::Refused { why }
+        })?;
+        Ok(Slot { election, name, token: Token::new(to_unsigned(row.get("token"))) })
+    }
+
+    /// Makes a temporary error retryable, and adds a hint for users whose privileges were granted
+    /// before the slots table existed.
+    pub(super) fn slots_error(&self, error: QueryError, grant: &str) -> StoreError {
+        let Some(denial) = error.denial() else { return error.into_retryable() };
+        let mut statements = grant.to_owned();
+        if !error.is_denied_on(&self.sql.slots_table) {
+            statements = format!("{};\n{statements}", self.sql.create_slots);
+        }
+        let why = format!(
+            "{denial}. Slots and runs have a table of their own; let the owner run: {statements};"
+        );
+        StoreError::Refused { why }
+    }
+}

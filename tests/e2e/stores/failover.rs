@@ -1,0 +1,178 @@
+//! A hosted PostgreSQL fails over: work loses the outage and little more, and never runs twice.
+
+use std::{
+    fs,
+    path::Path,
+    sync::Arc,
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+use jiff::Timestamp;
+use tenure_test_support::{poll, wait_until};
+use tenure_testkit::{
+    assert_safe,
+    proxy::Proxy,
+    servers::{PgBouncer, Postgres},
+};
+
+use crate::support::{
+    journal::Journal,
+    process::{Process, program, program_at},
+    tenure,
+    wrapper::{OverlapDetector, SLEEPER, Wrapper},
+};
+
+const OUTAGE: Duration = Duration::from_secs(60);
+/// The grace period of 15 s, and the time to notice that the database is back.
+const MAX_RECOVERY: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+fn start_cron(dir: &Path, name: &str, url: &str) -> Process {
+    let mut cron = program();
+    cron.args(["cron", "crontab", "--name", "shop", "--url", url])
+        .current_dir(dir)
+        .env("TZ", "UTC");
+    Process::start(name, cron, &dir.join(format!("{name}.log")), &Arc::default())
+}
+
+/// A daily job whose next tick is so many seconds away. It runs until the file `NAME.end` exists.
+fn entry(dir: &Path, name: &str, flags: &str, seconds: u64) -> String {
+    let tick = (Timestamp::now() + Duration::from_secs(seconds)).strftime("%S %M %H * * * *");
+    let file = dir.join(name).display().to_string();
+    format!(
+        "# tenure: {name} {flags}\n{tick} echo >>{file}; until test -e {file}.end; do sleep 0.2; done\n"
+    )
+}
+
+fn assert_work_survives(is_pooled: bool) {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let old = Postgres::start(&["authentication_timeout=600"]).unwrap();
+    let new = old.standby().unwrap();
+    let pooler =
+        |server| is_pooled.then(|| PgBouncer::start(server, &["pool_mode = transaction"]).unwrap());
+    let poolers = [pooler(&old), pooler(&new)];
+    let address = Proxy::start(poolers[0].as_ref().map_or(old.port(), PgBouncer::port)).unwrap();
+    let url = &format!(
+        "postgres://postgres:secret@127.0.0.1:{}/postgres?sslmode=disable",
+        address.port()
+    );
+    tenure("lock once --ttl 1h -- true").url(url).ok();
+
+    let entries =
+        [entry(dir, "long", "--ttl 3m", 8), entry(dir, "short", "", 8), entry(dir, "due", "", 50)];
+    fs::write(dir.join("crontab"), entries.concat()).unwrap();
+    let crons = ["cron1", "cron2"].map(|name| start_cron(dir, name, url));
+    let detector = OverlapDetector::new(dir);
+    let _services = ["web1", "web2"].map(|id| {
+        let args = format!("--forever --url {url}");
+        Wrapper::spawn(dir, &Arc::default(), id, "web", &args, &detector.script(SLEEPER))
+    });
+    let starts = |name| fs::read_to_string(dir.join(name)).unwrap_or_default().lines().count();
+    let end = |name| fs::write(dir.join(format!("{name}.end")), "").unwrap();
+    wait_until("all work", || ["long", "short", "tokens"].map(starts) == [1; 3]);
+
+    address.blackhole();
+    end("short");
+    end("due");
+    sleep(OUTAGE);
+    new.sql("SELECT pg_promote()").unwrap();
+    address.fail_over_to(poolers[1].as_ref().map_or(new.port(), PgBouncer::port));
+
+    let is_back = || (starts("tokens") > 1 && starts("due") > 0).then_some(());
+    let logs = || crons.each_ref().map(Process::stderr).concat();
+    assert!(poll(MAX_RECOVERY, POLL_INTERVAL, is_back).is_some(), "{}", logs());
+    end("long");
+    for name in ["long", "short", "due"] {
+        let runs = || tenure("jobs --json").arg(name).url(url).run().json()["runs"].take();
+        wait_until(&format!("the result of {name}: {}", logs()), || {
+            runs()[0]["result"] == "succeeded"
+        });
+        assert_safe!(starts(name) == 1, "{name} ran again: {}", runs());
+    }
+    detector.assert_no_overlap();
+    tenure("check --all").url(url).ok();
+}
+
+#[test]
+fn work_survives_a_promotion() {
+    assert_work_survives(false);
+}
+
+#[test]
+fn work_survives_a_promotion_behind_pgbouncer() {
+    assert_work_survives(true);
+}
+
+/// The holders are cut off, and the promoted standby has never heard of their grants. The row of
+/// `long` has the lease of an earlier run, so only the successor's own lease protects its holder.
+pub(crate) fn assert_lost_grants_are_outlasted(holder: &Path, successor: &Path) {
+    let old = Postgres::start(&[]).unwrap();
+    tenure("lock other --ttl 24s -- true").url(&old.url()).ok();
+    tenure("lock long --ttl 5s -- true").url(&old.url()).ok();
+    let mut new = old.standby().unwrap();
+    new.sql("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
+    new.stop();
+    new.restart().unwrap();
+    let elections = [("short", "5s"), ("long", "24s")]
+        .map(|(name, ttl)| (name, ttl, tempfile::tempdir().unwrap()));
+    let start = |program, id, url: String| {
+        elections.each_ref().map(|(name, ttl, dir)| {
+            let (dir, journal) = (dir.path(), Arc::<Journal>::default());
+            let (args, script) =
+                (format!("--ttl {ttl} --url {url}"), OverlapDetector::new(dir).script(SLEEPER));
+            Wrapper::with_program(program_at(program), dir, &journal, id, name, &args, &script)
+        })
+    };
+    let holders = start(holder, "old", old.url());
+    holders.iter().for_each(|holder| holder.wait_for_output("runs"));
+    old.freeze();
+    new.sql("SELECT pg_promote()").unwrap();
+    assert_eq!(new.sql("SELECT count(*) FROM tenure_lease WHERE candidate = 'old'").unwrap(), "0");
+    let successors = start(successor, "new", new.url());
+    // The grace period is about as long as the timeout of the next step.
+    sleep(Duration::from_secs(10));
+    for (successor, (_, _, dir)) in successors.iter().zip(&elections) {
+        successor.wait_for_output("runs");
+        OverlapDetector::new(dir.path()).assert_sequential(2);
+    }
+}
+
+#[test]
+fn promotion_that_loses_grants_gives_no_second_leader() {
+    let current = Path::new(env!("CARGO_BIN_EXE_tenure"));
+    assert_lost_grants_are_outlasted(current, current);
+}
+
+#[test]
+fn idle_scheduler_starts_the_grace_period_and_each_election_shows_its_own() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = Postgres::start(&[]).unwrap();
+    let url = &server.url();
+    tenure("lock web -- true").url(url).ok();
+    tenure("run nightly --once-per 1d --ttl 1h -- true").url(url).ok();
+    fs::write(dir.path().join("crontab"), entry(dir.path(), "idle", "", 3600)).unwrap();
+    let cron = start_cron(dir.path(), "cron", url);
+    wait_until("the scheduler", || cron.stderr().contains("scheduled job"));
+    let data_dir = server.sql("SHOW data_directory").unwrap();
+    server.stop();
+    let stopped_at = Instant::now();
+    fs::write(Path::new(&data_dir).join("standby.signal"), "").unwrap();
+    server.restart().unwrap();
+    server.sql("SELECT pg_promote()").unwrap();
+
+    let output = |args| tenure(args).url(url).run().out;
+    wait_until("the grace period", || output("status web").contains("grace period"));
+    tenure("lock web --ttl 3s -- true").url(url).ok();
+    assert_safe!(
+        stopped_at.elapsed() >= Duration::from_secs(15),
+        "a job's lease was not outlasted"
+    );
+    assert!(!output("status web").contains("grace period"));
+    for args in ["status nightly", "check nightly", "check --all", "doctor --election nightly"] {
+        assert!(output(args).contains("another 59m"), "{args}: {}", output(args));
+    }
+    // Its previous lease counts, although this one is short.
+    tenure("lock nightly --wait 2s -- true").url(url).run().expect(123);
+}
