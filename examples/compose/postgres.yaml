@@ -20,7 +20,7 @@ services:
     entrypoint: [/tools/tenure, agent, --]
     command: [python3, -B, /app/bill.py]
     environment:
-      TENURE_URL: postgres://app:secret@db/app
+      TENURE_URL: postgres://app:secret@db/app?schema=tenure
       # Your own image would install the package with pip.
       PYTHONPATH: /packages
     volumes: ["tools:/tools:ro", "./bill.py:/app/bill.py:ro", "../../clients/python/src:/packages:ro"]

@@ -5,7 +5,7 @@ kind: Secret
 metadata:
   name: shop-database
 stringData:
-  url: postgres://app:secret@10.0.0.9/app
+  url: postgres://app:secret@10.0.0.9/app?schema=tenure
 ---
 apiVersion: apps/v1
 kind: Deployment

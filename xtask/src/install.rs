@@ -3,6 +3,7 @@
 mod conda;
 mod debian;
 mod kubernetes;
+mod migration_tools;
 mod release;
 
 use std::env;
@@ -26,12 +27,13 @@ const SERVER_TIERS: &[Tier] = &[E2e, Stores, System, Compat];
 pub const NO_CLIENT_ENV: (&str, &str) = ("TENURE_CLIENT_ENV", "/dev/null");
 
 /// What the tiers install below `target/`.
-const LOCAL_INSTALLS: [(&[Tier], &str); 7] = [
+const LOCAL_INSTALLS: [(&[Tier], &str); 8] = [
     (&[Lint], "cargo-deny and ShellCheck, from conda-forge"),
     (&[Unit, E2e, Stores, System, Compat], "nextest, from conda-forge"),
     (SERVER_TIERS, "etcd, from a crate"),
     (&[Stores, System, Compat], "store servers and Kubernetes tools, from conda-forge"),
     (&[E2e, Stores, System], "Moto, Patroni, Celery and etcd clients, with pip and npm"),
+    (&[Stores], "Alembic and Flyway, with pip and Maven"),
     (&[E2e, Stores], "Porcupine and client-go, as Go modules"),
     (&[Clients], "the client packages' test tools, with pip, npm, Go and Maven"),
 ];
@@ -236,6 +238,7 @@ pub fn servers_for(selection: &mut Selection) {
     selection.require(&[Stores, System, Compat], kubernetes::api_server);
     selection.require(&[Stores, System], kubernetes::deployment_tools);
     selection.require(&[Stores], kubernetes::client_go);
+    selection.require(&[Stores], migration_tools::install);
     selection.require(&[Clients], python_venv);
 }
 

@@ -3,8 +3,10 @@ WITH here AS MATERIALIZED (SELECT clock_timestamp() AS now)
 SELECT {holding}, {is_standby},
        CASE WHEN isfinite(lease.expires_at)
             THEN (extract(epoch FROM lease.expires_at) * 1000000)::bigint END AS expires_micros
-  FROM here CROSS JOIN {line} AS line
+  FROM here LEFT JOIN {line} AS line ON true
        CROSS JOIN unnest($1) WITH ORDINALITY AS asked (election, place)
        LEFT JOIN {leases} AS lease ON lease.election = asked.election,
        LATERAL (SELECT {grace_end} AS until) AS vacancy
+ -- Emptied tables have no leader, but hidden rows may have one.
+ WHERE line.only_row OR NOT row_security_active('{line}')
  ORDER BY asked.place

@@ -1,2 +1,3 @@
 -- Whether this user may look
-SELECT line.format, has_table_privilege('{leases}', 'SELECT') AS allowed FROM {line} AS line
+SELECT (SELECT format FROM {line}), row_security_active('{line}') AS may_be_hidden,
+       has_table_privilege('{leases}', 'SELECT') AS allowed

@@ -1,4 +1,4 @@
--- Elections of Tenure. Everything here may run again and changes nothing that is there.
+-- Elections of Tenure. Everything here may run again, and keeps all rows.
 -- A row of {leases} must never be deleted: with it the election's holder is forgotten.
 CREATE TABLE IF NOT EXISTS {leases} (
     election       text COLLATE "C" PRIMARY KEY,
@@ -23,6 +23,4 @@ CREATE TABLE IF NOT EXISTS {line} (
     longest_ms  bigint NOT NULL
 );
 {make_slots};
-INSERT INTO {line} (format, lineage, quiet_until, longest_ms)
-SELECT {format}, {lineage}, 'epoch', 0
-ON CONFLICT DO NOTHING;
+{revoke_all};

@@ -25,10 +25,32 @@ use crate::{
 /// Maximum length of a schema or table name. The channel name combines both and is limited to 63
 /// bytes.
 const MAX_IDENTIFIER_LEN: usize = 30;
-const EXAMPLE: &str = "for example postgres://user@db1,db2/app?sslmode=verify-full&table=jobs";
+const EXAMPLE: &str = "for example postgres://user@db1,db2/app?sslmode=verify-full&schema=tenure";
 const DEFAULT_PORT: u16 = 5432;
 /// The default socket directories of Debian and of upstream PostgreSQL.
 const SOCKET_DIRS: [&str; 2] = ["/var/run/postgresql", "/tmp"];
+
+/// Parameters that tune other clients' pools, timeouts and statement caches. None of them selects a
+/// server or secures a connection, so an application's URL may keep them.
+const OTHER_CLIENTS: [&str; 6] = [
+    // Prisma
+    "connection_limit pool_timeout socket_timeout statement_cache_size max_connection_lifetime \
+     max_idle_connection_lifetime",
+    // pgx and lib/pq
+    "pool_max_conns pool_min_conns pool_min_idle_conns pool_max_conn_lifetime \
+     pool_max_conn_lifetime_jitter pool_max_conn_idle_time pool_health_check_period \
+     default_query_exec_mode statement_cache_capacity description_cache_capacity binary_parameters",
+    // Rails
+    "pool max_connections checkout_timeout idle_timeout reaping_frequency prepared_statements \
+     advisory_locks encoding reconnect timeout",
+    // JDBC
+    "ApplicationName connectTimeout loginTimeout socketTimeout tcpKeepAlive prepareThreshold \
+     preparedStatementCacheQueries reWriteBatchedInserts stringtype",
+    // sqlx, SQLAlchemy, Django and Ecto
+    "statement-cache-capacity prepared_statement_cache_size conn_max_age pool_size",
+    // Supabase on Vercel
+    "supa workaround",
+];
 
 /// One server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,6 +93,8 @@ pub(crate) struct ConnectionSettings {
     variables: BTreeMap<String, &'static str>,
     pub(crate) schema: String,
     pub(crate) table: String,
+    /// The URL sets a `search_path`, but no `schema`, so its author may expect the tables there.
+    pub(crate) ignores_search_path: bool,
     /// Create missing tables.
     pub(crate) migrate: bool,
     /// Use `LISTEN` to be notified of handovers.
@@ -89,6 +113,7 @@ struct RawParameters {
     table: Option<String>,
     migrate: Option<bool>,
     listen: Option<bool>,
+    has_search_path: bool,
     application_name: Option<String>,
     tcp_user_timeout: Option<Duration>,
     /// The parameters left to tokio-postgres, as `name='value'`.
@@ -106,8 +131,11 @@ impl RawParameters {
             (_, "") => {}
             // Prisma's flag for connecting through a pooler.
             ("pgbouncer", _) => self.listen = Some(value != "true"),
-            // These configure the pools of Prisma and sqlx.
-            ("connection_limit" | "pool_timeout" | "statement-cache-capacity", _) => {}
+            _ if OTHER_CLIENTS.iter().any(|names| names.split(' ').any(|known| known == name)) => {}
+            // The spellings of pgx, JDBC and Rails.
+            ("search_path" | "currentSchema" | "schema_search_path", _) => {
+                self.has_search_path = true
+            }
             ("passfile", _) => self.passfile = Some(PathBuf::from(value)),
             ("host", _) => self.hosts = value.split(',').map(str::to_owned).collect(),
             ("hostaddr", _) => self.addresses = parse_list(name, value)?,
@@ -232,7 +260,12 @@ impl ConnectionSettings {
                 "sslnegotiation=direct (or PGSSLNEGOTIATION) needs sslmode=require or stricter",
             ));
         }
+        let has_search_path = raw_parameters.has_search_path
+            || config
+                .get_options()
+                .is_some_and(|it| it.to_lowercase().replace('-', "_").contains("search_path"));
         Ok(Self {
+            ignores_search_path: has_search_path && raw_parameters.schema.is_none(),
             config,
             endpoints,
             ssl,

@@ -1,8 +1,9 @@
 //! Establishes, validates and drives one connection.
 
+mod transaction;
+
 use std::{
     future::poll_fn,
-    pin::pin,
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering},
@@ -10,11 +11,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures_util::{StreamExt, future::join3, stream::FuturesUnordered};
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tenure_core::{
     ElectionName, Span,
-    backend::{ConnectError, Hints, StoreError},
+    backend::{ConnectError, Hints},
 };
 use tenure_tls::{TlsClient, dns};
 use tokio::{
@@ -29,10 +30,12 @@ use tokio_postgres::{
     types::{ToSql, Type},
 };
 
+use self::transaction::in_transaction;
 use crate::{
     address::{ConnectionSettings, Endpoint, is_balanced},
     error::{self, DialError, QueryError},
-    sql::{self, Statements},
+    schema::to_connect_error,
+    sql::Statements,
     tls,
 };
 
@@ -84,6 +87,8 @@ pub(crate) struct Dialer {
     pub(crate) statement_timeout: Duration,
     /// The pooler has rejected `BEGIN`, so statements must do without that limit.
     pub(crate) is_statement_pool: AtomicBool,
+    /// When a statement first missed a table or the lineage row, since the last repair.
+    pub(crate) damaged_at: Mutex<Option<Instant>>,
 }
 
 /// The pending change notifications of each elector that uses a connection.
@@ -141,6 +146,8 @@ pub(crate) struct PgConnection {
     commit_timeout: Option<Duration>,
     /// The server supports `client_connection_check_interval`.
     can_check_client: bool,
+    /// The server has refused to report its timeline, as Aurora does.
+    hides_timeline: AtomicBool,
     pub(crate) server: ServerInfo,
     pub(crate) process: Arc<ServerProcess>,
     /// There is no pooler, so transactions may be pipelined.
@@ -156,20 +163,6 @@ fn name_to_resolve(endpoint: &Endpoint) -> Option<String> {
 
 fn is_standby(row: &Row) -> bool {
     row.try_get("is_standby").unwrap_or(false)
-}
-
-/// Runs a query between `begin`, if any, and `COMMIT`, in one round trip. The first poll queues all
-/// three requests, so a cancellation leaves no transaction open. A pooler keeps them together,
-/// because only the last response reports an idle session.
-async fn in_transaction<T>(
-    client: &Client,
-    begin: Option<&str>,
-    query: impl Future<Output = Result<T, tokio_postgres::Error>>,
-) -> Result<T, tokio_postgres::Error> {
-    let Some(begin) = begin else { return query.await };
-    let (begun, rows, committed) =
-        join3(client.batch_execute(begin), query, client.batch_execute("COMMIT")).await;
-    begun.and(rows).and_then(|rows| committed.map(|()| rows))
 }
 
 impl Dialer {
@@ -347,11 +340,12 @@ impl Dialer {
         let has_transactions = !self.is_statement_pool.load(Ordering::Relaxed);
         let query = client.query_typed_one(&self.sql.server_info, &[]);
         // The transaction only serves to expose a statement pool.
-        let row = in_transaction(&client, has_transactions.then_some("BEGIN"), query).await;
+        let row = in_transaction(&client, "", has_transactions.then_some("BEGIN"), query).await;
         let row = row.map_err(to_connect_error)?;
         let server = self.check_server(&row)?;
         process.pid.store(row.get("pid"), Ordering::Relaxed);
-        Ok(PgConnection {
+        let connection = PgConnection {
+            hides_timeline: AtomicBool::new(false),
             client,
             driver,
             hints: Arc::clone(&self.hints),
@@ -363,7 +357,37 @@ impl Dialer {
             server,
             process,
             is_direct: false,
-        })
+        };
+        if row.get("may_subscribe") {
+            self.refuse_subscriber(
+                connection.query(&self.sql.subscription, &[], self.timeout).await,
+            )?;
+        }
+        Ok(connection)
+    }
+
+    /// A logical subscriber counts as a standby: its rows are a copy, and a write of ours would
+    /// conflict with the next one that arrives, and stop the application's replication.
+    pub(crate) fn refuse_subscriber(
+        &self,
+        subscriptions: Result<Vec<Row>, QueryError>,
+    ) -> Result<(), ConnectError> {
+        let rows = error::ignore_denial(subscriptions);
+        let Some(row) = rows.map_err(|error| to_connect_error(self, error))?.pop() else {
+            return Ok(());
+        };
+        let why = format!(
+            "this database is a standby: the subscription {} copies {} from another one. Use the \
+             publisher's URL until that subscription is disabled or dropped",
+            row.get::<_, &str>("subname"),
+            self.sql.leases_table
+        );
+        Err(ConnectError::Unavailable { store: self.label.clone(), why })
+    }
+
+    /// Has the heartbeat repair the tables.
+    pub(crate) fn report_damage(&self) {
+        self.damaged_at.lock().get_or_insert_with(Instant::now);
     }
 
     pub(crate) fn unusable_error(&self, why: String) -> ConnectError {
@@ -469,107 +493,6 @@ impl PgConnection {
         self.is_closed.store(true, Ordering::Relaxed);
         self.driver.0.abort();
         self.hints.notify(Hints::mark_all_changed);
-    }
-
-    /// Begins a transaction whose statements the server aborts after `statement_timeout`.
-    pub(crate) fn begin(&self, statement_timeout: Duration) -> String {
-        let should_check_client = self.can_check_client && !self.is_direct;
-        sql::begin(statement_timeout, self.commit_timeout.unwrap_or_default(), should_check_client)
-    }
-
-    /// Runs one statement; on a direct connection several may be in flight. Closes the connection
-    /// if no statement gets a response for `idle_timeout`. The server gives up just before that.
-    pub(crate) async fn query(
-        &self,
-        statement: &str,
-        params: &[SqlParam<'_>],
-        idle_timeout: Duration,
-    ) -> Result<Vec<Row>, QueryError> {
-        self.transact(idle_timeout * 9 / 10, statement, params, idle_timeout).await
-    }
-
-    /// Like [`Self::query`], with a shorter limit on the server. Every statement needs one: a
-    /// server process that waits for a lock outlives its connection.
-    ///
-    /// If transactions are serializable by default, concurrent transactions can conflict. An
-    /// aborted transaction has changed nothing and is retried.
-    pub(crate) async fn transact(
-        &self,
-        statement_timeout: Duration,
-        statement: &str,
-        params: &[SqlParam<'_>],
-        idle_timeout: Duration,
-    ) -> Result<Vec<Row>, QueryError> {
-        let begin = self.commit_timeout.is_some().then(|| self.begin(statement_timeout));
-        let begin = begin.as_deref();
-        let started_at = Instant::now();
-        loop {
-            match self.with_idle_timeout(self.send(begin, statement, params), idle_timeout).await {
-                Err(error) if error.is_conflict() && started_at.elapsed() < idle_timeout => {
-                    // Add jitter so that conflicting statements do not retry in lockstep.
-                    let jitter = started_at.elapsed().subsec_nanos() % 8_000;
-                    tokio::time::sleep(Duration::from_micros(jitter.into())).await;
-                }
-                result => return result,
-            }
-        }
-    }
-
-    async fn send(
-        &self,
-        begin: Option<&str>,
-        statement: &str,
-        params: &[SqlParam<'_>],
-    ) -> Result<Vec<Row>, tokio_postgres::Error> {
-        let query = self.client.query_typed(statement, params);
-        let mut requests = pin!(in_transaction(&self.client, begin, query));
-        poll_fn(|cx| {
-            let _guard = self.send_lock.lock();
-            requests.as_mut().poll(cx)
-        })
-        .await
-    }
-
-    async fn with_idle_timeout(
-        &self,
-        query: impl Future<Output = Result<Vec<Row>, tokio_postgres::Error>>,
-        idle_timeout: Duration,
-    ) -> Result<Vec<Row>, QueryError> {
-        let sent_at = Instant::now();
-        let mut query = pin!(query);
-        loop {
-            // Statements queue behind each other, so any response resets the timeout.
-            let idle_since = self.last_response_at().max(sent_at);
-            let wait = (idle_since + idle_timeout).saturating_duration_since(Instant::now());
-            match tokio::time::timeout(wait, &mut query).await {
-                Ok(Ok(rows)) if rows.first().is_some_and(is_standby) => {
-                    tracing::warn!("PostgreSQL has become read-only, looking for the primary");
-                    self.close();
-                    return Err(StoreError::Unavailable { why: error::STANDBY_HINT.into() }.into());
-                }
-                Ok(result) => {
-                    *self.last_response_at.lock() = Instant::now();
-                    return result.map_err(|error| {
-                        if error::is_fatal(&error) {
-                            self.close();
-                        }
-                        QueryError::new(&error)
-                    });
-                }
-                Err(_) if self.last_response_at() > idle_since => {}
-                Err(_) => {
-                    self.close();
-                    let idle_timeout = Span(idle_timeout);
-                    let why = format!("no response for {idle_timeout}; closed the connection");
-                    return Err(StoreError::Unavailable { why }.into());
-                }
-            }
-        }
-    }
-
-    /// Runs several statements and discards their results.
-    pub(crate) async fn batch(&self, statements: &str) -> Result<(), tokio_postgres::Error> {
-        self.client.batch_execute(statements).await
     }
 
     pub(crate) fn last_response_at(&self) -> Instant {

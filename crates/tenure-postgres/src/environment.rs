@@ -58,6 +58,10 @@ impl Parameter {
     pub(crate) fn new(name: &str, value: &str) -> Self {
         let (name, value) = match (name, value) {
             ("ssl", "true") | ("requiressl", "1") => ("sslmode", "require"),
+            ("ssl", "false") => ("sslmode", "disable"),
+            // As in asyncpg.
+            ("ssl", mode) if !mode.is_empty() => ("sslmode", mode),
+            ("targetServerType", "primary" | "master") => ("target_session_attrs", "primary"),
             ("requiressl", _) => ("sslmode", ""),
             ("keepalives_count", _) => ("keepalives_retries", value),
             other => other,

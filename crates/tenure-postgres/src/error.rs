@@ -5,7 +5,7 @@ use std::io;
 
 use tenure_core::backend::{ConnectError, StoreError, tls_error_hint};
 use tokio_postgres::{
-    Error,
+    Error, Row,
     error::{DbError, SqlState},
 };
 
@@ -35,6 +35,15 @@ impl QueryError {
             SqlState::UNIQUE_VIOLATION.code(),
         ]
         .contains(&self.code())
+    }
+
+    pub(crate) fn is_missing_table(&self) -> bool {
+        [SqlState::UNDEFINED_TABLE.code(), SqlState::INVALID_SCHEMA_NAME.code()]
+            .contains(&self.code())
+    }
+
+    pub(crate) fn hides_timeline(&self) -> bool {
+        self.response.as_deref().is_some_and(hides_timeline)
     }
 
     /// The server's message, if it denied access.
@@ -71,6 +80,11 @@ impl From<QueryError> for StoreError {
     fn from(error: QueryError) -> Self {
         error.error
     }
+}
+
+/// For a query of statistics or of the catalogue, to which an administrator may have revoked access.
+pub(crate) fn ignore_denial(rows: Result<Vec<Row>, QueryError>) -> Result<Vec<Row>, QueryError> {
+    rows.or_else(|error| if error.denial().is_some() { Ok(Vec::new()) } else { Err(error) })
 }
 
 /// Why one server cannot be used.
@@ -118,6 +132,7 @@ pub(crate) fn format_with_causes(error: &Error) -> String {
 pub(crate) fn is_fatal(error: &Error) -> bool {
     match error.code() {
         None => true,
+        Some(_) if error.as_db_error().is_some_and(hides_timeline) => false,
         Some(code) => is_connection_error(code) || is_standby(code),
     }
 }
@@ -155,7 +170,6 @@ fn statement_error(error: &Error) -> StoreError {
         return StoreError::Unavailable { why };
     }
     let hint = match code {
-        _ if why.contains(AURORA_WAL_ERROR) => AURORA_HINT,
         code if is_standby(code) => {
             return StoreError::Unavailable { why: format!("{why}; {STANDBY_HINT}") };
         }
@@ -191,9 +205,6 @@ pub(crate) fn connect_error(error: &Error, store: String) -> ConnectError {
         }
         return ConnectError::Unavailable { store, why };
     };
-    if why.contains(AURORA_WAL_ERROR) {
-        return ConnectError::Unusable { store, why: format!("{why}; {AURORA_HINT}") };
-    }
     if *code == SqlState::TOO_MANY_CONNECTIONS {
         let why = format!(
             "{why}; raise the limit on connections, or use PgBouncer: see docs/stores/postgres.md"
@@ -259,10 +270,9 @@ fn certificate_hint(message: &str) -> &'static str {
 }
 
 /// Aurora's error when asked for the current WAL position.
-const AURORA_WAL_ERROR: &str = "wal_level must be set to";
-const AURORA_HINT: &str = "without that the server does not report its timeline, and a \
-     failover would go unnoticed. On Aurora set rds.logical_replication to 1 in the parameter group \
-     of the cluster, and restart it";
+fn hides_timeline(response: &DbError) -> bool {
+    response.message().contains("wal_level must be set to")
+}
 
 /// Why a standby cannot be used.
 pub(crate) const STANDBY_HINT: &str = "this server is in recovery or read-only. Unless a switchover is \
@@ -286,7 +296,10 @@ fn hint_for(code: &SqlState) -> Option<&'static str> {
              UPDATE on them afterwards",
         ),
         (&SqlState::RAISE_EXCEPTION, "a trigger in the database raised this error"),
-        (&SqlState::UNDEFINED_TABLE, "the tables are missing: see migrate=yes"),
+        (
+            &SqlState::UNDEFINED_TABLE,
+            "the tables are missing; a candidate creates them again, unless it has migrate=no",
+        ),
     ];
     hints.iter().find(|(known, _)| *known == code).map(|(_, hint)| *hint)
 }

@@ -47,16 +47,17 @@ use store::{Postgres, StoreState};
 const SHARED_LOCK_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Returns the SQL that creates the tables, for a privileged user to run. Uses the URL's `schema`
-/// and `table`.
+/// and `table`. The schema must exist.
 ///
 /// # Errors
 /// [`ConnectError::Url`] if the URL is invalid, as for [`connect`].
 pub fn migrations(url: &str) -> Result<String, ConnectError> {
     let settings = ConnectionSettings::parse(&StoreUrl::from(url), &Environment::default())?;
-    Ok(Statements::new(&settings.schema, &settings.table).create_tables)
+    let sql = Statements::new(&settings.schema, &settings.table);
+    Ok(sql.create_tables + &sql.first_use)
 }
 
-/// Connects to a database and creates missing tables, unless the connection is read-only.
+/// Connects to a database and creates a missing schema and tables, unless the connection is read-only.
 ///
 /// The URL is libpq's (`postgres://user@host1,host2/database?sslmode=verify-full`), with these
 /// extra parameters: `schema` (default `public`), `table` (`tenure_lease`), `migrate` (`yes`; with
@@ -121,7 +122,6 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         })?;
     let sql = Arc::new(Statements::new(&settings.schema, &settings.table));
     let listen = settings.listen && mode != Mode::OneShot;
-    let migrate = settings.migrate;
     let response_budget = connect.timeout.min(connect.ttl.get());
     // One elector's lease must not set the timeouts for all others.
     let ttl = if is_shared { Ttl::DEFAULT } else { connect.ttl.for_intervals(true) };
@@ -152,15 +152,15 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         notify_support: Mutex::new((!listen).then_some(NotifySupport::Disabled)),
         statement_timeout,
         is_statement_pool: AtomicBool::new(false),
+        damaged_at: Mutex::default(),
     });
     dialer.prefetch().await?;
     let client = ReconnectingClient::new(&dialer, listen, idle_timeout);
     let connection = client.connection().await?;
-    let has_tables = if connect.only_looks {
-        schema::check_existing(&dialer, &connection, migrate).await?
-    } else {
-        schema::prepare(&dialer, &connection, migrate, mode == Mode::DryRun).await?
-    };
+    let tables = schema::Tables::find(&dialer, &connection, mode).await?;
+    let has_tables =
+        if connect.only_looks { tables.check().await? } else { tables.prepare(None).await? };
+    let (setup_warnings, predates_slots) = (tables.warn().await, tables.predate_slots());
     let notify_support = dialer.notify_support.lock().unwrap_or(NotifySupport::Unknown);
     let state = Arc::new(StoreState {
         capabilities: guarantees::capabilities(&connection.server, notify_support),
@@ -173,6 +173,9 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         read_grant: schema::grant_statement(&dialer, connect.only_looks, true),
         write_grant: schema::grant_statement(&dialer, false, true),
         has_tables: AtomicBool::new(has_tables),
+        predates_slots,
+        setup_warnings,
+        longest_ttl: Mutex::new(connect.ttl.get()),
         lacks_standby: AtomicBool::new(false),
         test_commits: Mutex::default(),
         elections_in_grace_period: Mutex::default(),

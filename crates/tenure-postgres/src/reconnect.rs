@@ -180,20 +180,25 @@ impl ReconnectingClient {
         let sequence = self.last_queued.fetch_add(increment, Ordering::Relaxed) + increment;
         let guard = self.statement_lock.lock().await;
         let limit = self.dialer.statement_timeout;
+        let comment = if self.dialer.read_only { "" } else { &self.dialer.sql.writer_comment };
         let result = match self.connection().await {
             Ok(connection) if connection.is_direct => {
                 drop(guard);
-                connection.transact(limit, statement, params, self.idle_timeout).await
+                connection.transact(limit, comment, statement, params, self.idle_timeout).await
             }
             Ok(connection) => {
                 let mut on_cancel = CloseOnCancel(Some(&connection));
-                let result = connection.transact(limit, statement, params, self.idle_timeout).await;
+                let result =
+                    connection.transact(limit, comment, statement, params, self.idle_timeout).await;
                 on_cancel.0 = None;
                 result
             }
             Err(error) => Err(to_query_error(error)),
         };
         self.last_finished.fetch_max(sequence, Ordering::Relaxed);
+        if result.as_ref().is_err_and(QueryError::is_missing_table) {
+            self.dialer.report_damage();
+        }
         result
     }
 }

@@ -1,132 +1,236 @@
 //! Finds, creates and validates the tables: the lease table, the slots table, and the one-row
 //! lineage table, which records the server's identity and timeline in order to detect a failover.
 
-use std::collections::BTreeMap;
+mod columns;
+mod warnings;
+
+use std::time::Duration;
 
 use tenure_core::backend::{ConnectError, StoreError};
-use tokio_postgres::types::Type;
+use tokio_postgres::{Row, types::Type};
 
 use crate::{
+    Mode,
     connection::{Dialer, PgConnection},
     error::{self, QueryError},
-    sql::{FORMAT_VERSION, Statements},
+    sql::{FORMAT_VERSION, MAX_SHARED_GRACE, Statements, on_one_line},
 };
-
-/// The required columns of both tables, with their types as `format_type` prints them.
-const LEASE_COLUMNS: [(&str, &str); 12] = [
-    ("election", "text"),
-    ("revision", "bigint"),
-    ("token", "bigint"),
-    ("process", "bigint"),
-    ("session", "bigint"),
-    ("candidate", "text"),
-    ("value", "text"),
-    ("ttl_ms", "bigint"),
-    ("since", "timestamp with time zone"),
-    ("expires_at", "timestamp with time zone"),
-    ("reserved_for", "text"),
-    ("reserved_until", "timestamp with time zone"),
-];
-const LINEAGE_COLUMNS: [(&str, &str); 5] = [
-    ("only_row", "boolean"),
-    ("format", "integer"),
-    ("lineage", "text"),
-    ("quiet_until", "timestamp with time zone"),
-    ("longest_ms", "bigint"),
-];
-
-/// `quote_all_identifiers` puts quotes around some types.
-const COLUMNS_QUERY: &str = "SELECT attname::text AS name, \
-     btrim(format_type(atttypid, atttypmod), '\"') AS type \
-     FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped";
 
 /// The privileges needed to campaign and to observe.
 const WRITE_PRIVILEGES: &str = "SELECT, INSERT, UPDATE";
 const READ_PRIVILEGES: &str = "SELECT";
 
-/// Returns whether the tables exist, for a read-only client: creates nothing and needs only
-/// `SELECT`. Missing tables are an error only if no candidate will create them, which is the case
-/// with `migrate=no` or a missing schema.
-pub(crate) async fn check_existing(
-    dialer: &Dialer,
-    connection: &PgConnection,
-    migrate: bool,
-) -> Result<bool, ConnectError> {
-    if tables_exist(dialer, connection).await? {
-        check_format(dialer, connection).await?;
-        return Ok(true);
-    }
-    if !migrate {
-        return Err(missing_tables_error(dialer));
-    }
-    let schema = dialer.settings.schema.as_str();
-    let statement = "SELECT to_regnamespace($1) IS NOT NULL AS there";
-    let exists = connection.query(statement, &[(&schema, Type::TEXT)], dialer.timeout).await;
-    let exists = exists.map_err(|error| to_connect_error(dialer, error))?;
-    if exists.first().is_some_and(|row| row.get("there")) {
-        Ok(false)
-    } else {
-        Err(dialer.unusable_error(format!(
-            "there is no schema {schema}: create it, or name one with schema=NAME"
-        )))
-    }
+/// The tables, as they were found on one connection.
+pub(crate) struct Tables<'a> {
+    dialer: &'a Dialer,
+    connection: &'a PgConnection,
+    mode: Mode,
+    /// The row of `catalog.sql`.
+    catalog: Row,
 }
 
-/// Creates the tables if necessary, and validates them. Returns whether they exist: a dry run only
-/// tests that they can be created.
-pub(crate) async fn prepare(
-    dialer: &Dialer,
-    connection: &PgConnection,
-    migrate: bool,
-    is_dry_run: bool,
-) -> Result<bool, ConnectError> {
-    let sql = &dialer.sql;
-    if !tables_exist(dialer, connection).await? {
-        if !migrate {
-            return Err(missing_tables_error(dialer));
+impl<'a> Tables<'a> {
+    /// Fails if their names belong to something else.
+    pub(crate) async fn find(
+        dialer: &'a Dialer,
+        connection: &'a PgConnection,
+        mode: Mode,
+    ) -> Result<Self, ConnectError> {
+        let rows = connection.query(&dialer.sql.catalog, &[], dialer.timeout).await;
+        let catalog = rows.map_err(|error| to_connect_error(dialer, error))?.pop();
+        let catalog = catalog.ok_or_else(|| dialer.unusable_error("it has no catalogue".into()))?;
+        let tables = Self { dialer, connection, mode, catalog };
+        if tables.flag("may_use_schema") {
+            columns::validate(dialer, connection).await?;
+        } else if tables.exist() {
+            return Err(tables.privileges_error());
         }
-        if let Err(error) = run_migration(dialer, connection, &sql.create_tables, is_dry_run).await
-        {
-            let error = error::connect_error(&error, dialer.label.clone());
-            return Err(match error {
-                ConnectError::Unusable { why, .. } => dialer.unusable_error(format!(
-                    "the tables cannot be created: {why}. Or have a privileged user run this, \
-                     and then use migrate=no:\n{}{};",
-                    sql.create_tables,
-                    grant_statement(dialer, dialer.read_only, true)
-                )),
-                error => error,
-            });
+        Ok(tables)
+    }
+
+    fn flag(&self, column: &str) -> bool {
+        self.catalog.get(column)
+    }
+
+    fn exist(&self) -> bool {
+        self.flag("has_leases") && self.flag("has_lineage")
+    }
+
+    /// Whether these are the tables of 0.1.0, which had no slots table.
+    pub(crate) fn predate_slots(&self) -> bool {
+        self.exist() && !self.flag("has_slots")
+    }
+
+    /// Returns whether the tables exist, for a read-only client: creates nothing and needs only
+    /// `SELECT`.
+    pub(crate) async fn check(&self) -> Result<bool, ConnectError> {
+        let settings = &self.dialer.settings;
+        if self.exist() {
+            return self.check_format().await.map(|_| true);
         }
-        if is_dry_run {
-            return Ok(false);
+        if !settings.migrate {
+            return Err(self.missing_tables_error());
         }
-        if !tables_exist(dialer, connection).await? {
-            return Err(
-                dialer.unusable_error(String::from("the tables were created but cannot be found"))
+        // Other readers wait for the first candidate. For a single read, a typo is more likely.
+        if !self.flag("has_schema") && self.mode == Mode::OneShot && settings.schema != "tenure" {
+            return Err(self.dialer.unusable_error(format!(
+                "there is no schema {}: start a candidate, which creates it, or name another with schema=NAME",
+                settings.schema
+            )));
+        }
+        Ok(false)
+    }
+
+    /// Creates what is missing, and validates the tables. Returns whether they exist: a dry run only
+    /// tests that they can be created. A process that has used them before passes the longest lease
+    /// that it knows of.
+    pub(crate) async fn prepare(&self, former_ttl: Option<Duration>) -> Result<bool, ConnectError> {
+        let Self { dialer, .. } = self;
+        if !self.exist() {
+            self.create(former_ttl).await?;
+            if self.mode == Mode::DryRun {
+                return Ok(false);
+            }
+        } else if dialer.settings.migrate && self.predate_slots() {
+            self.check_activity().await?;
+            // If it cannot be created, only claiming a slot fails, with its own error.
+            let script = format!("{};\n{};", dialer.sql.create_slots, dialer.sql.revoke_slots);
+            if let Err(error) = self.migrate(&script).await {
+                tracing::debug!(%error, "no table for slots");
+            }
+        }
+        if !self.check_format().await? {
+            self.check_activity().await?;
+            self.migrate(&self.reset_script(former_ttl)).await?;
+        }
+        Ok(true)
+    }
+
+    async fn create(&self, former_ttl: Option<Duration>) -> Result<(), ConnectError> {
+        let Self { dialer, connection, .. } = self;
+        // This reads the lineage, so the connection learns how a script must ask for it.
+        let rows = connection.query(&dialer.sql.heartbeat_with_lineage, &[], dialer.timeout).await;
+        rows.map_err(|error| to_connect_error(dialer, error))?;
+        if !dialer.settings.migrate {
+            return Err(self.missing_tables_error());
+        }
+        let has_candidates = self.check_activity().await?;
+        let is_reset = has_candidates
+            || former_ttl.is_some()
+            || self.flag("has_leases")
+            || self.flag("has_lineage");
+        let last_step =
+            if is_reset { &self.reset_script(former_ttl) } else { &dialer.sql.first_use };
+        self.migrate(&self.create_script(last_step)).await.map_err(|error| match error {
+            ConnectError::Unusable { why, .. } => {
+                self.setup_error(&format!("the tables cannot be created: {why}"))
+            }
+            error => error,
+        })?;
+        if dialer.settings.schema == "public" && self.mode != Mode::DryRun && !is_reset {
+            tracing::info!(
+                target: "tenure::notice",
+                "created Tenure's tables in the schema public, where a migration tool may refuse or \
+                 drop them; prefer schema=tenure in the URL: see docs/stores/postgres.md"
             );
         }
-    } else if migrate && !has_slots_table(dialer, connection).await? {
-        // Older versions had no slots table. If it cannot be created, only claiming a slot fails,
-        // with its own error.
-        if let Err(error) =
-            run_migration(dialer, connection, &format!("{};", sql.create_slots), is_dry_run).await
-        {
-            tracing::debug!(error = error::format_with_causes(&error), "no table for slots");
+        Ok(())
+    }
+
+    /// `CREATE SCHEMA IF NOT EXISTS` needs its privilege even if the schema exists. A missing
+    /// `public` is left to the tool that has dropped it.
+    fn create_script(&self, last_step: &str) -> String {
+        let schema = &self.dialer.settings.schema;
+        let is_missing = !self.flag("has_schema") && schema != "public";
+        let create = is_missing.then(|| format!("CREATE SCHEMA IF NOT EXISTS {schema};\n"));
+        self.connection
+            .adapt(&(create.unwrap_or_default() + &self.dialer.sql.create_tables + last_step))
+    }
+
+    /// Records that leases may have been lost. No server has the empty lineage, so the next
+    /// candidate of any release starts a grace period.
+    fn reset_script(&self, former_ttl: Option<Duration>) -> String {
+        let longest_ms = former_ttl.unwrap_or_default().max(MAX_SHARED_GRACE).as_millis();
+        let has_lost_only_leases = self.flag("has_lineage") && !self.flag("has_leases");
+        format!(
+            "INSERT INTO {} (format, lineage, quiet_until, longest_ms) \
+             VALUES ({FORMAT_VERSION}, '', 'epoch', {longest_ms}) \
+             ON CONFLICT (only_row) DO UPDATE SET lineage = '' WHERE {has_lost_only_leases};",
+            self.dialer.sql.lineage_table
+        )
+    }
+
+    /// Returns whether a process that has used the tables is still connected. Fails during a
+    /// restore, which would collide with anything that is created now.
+    async fn check_activity(&self) -> Result<bool, ConnectError> {
+        let Self { dialer, connection, .. } = self;
+        let params = [(&dialer.sql.writer_comment as _, Type::TEXT)];
+        let rows = connection.query(&dialer.sql.activity, &params, dialer.timeout).await;
+        let rows = error::ignore_denial(rows).map_err(|error| to_connect_error(dialer, error))?;
+        if self.flag("lacks_keys") || rows.iter().any(|row| row.get("is_restoring")) {
+            let why = "waiting for a restore to complete Tenure's tables: pg_restore is connected, \
+                       or a table has no primary key yet";
+            return Err(ConnectError::Unavailable { store: dialer.label.clone(), why: why.into() });
+        }
+        Ok(rows.iter().any(|row| row.get("has_candidates")))
+    }
+
+    async fn migrate(&self, script: &str) -> Result<(), ConnectError> {
+        let result = run_migration(self.dialer, self.connection, script, self.mode == Mode::DryRun);
+        result.await.map_err(|error| error::connect_error(&error, self.dialer.label.clone()))
+    }
+
+    /// Verifies the user's privileges and the format version. Returns whether the lineage table has
+    /// its row.
+    async fn check_format(&self) -> Result<bool, ConnectError> {
+        let Self { dialer, connection, .. } = self;
+        let (sql, lineage) = (&dialer.sql, &dialer.sql.lineage_table);
+        let statement =
+            if dialer.read_only { &sql.check_read_access } else { &sql.check_write_access };
+        let row = match connection.query(statement, &[], dialer.timeout).await {
+            Ok(mut rows) => rows.pop().filter(|row| row.get("allowed")),
+            // Without `SELECT` on the table, the privilege check itself fails.
+            Err(error) if error.is_denied_on(lineage) => None,
+            Err(error) => return Err(to_connect_error(dialer, error)),
+        };
+        let row = row.ok_or_else(|| self.privileges_error())?;
+        match row.get::<_, Option<i32>>("format") {
+            Some(FORMAT_VERSION) => Ok(true),
+            Some(other) => Err(dialer.unusable_error(format!(
+                "the tables have format {other}, this version of Tenure knows {FORMAT_VERSION}: all \
+                 processes must use compatible versions"
+            ))),
+            None if row.get("may_be_hidden") => Err(dialer.unusable_error(format!(
+                "the only row of {lineage} is gone, or hidden by row-level security. Connect as the \
+                 tables' owner, or give this user a policy for all rows of each table"
+            ))),
+            None => Ok(false),
         }
     }
-    check_format(dialer, connection).await.map(|()| true)
-}
 
-/// The error that asks an administrator to create the tables.
-fn missing_tables_error(dialer: &Dialer) -> ConnectError {
-    let grant = grant_statement(dialer, dialer.read_only, true);
-    let Statements { leases_table: leases, lineage_table: lineage, create_tables: schema, .. } =
-        &*dialer.sql;
-    dialer.unusable_error(format!(
-        "the tables {leases} and {lineage} do not both exist, and migrate=no forbids creating them. \
-         Have a privileged user run this:\n{schema}{grant};"
-    ))
+    fn privileges_error(&self) -> ConnectError {
+        let Self { dialer, .. } = self;
+        let verb = if dialer.read_only { "read" } else { "write to" };
+        let grant = grant_statement(dialer, dialer.read_only, !self.predate_slots());
+        dialer.unusable_error(format!(
+            "this user may not {verb} its tables; let their owner run: {grant}"
+        ))
+    }
+
+    fn missing_tables_error(&self) -> ConnectError {
+        let Statements { leases_table: leases, lineage_table: lineage, .. } = &*self.dialer.sql;
+        self.setup_error(&format!(
+            "the tables {leases} and {lineage} do not both exist, and migrate=no forbids creating them"
+        ))
+    }
+
+    /// The error that asks an administrator to create the tables.
+    fn setup_error(&self, why: &str) -> ConnectError {
+        let Self { dialer, .. } = self;
+        let script = on_one_line(&self.create_script(&dialer.sql.first_use));
+        let grant = grant_statement(dialer, dialer.read_only, true);
+        dialer.unusable_error(format!("{why}. Have a privileged user run this: {script} {grant};"))
+    }
 }
 
 /// Serializes concurrent migrations with an advisory lock, because `IF NOT EXISTS` alone is racy.
@@ -152,10 +256,6 @@ async fn run_migration(
     result
 }
 
-async fn has_slots_table(dialer: &Dialer, connection: &PgConnection) -> Result<bool, ConnectError> {
-    Ok(!columns(dialer, connection, &dialer.sql.slots_table).await?.is_empty())
-}
-
 /// Converts the error of a query made while connecting.
 pub(crate) fn to_connect_error(dialer: &Dialer, error: QueryError) -> ConnectError {
     match error.into_retryable() {
@@ -166,49 +266,6 @@ pub(crate) fn to_connect_error(dialer: &Dialer, error: QueryError) -> ConnectErr
     }
 }
 
-async fn tables_exist(dialer: &Dialer, connection: &PgConnection) -> Result<bool, ConnectError> {
-    let leases = columns(dialer, connection, &dialer.sql.leases_table).await?;
-    let lineage = columns(dialer, connection, &dialer.sql.lineage_table).await?;
-    check_columns(&dialer.sql.leases_table, &leases, &LEASE_COLUMNS)
-        .map_err(|why| dialer.unusable_error(why))?;
-    check_columns(&dialer.sql.lineage_table, &lineage, &LINEAGE_COLUMNS)
-        .map_err(|why| dialer.unusable_error(why))?;
-    Ok(!leases.is_empty() && !lineage.is_empty())
-}
-
-async fn columns(
-    dialer: &Dialer,
-    connection: &PgConnection,
-    table: &str,
-) -> Result<BTreeMap<String, String>, ConnectError> {
-    let rows = connection.query(COLUMNS_QUERY, &[(&table, Type::TEXT)], dialer.timeout).await;
-    let rows = rows.map_err(|error| to_connect_error(dialer, error))?;
-    Ok(rows.iter().map(|row| (row.get("name"), row.get("type"))).collect())
-}
-
-/// Fails if the table exists with incompatible columns. A missing table passes.
-fn check_columns(
-    table: &str,
-    columns: &BTreeMap<String, String>,
-    expected: &[(&str, &str)],
-) -> Result<(), String> {
-    if columns.is_empty() {
-        return Ok(());
-    }
-    let mismatch = expected
-        .iter()
-        .find(|(name, sql_type)| columns.get(*name).is_none_or(|actual| actual != sql_type));
-    let Some((name, sql_type)) = mismatch else { return Ok(()) };
-    let actual = match columns.get(*name) {
-        Some(actual) => format!("its column {name} is {actual} and not {sql_type}"),
-        None => format!("it has no column {name}"),
-    };
-    Err(format!(
-        "the table {table} is not a Tenure table: {actual}. Nothing was changed; name another \
-         one with table=NAME or schema=NAME"
-    ))
-}
-
 /// The `GRANT` statement that the owner of the tables must run for this user.
 pub(crate) fn grant_statement(dialer: &Dialer, read_only: bool, include_slots: bool) -> String {
     let Statements { leases_table: leases, lineage_table: lineage, slots_table: slots, .. } =
@@ -216,79 +273,14 @@ pub(crate) fn grant_statement(dialer: &Dialer, read_only: bool, include_slots: b
     let slots = if include_slots { format!(", {slots}") } else { String::new() };
     let privileges = if read_only { READ_PRIVILEGES } else { WRITE_PRIVILEGES };
     let user = quoted(dialer.settings.user());
-    format!("GRANT {privileges} ON {leases}, {lineage}{slots} TO {user}")
+    let grant = format!("GRANT {privileges} ON {leases}, {lineage}{slots} TO {user}");
+    match dialer.settings.schema.as_str() {
+        "public" => grant,
+        schema => format!("GRANT USAGE ON SCHEMA {schema} TO {user}; {grant}"),
+    }
 }
 
 /// Quotes an SQL identifier, which might otherwise be a keyword such as `user`.
 fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
-}
-
-/// Verifies the user's privileges and the format version of the tables.
-async fn check_format(dialer: &Dialer, connection: &PgConnection) -> Result<(), ConnectError> {
-    let lineage = &dialer.sql.lineage_table;
-    let (statement, verb) = if dialer.read_only {
-        (&dialer.sql.check_read_access, "read")
-    } else {
-        (&dialer.sql.check_write_access, "write to")
-    };
-    let result = connection.query(statement, &[], dialer.timeout).await;
-    let is_denied = match &result {
-        Ok(rows) => !rows.first().is_none_or(|row| row.get("allowed")),
-        // Without `SELECT` on the table, the privilege check itself fails.
-        Err(error) => error.is_denied_on(lineage),
-    };
-    if is_denied {
-        let grant =
-            grant_statement(dialer, dialer.read_only, has_slots_table(dialer, connection).await?);
-        return Err(dialer.unusable_error(format!(
-            "this user may not {verb} its tables; let their owner run: {grant}"
-        )));
-    }
-    let rows = result.map_err(|error| to_connect_error(dialer, error))?;
-    match rows.first().map(|row| row.get::<_, i32>("format")) {
-        Some(FORMAT_VERSION) => Ok(()),
-        Some(other) => Err(dialer.unusable_error(format!(
-            "the tables have format {other}, this version of Tenure knows {FORMAT_VERSION}: all \
-             processes must use compatible versions"
-        ))),
-        None => Err(dialer.unusable_error(format!(
-            "the only row of {lineage} is gone or hidden, so it is not known whether leases were \
-             lost. Turn off row-level security on Tenure's tables. If it is off, stop all \
-             candidates, drop both tables (the leases and this one) and let Tenure recreate them"
-        ))),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn foreign_table_is_detected_by_its_columns() {
-        let expected_columns =
-            LINEAGE_COLUMNS.map(|(name, sql_type)| (name.to_owned(), sql_type.to_owned()));
-        let mut columns = BTreeMap::from(expected_columns);
-        assert_eq!(check_columns("t", &columns, &LINEAGE_COLUMNS), Ok(()));
-        columns.insert(String::from("more"), String::from("text"));
-        assert_eq!(
-            check_columns("t", &columns, &LINEAGE_COLUMNS),
-            Ok(()),
-            "a later version may have more"
-        );
-        columns.insert(String::from("format"), String::from("text"));
-        let message = check_columns("t", &columns, &LINEAGE_COLUMNS).unwrap_err();
-        assert!(message.contains("column format is text and not integer"), "{message}");
-        columns.remove("format");
-        assert!(
-            check_columns("t", &columns, &LINEAGE_COLUMNS)
-                .unwrap_err()
-                .contains("has no column format")
-        );
-        assert_eq!(
-            check_columns("t", &BTreeMap::new(), &LINEAGE_COLUMNS),
-            Ok(()),
-            "a missing table passes the check"
-        );
-    }
 }

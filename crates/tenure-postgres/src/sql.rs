@@ -15,13 +15,35 @@ pub(crate) const FORMAT_VERSION: i32 = 1;
 const LINEAGE: &str = "(SELECT system_identifier::text FROM pg_control_system()) || '/' \
                        || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)";
 
+/// Rewrites a statement for Aurora, which reports its timeline only with `wal_level = logical`. The
+/// start time differs after a failover, but also after a restart. All processes must agree on the
+/// lineage, so a pooled connection that outlives a change of that setting follows it.
+pub(crate) fn with_start_time_as_lineage(statement: &str) -> String {
+    let lineage = format!(
+        "CASE WHEN current_setting('wal_level') = 'logical' THEN {LINEAGE} \
+         ELSE (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint::text END"
+    );
+    statement.replace(LINEAGE, &lineage)
+}
+
+/// A script without comments and line breaks, so that it can be copied from a log.
+pub(crate) fn on_one_line(script: &str) -> String {
+    let code = script.lines().filter_map(|line| line.split("--").next());
+    Vec::from_iter(code.flat_map(str::split_whitespace)).join(" ")
+}
+
+/// False if the database has never had a logical subscription. It is cheap, and needs no privilege.
+const MAY_SUBSCRIBE: &str =
+    "pg_relation_size('pg_catalog.pg_subscription_rel') > 0 AS may_subscribe";
+
 /// Reads the clock once, and configures the transaction. The commit must wait for the disk and for
 /// synchronous standbys, so `synchronous_commit` is raised from `off` or `local` to `on`. Otherwise
 /// a partitioned primary would keep renewing leases. Only a warning reveals that the wait was
-/// cancelled, so `client_min_messages` must let it through.
+/// cancelled, so `client_min_messages` must let it through. For `trace`, see `activity.sql`.
 const CONTEXT_CTE: &str = "SELECT clock_timestamp() AS now, {lineage} AS lineage, \
                     set_config('lock_timeout', $1, true) AS lock_timeout, \
                     set_config('client_min_messages', 'warning', true) AS warnings, \
+                    set_config('{writer_setting}', '', true) AS trace, \
                     CASE WHEN current_setting('synchronous_commit') IN ('off', 'local') \
                     THEN set_config('synchronous_commit', 'on', true) END AS durable";
 
@@ -49,7 +71,7 @@ const GRACE_TOO_LONG: &str = "line.quiet_until > \
 const ELECTION_STATE_COLUMNS: &str = "coalesce(lease.expires_at > here.now, false) AS held, \
      lease.process, lease.session, lease.candidate, lease.value, lease.token, lease.ttl_ms, \
      (extract(epoch FROM lease.since) * 1000000)::bigint AS since_micros, \
-     lease.revision, line.longest_ms, \
+     lease.revision, coalesce(line.longest_ms, 0) AS longest_ms, \
      (extract(epoch FROM here.now) * 1000000)::bigint AS now_micros, \
      (CASE WHEN lease.expires_at > here.now \
            THEN least(extract(epoch FROM lease.expires_at - here.now), lease.ttl_ms / 1000.0) \
@@ -82,6 +104,12 @@ pub(crate) fn begin(
 #[derive(Debug)]
 pub(crate) struct Statements {
     pub(crate) create_tables: String,
+    pub(crate) first_use: String,
+    pub(crate) catalog: String,
+    pub(crate) activity: String,
+    pub(crate) open_tables: String,
+    pub(crate) subscription: String,
+    pub(crate) revoke_slots: String,
     pub(crate) acquire: String,
     pub(crate) read_elections: String,
     pub(crate) list: String,
@@ -113,6 +141,9 @@ pub(crate) struct Statements {
     pub(crate) lineage_table: String,
     /// The `NOTIFY` channel for handovers.
     pub(crate) channel: String,
+    /// Begins the statements of a process that may lead. If the tables are dropped, a new process
+    /// finds it in `pg_stat_activity`, and so knows that this is not their first use.
+    pub(crate) writer_comment: String,
 }
 
 impl Statements {
@@ -124,8 +155,14 @@ impl Statements {
         let from_upsert =
             ("EXCLUDED.since", "EXCLUDED.process", "EXCLUDED.session", "EXCLUDED.candidate");
         let from_parameters = ("may.now", "$4", "$5", "$6");
+        let revoke =
+            |tables: &str| include_str!("../sql/revoke.sql").trim_end().replace("{tables}", tables);
         let substitute = |text: &str| {
             text.replace("{make_slots}", include_str!("../sql/slots.sql").trim_end())
+                .replace("{revoke_all}", &revoke("{leases}, {line}, {slots}"))
+                .replace("{may_subscribe}", MAY_SUBSCRIBE)
+                .replace("{schema}", schema)
+                .replace("{table}", table)
                 .replace("{here}", CONTEXT_CTE)
                 .replace("{record_failover}", include_str!("../sql/failover.sql").trim_end())
                 .replace("{grace_end}", &grace_end("0"))
@@ -139,6 +176,7 @@ impl Statements {
                 .replace("{own_seen}", &held_by_process(from_parameters, "="))
                 .replace("{older_seen}", &held_by_process(from_parameters, "<"))
                 .replace("{free_seen}", &is_free(from_parameters))
+                .replace("{writer_setting}", &format!("tenure.{schema}_{table}"))
                 .replace("{is_standby}", IS_STANDBY)
                 .replace("{lineage}", LINEAGE)
                 .replace("{format}", &FORMAT_VERSION.to_string())
@@ -151,6 +189,12 @@ impl Statements {
         };
         Self {
             create_tables: substitute(include_str!("../sql/schema.sql")),
+            first_use: substitute(include_str!("../sql/first_use.sql")),
+            catalog: substitute(include_str!("../sql/catalog.sql")),
+            activity: substitute(include_str!("../sql/activity.sql")),
+            open_tables: substitute(include_str!("../sql/open_tables.sql")),
+            subscription: substitute(include_str!("../sql/subscription.sql")),
+            revoke_slots: revoke(&slots_table),
             acquire: substitute(include_str!("../sql/acquire.sql")),
             read_elections: substitute(include_str!("../sql/look.sql")),
             list: substitute(include_str!("../sql/list.sql")),
@@ -179,6 +223,7 @@ impl Statements {
             server_info: substitute(include_str!("../sql/server.sql")),
             check_write_access: substitute(include_str!("../sql/allowed.sql")),
             check_read_access: substitute(include_str!("../sql/readable.sql")),
+            writer_comment: format!("/* {leases_table} */ "),
             channel: format!("{schema}.{table}"),
             leases_table,
             lineage_table,

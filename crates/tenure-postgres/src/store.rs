@@ -65,6 +65,11 @@ pub(crate) struct StoreState {
     pub(crate) write_grant: String,
     /// A read-only client does not create the tables; it waits for the first candidate to do so.
     pub(crate) has_tables: AtomicBool,
+    /// See [`crate::schema::Tables::predate_slots`].
+    pub(crate) predates_slots: bool,
+    pub(crate) setup_warnings: Vec<(String, String)>,
+    /// The longest lease of any candidate, for the grace period after a reset.
+    pub(crate) longest_ttl: Mutex<Duration>,
     /// Whether these conditions held at the last check, so that each is logged once.
     pub(crate) lacks_standby: AtomicBool,
     pub(crate) elections_in_grace_period: Mutex<BTreeSet<ElectionName>>,
@@ -202,13 +207,18 @@ impl StoreState {
 
     fn missing_lineage_error(&self) -> StoreError {
         let line = &self.sql.lineage_table;
-        let why = format!("the only row of {line} is gone: see docs/stores/postgres.md");
+        self.dialer.report_damage();
+        let why =
+            format!("the only row of {line} is gone or hidden; a candidate restores a missing one");
         StoreError::Refused { why }
     }
 
     /// Feeds the server's time to the clock jump detector.
     fn check_clock(&self, row: &Row, sent_at: Moment) {
         let max_ttl = Duration::from_millis(to_unsigned(row.get("longest_ms")));
+        if !max_ttl.is_zero() {
+            *self.longest_ttl.lock() = max_ttl;
+        }
         let server_micros = row.get("now_micros");
         let jump =
             self.clock_jumps.lock().observe(server_micros, sent_at, tenure_clock::now(), max_ttl);
@@ -404,6 +414,10 @@ impl Backend for Postgres {
         record: Option<String>,
     ) -> StoreFuture<'_, bool> {
         Box::pin(self.0.swap_record(kind, election, expected, record))
+    }
+
+    fn setup_warnings(&self) -> &[(String, String)] {
+        &self.0.setup_warnings
     }
 
     fn free_connections(&self) -> StoreFuture<'_, Option<usize>> {

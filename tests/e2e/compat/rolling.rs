@@ -306,3 +306,9 @@ fn promotion_that_loses_grants_is_safe_between_releases() {
     assert_lost_grants_are_outlasted(&released, current);
     assert_lost_grants_are_outlasted(current, &released);
 }
+
+#[test]
+fn tables_move_under_a_released_leader() {
+    let Some(released) = released_binary() else { return };
+    crate::stores::schemas::assert_move_keeps_one_leader(&released);
+}

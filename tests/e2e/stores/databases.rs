@@ -19,7 +19,7 @@ use crate::support::{
 };
 
 /// Starts a database. Returns it with the URL of a role that has no privileges yet.
-fn database() -> (Postgres, String) {
+pub(super) fn database() -> (Postgres, String) {
     let server = Postgres::start(&[]).unwrap();
     server.sql("CREATE ROLE app LOGIN").unwrap();
     let url = server.url().replace("postgres@", "app@");

@@ -44,12 +44,12 @@ fn assert_no_trace(url: &str, content: impl Fn() -> String, remove: impl FnOnce(
 fn on_postgres() {
     let server = Postgres::start(&[]).unwrap();
     let content = || {
-        let tables = "SELECT tablename, query_to_xml('TABLE ' || tablename, true, true, '') \
-                      FROM pg_tables WHERE schemaname = 'public' ORDER BY 1";
+        let tables = "SELECT tablename, query_to_xml('TABLE tenure.' || tablename, true, true, '') \
+                      FROM pg_tables WHERE schemaname IN ('public', 'tenure') ORDER BY 1";
         server.sql(tables).unwrap()
     };
     let remove = || drop(server.sql(&removal_block("postgres-or-redis", 0)).unwrap());
-    assert_no_trace(&server.url(), content, remove);
+    assert_no_trace(&format!("{}&schema=tenure", server.url()), content, remove);
 
     server.sql("CREATE ROLE app LOGIN").unwrap();
     let doctor = tenure("doctor").url(&server.url().replace("postgres@", "app@")).run();
@@ -63,8 +63,8 @@ fn on_redis() {
     let port = format!("-p {}", server.port());
     let commands = removal_block("postgres-or-redis", 1).replace("-h 10.0.0.9", &port);
     let remove = || shell(dir.path(), &commands);
-    let content = || server.cli(&["DBSIZE"]).unwrap();
-    assert_no_trace(&format!("{}?longest=4s", server.url()), content, remove);
+    let content = || server.cli(&["-n", "5", "DBSIZE"]).unwrap();
+    assert_no_trace(&format!("{}/5?longest=4s", server.url()), content, remove);
 }
 
 #[test]

@@ -2,13 +2,18 @@
 
 mod conformance;
 mod databases;
+pub(crate) mod failover;
 mod features;
 mod footprint;
 pub(crate) mod kubernetes;
+mod long_leases;
 mod maintenance;
+mod migration_tools;
 mod operate;
 pub(crate) mod outages;
 mod programs;
+mod resets;
+pub(crate) mod schemas;
 mod sentinel;
 mod services;
 mod shared_database;

@@ -128,7 +128,7 @@ fn serve(server: BoundServer, target: &Target, drift: Drift) -> CliResult<Shutdo
 
 /// An unavailable store may come back, but a refusal needs an operator.
 async fn check_access(target: Target, global: &GlobalArgs) -> CliResult<()> {
-    match target.connect(store::elector_builder(global).one_shot()).await {
+    match target.connect(store::elector_builder(global).only_looks(true)).await {
         Ok(elector) => elector.close(),
         Err(failure) if failure.exit == Exit::Unavailable => {}
         Err(failure) => return Err(failure),

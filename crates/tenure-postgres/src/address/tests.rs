@@ -187,3 +187,25 @@ fn fuzz_postgres_url() {
         Environment { variables: Default::default(), home: None, user: String::from("me") };
     tenure_fuzz::fuzz_store_urls(&corpus, |url| ConnectionSettings::parse(url, &environment));
 }
+
+#[test]
+fn accepts_the_urls_of_other_clients() {
+    for url in [
+        "postgresql+psycopg://u:p@db/app",
+        "postgresql+asyncpg://u:p@db/app?ssl=require&prepared_statement_cache_size=0",
+        "JDBC:postgresql://db/app?user=u&password=p&prepareThreshold=0&targetServerType=primary",
+        "postgis://u:p@db/app?pool=5",
+        "postgres://u:p@db/app?pool_max_conns=4&supa=base-pooler.x",
+    ] {
+        assert!(StoreUrl::from(url).scheme().trim_end_matches("ql") == "postgres", "{url}");
+        let settings = parse_valid(url);
+        assert_eq!(
+            (&*settings.label(), settings.user(), &*settings.schema),
+            ("postgres://db/app", "u", "public")
+        );
+    }
+    assert_eq!(parse_valid("postgres://db/app?ssl=verify-full").ssl.modes, [SslMode::Require]);
+    for name in ["shema", "tabel", "pool_schema", "sslfactory"] {
+        assert!(parse_error(&format!("postgres://db/app?{name}=x")).contains(name));
+    }
+}

@@ -13,7 +13,13 @@ use tenure_core::{
 use tokio_postgres::{Row, types::Type};
 
 use super::StoreState;
-use crate::{connection::NotifySupport, error::QueryError, reconnect::ReconnectingClient, schema};
+use crate::{
+    Mode,
+    connection::NotifySupport,
+    error::{QueryError, ignore_denial},
+    reconnect::ReconnectingClient,
+    schema,
+};
 
 /// Well below the idle timeouts of load balancers. It also limits the clock jump that can pass for
 /// drift to 50 ms.
@@ -57,6 +63,23 @@ impl StoreState {
 
     async fn heartbeat(&self) -> Option<()> {
         let row = self.sample_clock().await.ok()??;
+        if row.get("may_subscribe") {
+            let rows = self.client.query_untracked(&self.sql.subscription, &[]).await.ok();
+            if let Err(error) = self.dialer.refuse_subscriber(Ok(rows.unwrap_or_default())) {
+                tracing::warn!(%error, "PostgreSQL has become a subscriber, looking for the primary");
+                self.client.connection().await.ok()?.close();
+                return None;
+            }
+        }
+        // Wait at first: whoever has dropped the tables may be about to load them again.
+        let damaged_at =
+            self.dialer.damaged_at.lock().take_if(|at| at.elapsed() >= HEARTBEAT_INTERVAL);
+        if damaged_at.is_some()
+            && self.writer_ttl.is_some()
+            && let Err(error) = self.repair().await
+        {
+            tracing::warn!("cannot repair Tenure's tables yet: {error}");
+        }
         // An idle process starts the grace period too. Otherwise the next job would have to wait for all of it.
         if let Some(ttl) = self.writer_ttl
             && row.get::<_, Option<&str>>("lineage")? != *self.recorded_lineage.lock()
@@ -64,6 +87,16 @@ impl StoreState {
             let _ = self.record_lineage(ttl).await;
         }
         self.check_standbys().await.ok()
+    }
+
+    /// Creates what a reset has removed. A migration is a transaction of several statements, so it
+    /// gets a connection of its own.
+    async fn repair(&self) -> Result<(), ConnectError> {
+        let (connection, former_ttl) = (self.dialer.dial().await?, *self.longest_ttl.lock());
+        let tables = schema::Tables::find(&self.dialer, &connection, Mode::Normal).await?;
+        tables.prepare(Some(former_ttl)).await?;
+        self.recorded_lineage.lock().clear();
+        Ok(())
     }
 
     /// Returns the row of `heartbeat.sql`.
@@ -78,11 +111,7 @@ impl StoreState {
 
     /// Fails while commits wait for a synchronous standby, and logs when that begins and ends.
     pub(crate) async fn check_standbys(&self) -> Result<(), StoreError> {
-        let rows = match self.client.query_untracked(&self.sql.standbys, &[]).await {
-            // An administrator may have revoked access to the statistics.
-            Err(error) if error.denial().is_some() => Vec::new(),
-            rows => rows?,
-        };
+        let rows = ignore_denial(self.client.query_untracked(&self.sql.standbys, &[]).await)?;
         let problem = self.standby_problem(rows.first()).await;
         match (self.lacks_standby.swap(problem.is_some(), Ordering::Relaxed), &problem) {
             (false, Some(why)) => tracing::warn!(%why, "PostgreSQL cannot commit"),

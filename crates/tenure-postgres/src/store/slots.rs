@@ -9,7 +9,7 @@ use tenure_core::{
 use tokio_postgres::{Row, types::Type};
 
 use super::{StoreState, to_unsigned, token_to_sql};
-use crate::{connection::SqlParam, error::QueryError};
+use crate::{connection::SqlParam, error::QueryError, sql::on_one_line};
 
 impl StoreState {
     /// Runs a statement on the slots table. A candidate sends one at a time: if the table is locked
@@ -32,11 +32,20 @@ impl StoreState {
         Ok(rows.iter().any(|row| row.get("there")))
     }
 
-    /// Version 0.1.0 did not create the slots table. Only a leader creates it.
+    /// A leader adds the slots table to those of version 0.1.0, even with `migrate=no`. One that has
+    /// disappeared is left to the heartbeat's repair, which waits for a restore.
     pub(super) async fn ensure_slots_table(&self) -> Result<(), StoreError> {
-        if !self.has_slots_table().await? {
-            let created = self.client.query(&self.sql.create_slots, &[]).await;
-            created.map_err(|error| self.slots_error(error, &self.write_grant))?;
+        if self.has_slots_table().await? {
+            return Ok(());
+        }
+        if !self.predates_slots {
+            self.dialer.report_damage();
+            let why = format!("the table {} has been dropped", self.sql.slots_table);
+            return Err(StoreError::Unavailable { why });
+        }
+        for statement in [&self.sql.create_slots, &self.sql.revoke_slots] {
+            let result = self.client.query(statement, &[]).await;
+            result.map_err(|error| self.slots_error(error, &self.write_grant))?;
         }
         Ok(())
     }
@@ -90,7 +99,7 @@ impl StoreState {
         let Some(denial) = error.denial() else { return error.into_retryable() };
         let mut statements = grant.to_owned();
         if !error.is_denied_on(&self.sql.slots_table) {
-            statements = format!("{};\n{statements}", self.sql.create_slots);
+            statements = format!("{}; {statements}", on_one_line(&self.sql.create_slots));
         }
         let why = format!(
             "{denial}. Slots and runs have a table of their own; let the owner run: {statements};"

@@ -232,7 +232,7 @@ impl ElectorBuilder {
     /// | `mem://name` | this process |
     /// | `redis://10.0.0.1:6379`, `rediss://...`, `redis+unix:///run/redis.sock` | one Redis (feature `redis`) |
     /// | `redis+sentinel://10.0.0.1:26379,10.0.0.2:26379/mymaster`, `rediss+sentinel://...` | Redis under Sentinel (feature `redis`) |
-    /// | `postgres://user@db1,db2/app` | PostgreSQL, with the feature `postgres` |
+    /// | `postgres://user@db1,db2/app?schema=tenure` | PostgreSQL, with the feature `postgres` |
     /// | `etcd://10.0.0.1:2379,10.0.0.2:2379` | etcd 3.4 or later (feature `etcd`) |
     /// | `zk://10.0.0.1:2181,10.0.0.2:2181/jobs` | ZooKeeper 3.5 or later (feature `zookeeper`) |
     /// | `k8s://`, `k8s://namespace/prefix` | Leases of Kubernetes, from a pod or by a kubeconfig (feature `kubernetes`) |

@@ -35,7 +35,13 @@ DO $install$
 DECLARE
     caller_path text := current_setting('search_path');
     other regclass;
+    grantee text;
+    is_new boolean;
 BEGIN
+
+-- Replicas may install the fence at the same time.
+PERFORM pg_advisory_xact_lock(hashtextextended('tenure_fence', 0));
+is_new := to_regclass(quote_ident(current_schema()) || '.tenure_fence') IS NULL;
 
 CREATE TABLE IF NOT EXISTS tenure_fence (
     resource text COLLATE "C" PRIMARY KEY,
@@ -45,6 +51,13 @@ CREATE TABLE IF NOT EXISTS tenure_fence (
 
 -- The functions keep this search_path, so that no caller's can select another table of marks.
 PERFORM set_config('search_path', format('%I, pg_temp', current_schema()), true);
+
+-- Supabase grants each new table to the roles of its public API.
+FOREACH grantee IN ARRAY ARRAY['anon', 'authenticated'] LOOP
+    IF is_new AND to_regrole(grantee) IS NOT NULL AND grantee <> current_user THEN
+        EXECUTE 'REVOKE ALL ON tenure_fence FROM ' || grantee;
+    END IF;
+END LOOP;
 
 CREATE OR REPLACE FUNCTION tenure_admit(admit_resource text, admit_token bigint)
 RETURNS void LANGUAGE plpgsql VOLATILE SET search_path FROM CURRENT AS $$

@@ -181,7 +181,7 @@ fn guide_works_on_postgres() {
     sandbox.wait_until("PostgreSQL", |sandbox| sandbox.sh(create).is_some());
 
     let reader = follow_steps(sandbox, 0);
-    let psql = "psql $TENURE_URL -qAt -v ON_ERROR_STOP=1";
+    let psql = "psql ${TENURE_URL%%\\?*} -qAt -v ON_ERROR_STOP=1";
     let objects = format!(
         "{psql} -c \"SELECT relname FROM pg_class WHERE relname ~ 'tenure' \
          UNION SELECT proname FROM pg_proc WHERE proname ~ 'tenure'\""
@@ -198,7 +198,7 @@ fn guide_works_on_redis() {
     sandbox.start_redis();
 
     let reader = follow_steps(sandbox, 1);
-    let key_count = "redis-cli -h 10.0.0.9 dbsize";
+    let key_count = "redis-cli -h 10.0.0.9 -n 5 dbsize";
     assert_ne!(reader.ok(key_count), "0\n");
     let [_, remove] = alternatives(&mut Recipe::from_page(PAGE, REMOVE));
     reader.ok(remove);

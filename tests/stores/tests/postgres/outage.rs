@@ -227,3 +227,28 @@ fn a_frozen_server_has_no_known_leader() {
         if signal == rustix::process::Signal::STOP { server.freeze() } else { server.thaw() }
     });
 }
+
+/// Mimics Aurora's default configuration with a stub function.
+#[test]
+fn failover_is_noticed_without_a_timeline() {
+    let server = server();
+    // The server does not look up its built-in functions by name, so one can be replaced safely.
+    server
+        .sql("ALTER FUNCTION pg_catalog.pg_current_wal_lsn() RENAME TO pg_hidden_wal_lsn")
+        .expect("another name");
+    server
+        .sql(
+            "CREATE FUNCTION pg_catalog.pg_current_wal_lsn() RETURNS pg_lsn \
+             LANGUAGE plpgsql AS $$ BEGIN RAISE EXCEPTION 'wal_level must be set to ''logical''' \
+             USING ERRCODE = '55000'; END $$",
+        )
+        .expect("a function");
+    candidate(&server.url(), "other", "a", TTL * 2).wait_for("elected");
+    let new = server.standby().expect("a standby");
+    new.sql("SELECT pg_promote()").expect("a promotion");
+    let holder = candidate(&server.url(), "web", "a", TTL * 2);
+    holder.wait_for("elected");
+    server.freeze();
+    let elected = candidate(&new.url(), "web", "b", TTL * 2).wait_for("elected");
+    assert_safe!(holder.wait_for("lost").acted_ns < elected.mono_ns, "two leaders");
+}

@@ -56,8 +56,6 @@ async fn missing_or_foreign_tables_are_rejected() {
         "1",
         "something was made"
     );
-    let failure = connect_error(&format!("{}&schema=nowhere", server.url())).await;
-    assert_error(&failure, false, &["nowhere", "schema=NAME"]);
 }
 
 #[tokio::test]
@@ -108,28 +106,6 @@ async fn locked_slots_table_and_stopped_server_are_retryable() {
     for error in [locked, elector.slot("job").await.expect_err("a slot")] {
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     }
-}
-
-/// Mimics Aurora's default configuration with a stub function.
-#[tokio::test]
-async fn server_without_wal_position_is_rejected() {
-    let server = server();
-    // The server does not look up its built-in functions by name, so one can be replaced safely.
-    server
-        .sql("ALTER FUNCTION pg_catalog.pg_current_wal_lsn() RENAME TO pg_hidden_wal_lsn")
-        .expect("another name");
-    server
-        .sql(
-            "CREATE FUNCTION pg_catalog.pg_current_wal_lsn() RETURNS pg_lsn \
-             LANGUAGE plpgsql AS $$ BEGIN RAISE EXCEPTION 'wal_level must be set to ''logical''' \
-             USING ERRCODE = '55000'; END $$",
-        )
-        .expect("a function");
-    assert_error(
-        &connect_error(&server.url()).await,
-        false,
-        &["wal_level", "rds.logical_replication"],
-    );
 }
 
 #[tokio::test]

@@ -1,0 +1,153 @@
+//! Runs statements on an established connection, each in a transaction with timeouts.
+
+use std::{
+    future::poll_fn,
+    pin::pin,
+    sync::atomic::Ordering,
+    time::{Duration, Instant},
+};
+
+use futures_util::future::join3;
+use tenure_core::{Span, backend::StoreError};
+use tokio_postgres::{Client, Row};
+
+use super::{PgConnection, SqlParam, is_standby};
+use crate::{
+    error::{self, QueryError},
+    sql,
+};
+
+/// Runs a query between `begin`, if any, and `COMMIT`, in one round trip. The first poll queues all
+/// three requests, so a cancellation leaves no transaction open. A pooler keeps them together,
+/// because only the last response reports an idle session.
+pub(super) async fn in_transaction<T>(
+    client: &Client,
+    comment: &str,
+    begin: Option<&str>,
+    query: impl Future<Output = Result<T, tokio_postgres::Error>>,
+) -> Result<T, tokio_postgres::Error> {
+    let Some(begin) = begin else { return query.await };
+    let (begin, commit) = (format!("{comment}{begin}"), format!("{comment}COMMIT"));
+    let (begun, rows, committed) =
+        join3(client.batch_execute(&begin), query, client.batch_execute(&commit)).await;
+    begun.and(rows).and_then(|rows| committed.map(|()| rows))
+}
+
+impl PgConnection {
+    /// Begins a transaction whose statements the server aborts after `statement_timeout`.
+    pub(crate) fn begin(&self, statement_timeout: Duration) -> String {
+        let should_check_client = self.can_check_client && !self.is_direct;
+        sql::begin(statement_timeout, self.commit_timeout.unwrap_or_default(), should_check_client)
+    }
+
+    /// Runs one statement; on a direct connection several may be in flight. Closes the connection
+    /// if no statement gets a response for `idle_timeout`. The server gives up just before that.
+    pub(crate) async fn query(
+        &self,
+        statement: &str,
+        params: &[SqlParam<'_>],
+        idle_timeout: Duration,
+    ) -> Result<Vec<Row>, QueryError> {
+        self.transact(idle_timeout * 9 / 10, "", statement, params, idle_timeout).await
+    }
+
+    /// Like [`Self::query`], with a shorter limit on the server. Every statement needs one: a
+    /// server process that waits for a lock outlives its connection.
+    ///
+    /// If transactions are serializable by default, concurrent transactions can conflict. An
+    /// aborted transaction has changed nothing and is retried.
+    pub(crate) async fn transact(
+        &self,
+        statement_timeout: Duration,
+        comment: &str,
+        statement: &str,
+        params: &[SqlParam<'_>],
+        idle_timeout: Duration,
+    ) -> Result<Vec<Row>, QueryError> {
+        let begin = self.commit_timeout.is_some().then(|| self.begin(statement_timeout));
+        let begin = begin.as_deref();
+        let started_at = Instant::now();
+        loop {
+            let is_adapted = self.hides_timeline.load(Ordering::Relaxed);
+            let response = self.send(comment, begin, statement, params);
+            match self.with_idle_timeout(response, idle_timeout).await {
+                Err(error) if error.hides_timeline() && !is_adapted => {
+                    self.hides_timeline.store(true, Ordering::Relaxed);
+                }
+                Err(error) if error.is_conflict() && started_at.elapsed() < idle_timeout => {
+                    // Add jitter so that conflicting statements do not retry in lockstep.
+                    let jitter = started_at.elapsed().subsec_nanos() % 8_000;
+                    tokio::time::sleep(Duration::from_micros(jitter.into())).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn send(
+        &self,
+        comment: &str,
+        begin: Option<&str>,
+        statement: &str,
+        params: &[SqlParam<'_>],
+    ) -> Result<Vec<Row>, tokio_postgres::Error> {
+        let statement = format!("{comment}{}", self.adapt(statement));
+        let query = self.client.query_typed(&statement, params);
+        let mut requests = pin!(in_transaction(&self.client, comment, begin, query));
+        poll_fn(|cx| {
+            let _guard = self.send_lock.lock();
+            requests.as_mut().poll(cx)
+        })
+        .await
+    }
+
+    async fn with_idle_timeout(
+        &self,
+        query: impl Future<Output = Result<Vec<Row>, tokio_postgres::Error>>,
+        idle_timeout: Duration,
+    ) -> Result<Vec<Row>, QueryError> {
+        let sent_at = Instant::now();
+        let mut query = pin!(query);
+        loop {
+            // Statements queue behind each other, so any response resets the timeout.
+            let idle_since = self.last_response_at().max(sent_at);
+            let wait = (idle_since + idle_timeout).saturating_duration_since(Instant::now());
+            match tokio::time::timeout(wait, &mut query).await {
+                Ok(Ok(rows)) if rows.first().is_some_and(is_standby) => {
+                    tracing::warn!("PostgreSQL has become read-only, looking for the primary");
+                    self.close();
+                    return Err(StoreError::Unavailable { why: error::STANDBY_HINT.into() }.into());
+                }
+                Ok(result) => {
+                    *self.last_response_at.lock() = Instant::now();
+                    return result.map_err(|error| {
+                        if error::is_fatal(&error) {
+                            self.close();
+                        }
+                        QueryError::new(&error)
+                    });
+                }
+                Err(_) if self.last_response_at() > idle_since => {}
+                Err(_) => {
+                    self.close();
+                    let idle_timeout = Span(idle_timeout);
+                    let why = format!("no response for {idle_timeout}; closed the connection");
+                    return Err(StoreError::Unavailable { why }.into());
+                }
+            }
+        }
+    }
+
+    /// Runs several statements and discards their results.
+    pub(crate) async fn batch(&self, statements: &str) -> Result<(), tokio_postgres::Error> {
+        self.client.batch_execute(statements).await
+    }
+
+    /// The statement in the form that this server accepts.
+    pub(crate) fn adapt(&self, statement: &str) -> String {
+        if self.hides_timeline.load(Ordering::Relaxed) {
+            return sql::with_start_time_as_lineage(statement);
+        }
+        statement.to_owned()
+    }
+}

@@ -1,0 +1,48 @@
+//! Setups that work, but probably not as their owner intends.
+
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
+
+use super::Tables;
+use crate::Mode;
+
+/// An agent connects again and again.
+static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+impl Tables<'_> {
+    /// Returns each finding with its remedy. A dry run, which reports them itself, checks more.
+    pub(crate) async fn warn(&self) -> Vec<(String, String)> {
+        let Self { dialer, connection, .. } = self;
+        let schema = &dialer.settings.schema;
+        let mut warnings = Vec::new();
+        if let Some(other) = self.catalog.get::<_, Option<&str>>("other_schema") {
+            warnings.push((
+                format!("this URL elects in the schema {schema}, but {other} has Tenure's tables too, and each elects its own leaders"),
+                "give all processes the same schema=, and drop the unused tables: see docs/stores/postgres.md".into(),
+            ));
+        }
+        if dialer.settings.ignores_search_path {
+            warnings.push((
+                "Tenure ignores search_path, so all environments in this database share the elections in the schema public".into(),
+                "give each environment its own schema= in the URL, or add schema=public".into(),
+            ));
+        }
+        if self.mode != Mode::DryRun {
+            for (finding, advice) in warnings.iter().filter(|it| LOGGED.lock().insert(it.0.clone()))
+            {
+                tracing::warn!("{finding}; {advice}");
+            }
+            return warnings;
+        }
+        let rows = connection.query(&dialer.sql.open_tables, &[], dialer.timeout).await;
+        for row in rows.unwrap_or_default() {
+            let (tables, roles): (&str, &str) = (row.get("tables"), row.get("roles"));
+            warnings.push((
+                format!("the roles of a public API ({roles}) may use {tables}"),
+                format!("let their owner run: REVOKE ALL ON {tables} FROM PUBLIC, {roles};"),
+            ));
+        }
+        warnings
+    }
+}

@@ -1,0 +1,175 @@
+//! Where Tenure's tables are on PostgreSQL, and who may use them.
+
+use std::{path::Path, sync::Arc};
+
+use tenure_test_support::wait_until;
+use tenure_testkit::servers::Postgres;
+
+use super::{
+    databases::database,
+    services::{start_agent, stop, wait_for_store_up},
+};
+use crate::support::{
+    process::program_at,
+    tenure,
+    wrapper::{OverlapDetector, SLEEPER, Wrapper},
+};
+
+#[test]
+fn logged_sql_sets_up_a_role_without_privileges() {
+    let (server, url) = database();
+    for schema in ["tenure", "public"] {
+        let lock =
+            || tenure("run job --once-per v1 -- true").url(&format!("{url}&schema={schema}"));
+        let log = lock().run().expect(125).err;
+        let script = log.split("run this: ").nth(1).unwrap().split("; next:").next().unwrap();
+        server.sql(script).unwrap();
+        lock().ok();
+    }
+    // This role may not create a schema, even one that exists.
+    server.sql("CREATE SCHEMA own AUTHORIZATION app").unwrap();
+    tenure("lock web -- true").url(&format!("{url}&schema=own")).ok();
+    server.sql("REVOKE USAGE ON SCHEMA tenure FROM app").unwrap();
+    let denied = tenure("lock web -- true").url(&format!("{url}&schema=tenure")).run();
+    denied.assert_error(&["GRANT USAGE ON SCHEMA tenure"]);
+}
+
+#[test]
+fn readers_start_before_the_schema_exists() {
+    let (dir, server) = (tempfile::tempdir().unwrap(), Postgres::start(&[]).unwrap());
+    let url = |schema| format!("{}&schema={schema}", server.url());
+    let (_agent, web) = start_agent(&url("tenure_staging"), dir.path());
+    wait_for_store_up(&web, 1);
+    tenure("ls").url(&url("tenure")).ok();
+    tenure("doctor").url(&url("tenure")).run().expect(1);
+    assert_eq!(
+        server.sql("SELECT nspname FROM pg_namespace WHERE nspname ~ 'tenure'").unwrap(),
+        ""
+    );
+}
+
+#[test]
+fn second_place_and_ignored_search_path_are_named() {
+    let server = Postgres::start(&[]).unwrap();
+    let run = |args, parameters| tenure(args).url(&format!("{}&{parameters}", server.url())).run();
+    assert!(run("lock web -- true", "").err.contains("prefer schema=tenure"));
+    assert!(!run("lock web -- true", "").err.contains("schema"));
+    for (parameters, text, is_named) in [
+        ("options=-csearch_path%3Dstaging", "ignores search_path", true),
+        ("currentSchema=staging", "ignores search_path", true),
+        ("currentSchema=staging&schema=staging", "ignores search_path", false),
+        ("schema=staging", "tables too", false),
+        ("schema=tenure", "public has Tenure's tables too", true),
+        ("", "tenure has Tenure's tables too", true),
+    ] {
+        for output in
+            [run("lock web -- true", parameters).expect(0).err, run("doctor", parameters).out]
+        {
+            assert_eq!(output.contains(text), is_named, "{parameters}: {output}");
+        }
+    }
+}
+
+/// Follows the manual while `program` leads under the old URL.
+pub(crate) fn assert_move_keeps_one_leader(program: &Path) {
+    let page = include_str!("../../../docs/stores/postgres.md");
+    let section = page.split("## Move out of").nth(1).unwrap();
+    let mut steps = section.split("```sql").skip(1).map(|text| text.split("```").next().unwrap());
+    let (dir, server) = (tempfile::tempdir().unwrap(), Postgres::start(&[]).unwrap());
+    let (old_url, new_url) = (&server.url(), &format!("{}&schema=tenure", server.url()));
+    let detector = OverlapDetector::new(dir.path());
+    let (dir, script) = (dir.path(), &detector.script(SLEEPER));
+    let args = |url| format!("--forever --url {url}");
+    let old_job = |slot| {
+        let args = ["run", "job", "--once-per", slot, "--url", old_url, "--", "true"];
+        program_at(program).args(args).output().unwrap().status.success()
+    };
+    let old = Wrapper::with_program(
+        program_at(program),
+        dir,
+        &Arc::default(),
+        "old",
+        "web",
+        &args(old_url),
+        script,
+    );
+    old.wait_for_output("runs");
+    assert!(old_job("v1"));
+
+    server.sql(steps.next().unwrap()).unwrap();
+    let new = Wrapper::spawn(dir, &Arc::default(), "new", "web", &args(new_url), script);
+    wait_until("the standby", || {
+        tenure("check web --standbys 1").url(old_url).run().code == Some(0)
+    });
+    assert!(old_job("v2"));
+    assert_eq!(tenure("run job --once-per v2 -- echo again").url(new_url).ok().out, "");
+    stop(old);
+    new.wait_for_output("runs");
+
+    server.sql(steps.next().unwrap()).unwrap();
+    assert!(!old_job("v3"));
+    tenure("lock web -- true").url(old_url).run().assert_error(&["has moved", "schema=tenure"]);
+    detector.assert_sequential(2);
+    assert!(!new.process.stderr().contains("tables too"));
+}
+
+#[test]
+fn documented_move_keeps_one_leader() {
+    assert_move_keeps_one_leader(Path::new(env!("CARGO_BIN_EXE_tenure")));
+}
+
+#[test]
+fn new_tables_are_closed_to_the_public_api() {
+    let server = Postgres::start(&[]).unwrap();
+    let supabase = "CREATE ROLE anon; CREATE ROLE authenticated; \
+                    ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO anon, authenticated";
+    server.sql(supabase).unwrap();
+    tenure("lock web -- true").url(&server.url()).ok();
+    server.sql(tenure::fence::POSTGRES).unwrap();
+    let grants = || {
+        let query = "SELECT DISTINCT table_name FROM information_schema.table_privileges \
+                     WHERE grantee IN ('anon', 'authenticated') ORDER BY 1";
+        server.sql(query).unwrap()
+    };
+    let doctor = || tenure("doctor").url(&server.url()).run().out;
+    assert_eq!(grants(), "");
+    assert!(!doctor().contains("anon"));
+
+    server.sql("GRANT UPDATE ON tenure_fence, tenure_lease TO anon").unwrap();
+    server.sql(tenure::fence::POSTGRES).unwrap();
+    assert_eq!(grants(), "tenure_fence\ntenure_lease", "an upgrade keeps the owner's grants");
+    server.sql(doctor().split("owner run: ").nth(1).unwrap().lines().next().unwrap()).unwrap();
+    assert_eq!(grants(), "");
+}
+
+#[test]
+fn row_level_security_suits_the_owner_and_is_named_to_others() {
+    let (server, url) = database();
+    server.sql("GRANT ALL ON SCHEMA public TO app; CREATE ROLE other LOGIN").unwrap();
+    tenure("lock web -- true").url(&url).ok();
+    for table in ["tenure_lease", "tenure_lease_line", "tenure_lease_slots"] {
+        server
+            .sql(&format!(
+                "ALTER TABLE {table} ENABLE ROW LEVEL SECURITY; GRANT ALL ON {table} TO other"
+            ))
+            .unwrap();
+    }
+    tenure("run job --once-per v1 -- true").url(&url).ok();
+    for args in ["lock web -- true", "leader web"] {
+        tenure(args)
+            .url(&url.replace("app@", "other@"))
+            .run()
+            .assert_error(&["row-level security"]);
+    }
+}
+
+#[test]
+fn fsync_may_be_off_only_on_neon() {
+    for (standby, is_safe) in [("walproposer", true), ("", false)] {
+        let server =
+            Postgres::start(&["fsync=off", &format!("synchronous_standby_names={standby}")])
+                .unwrap();
+        let report = tenure("doctor").url(&server.url()).run().expect(1).out;
+        assert_eq!(report.contains("fsync is off"), !is_safe, "{report}");
+    }
+}
