@@ -4,7 +4,7 @@
 -- longest lease of any candidate, and the longest that this one has seen, in ms
 -- Gives {'moved', server}, {'quiet', ms}, {'shorter', ms}, {'evicts', policy}, or
 -- {'stands', now, token, lease, again in ms}. A vacancy in the grace period has 'empty' or
--- 'restarted' in place of 'stands'.
+-- 'restarted' in place of 'stands', and one after a holder without a copy has 'uncopied'.
 local witness, lease_key, record_key, next_key = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 local longest_key, longest = KEYS[5], tonumber(ARGV[9])
 local day = 86400000
@@ -19,30 +19,29 @@ local record = redis.call('HMGET', record_key, 'token', 'ttl', 'paused')
 local last = tonumber(record[1])
 -- The record knows of leases that versions without a bound have granted.
 local forgotten = math.max(longest, tonumber(ARGV[10]), tonumber(record[2]) or 0)
-local wait, was_empty = quiet(witness, name, forgotten, now)
+local evicts, policy = eviction()
+local wait, was_empty = quiet(witness, name, evicts, forgotten, now)
 
 -- A candidate that expects shorter leases than there are would lead too early once data is lost:
 -- all candidates must say the same. What nobody says any more is forgotten.
 local function expects_too_little()
-  local stated = tonumber(redis.call('GET', longest_key) or 0)
+  local copy = redis.call('HMGET', witness, 'longest', 'longest until')
+  local copy_left = ((copy[2] or 0) - now) / 1000
+  local stated = tonumber(redis.call('GET', longest_key) or (evicts and copy_left > 0 and copy[1]) or 0)
   if stated > longest then return stated end
-  if stated < longest or redis.call('PTTL', longest_key) < day / 2 then
+  if stated < longest or tonumber(copy[1]) ~= longest or copy_left < day / 2 then
     redis.call('SET', longest_key, longest, 'PX', day)
+    redis.call('HSET', witness, 'longest', longest, 'longest until', string.format('%.0f', now + day * 1000))
   end
 end
 
--- How long a key lasts yet, in ms. One that seems to last much longer than it was made for is cut: the
--- clock was set back, or this server was promoted and is behind the one that made it.
-local function lasts(key, made_for)
-  local left = redis.call('PTTL', key)
-  if left < 0 or left > made_for * 1.5 then
-    redis.call('PEXPIRE', key, made_for)
-    left = made_for
-  end
-  return left + 1
+-- An expiry that is much further away than it was made for is cut: the clock was set back, or this
+-- server was promoted and is behind the one that made it.
+local function is_too_long(left, made_for)
+  return left < 0 or left > made_for * 1.5
 end
 
-local lease = redis.call('GET', lease_key)
+local lease, left = lease_of(lease_key, record_key)
 if lease then
   local token, holder, its, its_ttl = string.match(lease, '^(%d+) (%d+) (%d+) (%d+) ')
   last = math.max(last or 0, tonumber(token))
@@ -51,28 +50,38 @@ if lease then
     -- What a former start of the server knew of it may be out of date.
     if wait > 0 then return { 'quiet', wait } end
     if its == session then
-      redis.call('PEXPIRE', lease_key, ttl)
+      extend(lease_key, record_key, lease, ttl, now)
       return { 'stands', now, last, lease, ttl }
     end
   else
     local others = expects_too_little()
     if others then return { 'shorter', others } end
-    return { 'stands', now, last, lease, math.max(lasts(lease_key, tonumber(its_ttl)), wait) }
+    if is_too_long(left, its_ttl) then
+      left = its_ttl
+      extend(lease_key, record_key, lease, left, now)
+    end
+    return { 'stands', now, last, lease, math.max(left + 1, wait) }
   end
 else
   local others = expects_too_little()
   if others then return { 'shorter', others } end
-  if wait > 0 then return { was_empty and 'empty' or 'restarted', now, last or false, false, wait } end
-  -- CONFIG SET can turn eviction on at any time. The lease may then be missing while its holder works.
-  local memory = redis.call('INFO', 'memory')
-  local policy = string.match(memory, 'maxmemory_policy:([%w-]+)')
-  if string.match(memory, '\nmaxmemory:[1-9]') and policy ~= 'noeviction' then
-    return { 'evicts', policy or '' }
+  if evicts == 'all' then return { 'evicts', policy } end
+  -- The last holder kept no copy, so it may still be working under an evicted lease. It cannot renew that.
+  if (evicts and not left) or (left or 0) > forgotten * 1.5 then
+    left = forgotten
+    redis.call('HSET', record_key, 'lease', record[1], 'until', string.format('%.0f', now + left * 1000))
   end
+  if wait > 0 then return { was_empty and 'empty' or 'restarted', now, last or false, false, wait } end
+  if (left or 0) > 0 then return { 'uncopied', now, last, false, left } end
   local reserved = redis.call('GET', next_key)
   if reserved and reserved ~= candidate then
     -- It is kept for a part of a lease.
-    return { 'stands', now, last or false, false, lasts(next_key, math.ceil(longest / 2)) }
+    left = redis.call('PTTL', next_key)
+    if is_too_long(left, longest / 2) then
+      left = math.ceil(longest / 2)
+      redis.call('PEXPIRE', next_key, left)
+    end
+    return { 'stands', now, last or false, false, left + 1 }
   end
 end
 if record[3] then return { 'stands', now, last or false, lease, ttl } end
@@ -84,8 +93,9 @@ lease = table.concat({ text, process, session, ttl, string.format('%.0f', now), 
 lease = lease .. '\n' .. ARGV[5]
 -- Versions without a bound wait after a restart for as long as the record says. The empty
 -- request shows that this holder reads requests.
-redis.call('HSET', record_key, 'token', text, 'ttl', math.max(ttl, longest), 'request', text .. ' ')
-redis.call('SET', lease_key, lease, 'PX', ttl)
+redis.call('HSET', record_key, 'token', text, 'ttl', math.max(ttl, longest), 'request', text .. ' ', 'lease', lease)
+redis.call('SET', lease_key, lease)
+extend(lease_key, record_key, lease, ttl, now)
 redis.call('DEL', next_key)
 -- Only a hint: a user who may not send it leads all the same.
 redis.pcall('PUBLISH', ARGV[8], '')

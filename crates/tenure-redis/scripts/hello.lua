@@ -9,7 +9,7 @@ if redis.acl_check_cmd then
   if is_known and not is_allowed then return redis.error_reply('NOPERM this user may not write') end
 end
 -- A server that is full or read-only says so here; holders must be able to renew.
-local noted, why = pcall(quiet, KEYS[1], name, 0, micros())
+local noted, why = pcall(quiet, KEYS[1], name, eviction(), 0, micros())
 if noted then return { name } end
 if type(why) == 'table' then why = why.err end
 return { name, tostring(why) }

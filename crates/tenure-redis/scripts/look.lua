@@ -3,14 +3,15 @@
 local time = redis.call('TIME')
 local answer = { tonumber(time[1]) * 1000000 + tonumber(time[2]) }
 -- A vacancy lasts at least as long as the grace period.
-local since, longest = redis.call('HGET', KEYS[1], 'since'), tonumber(redis.call('GET', KEYS[2]) or 0)
+local since, copy = unpack(redis.call('HMGET', KEYS[1], 'since', 'longest'))
+local longest = tonumber(redis.call('GET', KEYS[2]) or copy or 0)
 local grace = math.min(longest, math.ceil(((since or 0) - answer[1]) / 1000 + longest))
 for at = 3, #KEYS, 2 do
-  local lease = redis.call('GET', KEYS[at])
+  local lease, left = lease_of(KEYS[at], KEYS[at + 1])
   local token = tonumber(redis.call('HGET', KEYS[at + 1], 'token'))
   local again = grace > 0 and grace or -1
   if lease then
-    again = redis.call('PTTL', KEYS[at])
+    again = left
     -- One without an end is nothing to wait for.
     if again >= 0 then again = again + 1 end
     token = math.max(token or 0, tonumber(string.match(lease, '^(%d+)')))

@@ -2,7 +2,7 @@
 -- Gives for each election: token, paused, lease, request, then its standbys. What is absent is false.
 local now, answer = micros(), {}
 for at = 1, #KEYS, 2 do
-  local lease, record = redis.call('GET', KEYS[at]), redis.call('HMGET', KEYS[at + 1], 'token', 'paused')
+  local lease, record = lease_of(KEYS[at], KEYS[at + 1]), redis.call('HMGET', KEYS[at + 1], 'token', 'paused')
   local marks = { record[1], record[2], lease, lease and request_for(KEYS[at + 1], string.match(lease, '^%d+')) }
   local fields = redis.call('HGETALL', KEYS[at + 1])
   for field = 1, #fields, 2 do

@@ -1,6 +1,6 @@
 -- Stores an operator's request for one tenure. KEYS: lease, record; ARGV: token, request
 -- Gives whether that tenure is current.
-local head, rest = string.match(redis.call('GET', KEYS[1]) or '', '^(' .. ARGV[1] .. ' %d+ )%d+( .*)')
+local head, rest = string.match(lease_of(KEYS[1], KEYS[2]) or '', '^(' .. ARGV[1] .. ' %d+ )%d+( .*)')
 if not head then return 0 end
 local before = request_for(KEYS[2], ARGV[1])
 if not before then

@@ -18,7 +18,7 @@ pub(crate) fn for_deployment(
     let common_conditions = format!(
         "no candidate has a lease of more than {max_ttl:?} (longest= in every candidate's URL: no \
          leader is elected for that long after Redis may have lost its data), its wall clock is \
-         not set forward during a lease, no individual keys are deleted or evicted"
+         not set forward during a lease, no individual keys are deleted or evicted by allkeys-*"
     );
     let deployment_condition = match deployment {
         Deployment::Server(_) => {

@@ -8,7 +8,7 @@ use redis::{
     RedisConnectionInfo, RedisError, RedisFuture, Value,
     aio::{ConnectionLike, MultiplexedConnection, PubSub},
 };
-use tenure_tls::{TlsClient, TlsFiles, connect_tcp};
+use tenure_tls::{TlsClient, TlsFiles, Verification, connect_tcp};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     task::JoinSet,
@@ -112,10 +112,12 @@ impl Connector {
     /// Reads the TLS files. `timeout` applies to connecting and to each response.
     pub(crate) fn new(
         tls: Option<&TlsFiles>,
+        verification: Verification,
         app_client: Option<Client>,
         timeout: Duration,
     ) -> Result<Self, Failure> {
-        let tls = tls.cloned().map(TlsClient::new).transpose().map_err(Failure::unusable)?;
+        let tls = tls.map(|files| TlsClient::with_verification(files.clone(), verification));
+        let tls = tls.transpose().map_err(Failure::unusable)?;
         Ok(Self { tls: tls.map(Arc::new), app_client, timeout })
     }
 

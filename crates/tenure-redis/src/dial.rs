@@ -89,7 +89,12 @@ impl Dialer {
             Deployment::Cluster(nodes) => Some(nodes.as_slice()),
             _ => None,
         };
-        let connector = Arc::new(Connector::new(config.tls.as_ref(), client, response_timeout)?);
+        let connector = Arc::new(Connector::new(
+            config.tls.as_ref(),
+            config.verification,
+            client,
+            response_timeout,
+        )?);
         let cluster = nodes.map(|nodes| {
             Cluster::new(
                 nodes,

@@ -80,7 +80,8 @@ impl ServerInfo {
 
     pub(crate) fn check_eviction(&self) -> Result<(), Failure> {
         let policy = self.get("maxmemory_policy");
-        if self.number("maxmemory") > 0 && policy != "noeviction" {
+        if self.number("maxmemory") > 0 && policy != "noeviction" && !policy.starts_with("volatile")
+        {
             return Err(eviction_error(policy));
         }
         Ok(())
@@ -90,8 +91,9 @@ impl ServerInfo {
 /// The error for a server that has a memory limit and this eviction policy.
 pub(crate) fn eviction_error(policy: &str) -> Failure {
     Failure::unusable(format!(
-        "maxmemory is set and maxmemory-policy is {policy}: a full Redis evicts leases, and two \
-         candidates could lead. Set it to noeviction, or give the elections a Redis of their own"
+        "maxmemory is set and maxmemory-policy is {policy}: a full Redis evicts any key, so two \
+         candidates could lead, and a job could run twice. Set it to noeviction or volatile-lru, or \
+         give the elections a Redis of their own"
     ))
 }
 
@@ -105,11 +107,12 @@ mod tests {
     }
 
     #[test]
-    fn only_a_primary_without_eviction_is_accepted() {
+    fn only_a_primary_that_keeps_records_is_accepted() {
         check_info("maxmemory:0\r\nmaxmemory_policy:allkeys-lru\r\n").unwrap();
         check_info("maxmemory:9\r\nmaxmemory_policy:noeviction\r\n").unwrap();
+        check_info("maxmemory:9\r\nmaxmemory_policy:volatile-ttl\r\n").unwrap();
         for (lines, expected) in [
-            ("maxmemory:9\r\nmaxmemory_policy:volatile-ttl\r\n", "noeviction"),
+            ("maxmemory:9\r\nmaxmemory_policy:allkeys-lfu\r\n", "noeviction"),
             ("role:slave\r\nmaster_host:h\r\nmaster_port:7\r\n", "replica of h:7"),
             ("redis_mode:sentinel\r\n", "redis+sentinel"),
             ("server_mode:sentinel\r\n", "redis+sentinel"),

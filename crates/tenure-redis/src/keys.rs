@@ -48,7 +48,7 @@ impl Keys {
         format!("{}lease:{election}", self.tag)
     }
 
-    /// The key for an election's last token, and for an operator's marks. It never expires.
+    /// The key for an election's last token, a copy of its lease, and an operator's marks. It never expires.
     pub(crate) fn record(&self, election: &ElectionName) -> String {
         format!("{}{RECORD}{election}", self.tag)
     }

@@ -22,7 +22,7 @@ mod sentinel;
 mod store;
 mod url;
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use parking_lot::Mutex;
 pub use redis::Client;
@@ -105,6 +105,12 @@ async fn open(
         (connect.timeout.min(connect.ttl.get()) * 3 / 4).max(MIN_RESPONSE_TIMEOUT);
     let deployment = config.deployment.clone();
     if client.is_none() {
+        if config.verification == tenure_tls::Verification::Disabled {
+            static WARNING: Once = Once::new();
+            WARNING.call_once(|| {
+                tracing::warn!(%store, "not verifying the server's certificate (ssl_cert_reqs=none), so an impostor could get the password; prefer ca=FILE");
+            });
+        }
         let servers = match &deployment {
             Deployment::Server(address) => core::slice::from_ref(address),
             Deployment::Cluster(addresses) | Deployment::Sentinels { addresses, .. } => addresses,

@@ -65,7 +65,12 @@ pub(crate) fn optional<T: FromRedisValue>(value: Value) -> Result<Option<T>, Par
 pub(crate) fn grace_period_cause(value: &Value) -> Option<&'static str> {
     match String::from_redis_value_ref(value.as_sequence()?.first()?).ok()?.as_str() {
         "empty" => Some("Redis is new, or has lost its data, including the records of jobs"),
-        "restarted" => Some("Redis was restarted, promoted or backed up, and may have lost leases"),
+        "restarted" => Some(
+            "Redis was restarted, promoted, backed up or given another maxmemory policy, and may have lost leases",
+        ),
+        "uncopied" => {
+            Some("Redis may have evicted the lease of a leader that runs Tenure 0.1.8 or earlier")
+        }
         _ => None,
     }
 }

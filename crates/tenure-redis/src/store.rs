@@ -144,10 +144,11 @@ impl RedisStore {
         let why = format!(
             "other candidates declare a maximum lease of {their_max_ttl:?}, but this one declares {:?}: \
              after a loss of data it would lead too early. Set the same longest= in the URL of \
-             all candidates. Once none uses the longer leases, DEL {} clears this error; \
-             otherwise it clears after a day",
+             all candidates. Once none uses the longer leases, DEL {} and HDEL {} longest clear \
+             this error; otherwise it clears after a day",
             self.max_ttl,
-            self.keys.max_ttl()
+            self.keys.max_ttl(),
+            self.keys.server_run()
         );
         StoreError::Refused { why }
     }
@@ -161,6 +162,7 @@ impl RedisStore {
         let election = &hold.election;
         let mut script = self.scripts.release.prepare_invoke();
         script.key(self.keys.lease(election)).key(self.keys.successor(election));
+        script.key(self.keys.record(election));
         script.arg(hold.token.get()).arg(hold.session.process.get()).arg(hold.session.number);
         script.arg(successor.as_ref().map_or("", CandidateId::as_str));
         let reservation = self.capabilities.reservation(hold.ttl, hold.ttl.get() / 4);
@@ -278,7 +280,8 @@ impl RedisStore {
         let mut script = self.scripts.release_session.prepare_invoke();
         script.arg(session.process.get()).arg(session.number);
         for election in &elections {
-            script.key(self.keys.lease(election)).arg(self.keys.channel(election));
+            script.key(self.keys.lease(election)).key(self.keys.record(election));
+            script.arg(self.keys.channel(election));
         }
         self.manager.run_script(&conn, &script).await?;
         self.untrack_elections(session, &elections);

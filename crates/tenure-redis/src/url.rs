@@ -4,7 +4,7 @@ use std::{fmt, path::PathBuf};
 
 use core::time::Duration;
 use tenure_core::backend::{ConnectError, Host, Secret, StoreProfile, StoreUrl, UrlParts};
-use tenure_tls::TlsFiles;
+use tenure_tls::{TlsFiles, Verification};
 
 const DEFAULT_PREFIX: &str = "tenure";
 const REDIS_PORT: u16 = 6379;
@@ -84,6 +84,7 @@ impl fmt::Display for Deployment {
 pub(crate) struct RedisConfig {
     pub(crate) deployment: Deployment,
     pub(crate) tls: Option<TlsFiles>,
+    pub(crate) verification: Verification,
     pub(crate) login: Option<Login>,
     /// Separate credentials for the sentinels, if they need any.
     pub(crate) sentinel_login: Option<Login>,
@@ -151,6 +152,7 @@ fn parse(parts: UrlParts) -> Result<RedisConfig, String> {
     let mut config = RedisConfig {
         deployment,
         tls: is_encrypted.then(TlsFiles::default),
+        verification: Verification::Host,
         login,
         sentinel_login: None,
         database: parse_database(&database)?,
@@ -191,13 +193,11 @@ impl RedisConfig {
                 ("cert" | "ssl_certfile", Some(_)) => cert = Some(PathBuf::from(value)),
                 ("key" | "ssl_keyfile", Some(_)) => key = Some(PathBuf::from(value)),
                 ("ssl_cert_reqs", Some(_)) => {
-                    if !value.to_lowercase().ends_with("required") {
-                        return Err(String::from(
-                            "without certificate verification anyone could impersonate the server and get \
-                             the password: omit ssl_cert_reqs, and name the certificates to trust with \
-                             ca=FILE",
-                        ));
-                    }
+                    self.verification = match value.to_lowercase().as_str() {
+                        "none" | "cert_none" => Verification::Disabled,
+                        text if text.ends_with("required") => Verification::Host,
+                        _ => return Err(String::from("ssl_cert_reqs= is either required or none")),
+                    };
                 }
                 (
                     "ca" | "cert" | "key" | "ssl_ca_certs" | "ssl_certfile" | "ssl_keyfile"
@@ -332,7 +332,7 @@ mod tests {
             "redis://u:hunter2@h?password=hunter2",
             "redis://u:hunter2@h?ca=hunter2",
             "rediss://u:hunter2@h?cert=/c",
-            "rediss://u:hunter2@h?ssl_cert_reqs=none",
+            "rediss://u:hunter2@h?ssl_cert_reqs=hunter2",
             "redis://u:hunter2@h?longest=forever",
             "redis://h/0?colour=hunter2",
             "redis+unix://u:hunter2@h",

@@ -39,7 +39,12 @@ pub struct TlsClient {
 impl TlsClient {
     /// A client that verifies everything. Fails if the files cannot be used now.
     pub fn new(files: TlsFiles) -> Result<Self, String> {
-        Self::with_options(files, Verification::Host, rustls::DEFAULT_VERSIONS)
+        Self::with_verification(files, Verification::Host)
+    }
+
+    /// Like [`Self::new`], with a choice of verification.
+    pub fn with_verification(files: TlsFiles, verification: Verification) -> Result<Self, String> {
+        Self::with_options(files, verification, rustls::DEFAULT_VERSIONS)
     }
 
     /// Like [`Self::new`], with a choice of verification and protocol versions.

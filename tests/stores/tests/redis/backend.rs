@@ -1,5 +1,7 @@
 //! The individual `Backend` operations against a real Redis.
 
+mod eviction;
+
 use std::{
     collections::BTreeSet,
     sync::Arc,
@@ -39,8 +41,11 @@ impl Process {
     }
 
     async fn with_ttl(redis: &Redis, number: u64, ttl: Ttl) -> Self {
-        let process = Incarnation::from_random(number);
-        let url = redis.url_for(ttl.get()).into();
+        Self::connect(&redis.url_for(ttl.get()), number, ttl).await
+    }
+
+    async fn connect(url: &str, number: u64, ttl: Ttl) -> Self {
+        let (url, process) = (url.into(), Incarnation::from_random(number));
         let connect = Connect { url, process, ttl, timeout: TEST_TIMEOUT, only_looks: false };
         let backend = tenure_redis::connect(&connect).await.expect("Redis");
         let process = Self { backend, session: SessionId { process, number: 1 }, ttl };
@@ -213,7 +218,9 @@ async fn bulk_renewal_reports_lost_elections() {
     }
     let lost = [name("many/7"), name("many/1099")];
     for election in &lost {
-        redis.cli(&["DEL", &format!("{{tenure}}:lease:{election}")]).expect("an answer");
+        let [lease, record] =
+            ["lease", "record"].map(|kind| format!("{{tenure}}:{kind}:{election}"));
+        redis.cli(&["DEL", &lease, &record]).expect("an answer");
     }
     let named = one.backend.renew(one.session, holds.clone()).await.expect("an answer");
     assert_eq!(named, lost);

@@ -191,8 +191,8 @@ async fn permanent_errors_are_reported_immediately() {
 }
 
 #[tokio::test]
-async fn eviction_policy_is_rejected() {
-    let (_dir, redis) = start(&["maxmemory", "100mb", "maxmemory-policy", "volatile-lru"]);
+async fn eviction_of_all_keys_is_rejected() {
+    let (_dir, redis) = start(&["maxmemory", "100mb", "maxmemory-policy", "allkeys-lru"]);
     assert_unusable(&connect_error(&redis.url()).await, "Set it to noeviction");
     redis.cli(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]).expect("an answer");
     let process = connect_to(&redis.url_for(TTL));
@@ -201,12 +201,12 @@ async fn eviction_policy_is_rejected() {
     elected(&*backend, &acquire).await;
 
     // Regression: a policy that was set later went unnoticed, and an evicted lease was granted anew.
-    redis.cli(&["CONFIG", "SET", "maxmemory-policy", "volatile-ttl"]).expect("an answer");
+    redis.cli(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lfu"]).expect("an answer");
     redis.cli(&["CONFIG", "SET", "maxmemory", "1"]).expect("an answer");
-    while redis.cli(&["EXISTS", "{tenure}:lease:e"]).expect("an answer") != "0" {}
+    while redis.cli(&["DBSIZE"]).expect("an answer") != "0" {}
     redis.cli(&["CONFIG", "SET", "maxmemory", "100mb"]).expect("an answer");
     let message = backend.acquire(acquire.clone()).await.expect_err("a grant").to_string();
-    assert!(message.contains("maxmemory-policy is volatile-ttl"), "{message}");
+    assert!(message.contains("maxmemory-policy is allkeys-lfu"), "{message}");
     redis.cli(&["CONFIG", "SET", "maxmemory", "0"]).expect("an answer");
     elected(&*backend, &acquire).await;
 }
@@ -404,6 +404,11 @@ async fn tls_connections_work_and_failures_are_diagnosed() {
     // The certificate is not signed by any CA that the host trusts.
     let untrusted = connect_error(&format!("rediss://127.0.0.1:{port}?{own}")).await;
     assert!(untrusted.to_string().contains("ertificate"), "{untrusted}");
+    for (value, connects) in [("none", true), ("CERT_NONE", true), ("required", false), ("", false)]
+    {
+        let url = format!("rediss://127.0.0.1:{port}?{own}&ssl_cert_reqs={value}");
+        assert_eq!(tenure_redis::connect(&connect_to(&url)).await.is_ok(), connects, "{value}");
+    }
     let plain = connect_error(&format!("redis://127.0.0.1:{port}")).await;
     assert!(plain.to_string().contains(&port), "{plain}");
     let tls = ["--tls", "--insecure", "--cert", &cert, "--key", &key];

@@ -11,12 +11,12 @@ mod restarts;
 mod steady;
 mod versions;
 
-use std::{path::Path, time::Duration};
+use std::{path::Path, sync::mpsc::RecvTimeoutError, time::Duration};
 
+use tenure_testkit::servers::{Redis, Sentinels, redis_cli};
 use tenure_testkit::suite::{
     StoreConfig, check_conformance, unresponsive_store_has_no_known_leader,
 };
-use tenure_testkit::{servers::Redis, servers::Sentinels};
 
 const CANDIDATE: &str = env!("CARGO_BIN_EXE_testkit-candidate");
 
@@ -40,6 +40,26 @@ async fn a_redis_conforms() {
     let dir = tempfile::tempdir().expect("a directory");
     let redis = Redis::start(dir.path(), &IN_MEMORY).expect("Redis");
     check_conformance(&store(&redis.url(), 600), program()).await;
+}
+
+#[tokio::test]
+async fn redis_that_keeps_evicting_conforms() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let options = [IN_MEMORY, ["maxmemory", "6mb", "maxmemory-policy", "volatile-lru"]].concat();
+    let redis = Redis::start(dir.path(), &options).expect("Redis");
+    let (port, (running, stopped)) = (redis.port(), std::sync::mpsc::channel::<()>());
+    // Each value exceeds the limit, so Redis evicts the older keys and then the value itself.
+    let cache = std::thread::spawn(move || {
+        let fill =
+            "redis.call('SETRANGE', 'cache', 6300000, 'x') redis.call('EXPIRE', 'cache', 60)";
+        while stopped.recv_timeout(Duration::from_millis(500)) == Err(RecvTimeoutError::Timeout) {
+            redis_cli(port, &[], &["EVAL", fill, "0"]).expect("an answer");
+        }
+    });
+    check_conformance(&store(&redis.url(), 1500), program()).await;
+    drop(running);
+    cache.join().expect("the cache's writer");
+    assert!(!redis.cli(&["INFO", "stats"]).expect("an answer").contains("evicted_keys:0"));
 }
 
 #[tokio::test]
