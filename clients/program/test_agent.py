@@ -340,6 +340,34 @@ def test_other_users_need_the_token(host: Host) -> None:
     assert f"TENURE_HTTP_TOKEN_FILE={host.folder}/token" in variables
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can be another user")
+@pytest.mark.parametrize(("namespace", "status"), [("", "200"), ("unshare --user", "403")])
+def test_nobody_is_a_user_unless_it_stands_for_unmapped_ones(
+    host: Host, namespace: str, status: str
+) -> None:
+    nobody = f"setpriv --reuid=65534 --regid=65534 --clear-groups {namespace}"
+    if subprocess.call([*nobody.split(), "true"]):
+        pytest.skip("users cannot create namespaces")
+    script = 'curl -qs --noproxy "*" -o /dev/null -w "status=%{http_code}\\n" $TENURE_HTTP/v1'
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder).chmod(0o755)
+        program = shutil.copy(PROGRAM, folder)
+        replica = host.replica(f"{nobody} {program} agent -- sh -c '{script}'")
+        assert replica.exit_code() == 0 and f"status={status}" in replica.output
+
+
+def test_a_fixed_port_is_taken_over_after_a_crash(host: Host, database: Database) -> None:
+    database.start()
+    line = f"tenure agent --http {free_address()} -- python3 script.py {TTL}"
+    replica = host.replica(line)
+    for _ in range(3):
+        replica.wait_for("work")
+        replica.send(SIGKILL)
+        replica = host.replica(line)
+    replica.wait_for("work")
+    assert host.replica(line).exit_code() == 4
+
+
 def test_a_shared_agent_serves_the_release_before_it_exits(host: Host, database: Database) -> None:
     database.start()
     address = free_address()

@@ -16,7 +16,13 @@ pub(super) fn is_same_user_or_root(peer: SocketAddr, local: SocketAddr) -> bool 
     let lookup = || SocketOwner::of(peer, local);
     let (Some(first), Some(second)) = (lookup(), lookup()) else { return false };
     let euid = rustix::process::geteuid().as_raw();
-    first == second && first.user != OVERFLOW_UID && (first.user == euid || first.user == 0)
+    first == second && (first.user == euid || first.user == 0) && is_one_user(first.user)
+}
+
+/// The overflow uid is also that of the user `nobody`, and only that if every user is mapped.
+fn is_one_user(uid: u32) -> bool {
+    let maps_all = |map: String| map.split_whitespace().eq(["0", "0", "4294967295"]);
+    uid != OVERFLOW_UID || std::fs::read_to_string("/proc/self/uid_map").is_ok_and(maps_all)
 }
 
 #[cfg(test)]
@@ -31,7 +37,7 @@ mod tests {
             let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let (server_socket, peer) = listener.accept().unwrap();
             let local = server_socket.local_addr().unwrap();
-            let is_mapped = rustix::process::geteuid().as_raw() != OVERFLOW_UID;
+            let is_mapped = is_one_user(rustix::process::geteuid().as_raw());
             assert_eq!(is_same_user_or_root(peer, local), is_mapped, "{address}");
             drop(client);
             assert!(!is_same_user_or_root(peer, local), "{address}: closed");

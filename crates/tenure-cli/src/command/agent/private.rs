@@ -18,7 +18,7 @@ use std::{
         unix::process::CommandExt,
     },
     process::Command,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use rustix::process::{Pid, PidfdFlags, Signal, getpid, getppid, pidfd_open, setsid};
@@ -49,12 +49,15 @@ const LAUNCHER: &str = "launcher";
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// Long enough to reject a malformed URL, without waiting for the store.
 const URL_CHECK_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long to wait for a port that is in use. An agent drains for up to one lease, by default 5 s.
+const BIND_TIMEOUT: Duration = Duration::from_secs(7);
+const BIND_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Starts the agent and execs the command. Returns only if that fails.
 pub(super) fn exec(mut args: AgentArgs, global: &GlobalArgs, output: Output) -> CliResult<u8> {
     block_on(check_url(resolve_target(global)?, global))?;
     args.web.http.get_or_insert_with(|| String::from("127.0.0.1:0"));
-    let listener = args.web.bind()?.into_listener().ok_or(io::ErrorKind::NotConnected.into());
+    let listener = bind(&args)?.into_listener().ok_or(io::ErrorKind::NotConnected.into());
     let address = listener.and_then(|listener| launch(listener, args.command.len()));
     let address = address.map_err(|error| start_failure(&error))?;
 
@@ -67,6 +70,19 @@ pub(super) fn exec(mut args: AgentArgs, global: &GlobalArgs, output: Output) -> 
     let message = format!("cannot run {}", args.command[0].to_string_lossy());
     output.failure(&Failure::io(message, &error, "check its name, its permissions and PATH"));
     Ok(if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 })
+}
+
+/// After a crash of the application, its previous agent keeps the port until it has drained.
+fn bind(args: &AgentArgs) -> CliResult<BoundServer> {
+    let deadline = Instant::now() + BIND_TIMEOUT;
+    loop {
+        match args.web.bind() {
+            Err(failure) if failure.exit == Exit::Conflict && Instant::now() < deadline => {
+                std::thread::sleep(BIND_RETRY_DELAY);
+            }
+            result => return result,
+        }
+    }
 }
 
 async fn check_url(target: Target, global: &GlobalArgs) -> CliResult<()> {
@@ -148,6 +164,7 @@ pub(super) async fn run_helper(role: &str, args: &AgentArgs, global: &GlobalArgs
         outage::poll(STORE_POLL_INTERVAL, || shutdown.check_store()).await
     };
     tokio::select! {
+        biased;
         _ = application.readable() => {}
         never = check => match never {},
         never = keep_standby() => match never {},
@@ -160,9 +177,9 @@ pub(super) async fn run_helper(role: &str, args: &AgentArgs, global: &GlobalArgs
 async fn keep_standby() -> Infallible {
     let role = std::process::id().to_string();
     loop {
-        let status = tokio::process::Command::from(helper(&role, 0)).status().await;
+        let status = tokio::process::Command::from(helper(&role, 0)).status();
+        let (status, ()) = tokio::join!(status, sleep(RESTART_DELAY));
         let reason = status.map_or_else(|error| error.to_string(), |status| status.to_string());
-        sleep(RESTART_DELAY).await;
         tracing::warn!(reason, "agent's standby exited, restarting");
     }
 }
