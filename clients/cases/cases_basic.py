@@ -174,6 +174,23 @@ def try_once(fixture: Fixture) -> None:
     a.assert_never("skipped", "it has had its turn")
 
 
+@case(17, "callers of one process take turns")
+def callers_take_turns(fixture: Fixture) -> None:
+    flags = ("--try", "--callers", 5, "--wait-ms", 30_000, "--steps", 2)
+    a = fixture.worker("a", fixture.node(), *flags, ttl=LONG)
+    a.wait_for_exit()
+    a.assert_never("skipped", "each caller was willing to wait")
+    expect(len(a.lines("elected")) == 5, "not every caller had its turn")
+
+
+@case(17, "a caller waits no longer than it asked to")
+def caller_gives_up(fixture: Fixture) -> None:
+    flags = ("--try", "--callers", 2, "--wait-ms", 4000, "--steps", 1, "--step-ms", 12_000)
+    a = fixture.worker("a", fixture.node(), *flags, ttl=LONG)
+    a.wait_for_exit()
+    expect(len(a.lines("elected")) == len(a.lines("skipped")) == 1, "not exactly one gave up")
+
+
 @case(18, "--slot")
 def slots(fixture: Fixture) -> None:
     node = fixture.node()

@@ -70,7 +70,7 @@ def _read(record: Record, bodies: list[Body]) -> Iterator[str]:
                 body.end = body.last_work = at
             else:
                 body.end, body = at, None
-        elif body is not None:
+        elif body is not None and event != "skipped":  # That may be another caller.
             yield f"{record.name} printed `{event}` while its body of token {body.token} ran"
         elif event == "elected":
             body = Body(record, token, at, at)

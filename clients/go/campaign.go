@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"slices"
@@ -108,6 +109,9 @@ func (c *campaign) attempt(ctx context.Context, slot string, body Body) error {
 	return err
 }
 
+// turnPollInterval is the least delay before a caller asks again whether its id is free.
+const turnPollInterval = 50 * time.Millisecond
+
 // contend tries the addresses in turn until a port registers the candidate.
 func (c *campaign) contend(ctx context.Context, params url.Values) (*registration, error) {
 	var inDoubt error // of a request that may have won the election or taken the slot
@@ -126,6 +130,12 @@ func (c *campaign) contend(ctx context.Context, params url.Values) (*registratio
 			return nil, ctx.Err()
 		case hasCode(err, "duplicate") && inDoubt != nil && !exhausted:
 			// Probably this attempt's earlier request, which its port is about to withdraw.
+		case hasCode(err, "duplicate") && now() < c.waitUntil:
+			// Another caller of this process has its turn. The port is fine.
+			if err := sleep(ctx, min(turnPollInterval+rand.N(turnPollInterval), c.waitUntil-now())); err != nil {
+				return nil, err
+			}
+			continue
 		case c.single && hasCode(err, "not_elected", "slot_taken", "duplicate", "banned"):
 			if inDoubt != nil && (hasCode(err, "duplicate") || !hasCode(inDoubt, "no_quorum")) {
 				return nil, fmt.Errorf("tenure: the slot is already claimed, perhaps by a request of this process that failed: %w", inDoubt)

@@ -31,11 +31,14 @@ numbers = {
     "steps": 0,
     "busy-ms": 0,
     "elections": 0,
+    "callers": 1,
+    "wait-ms": 0,
 }
 for name, default in numbers.items():
     parser.add_argument(f"--{name}", type=int, default=default)
 options = parser.parse_args()
 PID, STEP = os.getpid(), options.step_ms / 1000
+WAIT = options.wait_ms / 1000
 ONCE = options.tries or options.slot is not None
 
 
@@ -103,7 +106,7 @@ def in_threads(campaigns: list[tenure.Campaign]) -> None:
         try:
             if not ONCE:
                 campaign.lead(body)
-            elif not campaign.try_lead(body, slot=options.slot):
+            elif not campaign.try_lead(body, slot=options.slot, wait=WAIT):
                 emit("skipped")
         except tenure.Error as error:
             errors.append(error)
@@ -127,7 +130,7 @@ async def in_tasks(campaigns: list[tenure.Campaign]) -> None:
         async with campaign:
             if not ONCE:
                 await campaign.lead(async_body)
-            elif not await campaign.try_lead(async_body, slot=options.slot):
+            elif not await campaign.try_lead(async_body, slot=options.slot, wait=WAIT):
                 emit("skipped")
 
     tasks = [asyncio.ensure_future(lead(campaign)) for campaign in campaigns]
@@ -147,7 +150,7 @@ def main() -> None:
         tenure.campaign(
             name, id=options.id, ttl=ttl, hang=hang, on_overrun="kill" if options.kill else None
         )
-        for name in names
+        for name in names * options.callers
     ]
     if options.asyncio:
         # With epoll, a forked child that closes asyncio's loop makes its parent's loop deaf.

@@ -11,6 +11,7 @@ const { values, positionals } = parseArgs({
   options: {
     ...{ id: text, 'ttl-ms': text, 'hang-ms': text, 'step-ms': text, steps: text, 'busy-ms': text },
     ...{ elections: text, slot: text, rude: flag, fork: flag, kill: flag, try: flag },
+    ...{ callers: text, 'wait-ms': text },
   },
 });
 const number = (given: string | undefined) => (given === undefined ? undefined : Number(given));
@@ -62,8 +63,11 @@ const options = {
 };
 try {
   if (values.try || values.slot !== undefined) {
-    const { status } = await tryLead(election, body, { ...options, slot: values.slot });
-    if (status === 'skipped') emit('skipped');
+    const waitMs = number(values['wait-ms']) ?? 0;
+    const attempt = () => tryLead(election, body, { ...options, slot: values.slot, waitMs });
+    for (const { status } of await Promise.all(Array.from({ length: number(values.callers) ?? 1 }, attempt))) {
+      if (status === 'skipped') emit('skipped');
+    }
   } else {
     const names = count === undefined ? [election] : Array.from({ length: count }, (_, at) => `${election}-${at}`);
     await Promise.all(names.map((name) => lead(name, body, options)));

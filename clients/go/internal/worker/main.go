@@ -25,6 +25,8 @@ var (
 	elections = flag.Int("elections", 0, "contend for so many elections at once")
 	kill      = flag.Bool("kill", false, "use the kernel's timer")
 	try       = flag.Bool("try", false, "do not wait")
+	callers   = flag.Int("callers", 0, "wait for the lock in so many goroutines")
+	wait      = flag.Int("wait-ms", 0, "how long one attempt waits")
 	slot      = flag.String("slot", "", "run once for this slot")
 )
 
@@ -64,7 +66,7 @@ func body(ctx context.Context, l *tenure.Leadership) error {
 }
 
 func campaign(ctx context.Context, election string) error {
-	var options []tenure.Option
+	options := []tenure.Option{tenure.WithWait(ms(*wait))}
 	if *id != "" {
 		options = append(options, tenure.WithID(*id))
 	}
@@ -99,14 +101,14 @@ func main() {
 	emit("started", 0, time.Now())
 
 	results := make(chan error)
-	for i := range max(*elections, 1) {
+	for i := range max(*elections, *callers, 1) {
 		election := os.Args[1]
 		if *elections > 0 {
 			election = fmt.Sprint(election, "-", i)
 		}
 		go func() { results <- campaign(ctx, election) }()
 	}
-	for range max(*elections, 1) {
+	for range max(*elections, *callers, 1) {
 		switch err := <-results; {
 		case errors.Is(err, tenure.ErrSkipped):
 			emit("skipped", 0, time.Now())

@@ -41,6 +41,8 @@ final class Candidacy implements Registration.Listener {
     private final Ports ports;
     private Ports.Picker picker;
     private Deadline giveUp;
+    private Deadline waitUntil;
+    private boolean hasWaitedForId;
     private Registration registration;
     private Grant grant;
     private Leadership running;
@@ -73,6 +75,7 @@ final class Candidacy implements Registration.Listener {
     void start() {
         EventLoop.run(() -> {
             picker = spec.singleAttempt() ? ports.fromLastGood() : ports.fromFirst();
+            waitUntil = Deadline.in(spec.waitMillis());
             giveUp = Deadline.in(spec.waitMillis() + Math.min(spec.ttl(), Registration.RETRY_STORE_TIMEOUT));
             reconcile();
         });
@@ -122,7 +125,8 @@ final class Candidacy implements Registration.Listener {
         }
         // Also while a body stops, so that a slow one keeps others out.
         if (registration == null && (grant == null || resumable)) {
-            registration = new Registration(picker.port(), spec, this);
+            var current = hasWaitedForId ? spec.withWait(waitUntil.left()) : spec;
+            registration = new Registration(picker.port(), current, this);
             long delay = Math.max(picker.backoffMillis(), holdOff.left());
             registration.open(
                     delay, resumable ? grant.key : null, resumable && grant.deadline.left() > 0, !picker.triedAll());
@@ -380,6 +384,10 @@ final class Candidacy implements Registration.Listener {
     private void onAttemptFailed(TenureException cause) {
         if (outcome != null) {
             return;
+        }
+        if (cause.is("duplicate") && waitUntil.left() > 0) {
+            hasWaitedForId = true;
+            return; // Another caller of this process has its turn.
         }
         boolean exhausted = giveUp.left() == 0 && picker.failures() + 1 >= Math.max(ports.size(), MIN_TRIES);
         if (cause.is("duplicate") && mayBeRegistered) {

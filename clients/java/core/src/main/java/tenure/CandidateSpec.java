@@ -1,5 +1,6 @@
 package tenure;
 
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
@@ -19,6 +20,10 @@ record CandidateSpec(String election, String id, Options options, boolean single
 
     long waitMillis() {
         return singleAttempt ? Long.parseLong(options.parameters().get("wait_ms")) : 0;
+    }
+
+    CandidateSpec withWait(long millis) {
+        return new CandidateSpec(election, id, options.patience(Duration.ofMillis(millis)), singleAttempt, slot);
     }
 
     boolean isService(List<?> capabilities) {

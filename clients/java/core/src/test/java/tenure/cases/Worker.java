@@ -10,6 +10,7 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import tenure.Campaign;
 import tenure.Leadership;
@@ -72,6 +73,22 @@ public final class Worker {
             runMany(election);
             return;
         }
+        var others = new ArrayList<FutureTask<Void>>();
+        for (int n = 1; n < number("--callers", 1); n++) {
+            var task = new FutureTask<Void>(() -> {
+                runOne(election);
+                return null;
+            });
+            others.add(task);
+            new Thread(task).start();
+        }
+        runOne(election);
+        for (var task : others) {
+            task.get();
+        }
+    }
+
+    private void runOne(String election) throws InterruptedException {
         try (var campaign = campaign(election)) {
             if (terminated.isDone()) {
                 return;
@@ -107,6 +124,7 @@ public final class Worker {
     private Campaign campaign(String election) {
         var options = Options.defaults()
                 .ttl(Duration.ofMillis(number("--ttl-ms", 5_000)))
+                .patience(Duration.ofMillis(number("--wait-ms", 0)))
                 .hang(Duration.ofMillis(number("--hang-ms", 30_000)));
         var campaign = Tenure.campaign(election, flags.containsKey("--id") ? options.id(flags.get("--id")) : options);
         campaigns.add(campaign);
