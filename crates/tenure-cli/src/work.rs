@@ -73,6 +73,7 @@ fn describe_service(status: &ServiceStatus, failures: &FailureHistory, now: Wall
     {
         let reason = match (last.reason, last.exit) {
             (FailureReason::CheckFailed, _) => String::from("health check failed"),
+            (FailureReason::Vanished, _) => String::from("killed or cut off"),
             (FailureReason::PromoteFailed, _) => String::from("--on-promote failed"),
             (_, Some(exit)) if last.exit != status.last_exit => format!("exited with {exit}"),
             (_, Some(_)) => String::from("exited"),
@@ -88,7 +89,9 @@ fn describe_service(status: &ServiceStatus, failures: &FailureHistory, now: Wall
 }
 
 fn describe_job(job: &Job, now: WallTime) -> String {
-    let Some(run) = summary_run(job) else { return String::from("no runs") };
+    let Some(run) = summary_run(job) else {
+        return format!("{}, no run yet", job.state(now).as_str());
+    };
     let is_overdue = job.health(now) == JobHealth::Overdue;
     let prefix = if is_overdue { "overdue, " } else { "" };
     if let Some(future) = job.future_run(now) {
@@ -175,7 +178,7 @@ pub(crate) fn status_lines(entry: &Assessment, now: WallTime, styler: Styler) ->
 
 /// The last run of a job, and its last success if that was another run.
 fn job_lines(job: &Job, summary: &str, now: WallTime) -> Vec<String> {
-    let Some(run) = summary_run(job) else { return Vec::new() };
+    let Some(run) = summary_run(job) else { return vec![format!("  job       {summary}")] };
     let duration_text =
         run.ended.map(|ended| format!("   took {}", time::span(ended.since(run.started))));
     let mut lines = vec![format!(

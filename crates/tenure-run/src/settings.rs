@@ -63,7 +63,7 @@ pub(crate) struct Settings {
     pub(crate) request_timeout: Duration,
     /// The slot, attempts and deadline, if the command is a job.
     pub(crate) job: JobSpec,
-    /// Why the command or a hook cannot be executed.
+    /// Why the command or a hook cannot be executed, or the store would refuse the lease.
     pub(crate) start_error: Option<StartError>,
     /// The partition that this process holds, and the number of partitions.
     pub(crate) partition: Option<(u32, u32)>,
@@ -116,6 +116,7 @@ impl Settings {
         let profile = targets::store_url(global).map(StoreProfile::of);
         let max_ttl = profile.and_then(|profile| Ttl::new(profile.max_ttl?).ok());
         let defaults = max_ttl.map_or(defaults, |max_ttl| defaults.with_max_ttl(max_ttl));
+        let defaults = defaults.with_controls(profile.is_some_and(|it| it.has_controls));
         let on_kubernetes = profile == Some(StoreProfile::KUBERNETES);
         let defaults = if on_kubernetes { defaults.on_kubernetes() } else { defaults };
         let recovery_time = profile.and_then(|profile| profile.recovery_time);
@@ -146,6 +147,9 @@ impl Settings {
         check_listen_exposure(&options).map_err(to_start_error)?;
         let hooks = hooks::find(&options).map_err(to_start_error);
         let store = target::find(&options.member, global).map_err(to_start_error)?;
+        let ttl_check = store.check_ttl(timing.ttl).map_err(to_start_error);
+        // The failed start is recorded under a lease that the store grants.
+        let ttl_range = max_ttl.filter(|_| ttl_check.is_err()).map_or(ttl_range, TtlRange::from);
         if let (Some(_), StoreTarget::Files(url)) = (&job.slot, &store) {
             files::refuse_ephemeral(url.expose()).map_err(to_start_error)?;
         }
@@ -173,7 +177,8 @@ impl Settings {
                 "run tenure node on these machines, and give its --url",
             )));
         }
-        let (hooks, program, start_error) = match (hooks, resolve_program(&options)) {
+        let (hooks, program, start_error) = match (ttl_check.and(hooks), resolve_program(&options))
+        {
             (Ok(hooks), Ok(program)) => (hooks, program, None),
             (Err(error), _) | (_, Err(error)) => {
                 let failure = hooks::find_failure_hook(&options).ok().flatten();

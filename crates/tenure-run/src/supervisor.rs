@@ -15,6 +15,7 @@ mod exits;
 mod front;
 mod leader_tracker;
 mod lease_watch;
+mod lost_runs;
 mod messages;
 mod safeguards;
 mod signalling;
@@ -24,7 +25,7 @@ mod tenure;
 mod tick;
 mod workload;
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
@@ -34,7 +35,10 @@ use tenure_command::{
     error::{CliResult, Failure},
     output::{Output, queue, time},
 };
-use tenure_core::work::RunResult;
+use tenure_core::{
+    Token,
+    work::{Run, RunResult},
+};
 use tenure_quorum::clock;
 
 use self::lease_watch::LeaseWatch;
@@ -84,6 +88,8 @@ struct Supervisor {
     deferred_exit: Option<End>,
     /// `--on-failure` waits for the release, so that it finds the result recorded, unless that is delayed.
     pending_failures: Vec<HookContext>,
+    /// Other hosts' runs to report, each with whether the wait for its result is over.
+    lost_runs: BTreeMap<Token, (Run, bool)>,
     exit_code: Option<u8>,
 }
 
@@ -92,12 +98,13 @@ pub(crate) fn run(settings: Settings, output: Output) -> CliResult<u8> {
     let mut supervisor = Supervisor::start(settings, output)?;
     supervisor.run_effects();
     let code = loop {
-        if let Some(code) = supervisor.exit_code {
+        if let Some(code) = supervisor.exit_code.filter(|_| !supervisor.awaits_late_result()) {
             break code;
         }
         supervisor.wait();
         supervisor.poll_all();
     };
+    supervisor.report_lost_runs();
     supervisor.run_final_hooks();
     crate::children::output_labels::flush();
     supervisor.event_log.finish();
@@ -169,6 +176,7 @@ impl Supervisor {
             tick: TickState::default(),
             deferred_exit: None,
             pending_failures: Vec::new(),
+            lost_runs: BTreeMap::new(),
             exit_code: None,
         })
     }
@@ -183,7 +191,7 @@ impl Supervisor {
         let deadline = self.workload.lease.deadline();
         if self.workload.safeguards.is_armed() || deadline.is_some() {
             // Poll the lease deadline: renewals do not send an event.
-            deadlines.push(now + self.settings.budget.ttl.get() / 16);
+            deadlines.push(now + self.settings.budget.interval_ttl().get() / 16);
             deadlines
                 .extend(deadline.and_then(|at| self.workload.addresses.next_deadline(at, now)));
         }

@@ -127,14 +127,17 @@ impl Assessment {
     }
 
     /// The condition's name in JSON and metrics, and its label. [`Condition`] is released, so it
-    /// counts a retrying job as running, and an acknowledged or removed one as succeeded.
+    /// counts a retrying job as running, and an acknowledged, removed or scheduled one as succeeded.
     pub fn condition_names(&self, now: WallTime) -> (&'static str, &'static str) {
         let is_healthy = matches!(self.condition, Condition::Running | Condition::Succeeded);
         let job = self.work(now).and_then(WorkView::job).filter(|_| is_healthy);
         match job.map(|job| job.state(now)) {
-            Some(it @ (JobState::Retrying | JobState::Acknowledged | JobState::Removed)) => {
-                (it.as_str(), it.as_str())
-            }
+            Some(
+                it @ (JobState::Retrying
+                | JobState::Acknowledged
+                | JobState::Removed
+                | JobState::Scheduled),
+            ) => (it.as_str(), it.as_str()),
             _ => (self.condition.as_str(), self.condition.label()),
         }
     }

@@ -132,6 +132,14 @@ impl LeaseWorker {
                 Err(_) => break,
             }
         }
+        // Without this, a caller would wait for the response to a command that is never handled.
+        drop(commands);
+        self.into_connection().retry_releases().await;
+    }
+
+    /// Drops everything else, which ends the observers.
+    fn into_connection(self) -> Connection {
+        self.connection
     }
 
     /// Batches election updates that have already arrived, such as a thousand simultaneous grants.
@@ -438,7 +446,8 @@ impl LeaseWorker {
         self.publish_deadline();
         // If the session is already gone, the next notice reports this tenure as lost.
         let session = self.contender.validity().map_or(SessionId::lease(0), |(session, _)| session);
-        self.campaigns.grant(election, (session, token));
+        let predecessor = self.connection.take_predecessor(election, system::moment());
+        self.campaigns.grant(election, (session, token), predecessor);
     }
 
     fn on_notice(&mut self, notice: Notice) {

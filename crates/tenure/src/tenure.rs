@@ -58,6 +58,8 @@ pub(crate) struct Tenure {
     pub(crate) candidate: CandidateId,
     pub(crate) token: Token,
     pub(crate) session: SessionId,
+    /// On an external store: the tenure before this one, if it was seen to end without an outage.
+    pub(crate) predecessor: Option<Token>,
     state: watch::Sender<TenureState>,
     /// The stall timeout, and the time of the last check.
     stall_detection: Option<(Duration, AtomicU64)>,
@@ -72,6 +74,7 @@ impl Tenure {
         election: ElectionName,
         candidate: CandidateId,
         (session, token): (SessionId, Token),
+        predecessor: Option<Token>,
         stall_after: Option<Duration>,
     ) -> Self {
         let state = watch::Sender::new(TenureState {
@@ -89,6 +92,7 @@ impl Tenure {
             candidate,
             token,
             session,
+            predecessor,
             state,
             stall_detection,
             is_stop_observed,

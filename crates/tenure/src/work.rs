@@ -175,6 +175,9 @@ pub(crate) async fn send_report(
                 let keeps_history = backend.controls().is_some();
                 tenure.set_has_history(keeps_history);
                 let update = |work: &mut Work| {
+                    if let Some(token) = tenure.predecessor {
+                        work.record_takeover(token, crate::system::wall_time());
+                    }
                     work.apply(report.clone(), 0);
                     if keeps_history {
                         work.record_tenure(&tenure.candidate, &report);

@@ -2,8 +2,10 @@
 
 mod failures;
 mod files;
+mod kills;
 mod outages;
 mod output;
+mod ownership;
 mod routine;
 mod scheduler;
 

@@ -174,9 +174,14 @@ fn jobs_table(jobs: &[Assessment], now: WallTime, styler: Styler) -> String {
         let name = entry.name();
         let last = entry.job().and_then(Result::ok).and_then(|job| Some((job, summary_run(job)?)));
         let Some((job, run)) = last else {
-            return [name.as_str(), "-", "-", "-", "-", &styler.bad("unreadable")]
-                .map(String::from)
-                .to_vec();
+            let state = match entry.job() {
+                Some(Ok(_)) => {
+                    work::styled(entry, now, styler).unwrap_or_default()
+                        + &paused_note(entry, styler)
+                }
+                _ => styler.bad("unreadable"),
+            };
+            return [name.as_str(), "-", "-", "-", "-", &state].map(String::from).to_vec();
         };
         let result = match job.health(now) {
             JobHealth::Overdue if job.future_run(now).is_some() => {
@@ -217,6 +222,7 @@ fn runs_table(entry: &Assessment, job: &Job, now: WallTime, styler: Styler) -> S
             Some(ended) if ended.after(every) != at => {
                 format!("   expected by {}", time::rfc3339(at))
             }
+            None if job.runs().is_empty() => format!("   expected by {}", time::rfc3339(at)),
             _ => format!("   expected every {}", time::span(every)),
         }
     });

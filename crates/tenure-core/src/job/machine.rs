@@ -4,8 +4,8 @@ use alloc::{borrow::ToOwned, boxed::Box, string::String};
 use core::{mem, time::Duration};
 
 use super::{
-    Decision, JobSpec, Mode, Recorder, RunEnd, RunOptions, Schedule, Skip, SkipReason, SlotHolder,
-    Start, StartError, Wait,
+    Decision, JobSpec, LostRun, Mode, Recorder, RunEnd, RunOptions, Schedule, Skip, SkipReason,
+    SlotHolder, Start, StartError, Wait,
     follow_up::{History, RetryPolicy},
     plan::{Memory, Plan, Planner},
     record::{EncodedRecords, MIN_SLOT, RunStatus, SlotRecord},
@@ -14,7 +14,7 @@ use super::{
 use crate::{
     Moment, Token, Value, WallTime,
     backend::{Slot, StoreError},
-    work::{Deadline, Gap, Job, Run, RunReason, RunResult, WorkReport},
+    work::{Deadline, Gap, Job, JobUpdate, Run, RunReason, RunResult, WorkReport},
 };
 
 /// A leader that just lost the election may still change the slot record, but not indefinitely.
@@ -64,6 +64,7 @@ struct Tenure {
     /// The fingerprint to record with the run.
     schedule: Option<u32>,
     history: History,
+    lost_run: Option<LostRun>,
     retry_policy: RetryPolicy,
 }
 
@@ -82,6 +83,7 @@ impl Tenure {
             is_first_run: false,
             schedule: None,
             history: History::default(),
+            lost_run: None,
             retry_policy: RetryPolicy::default(),
         }
     }
@@ -166,6 +168,18 @@ impl JobMachine {
         self.tenure.history.abandoned.as_ref()
     }
 
+    /// After [`Decision::Start`] or [`Decision::Skip`]: an earlier run that this tenure must report,
+    /// unless its result is only late. That may be the [abandoned](Self::abandoned_run) one.
+    #[must_use]
+    pub fn lost_run(&self) -> Option<LostRun> {
+        let abandoned = self
+            .abandoned_run()
+            .filter(|run| run.result == RunResult::Lost && self.tenure.run.is_some());
+        abandoned
+            .map(|run| LostRun { run: run.clone(), had_attempts_left: true })
+            .or_else(|| self.tenure.lost_run.clone())
+    }
+
     /// How long to stay out of the election after [`Decision::Wait`].
     #[must_use]
     pub fn wait_time(&self, now: Moment) -> Duration {
@@ -198,7 +212,12 @@ impl JobMachine {
         }
         // The end of the tenure implies that a run is lost, and the store may be unreachable.
         if end.result == RunResult::Lost && has_started {
-            return Recorder::new([], self.tenure.ttl);
+            let is_reported = self.options.has_failure_hook
+                && self.tenure.retry_policy.retry_at(end.result, now).is_none();
+            let update = run.filter(|run| is_reported && run.took_slot()).map(|run| {
+                Request::Report(WorkReport::Update(JobUpdate::Reported { token: run.token }))
+            });
+            return Recorder::new(update, self.tenure.ttl).with_max_delay(self.max_result_delay());
         }
         let result =
             self.spec.start_failure.map_or(end.result, |code| RunResult::Failed(Some(code)));
@@ -270,6 +289,7 @@ impl JobMachine {
         let response = self.tenure.requests.pop().map(|(_, response)| response);
         match (phase, response) {
             (Phase::Elected, _) if self.spec.slot.is_none() => {
+                self.tenure.schedule = self.options.schedule.as_ref().map(|it| it.fingerprint);
                 self.start(Start { attempt: 1, ..Start::default() }, None, now)
             }
             (Phase::Elected, _) => match self.manual_run.clone() {
@@ -313,6 +333,7 @@ impl JobMachine {
         let holder = planner.holder.token;
         let is_scheduled = self.spec.mode == Mode::Scheduled;
         let plan = planner.plan(now.wall);
+        self.tenure.lost_run = planner.lost_run(&plan);
         self.tenure.gap = planner.gap(&plan);
         self.tenure.schedule = planner.schedule(&plan);
         let job_before =
@@ -320,7 +341,8 @@ impl JobMachine {
         self.tenure.history = job_before
             .map(|job| History::new(job, matches!(plan, Plan::Retry(..))))
             .unwrap_or_default();
-        self.tenure.is_first_run = matches!(job, Ok(None));
+        self.tenure.is_first_run =
+            job.as_ref().is_ok_and(|job| job.is_none_or(|job| job.runs().is_empty()));
         let (start, names, delay, is_retry) = match (plan, job) {
             // The ticks that were missed before this one would go unreported.
             (_, Err(error)) if request.as_tick().is_some() => {

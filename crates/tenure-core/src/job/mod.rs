@@ -11,6 +11,7 @@
 mod calendar;
 mod describe;
 mod follow_up;
+mod lost_run;
 mod machine;
 mod missed;
 mod order;
@@ -27,6 +28,7 @@ mod types;
 
 pub use calendar::Calendar;
 pub use follow_up::RetryPolicy;
+pub use lost_run::LostRun;
 pub use machine::JobMachine;
 pub use record::{has_failed, is_later_slot, unrecorded_success};
 pub use recorder::{Recorded, Recorder};

@@ -4,7 +4,8 @@ use alloc::{borrow::ToOwned, string::String, vec::Vec};
 use core::time::Duration;
 
 use super::{
-    JobSpec, Mode, Skip, SkipReason, SlotHolder, SlotRequest, Start, StartError, Warning, calendar,
+    JobSpec, LostRun, Mode, Skip, SkipReason, SlotHolder, SlotRequest, Start, StartError, Warning,
+    calendar,
     record::{RunStatus, SlotRecord},
     slot::{Cadence, Position},
 };
@@ -65,6 +66,8 @@ impl<'a> Planner<'a> {
         memory: &'a Memory,
         (slot, job): (&'a Slot, Option<&'a Job>),
     ) -> Self {
+        // A declaration says nothing about the past.
+        let job = job.filter(|job| !job.runs().is_empty());
         let last = SlotRecord::newest(slot);
         let holder = last.map_or_else(SlotHolder::default, |last| SlotHolder {
             slot: last.slot.to_owned(),
@@ -101,6 +104,22 @@ impl<'a> Planner<'a> {
         self.last
             .filter(|_| !is_other_tick && self.foreign_slot().is_none())?
             .with_result(!self.has_failed())
+    }
+
+    /// The newest slot's last attempt, if it was lost. Only the tenure whose plan replaces the
+    /// unfinished slot record finds it, so one host reports it.
+    pub(super) fn lost_run(&self, plan: &Plan) -> Option<LostRun> {
+        let (job, run) = (self.job?, self.attempts().next()?.clone());
+        let is_final =
+            job.follow_up().is_some_and(|(token, it)| token == run.token && it.retry_at.is_none());
+        let is_replaced = match plan {
+            Plan::New(..) => true,
+            Plan::Skip(_) => self.completed_record().is_some(),
+            _ => false,
+        };
+        let is_unfinished = self.last?.status == RunStatus::Started && self.has_failed();
+        Some(LostRun { run, had_attempts_left: false })
+            .filter(|lost| is_final && is_replaced && is_unfinished && !lost.is_settled_by(job))
     }
 
     fn recorded_success(&self, label: &str) -> Option<SlotHolder> {

@@ -8,6 +8,7 @@
 //! beyond [`MAX_FRESH`] or [`MAX_IN_FLIGHT`].
 //! **Invariant:** a pending tick that ends is reported, unless it is known to have been taken.
 
+mod ownership;
 mod reconcile;
 mod tick;
 mod types;
@@ -16,6 +17,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use core::{mem, time::Duration};
 
 use crate::{ElectionName, Moment, WallTime, backend::StoreError, hash::fnv1a};
+pub use ownership::Ownership;
 use tick::{State, TickState};
 pub use types::{Action, Cause, CronJob, Effect, JobView, Progress};
 

@@ -3,7 +3,7 @@
 use alloc::string::String;
 use core::time::Duration;
 
-use super::SlotRequest;
+use super::{Schedule, SlotRequest};
 use crate::{
     Token,
     backend::StoreError,
@@ -48,11 +48,15 @@ impl Default for JobSpec {
 }
 
 /// How the caller of a job runs it.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct RunOptions {
     /// Nobody waits for the run, as with a tick of a crontab.
     pub is_background: bool,
+    /// The caller reports final failures, as `--on-failure` does.
+    pub has_failure_hook: bool,
+    /// For a run without a slot: the schedule of the crontab's entry that it belongs to.
+    pub schedule: Option<Schedule>,
 }
 
 /// Why a job was started. A start by a person makes one run, without backoff or retries.

@@ -8,7 +8,7 @@ use alloc::format;
 use serde::{Deserialize, Serialize};
 
 use super::{Command, MemberChange, Refusal};
-use crate::work::{Run, WorkReport};
+use crate::work::{JobUpdate, Run, WorkReport};
 
 /// The range of cluster versions that a build supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ impl Versions {
     /// Assumed for a peer that advertises no range. Every new cluster starts at this version.
     pub const FIRST: Self = Self { least: 1, most: 1 };
     /// The versions that this build supports.
-    pub const SUPPORTED: Self = Self { least: 1, most: 8 };
+    pub const SUPPORTED: Self = Self { least: 1, most: 9 };
     /// From this version on, the ledger keeps the runs of jobs and the state of services.
     pub const WORK_REPORTS: u16 = 4;
     /// From this version on, runs have reasons and may be backfills, a job keeps its deadline, idle
@@ -37,6 +37,9 @@ impl Versions {
     pub(super) const FAILED_RUNS: u16 = 7;
     /// From this version on, a job records its retry and its crontab, and can be acknowledged or removed.
     pub const FOLLOW_UPS: u16 = 8;
+    /// From this version on, a job can exist before its first run, a lost run can be marked as
+    /// reported, and a service's leader that vanishes counts as a failure.
+    pub const DECLARED_JOBS: u16 = 9;
     /// From this version on, a campaign key may contain a negative lease id with a sign.
     pub(super) const SIGNED_LEASE_IDS: u16 = 3;
     /// From this version on, idle elections with a claimed slot are dropped last.
@@ -66,6 +69,9 @@ impl WorkReport {
             Self::JobRun { run, deadline: _ } => min_version_of(run).max(Versions::JOB_RUNS),
             Self::ServiceFailure(_) => Versions::JOB_RUNS,
             Self::Gap(_) => Versions::SCHEDULES,
+            Self::Update(JobUpdate::Declare { .. } | JobUpdate::Reported { .. }) => {
+                Versions::DECLARED_JOBS
+            }
             Self::Update(_) => Versions::FOLLOW_UPS,
         }
     }

@@ -3,6 +3,8 @@
 //! **Invariant:** each field names the run or deadline that it refers to, and is ignored once that
 //! has been replaced. An older version adds runs to a store's record, and keeps these fields unchanged.
 
+use alloc::boxed::Box;
+use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Deadline, Job, Run, RunReason, RunResult};
@@ -60,11 +62,27 @@ pub enum JobUpdate {
         /// The job is not overdue before this.
         deadline: Option<WallTime>,
     },
+    /// A crontab has a job that has never run. This creates its record, and changes no existing one.
+    Declare {
+        /// The time of the declaration.
+        at: WallTime,
+        /// The fingerprint of the job's schedule.
+        schedule: u32,
+        /// As in [`Job::expect_every`].
+        expect_every: Option<Duration>,
+        /// The crontab, the first tick and its deadline.
+        follow_up: Box<FollowUp>,
+    },
+    /// The host of a lost run has called `--on-failure`, so no other host needs to.
+    Reported {
+        /// That run.
+        token: Token,
+    },
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Expectations {
-    /// Of the latest run for a slot.
+    /// Of the latest run for a slot. That of a declaration has token 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     follow_up: Option<(Token, FollowUp)>,
     /// The latest run that was followed by something other than a promised retry. Unless it succeeded,
@@ -77,6 +95,8 @@ pub(super) struct Expectations {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     acknowledged: Option<Token>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    reported: Option<Token>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     removed: Option<(Token, WallTime)>,
     /// This outlasts the runs of an older version, which are from the same crontab during an upgrade.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -87,6 +107,20 @@ pub(super) struct Expectations {
 }
 
 impl Job {
+    /// The record that a declaration creates.
+    pub(super) fn declared(update: JobUpdate) -> Option<Self> {
+        let JobUpdate::Declare { at, schedule, expect_every, mut follow_up } = update else {
+            return None;
+        };
+        let mut job = Self::new(at);
+        job.expect_every = expect_every;
+        job.set_deadline(follow_up.next_deadline);
+        let expectations = job.expectations.get_or_insert_default();
+        (expectations.crontab, expectations.schedule) = (follow_up.crontab.take(), Some(schedule));
+        expectations.follow_up = Some((Token::default(), *follow_up));
+        Some(job)
+    }
+
     /// The follow-up of the latest run for a slot, with that run's token.
     pub(crate) fn follow_up(&self) -> Option<(Token, &FollowUp)> {
         let (token, follow_up) = self.expectations.as_ref()?.follow_up.as_ref()?;
@@ -111,7 +145,7 @@ impl Job {
         self.last_regular_run().is_none_or(|run| run.token <= token).then_some(at)
     }
 
-    /// The name of the crontab that last scheduled the job.
+    /// The crontab that last scheduled the job: its `--name`, followed since 0.1.9 by a hash of its path.
     #[must_use]
     pub fn crontab(&self) -> Option<&ElectionName> {
         self.expectations.as_ref()?.crontab.as_ref()
@@ -127,12 +161,31 @@ impl Job {
         self.expectations.as_ref().is_some_and(|it| it.acknowledged >= Some(token))
     }
 
+    /// Whether somebody knows that this run was lost: through its own host's hook, or by acknowledging it.
+    pub(crate) fn is_reported(&self, token: Token) -> bool {
+        self.is_acknowledged(token)
+            || self.expectations.as_ref().is_some_and(|it| it.reported == Some(token))
+    }
+
+    /// Whether something other than a crontab started the last run.
+    pub(crate) fn was_run_elsewhere(&self) -> bool {
+        self.last_regular_run().is_some_and(|run| match self.follow_up() {
+            Some((token, _)) if token == run.token => self.crontab().is_none(),
+            // An extra run, or one of an older version.
+            _ => run.schedule.is_none(),
+        })
+    }
+
     pub(super) fn update(&mut self, update: JobUpdate) {
         let expectations = self.expectations.get_or_insert_default();
         match update {
             JobUpdate::Acknowledge { token, deadline } => {
                 expectations.acknowledged = expectations.acknowledged.max(Some(token));
                 self.postpone(deadline);
+            }
+            JobUpdate::Declare { .. } => {}
+            JobUpdate::Reported { token } => {
+                expectations.reported = expectations.reported.max(Some(token))
             }
             JobUpdate::Remove { token, at } => {
                 expectations.removed = expectations.removed.max(Some((token, at)));

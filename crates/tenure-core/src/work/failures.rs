@@ -18,9 +18,11 @@ pub enum FailureReason {
     CheckFailed,
     /// The promote hook failed.
     PromoteFailed,
+    /// The leader disappeared while the store worked: it was killed, or its host was lost.
+    Vanished = 4,
     /// A reason from a later version.
     #[serde(other)]
-    Unknown,
+    Unknown = 3,
 }
 
 /// One failure of a service.
@@ -46,6 +48,11 @@ impl ServiceFailure {
     #[must_use]
     pub fn new(token: Token, sequence: u32, id: &str, at: WallTime, reason: FailureReason) -> Self {
         Self { token, sequence, id: truncate_text(id), at, reason, exit: None }
+    }
+
+    /// The last failure of a tenure, which its own leader cannot report.
+    pub(crate) fn vanished(token: Token, id: &str, at: WallTime) -> Self {
+        Self::new(token, u32::MAX, id, at, FailureReason::Vanished)
     }
 }
 

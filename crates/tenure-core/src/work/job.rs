@@ -274,8 +274,9 @@ pub struct Job {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     last_success: Option<Run>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    expect_every: Option<Duration>,
+    pub(super) expect_every: Option<Duration>,
     /// The start of the first run that was ever recorded, preferring one that is not a backfill.
+    /// Before that, the time of the declaration.
     first_started: WallTime,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     gaps: Option<Box<Gaps>>,

@@ -234,11 +234,10 @@ impl Work {
             }
             WorkReport::ServiceFailure(failure) => self.failures.record(failure),
             WorkReport::Gap(gap) => self.job.iter_mut().for_each(|job| job.record_gap(gap)),
-            WorkReport::Update(update) => {
-                if let Some(job) = &mut self.job {
-                    job.update(update);
-                }
-            }
+            WorkReport::Update(update) => match &mut self.job {
+                Some(job) => job.update(update),
+                None => self.job = Job::declared(update),
+            },
             WorkReport::Lock => self.is_lock = true,
         }
     }
@@ -249,8 +248,17 @@ impl Work {
     /// slot taken reports nothing.
     #[must_use]
     pub fn is_intermittent(&self) -> bool {
-        let last_run = self.job.as_ref().and_then(Job::last_run);
-        self.is_lock || last_run.is_some_and(|run| !self.has_service_after(run.token))
+        let last_token = |job: &Job| job.last_run().map(|run| run.token).unwrap_or_default();
+        self.is_lock
+            || self.job.as_ref().is_some_and(|job| !self.has_service_after(last_token(job)))
+    }
+
+    /// Whether this tenure's service meant to go on. In a deploy it is stopping, and a crash has been counted.
+    pub(crate) fn was_serving(&self, token: Token) -> bool {
+        self.service.as_ref().is_some_and(|status| {
+            status.token == token
+                && matches!(status.state, ServiceState::Starting | ServiceState::Running)
+        })
     }
 
     pub(crate) fn has_service_after(&self, token: Token) -> bool {

@@ -76,6 +76,15 @@ impl ServiceStatus {
         }
     }
 
+    /// Whether this later tenure has ended the crash loop of an `earlier` one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_recovered_from(&self, earlier: &Self, now: WallTime) -> bool {
+        self.token > earlier.token
+            && matches!(self.state, ServiceState::Running | ServiceState::Stopping)
+            && !self.is_restarting(now)
+    }
+
     pub(super) fn is_backing_off(&self, now: WallTime) -> bool {
         self.state == ServiceState::Restarting && now.since(self.since) < MAX_BACKOFF
     }

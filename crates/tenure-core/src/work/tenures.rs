@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
-use super::{EndCause, Work, WorkReport};
+use super::{EndCause, ServiceFailure, Work, WorkReport};
 use crate::{
     CandidateId, Leader, Token, WallTime,
     ledger::{EndReason, PastTenure},
@@ -18,6 +18,8 @@ use crate::{
 const MAX_PAST_TENURES: usize = 8;
 /// A waiting candidate takes over within a lease. After a longer vacancy, none was ready.
 const MAX_HANDOVER_GAP: Duration = Ttl::DEFAULT.get();
+/// A leader enters its end just after its release, so its successor may write first.
+const MAX_END_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TenureRecord {
@@ -28,6 +30,9 @@ pub(crate) struct TenureRecord {
     reason: Option<EndReason>,
     /// The failure that explains the end, if the leader resigns now.
     cause: Option<EndCause>,
+    /// When a successor that saw no outage took over. Unless an end is entered, the leader has vanished.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    replaced_at: Option<WallTime>,
 }
 
 #[doc(hidden)]
@@ -42,13 +47,40 @@ impl Work {
         let index = self.tenures.partition_point(|known| known.token < token);
         if self.tenures.get(index).is_none_or(|known| known.token != token) {
             let (id, ended, reason, cause) = (id.clone(), None, None, None);
-            self.tenures.insert(index, TenureRecord { token, id, started, ended, reason, cause });
+            self.tenures.insert(
+                index,
+                TenureRecord { token, id, started, ended, reason, cause, replaced_at: None },
+            );
         }
         // A successor's status may have replaced this one already.
         let own = Self { service, failures: self.failures.clone(), ..Self::default() };
         let known = &mut self.tenures[index];
         known.cause = own.failure_at_end(token).or(known.cause.filter(|_| own.service.is_none()));
         self.tenures.drain(..self.tenures.len().saturating_sub(MAX_PAST_TENURES + 1));
+    }
+
+    /// Enters that this tenure ended while the store worked. Call it before its successor's first report is applied.
+    pub fn record_takeover(&mut self, token: Token, at: WallTime) {
+        if self.was_serving(token)
+            && let Some(known) = self.tenures.iter_mut().find(|known| known.token == token)
+        {
+            known.replaced_at = Some(at);
+        }
+    }
+
+    /// Adds the leaders that vanished to the failures. This is never stored, because an end may still be entered.
+    #[must_use]
+    pub fn with_vanished_leaders(mut self, now: WallTime) -> Self {
+        for tenure in self.tenures.iter().filter(|tenure| tenure.reason.is_none()) {
+            if let Some(at) = tenure.replaced_at.filter(|at| now.since(*at) >= MAX_END_DELAY) {
+                self.failures.record(ServiceFailure::vanished(
+                    tenure.token,
+                    tenure.id.as_str(),
+                    at,
+                ));
+            }
+        }
+        self
     }
 
     /// Enters why a tenure ends, and when, if that is known. An eviction outranks other reasons.
@@ -67,7 +99,8 @@ impl Work {
         let starts = records.iter().skip(1).map(|next| next.started);
         let mut next_starts = starts.chain(leader.map(|leader| leader.since));
         let (mut history, mut gap) = (Vec::new(), None);
-        for TenureRecord { token, id, started, ended, reason, cause } in records.iter().cloned() {
+        for TenureRecord { token, id, started, ended, reason, cause, .. } in records.iter().cloned()
+        {
             let reason = reason.unwrap_or(EndReason::Expired);
             if let Some(cause) = cause.filter(|_| reason == EndReason::Resigned) {
                 self.downtime.record_end(token, cause);
@@ -131,6 +164,30 @@ mod tests {
         assert_eq!((&gaps[..], gap), (&[None, Some(1), None, Some(9)][..], None));
         assert_eq!((history[0].ended, history[2].ended), (second(20), second(31)));
         assert_eq!(work.downtime.cause_of(Token::new(1)), Some(EndCause::CrashLoop));
+    }
+
+    #[test]
+    fn leader_has_vanished_unless_it_was_stopping_or_its_end_is_entered() {
+        use ServiceState::{Running, Stopping};
+        for (state, end, count) in [
+            (Running, None, 1),
+            (Stopping, None, 0),
+            (Running, Some(EndReason::Evicted), 0),
+            (Running, Some(EndReason::Resigned), 0),
+        ] {
+            let failures = |work: &Work, at| {
+                work.clone().with_vanished_leaders(second(at)).failures.as_slice().len()
+            };
+            let mut work = Work::default();
+            report(&mut work, 1, 1, state);
+            work.record_takeover(Token::new(1), second(20));
+            report(&mut work, 2, 1, Running);
+            assert_eq!(failures(&work, 21), 0);
+            if let Some(reason) = end {
+                work.record_end(Token::new(1), reason, None);
+            }
+            assert_eq!(failures(&work, 22), count, "{state:?} {end:?}");
+        }
     }
 
     #[test]

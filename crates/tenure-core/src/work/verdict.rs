@@ -28,6 +28,8 @@ pub enum JobState {
     Removed,
     /// The last run succeeded, or an earlier attempt at its slot did.
     Succeeded,
+    /// A crontab has the job, which has not run yet.
+    Scheduled,
 }
 
 impl JobState {
@@ -42,6 +44,7 @@ impl JobState {
             Self::Acknowledged => "acknowledged",
             Self::Removed => "removed",
             Self::Succeeded => "succeeded",
+            Self::Scheduled => "scheduled",
         }
     }
 }
@@ -57,21 +60,23 @@ impl Job {
             Some(run) if run.result == RunResult::Running => JobState::Running,
             Some(run) if self.is_acknowledged(run.token) => JobState::Acknowledged,
             Some(run) if !self.is_repaired(run.token) => JobState::Retrying,
+            None if self.runs().is_empty() => JobState::Scheduled,
             _ => JobState::Succeeded,
         }
     }
 
     /// [`Job::state`] with fewer cases: a job that is retrying counts as running, and one that was
-    /// acknowledged or removed as succeeded.
+    /// acknowledged, removed or only scheduled as succeeded.
     #[must_use]
     pub fn health(&self, now: WallTime) -> JobHealth {
         match self.state(now) {
             JobState::Failed => JobHealth::Failed,
             JobState::Overdue => JobHealth::Overdue,
             JobState::Running | JobState::Retrying => JobHealth::Running,
-            JobState::Acknowledged | JobState::Removed | JobState::Succeeded => {
-                JobHealth::Succeeded
-            }
+            JobState::Acknowledged
+            | JobState::Removed
+            | JobState::Succeeded
+            | JobState::Scheduled => JobHealth::Succeeded,
         }
     }
 

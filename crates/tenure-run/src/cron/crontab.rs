@@ -7,7 +7,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use tenure_command::global::GlobalArgs;
-use tenure_core::job::scheduler::CronJob;
+use tenure_core::{job::scheduler::CronJob, work::Deadline};
 
 use super::flags::SharedFlags;
 
@@ -32,6 +32,7 @@ pub(super) struct Entry {
     pub(super) text: EntryText,
     /// How many of the crontab's variables stand above the entry.
     pub(super) variable_count: usize,
+    pub(super) deadline: Deadline,
     pub(super) drain_timeout: Duration,
     pub(super) events_file: Option<PathBuf>,
     pub(super) line: usize,

@@ -22,7 +22,7 @@ use tenure_command::{
 use tenure_core::{
     ElectionName, WallTime,
     backend::StoreError,
-    job::scheduler::{Action, Cause, Effect, JobView, Progress, Scheduler},
+    job::scheduler::{Action, Cause, Effect, JobView, Ownership, Progress, Scheduler},
     timing::Drift,
     work::Job,
 };
@@ -140,7 +140,7 @@ pub(super) fn run(args: &CronArgs, source: &Source<'_>, store: &StoreTarget) -> 
             failed_starts: BTreeMap::new(),
             reconciler: Reconciler {
                 reader: reader.clone(),
-                crontab: source.app.as_ref().and_then(|app| app.parse().ok()),
+                crontab: source.app.as_ref().and_then(|app| names::crontab_id(app, source.path)),
                 output,
             },
             reconciliations: JoinSet::new(),
@@ -257,25 +257,38 @@ impl Daemon<'_> {
         (self.reconciliations, self.listing) = (JoinSet::new(), JoinSet::new());
         let entries = self.crontab.entries.iter().map(|entry| entry.job.clone()).collect();
         self.reconciliations.spawn(self.reconciler.clone().poll(entries));
-        if self.source.app.is_some() {
-            self.listing.spawn(self.reader.clone().jobs());
-        }
+        self.listing.spawn(self.reader.clone().jobs());
     }
 
     fn on_listed(&mut self, jobs: Vec<(ElectionName, Job)>) {
         let entries: BTreeMap<_, _> =
-            self.crontab.entries.iter().map(|it| (it.job.name.clone(), &it.job)).collect();
-        let mut present = Vec::new();
+            self.crontab.entries.iter().map(|it| (it.job.name.clone(), it)).collect();
+        let app = self.source.app.as_deref().unwrap_or_default();
+        let prefix = format!("{app}/");
+        let ownership = app.parse().ok().zip(self.reconciler.crontab.clone()).map(|(app, id)| {
+            let jobs = jobs.iter().map(|(name, job)| (job, entries.contains_key(name)));
+            Ownership::new(app, id, jobs, clock::wall_time())
+        });
+        let (mut present, mut new) = (Vec::new(), entries.clone());
         for (name, job) in &jobs {
             let view = || JobView { job: Some(job.clone()), ..JobView::default() };
-            if let Some(&entry) = entries.get(name) {
-                present.push((entry.clone(), view()));
-            } else if self.reconciler.owns(name, job) {
-                self.reconciliations.spawn(self.reconciler.clone().retire(name.clone(), view()));
+            // Of an older version's jobs, only a derived name says whose they are.
+            let is_derived = name.as_str().strip_prefix(&prefix).is_some_and(names::is_derived);
+            if let Some(entry) = new.remove(name) {
+                present.push((entry.job.clone(), view()));
+            } else if let Some(ownership) = &ownership
+                && ownership.is_of_app(job).unwrap_or(is_derived)
+            {
+                self.reconciliations.spawn(self.reconciler.clone().retire(
+                    name.clone(),
+                    view(),
+                    ownership.clone(),
+                ));
             }
         }
+        let new = new.into_values().map(|entry| (entry.job.clone(), entry.deadline)).collect();
+        self.reconciliations.spawn(self.reconciler.clone().create_all(new));
         self.reconciliations.spawn(self.reconciler.clone().declare_all(present));
-        let prefix = format!("{}/", self.source.app.as_deref().unwrap_or_default());
         self.versions = Versions::new(&prefix, &entries.into_keys().collect(), jobs);
         std::mem::take(&mut self.deferred).into_iter().for_each(|effect| self.execute(effect));
     }

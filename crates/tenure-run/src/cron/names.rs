@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use tenure_core::hash::fnv1a;
+use tenure_core::{ElectionName, hash::fnv1a};
 
 use super::command;
 
@@ -14,6 +14,11 @@ const HASH_LEN: usize = 8;
 pub(super) fn app_of(file: &Path) -> String {
     let path = std::path::absolute(file).unwrap_or_else(|_| file.into());
     format!("cron-{}", hash(path.as_os_str().as_encoded_bytes()))
+}
+
+/// Tells a file from others with the same `--name`, unless that is too long.
+pub(super) fn crontab_id(app: &str, file: &Path) -> Option<ElectionName> {
+    format!("{app}/{}", app_of(file)).parse().or_else(|_| app.parse()).ok()
 }
 
 pub(super) fn derive(app: &str, schedule: &str, zone: Option<&str>, command: &str) -> String {

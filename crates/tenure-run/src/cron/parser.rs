@@ -397,6 +397,7 @@ impl<'a> Parser<'a> {
             },
             text,
             variable_count: self.crontab.variables.len(),
+            deadline: settings.job.deadline,
             drain_timeout: settings.budget.drain_timeout,
             events_file: settings.options.monitoring.events_file,
             line: self.number,

@@ -11,13 +11,13 @@ use tenure_command::{log::outage, output::Output};
 use tenure_core::{
     ElectionName,
     backend::StoreError,
-    job::scheduler::{CronJob, JobView},
-    work::Job,
+    job::scheduler::{CronJob, JobView, Ownership},
+    work::Deadline,
 };
 use tenure_quorum::clock;
 use tokio::time::sleep;
 
-use super::{names, reader::Reader, tick_log::notice};
+use super::{reader::Reader, tick_log::notice};
 
 /// How often the store is read between ticks. That also finds an outage, and keeps a proxy from
 /// silently dropping an idle connection, which would delay the next tick.
@@ -31,14 +31,6 @@ pub(super) struct Reconciler {
 }
 
 impl Reconciler {
-    /// Whether this crontab has scheduled the job. Of an older version's jobs, only a derived name says so.
-    pub(super) fn owns(&self, name: &ElectionName, job: &Job) -> bool {
-        self.crontab.as_ref().is_some_and(|own| match job.crontab() {
-            Some(crontab) => crontab == own,
-            None => name.as_str().strip_prefix(&format!("{own}/")).is_some_and(names::is_derived),
-        })
-    }
-
     /// Checks the file's jobs in turn. Never returns, unless there are none.
     pub(super) async fn poll(self, entries: Vec<CronJob>) {
         let count = AtomicUsize::new(0);
@@ -67,6 +59,21 @@ impl Reconciler {
         }
     }
 
+    /// Creates the records of jobs that have never run. Files, Kubernetes and older nodes refuse that.
+    pub(super) async fn create_all(self, entries: Vec<(CronJob, Deadline)>) {
+        for (entry, deadline) in entries {
+            while let Some(update) =
+                entry.declaration(self.crontab.as_ref(), deadline, clock::wall_time())
+            {
+                match self.reader.update(&entry.name, update).await {
+                    Ok(()) => break,
+                    Err(error) if error.is_retryable() => sleep(POLL_INTERVAL).await,
+                    Err(error) => return tracing::debug!(%error, "new jobs were not recorded"),
+                }
+            }
+        }
+    }
+
     /// After a failed write, [`Self::poll`] tries again.
     async fn declare(&self, entry: &CronJob, view: &JobView, is_loading: bool) {
         let update = view.reconcile(entry, self.crontab.as_ref(), is_loading, clock::wall_time());
@@ -79,12 +86,18 @@ impl Reconciler {
     }
 
     /// Removes a job that is not in the file, and does so again if another replica was still running it.
-    pub(super) async fn retire(self, name: ElectionName, mut view: JobView) {
+    pub(super) async fn retire(self, name: ElectionName, mut view: JobView, ownership: Ownership) {
         let mut is_loading = true;
-        while view.job.as_ref().is_some_and(|job| self.owns(&name, job))
+        while let Some(job) = &view.job
             && let Some((update, mut delay)) =
                 view.reconcile_missing(is_loading, clock::wall_time())
         {
+            if job.removed_at().is_none() && !ownership.may_retire(job, clock::wall_time()) {
+                let text = format!(
+                    "keeping job {name}: it is not in this file, but another file or command ran it last; if nothing runs it any more: tenure forget {name}"
+                );
+                return notice(self.output, Err(text));
+            }
             if let Some(update) = update {
                 match self.reader.update(&name, update).await {
                     Ok(()) => {

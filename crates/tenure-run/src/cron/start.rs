@@ -107,6 +107,7 @@ impl Start {
             Reason::Now => {
                 (options.candidate.once_per, options.script) = (None, None);
                 (options.job.attempts, options.job.expect_every) = (1, None);
+                options.extra_run_of = Some(schedule.clone());
                 // The command may take its date from there.
                 let now = schedule.format(clock::wall_time());
                 let variables = [("TENURE_SLOT", &*now), (TICK_VAR, &now), ("TENURE_ATTEMPT", "1")];

@@ -59,6 +59,11 @@ impl StateMachine {
             self.failures.delay.is_zero() && run_time >= self.config.backoff.0;
     }
 
+    /// The next start is no restart. The backoff stays, in case the fault is on this host.
+    pub(crate) fn on_recovered_elsewhere(&mut self) {
+        self.failures.consecutive = 0;
+    }
+
     /// Whether the command exited only to be restarted, as a worker with a memory limit does.
     fn has_exited_normally(&self) -> bool {
         self.ran_stably && self.exit_status == Some(End::Code(0))

@@ -40,6 +40,9 @@ pub(crate) struct Options {
     /// The command line that runs the entry now.
     #[arg(skip)]
     pub(crate) run_now: Option<String>,
+    /// With `tenure cron --run`: the entry's schedule.
+    #[arg(skip)]
+    pub(crate) extra_run_of: Option<tenure_core::job::Schedule>,
     /// The tick for which `tenure cron` has started this process.
     #[arg(skip)]
     pub(crate) tick: Option<ScheduledTick>,

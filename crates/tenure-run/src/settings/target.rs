@@ -19,7 +19,7 @@ use tenure_command::{
 use tenure_core::{
     NodeName, Zone,
     backend::{StoreProfile, StoreUrl},
-    timing::{Drift, Ttl},
+    timing::{Drift, Ttl, adaptive::TtlRange},
 };
 use tenure_quorum::{
     client::Endpoint,
@@ -156,6 +156,23 @@ impl StoreTarget {
             Self::Url(url, _) => store::grace_period(url, ttl),
             _ => Duration::ZERO,
         }
+    }
+
+    /// Rejects a `--ttl` that the store is known to refuse.
+    pub(crate) fn check_ttl(&self, ttl: Option<TtlRange>) -> CliResult<()> {
+        let (Self::Url(url, _), Some(ttl)) = (self, ttl) else { return Ok(()) };
+        let ttl = ttl.max_ttl().get();
+        let Some(max) = StoreProfile::of(url).max_ttl.filter(|max| ttl > *max) else {
+            return Ok(());
+        };
+        Err(Failure::usage(
+            format!("a lease of {ttl:?} exceeds the store's maximum of {max:?}"),
+            "after a loss of data, Redis waits only that long for the leases that it has forgotten",
+            format!(
+                "shorten --ttl or TENURE_TTL, or add longest={}ms to the URL of every candidate",
+                ttl.as_millis()
+            ),
+        ))
     }
 
     /// The value of `TENURE_URL` for the command.

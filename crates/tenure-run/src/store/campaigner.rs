@@ -418,6 +418,11 @@ impl Campaigner {
             }
         }
         self.lock_conflict_reported = false;
+        if self.job.kind == WorkKind::Service
+            && self.updates.has_recovered(&self.elector, leadership).await
+        {
+            self.events.send(StoreEvent::Recovered);
+        }
         if self.settings.hooks.eligible_check.is_some() {
             let (accept_tx, accept_rx) = oneshot::channel();
             self.events.send(StoreEvent::Granted(leadership.token(), accept_tx));

@@ -47,6 +47,12 @@ pub(crate) enum StoreEvent {
     RunStarting(Start, RetryPolicy),
     /// That run ends the wait for a retry of this one, which is of an earlier slot.
     RunAbandoned(Run),
+    /// This earlier run has no result. [`StoreEvent::LostRunChecked`] follows.
+    RunLost(Run),
+    /// The wait for the result of the run with this token is over. Says whether to report the run.
+    LostRunChecked(Token, bool),
+    /// The service has worked on another instance since it failed on this one.
+    Recovered,
     /// The run must not start.
     RunRefused(StartError),
     /// The next attempt is due after this long.
@@ -70,6 +76,8 @@ pub(crate) enum StoreEvent {
     Refused(String, bool),
     /// This process is waiting, and the election has no leader because it is paused.
     Paused,
+    /// A later slot has begun, while this leader or else a pause has blocked the job.
+    Overtaken(Option<CandidateId>),
     /// The store denies this process the campaign; it keeps retrying.
     Denied(String),
     /// The campaign failed permanently.

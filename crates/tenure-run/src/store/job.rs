@@ -4,11 +4,13 @@ use std::{pin::pin, time::Duration};
 
 use tenure::{Elector, Lead, job::driver::JobDriver};
 use tenure_core::{
-    CandidateId, WallTime,
-    job::{Decision, JobMachine, Recorded, RunEnd, RunOptions, SkipReason, StartError, Wait},
-    work::RunReason,
+    CandidateId, ElectionName, WallTime,
+    job::{
+        Decision, JobMachine, LostRun, Recorded, RunEnd, RunOptions, SkipReason, StartError, Wait,
+    },
+    work::{RunReason, RunResult},
 };
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::channel::{EventSender, StoreEvent};
 use crate::{
@@ -20,6 +22,9 @@ use crate::{
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a stop signal and `--on-failure` wait for a result to be recorded.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(5);
+/// After this long, a lost run is reported even if the store is down.
+const LOST_RUN_TIMEOUT: Duration = Duration::from_secs(60);
+const LOST_RUN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The job of this instance, if it is one.
 pub(super) struct JobRunner {
@@ -27,6 +32,8 @@ pub(super) struct JobRunner {
     pub(super) kind: WorkKind,
     /// The flags make no job, and it is not known yet whether the name is one.
     needs_lookup: bool,
+    has_failure_hook: bool,
+    elector: Elector,
     events: EventSender,
     shm: SharedDeadline,
 }
@@ -46,6 +53,8 @@ impl JobRunner {
         }
         let mut options = RunOptions::default();
         options.is_background = settings.options.tick.is_some();
+        options.has_failure_hook = settings.hooks.failure.is_some();
+        options.schedule.clone_from(&settings.options.extra_run_of);
         let machine = JobMachine::new(spec, shm.slot_done_by()).with_options(options);
         let driver = JobDriver::new(elector.clone(), settings.election.clone(), machine);
         let kind = settings.work_kind();
@@ -53,6 +62,8 @@ impl JobRunner {
             driver,
             kind,
             needs_lookup: kind != WorkKind::Job && settings.may_be_job(),
+            has_failure_hook: settings.hooks.failure.is_some(),
+            elector: elector.clone(),
             events,
             shm,
         }
@@ -82,14 +93,27 @@ impl JobRunner {
             return Ok(elected);
         }
         self.events.send(StoreEvent::Claiming(true));
-        match self.driver.begin(lead).await {
+        let decision = self.driver.begin(lead).await;
+        let is_decided = matches!(decision, Decision::Start(_) | Decision::Skip(_));
+        let lost_run =
+            self.driver.machine().lost_run().filter(|_| is_decided && self.has_failure_hook);
+        if let Some(lost) = lost_run.clone() {
+            self.events.send(StoreEvent::RunLost(lost.run.clone()));
+            tokio::spawn(await_late_result(
+                self.elector.clone(),
+                lead.election().clone(),
+                lost,
+                self.events.clone(),
+            ));
+        }
+        match decision {
             Decision::Start(start) => {
                 if !start.slot.is_empty() && !start.has_attempts_left && !start.is_backfill {
                     self.shm.record_slot_taken(lead.token());
                 }
                 let machine = self.driver.machine();
                 self.events.send(StoreEvent::RunStarting(start, machine.retry_policy()));
-                if let Some(run) = machine.abandoned_run() {
+                if let Some(run) = machine.abandoned_run().filter(|_| lost_run.is_none()) {
                     self.events.send(StoreEvent::RunAbandoned(run.clone()));
                 }
                 Ok(elected)
@@ -135,7 +159,7 @@ impl JobRunner {
             self.events.send(StoreEvent::SlotRolledBack(result.map_err(|error| error.to_string())));
         }
         // The next leader completes the slot record from the run record.
-        if let Some(Err(error)) = run {
+        if let Some(Err(error)) = run.filter(|_| end.result != RunResult::Lost) {
             let consequence = match slot {
                 Some(Err(_)) => ", but other hosts may count the run as lost",
                 _ => "",
@@ -146,4 +170,27 @@ impl JobRunner {
             )));
         }
     }
+}
+
+async fn await_late_result(
+    elector: Elector,
+    job: ElectionName,
+    lost: LostRun,
+    events: EventSender,
+) {
+    let is_lost = async {
+        // Only the time in which the store responds counts.
+        let mut waited = Duration::ZERO;
+        while waited < LostRun::GRACE_PERIOD {
+            sleep(LOST_RUN_POLL_INTERVAL).await;
+            match elector.job(job.as_str()).await {
+                Ok(Some(job)) if lost.is_settled_by(&job) => return false,
+                Ok(_) => waited += LOST_RUN_POLL_INTERVAL,
+                Err(_) => {}
+            }
+        }
+        true
+    };
+    let is_lost = timeout(LOST_RUN_TIMEOUT, is_lost).await.unwrap_or(true);
+    events.send(StoreEvent::LostRunChecked(lost.run.token, is_lost));
 }

@@ -9,16 +9,20 @@ use std::{
 };
 
 use tenure::{
-    Error, Lead,
+    Elector, Error, Lead,
     work::{FailureHistory, ServiceFailure, ServiceState, ServiceStatus, WorkReport},
 };
 use tenure_core::{Backoff, backend::StoreError};
+use tenure_quorum::clock;
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
 };
 
-use crate::{settings::WorkKind, store::preempt::AbortOnDrop};
+use crate::{
+    settings::WorkKind,
+    store::{job::READ_TIMEOUT, preempt::AbortOnDrop},
+};
 
 /// How long the end of a tenure waits for its last reports.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -29,6 +33,18 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::fr
 pub(crate) struct ServiceUpdates {
     pub(crate) status: watch::Receiver<Option<ServiceStatus>>,
     pub(crate) failures: watch::Receiver<FailureHistory>,
+}
+
+impl ServiceUpdates {
+    /// Whether the service has worked elsewhere since it failed here. Call it before the tenure's first
+    /// report. Only an instance that has failed reads the store.
+    pub(super) async fn has_recovered(&self, elector: &Elector, lead: &Lead) -> bool {
+        let Some(own) = self.status.borrow().clone().filter(|status| status.failures > 0) else {
+            return false;
+        };
+        let latest = timeout(READ_TIMEOUT, elector.service_status(lead.election().clone())).await;
+        matches!(latest, Ok(Some(status)) if status.has_recovered_from(&own, clock::wall_time()))
+    }
 }
 
 /// The reports of one tenure.

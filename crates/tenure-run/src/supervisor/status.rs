@@ -3,7 +3,7 @@
 use tenure_core::{
     WallTime,
     job::{Mode, RunEnd},
-    work::{RunResult, ServiceStatus},
+    work::{Run, RunResult, ServiceStatus},
 };
 use tenure_quorum::clock;
 
@@ -73,12 +73,7 @@ impl Supervisor {
         if let Some(run) = self.tenure.abandoned_run.take() {
             let slot = run.slot.as_str();
             tracing::warn!(slot, host = %run.host, "an earlier slot has failed, and its retry did not start in time");
-            let context = HookContext {
-                token: Some(run.token),
-                attempt: Some((slot.to_owned(), run.attempt)),
-                reason: Some(StopCause::SlotSuperseded.as_str()),
-                ..HookContext::new(FAILURE_EVENT, self.tenure.election.clone())
-            };
+            let context = self.earlier_run_context(&run, StopCause::SlotSuperseded);
             self.pending_failures.push(context.into_failure(run.result));
         }
         if let Some(context) = self.final_failure(end) {
@@ -86,6 +81,16 @@ impl Supervisor {
             if self.tenure.has_started {
                 self.machine.handle(Input::AttemptsLeft(false), clock::moment());
             }
+        }
+    }
+
+    /// The context for `--on-failure` about a run of another tenure.
+    pub(super) fn earlier_run_context(&self, run: &Run, cause: StopCause) -> HookContext {
+        HookContext {
+            token: Some(run.token),
+            attempt: Some((run.slot.as_str().to_owned(), run.attempt)),
+            reason: Some(cause.as_str()),
+            ..HookContext::new(FAILURE_EVENT, self.tenure.election.clone())
         }
     }
 

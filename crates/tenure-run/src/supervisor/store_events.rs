@@ -8,7 +8,7 @@ use tenure_command::{
     output::time,
 };
 use tenure_core::{
-    ElectionName, Observation, Token, View,
+    CandidateId, ElectionName, Observation, Token, View,
     job::{Mode, RetryPolicy, Start, scheduler::Progress},
 };
 use tenure_quorum::clock;
@@ -60,6 +60,7 @@ impl Supervisor {
             StoreEvent::ReleaseUnacknowledged if phase == Phase::Releasing => {
                 event_log.emit(&candidacy.outage_event());
             }
+            StoreEvent::Overtaken(leader) => self.on_overtaken(leader),
             StoreEvent::Paused if is_campaigning => self.on_paused(will_wait),
             StoreEvent::Unresponsive | StoreEvent::ReleaseUnacknowledged | StoreEvent::Paused => {}
             StoreEvent::Waiting(position, has_queue) => {
@@ -78,6 +79,9 @@ impl Supervisor {
             StoreEvent::Elected(election, token, lock) => self.on_elected(election, token, lock),
             StoreEvent::RunStarting(run, policy) => self.on_run_starting(run, policy),
             StoreEvent::RunAbandoned(run) => self.tenure.abandoned_run = Some(run),
+            StoreEvent::RunLost(run) => self.on_run_lost(run),
+            StoreEvent::LostRunChecked(token, is_lost) => self.on_lost_run_checked(token, is_lost),
+            StoreEvent::Recovered => self.machine.on_recovered_elsewhere(),
             StoreEvent::Claiming(is_claiming) => {
                 self.tick.claim = if is_claiming { Claim::InProgress } else { Claim::Ended }
             }
@@ -177,6 +181,17 @@ impl Supervisor {
         let has_attempts_left = self.tenure.run.as_ref().is_some_and(|run| run.has_attempts_left);
         let rerun = (!has_attempts_left).then(|| rerun_flag(&self.settings, &slot));
         self.event_log.emit(&Event::SlotGivenBack { slot, reason: outcome.err(), rerun });
+    }
+
+    fn on_overtaken(&mut self, leader: Option<CandidateId>) {
+        if let Some(slot) = &self.settings.job.slot
+            && matches!(self.machine.phase(), Phase::Campaigning | Phase::Ineligible)
+            && self.tick.claim != Claim::InProgress
+        {
+            let (slot, rerun) = (slot.name().to_owned(), rerun_flag(&self.settings, slot.name()));
+            self.event_log.emit(&Event::SlotOvertaken { slot, leader, rerun });
+            self.handle(Input::SlotSuperseded);
+        }
     }
 
     fn on_paused(&mut self, will_wait: bool) {

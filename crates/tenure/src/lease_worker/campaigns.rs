@@ -261,7 +261,12 @@ impl CampaignTable {
     }
 
     /// Delivers a grant, or releases it if the campaign was dropped, withdrawn or replaced.
-    pub(super) fn grant(&mut self, election: &ElectionName, session_and_token: (SessionId, Token)) {
+    pub(super) fn grant(
+        &mut self,
+        election: &ElectionName,
+        session_and_token: (SessionId, Token),
+        predecessor: Option<Token>,
+    ) {
         let Some(campaign) = self.by_election.get_mut(election) else { return };
         debug_assert!(
             campaign.tenure.is_none(),
@@ -272,6 +277,7 @@ impl CampaignTable {
             election.clone(),
             candidate,
             session_and_token,
+            predecessor,
             campaign.stall_after,
         ));
         let stalls_at = tenure.stalls_at();

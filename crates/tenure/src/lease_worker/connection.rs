@@ -107,6 +107,19 @@ impl Connection {
         }
     }
 
+    /// At a grant of an external store: the tenure before it, if that was seen to end without an outage.
+    pub(super) fn take_predecessor(
+        &mut self,
+        election: &ElectionName,
+        now: Moment,
+    ) -> Option<Token> {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(_) => None,
+            Self::Store(connection) => connection.predecessors.take(election, now),
+        }
+    }
+
     /// Enters the end of a service's tenure in its history, once the tenure is released. A quorum
     /// does that by itself.
     pub(super) fn record_end(&mut self, election: &ElectionName, token: Token, reason: EndReason) {
@@ -184,6 +197,14 @@ impl Connection {
             #[cfg(has = "client")]
             Self::Quorum(connection) => connection.discard_unsent(),
             Self::Store(_) => {}
+        }
+    }
+
+    pub(super) async fn retry_releases(self) {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(_) => {}
+            Self::Store(mut connection) => connection.retry_releases().await,
         }
     }
 

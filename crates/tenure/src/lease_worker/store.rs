@@ -2,6 +2,7 @@
 //! external store.
 
 mod operation;
+mod predecessors;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -24,6 +25,7 @@ use tokio::{
 };
 
 use self::operation::{Completion, OperationKind, is_throttled, timeout_error};
+use self::predecessors::Predecessors;
 use super::death_proof::HolderDeathWatcher;
 use crate::{stores::MemStoreHandle, system, work};
 
@@ -54,7 +56,9 @@ pub(super) struct StoreConnection {
     events: VecDeque<StoreEvent>,
     timeout: Duration,
     write_timeout: Duration,
+    release_retry_time: Duration,
     death_watcher: HolderDeathWatcher,
+    pub(super) predecessors: Predecessors,
     /// The elections that this process contends for.
     contended_elections: BTreeSet<ElectionName>,
     announcement_tasks: JoinSet<()>,
@@ -84,6 +88,7 @@ impl StoreConnection {
         };
         Self {
             write_timeout: backend.write_timeout().unwrap_or(timeout).min(ttl.get()),
+            release_retry_time: ttl.release_retry_time(backend.controls().is_some()),
             backend,
             mem_store,
             adapter,
@@ -97,6 +102,7 @@ impl StoreConnection {
             events: VecDeque::new(),
             timeout: timeout.min(ttl.get()),
             death_watcher: HolderDeathWatcher::new(process),
+            predecessors: Predecessors::new(process),
             contended_elections: BTreeSet::new(),
             announcement_tasks: JoinSet::new(),
             announcement_lock: Arc::default(),
@@ -165,6 +171,7 @@ impl StoreConnection {
                     matches!(kind, OperationKind::Acquire(_)).then_some(round_trip);
                 self.throttled_in_flight.remove(&number);
                 self.last_error = result.as_ref().err().cloned();
+                self.predecessors.on_response(result.is_ok(), round_trip, system::moment());
                 self.track_refusal(kind, &result);
                 self.adapter.on_result(number, result, system::moment());
             }
@@ -237,6 +244,7 @@ impl StoreConnection {
                             mem_store.add_operator_flags(update);
                         }
                         self.watch_holder(update);
+                        self.predecessors.on_update(update, system::moment());
                     }
                     self.events.push_back(event);
                 }
@@ -367,6 +375,7 @@ impl StoreConnection {
     pub(super) fn unfollow(&mut self, election: &ElectionName) {
         self.contended_elections.remove(election);
         self.tenure_ends.remove(election);
+        self.predecessors.take(election, system::moment());
         self.clear_refusal(&OperationKind::Acquire(election.clone()));
         self.death_watcher.forget(election);
         self.adapter.unfollow(election);
@@ -380,6 +389,16 @@ impl StoreConnection {
 
     pub(super) fn next_deadline(&self) -> Option<Moment> {
         if self.events.is_empty() { self.adapter.next_deadline() } else { Some(Moment::default()) }
+    }
+
+    /// After the elector has closed during an outage, frees a long lease when the store returns.
+    pub(super) async fn retry_releases(&mut self) {
+        let deadline = system::moment() + self.release_retry_time;
+        while self.adapter.has_open_requests() && system::moment() < deadline {
+            let wake_at = self.adapter.next_deadline().unwrap_or(deadline);
+            let _ = tokio::time::timeout(wake_at.since(system::moment()), self.next()).await;
+            self.tick(system::moment());
+        }
     }
 
     pub(super) fn has_pending_requests(&self) -> bool {

@@ -9,12 +9,12 @@ use tenure_core::{
     ElectionName, Observation, Token, WallTime,
     backend::{Backend, RecordKind, StoreError},
     ledger::EndReason,
-    work::Work,
+    work::{ServiceStatus, Work},
 };
 use tokio::task::JoinSet;
 
 use super::store::{self, document::restore_unknown, keep_refusal};
-use crate::{Elector, Error, lease_worker::StoreHandle, listing::read_views};
+use crate::{Elector, Error, lease_worker::StoreHandle, listing::read_views, system};
 
 const FORMAT_VERSION: u64 = 1;
 
@@ -34,11 +34,18 @@ impl Elector {
             store::with_timeout(async move {
                 let stored = backend.read_record(RecordKind::Service, election.clone()).await;
                 let Ok(Some(stored)) = keep_refusal(stored)? else { return Ok(None) };
-                let work = decode(&stored);
+                let work = decode(&stored).with_vanished_leaders(system::wall_time());
                 Ok((!has_later_run(&*backend, &election, &work).await?).then_some(work))
             })
         })
         .await
+    }
+
+    /// The latest report of a service, on any store. `None` also if the store does not respond.
+    #[doc(hidden)]
+    pub async fn service_status(&self, election: ElectionName) -> Option<ServiceStatus> {
+        let store = self.store().clone();
+        self.run_on_worker(async move { Ok(store.read_work(&election).await) }).await.ok()??.service
     }
 
     /// Like [`Elector::service`], for all services with this prefix, and with their leaders.
@@ -86,7 +93,10 @@ async fn list(
 ) -> Result<BTreeMap<ElectionName, (Observation, Work)>, StoreError> {
     let mut records = BTreeMap::new();
     for (name, record) in backend.list_records(RecordKind::Service, prefix).await? {
-        records.extend(keep_refusal(record)?.map(|stored| (name, decode(&stored))));
+        records.extend(
+            keep_refusal(record)?
+                .map(|stored| (name, decode(&stored).with_vanished_leaders(system::wall_time()))),
+        );
     }
     let views =
         store::with_timeout(read_views(&*backend, records.keys().cloned().collect())).await?;

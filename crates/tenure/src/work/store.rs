@@ -8,7 +8,7 @@ use core::time::Duration;
 use tenure_core::{
     ElectionName, Token,
     backend::{Backend, ElectionState, StoreError},
-    work::{Job, RunResult, WorkReport},
+    work::{Job, JobUpdate, RunResult, WorkReport},
 };
 use tokio::{task::JoinSet, time::timeout};
 
@@ -47,11 +47,12 @@ pub(super) async fn write(
     if report.run().is_none() && !needs_job {
         return Ok(());
     }
+    let is_declaration = matches!(report, WorkReport::Update(JobUpdate::Declare { .. }));
     with_timeout(async {
         for _ in 0..MAX_ATTEMPTS {
             let stored = backend.run_record(election.clone()).await?;
-            if needs_job && stored.is_none() {
-                // The job was forgotten meanwhile.
+            if needs_job && stored.is_some() == is_declaration {
+                // The job was forgotten meanwhile, or needs no declaration any more.
                 return Ok(());
             }
             let record = document::merge(&election, stored.as_deref(), report.clone())?;

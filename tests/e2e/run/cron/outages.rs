@@ -6,7 +6,7 @@ use super::{failures::HOOK, *};
 
 impl Site {
     /// Starts a replica, and waits until the job's only tick runs. It ends with `command` once there is a file `gate`.
-    fn with_running_job(url: String, flags: &str, command: &str) -> (Self, Process) {
+    pub(super) fn with_running_job(url: String, flags: &str, command: &str) -> (Self, Process) {
         let tick =
             (jiff::Timestamp::now() + Duration::from_secs(5)).strftime("%-S %-M %-H * * * *");
         let site = Self {

@@ -7,7 +7,7 @@ use std::{
 
 use tenure_testkit::servers::Postgres;
 
-use super::*;
+use super::{kills::kill_container, *};
 use crate::support::{
     ports::free_address,
     prometheus::Prometheus,
@@ -18,6 +18,8 @@ use crate::support::{
 const DEADLINE: Duration = Duration::from_secs(20);
 /// Longer than the alert rules wait, on their faster clock.
 const BACKOFF: Duration = Duration::from_secs(7);
+/// Longer than the leases of the service and of the job `slow`.
+const OUTAGE: Duration = Duration::from_secs(9);
 const FLAGS: &str = "--name shop --on-failure ./hook";
 
 impl Site {
@@ -35,7 +37,7 @@ impl Site {
     }
 
     #[track_caller]
-    fn wait_for_state(&self, name: &str, state: &str) {
+    pub(super) fn wait_for_state(&self, name: &str, state: &str) {
         let has_state = || {
             self.tenure("jobs --json")
                 .arg(name)
@@ -94,7 +96,8 @@ impl Site {
     }
 }
 
-fn routine_week(url: String) {
+/// `set_up` stops or starts the store.
+fn routine_week(url: String, set_up: impl FnMut(bool)) {
     let site = Site::new(Some(url), "", "");
     site.write("hook", "#!/bin/sh\necho $TENURE_ELECTION $TENURE_SLOT >>calls\n");
     Command::new("chmod").arg("755").arg(site.dir.path().join("hook")).status().unwrap();
@@ -136,6 +139,41 @@ fn routine_week(url: String) {
     assert!(pages[0].is_null(), "{pages}");
     assert_eq!(site.lines("calls"), [""; 0]);
     real_failures(&site, &prometheus, replicas);
+    outages_and_a_kill(site.url.clone(), &prometheus, set_up);
+}
+
+/// A job succeeds in each of three outages, which also stop a service. Then its replica is killed.
+fn outages_and_a_kill(url: String, prometheus: &Prometheus, mut set_up: impl FnMut(bool)) {
+    let site = Site::new(Some(url), "", "");
+    site.write("crontab", &format!("# tenure: slow --ttl 8s --on-failure 'sh hook'\n@every 5s echo >>slow.runs; {WAIT_FOR_GATE}; rm gate\n"));
+    site.write("hook", "echo $TENURE_RESULT >>calls");
+    let _instances = ["web-a", "web-b"].map(|id| site.start_service(id));
+    let replica = site.start("a");
+    for round in 1..=4 {
+        site.wait_for_lines("slow.runs", round);
+        site.wait_for_lines("web.runs", round);
+        poll_until("no alarm", || {
+            site.tenure("check slow web").run().out.starts_with("OK").then_some(())
+        });
+        if round < 4 {
+            set_up(false);
+            site.write("gate", "");
+            sleep(OUTAGE);
+            set_up(true);
+        }
+    }
+    let survivor = site.start("b");
+    sleep(Duration::from_secs(3));
+    assert_eq!(site.tenure("status web --json").ok().json()["work"]["last_failure"], Value::Null);
+    assert_eq!(site.tenure("jobs slow --json").ok().json()["failed_runs"], 0);
+    assert_eq!(site.lines("calls"), [""; 0]);
+
+    kill_container(replica);
+    prometheus.wait_for_alert("JobFailed", r#"election="slow""#);
+    site.write("gate", "");
+    wait_for_log(&survivor, "lost with its host");
+    site.wait_for_lines("calls", 1);
+    assert_eq!(site.lines("calls"), ["lost"]);
 }
 
 fn real_failures(site: &Site, prometheus: &Prometheus, replicas: Vec<Process>) {
@@ -166,14 +204,26 @@ fn real_failures(site: &Site, prometheus: &Prometheus, replicas: Vec<Process>) {
 
 #[test]
 fn routine_week_on_postgres() {
-    let server = Postgres::start(&[]).unwrap();
-    routine_week(server.url());
+    let mut server = Postgres::start(&[]).unwrap();
+    routine_week(server.url(), |is_up| {
+        if is_up {
+            server.restart().unwrap();
+        } else {
+            server.crash();
+        }
+    });
 }
 
 #[test]
 fn routine_week_on_nodes() {
-    let cluster = ClusterSpec::new(1).without_candidates().start();
-    routine_week(cluster.url());
+    let mut cluster = ClusterSpec::new(1).without_candidates().start();
+    routine_week(cluster.url(), |is_up| {
+        if is_up {
+            cluster.start_node("n1");
+        } else {
+            cluster.kill("n1");
+        }
+    });
 }
 
 /// Regression: the flag was accepted and ignored.

@@ -4,6 +4,7 @@
 //! table of leases and records, and the faults are those of a deployment: deploys, crashes, edits,
 //! outages, missing scripts, slow processors, a slow store and clock jumps.
 
+pub(super) mod monitoring;
 mod process;
 mod rules;
 

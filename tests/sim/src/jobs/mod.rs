@@ -60,13 +60,14 @@ pub(crate) fn nanos(duration: Duration) -> u64 {
 }
 
 /// Runs one seed of the job series: an even one on the quorum, an odd one on a modelled store.
-/// Every ninth one then runs a whole crontab.
+/// Each then checks the verdicts on two crontabs, and every ninth one runs a whole scheduler.
 #[must_use]
 pub fn run_jobs(seed: u64, mutant: Option<JobMutant>, keep_trace: bool) -> RunOutcome {
     let mut simulation = Simulation::new(seed, mutant, keep_trace);
     let start = simulation.world.now();
     let result = catch_unwind(AssertUnwindSafe(|| {
         let recovery = simulation.run()?;
+        crontab::monitoring::run(seed, mutant, simulation.world.trace())?;
         if mutant.is_none() && seed.is_multiple_of(9) {
             crontab::run(seed, simulation.world.trace())?;
         }

@@ -59,6 +59,20 @@ mutants! {
     AbandonedUnreported = "abandoned-unreported" by "hook_once",
     /// The hook runs after every attempt.
     HookBeforeRetry = "hook-before-retry" by "hook_once",
+    /// Two files with one `--name` count as one crontab, as in 0.1.8.
+    FilesShareJobs = "files-share-jobs" by "removal_hides_nothing",
+    /// A crontab retires a job that a timer has taken over, as in 0.1.8.
+    MovedJobRetired = "moved-job-retired" by "removal_hides_nothing",
+    /// An acknowledgement covers later failures, too.
+    AcknowledgementLasts = "acknowledgement-lasts" by "failure_reported",
+    /// The run of a killed host stays in progress.
+    KilledRunContinues = "killed-run-continues" by "failure_reported",
+    /// No survivor calls the hook for a killed host.
+    KilledRunUnreported = "killed-run-unreported" by "hook_once",
+    /// A survivor calls the hook without waiting for a late result.
+    HookBeforeLateResult = "hook-before-late-result" by "hook_once",
+    /// A job has no deadline before its first run.
+    NewJobUndeclared = "new-job-undeclared" by "overdue_reported",
 }
 
 impl Simulation {

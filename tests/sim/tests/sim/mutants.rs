@@ -58,18 +58,22 @@ const KNOWN_SEEDS: &[(Mutant, u64)] = &[
 /// The same for the job series.
 const KNOWN_JOB_SEEDS: &[(JobMutant, u64)] = &[
     (JobMutant::ResultGivenUp, 9),
+    (JobMutant::LateResultDropped, 12),
     (JobMutant::InterruptionSucceeds, 10),
-    (JobMutant::RunRecordIgnored, 12),
-    (JobMutant::ForgetDropsSuccess, 5),
-    (JobMutant::BackfillTakesSlot, 16),
-    (JobMutant::RerunTakesNextSlot, 76),
+    (JobMutant::RunRecordIgnored, 45),
+    (JobMutant::ForgetDropsSuccess, 495),
+    (JobMutant::BackfillTakesSlot, 5),
+    (JobMutant::RerunTakesNextSlot, 38),
     (JobMutant::AttemptsNotCounted, 6),
     (JobMutant::BackoffPerHost, 16),
-    (JobMutant::FailedStartKeepsSlot, 19),
+    (JobMutant::FailedStartKeepsSlot, 4),
     (JobMutant::ServiceUnreported, 6),
     (JobMutant::BackfillResetsDeadline, 11),
     (JobMutant::ExtraRunMovesDeadline, 201),
     (JobMutant::FinalFailureRetrying, 6),
+    (JobMutant::GapUnrecorded, 209),
+    (JobMutant::AlwaysCatchesUp, 206),
+    (JobMutant::TickNeverExpires, 200),
 ];
 
 /// Number of seeds to try if the recorded one does not catch the mutant.

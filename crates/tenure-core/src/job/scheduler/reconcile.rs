@@ -5,17 +5,18 @@
 //!
 //! **Invariant:** only a living replica removes a job. If all are down, their jobs become overdue.
 
+use alloc::boxed::Box;
 use core::time::Duration;
 
 use super::{CronJob, JobView};
 use crate::{
     ElectionName, WallTime,
     job::Schedule,
-    work::{Deadline, JobUpdate},
+    work::{Deadline, FollowUp, JobUpdate},
 };
 
 /// A replica that still has a job this long after its removal is not being replaced, and restores it.
-const MAX_DEPLOY_TIME: Duration = Duration::from_secs(600);
+pub(super) const MAX_DEPLOY_TIME: Duration = Duration::from_secs(600);
 /// If no replica has started a tick within this time, none has the job.
 const MAX_START_DELAY: Duration = Duration::from_secs(5);
 /// The same, for a job with a tight deadline.
@@ -23,6 +24,34 @@ const MIN_START_DELAY: Duration = Duration::from_secs(1);
 /// How long before its deadline a job is removed at the latest.
 const DEADLINE_MARGIN: Duration = Duration::from_secs(10);
 const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+impl CronJob {
+    /// The update for a job without a record. `deadline` is the entry's `--expect-every`.
+    #[must_use]
+    pub fn declaration(
+        &self,
+        crontab: Option<&ElectionName>,
+        deadline: Deadline,
+        now: WallTime,
+    ) -> Option<JobUpdate> {
+        let next = Some(self.schedule.next(now)).filter(|next| *next != Schedule::NEVER)?;
+        let interval = next.since(self.schedule.latest(now));
+        let slack = Deadline::slack(interval, Duration::ZERO);
+        let follow_up = Box::new(FollowUp {
+            next_tick: Some(next),
+            next_deadline: deadline.resolve(Some(slack)).map(|delay| next.after(delay)),
+            crontab: crontab.cloned(),
+            ..FollowUp::default()
+        });
+        let expect_every = deadline.resolve(Some(interval + slack));
+        Some(JobUpdate::Declare {
+            at: now,
+            schedule: self.schedule.fingerprint,
+            expect_every,
+            follow_up,
+        })
+    }
+}
 
 impl JobView {
     /// The update for a job that this replica has. `is_loading` means that it has just read the file.
@@ -45,6 +74,8 @@ impl JobView {
         let is_excused = job.removed_at().is_some()
             || (job.schedule().is_some_and(|known| known != schedule) && !job.is_overdue(now))
             || (self.is_paused && job.overdue_at().is_some_and(|at| Some(at) < deadline));
+        // Only its next tick makes a job that something else has run this crontab's.
+        let crontab = if job.was_run_elsewhere() { job.crontab() } else { crontab };
         let is_adopted = job.crontab() != crontab && (is_loading || job.crontab().is_none());
         let (crontab, deadline) = (crontab.cloned(), deadline.filter(|_| is_excused));
         (is_excused || is_adopted).then_some(JobUpdate::Schedule { crontab, schedule, deadline })
@@ -72,7 +103,8 @@ impl JobView {
         // The longer ago the removal, the less likely it is that another replica undoes it.
         let backoff = job.removed_at().map(|at| now.since(at) / 4).unwrap_or_default();
         let is_unused = is_loading || (remaining.is_zero() && self.holder.is_none());
-        let update = JobUpdate::Remove { token: job.last_run()?.token, at: now };
+        let token = job.last_run().map(|run| run.token).unwrap_or_default();
+        let update = JobUpdate::Remove { token, at: now };
         let update = (is_unused && job.removed_at().is_none()).then_some(update);
         Some((update, remaining.max(backoff).max(MIN_CHECK_INTERVAL)))
     }

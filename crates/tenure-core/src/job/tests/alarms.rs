@@ -202,3 +202,43 @@ fn acknowledged_failure_to_start_lasts_for_its_tick() {
         assert_eq!(store.state("18T12:00"), state);
     }
 }
+
+#[test]
+fn declared_job_is_due_at_its_first_tick_whatever_happens_before() {
+    let declaration = |deadline, now| entry(WEEKDAYS).declaration(None, deadline, time(now));
+    let mut store = Store::default();
+    store.update(declaration(Deadline::Unchanged, "18T15:00"));
+    store.update(declaration(Deadline::Unchanged, "21T13:00"));
+    assert_eq!(store.state("21T14:00"), JobState::Scheduled);
+    assert_eq!(store.state("21T14:01"), JobState::Overdue);
+    store.run(&JobSpec::default(), &day(20), OK).unwrap();
+    assert_eq!(store.job().overdue_at(), Some(time("21T14:00")));
+
+    let mut store = Store::default();
+    store.update(declaration(Deadline::Never, "18T15:00"));
+    assert_eq!(store.state("31T00:00"), JobState::Scheduled);
+}
+
+#[test]
+fn file_at_a_new_path_retires_only_healthy_jobs_of_the_file_that_it_replaces() {
+    let job = |id: &str, result| {
+        let request = tick(17).slot.unwrap().with_crontab(id.parse().ok());
+        let mut store = Store::default();
+        store.run(&spec(request), &day(17), result).unwrap();
+        store.job().clone()
+    };
+    let may_retire = |missing: &Job, present: &[&Job], loaded_at| {
+        let (app, id) = ("shop".parse().unwrap(), "shop/cron-new".parse().unwrap());
+        let jobs = present.iter().map(|job| (*job, true));
+        scheduler::Ownership::new(app, id, jobs, time(loaded_at))
+            .may_retire(missing, time("17T13:00"))
+    };
+    let (old, own) = (job("shop/cron-old", OK), job("shop/cron-new", FAILED));
+    assert!(may_retire(&own, &[], "17T13:00"));
+    assert!(may_retire(&old, &[&old], "17T13:00"));
+    assert!(may_retire(&job("shop", OK), &[], "17T13:00"), "0.1.8 ran it");
+    assert!(!may_retire(&job("shop/cron-old", FAILED), &[&old], "17T13:00"));
+    assert!(!may_retire(&old, &[], "17T13:00"), "the files have nothing in common");
+    assert!(!may_retire(&old, &[&old, &own], "17T13:00"), "only an entry has moved");
+    assert!(!may_retire(&old, &[&old], "17T11:00"), "the other file is still in use");
+}

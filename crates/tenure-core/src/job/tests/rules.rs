@@ -32,8 +32,10 @@ fn late_result_is_retried_for_longer_if_nobody_waits() {
         [(false, 29, true), (false, 31, false), (true, 299, true), (true, 301, false)]
     {
         let mut store = Store::default();
-        let mut machine =
-            store.begin(&named("v1"), NOON).0.with_options(RunOptions { is_background });
+        let mut machine = store
+            .begin(&named("v1"), NOON)
+            .0
+            .with_options(RunOptions { is_background, ..RunOptions::default() });
         (store.down_until, store.lease_requests) = (store.now + outage * SECOND, Some(3));
         let slot = store.text();
         assert_eq!(store.finish(&mut machine, OK).run.unwrap().is_ok(), is_recorded);

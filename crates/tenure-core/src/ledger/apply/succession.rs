@@ -10,7 +10,7 @@ use crate::{
         Ban, Candidate, Election, EndReason, Event, EventKind, Outage, PastTenure, Session, Tenure,
         Versions, copy_on_write::CopyOnWrite,
     },
-    work::{EndCause, MergeRules},
+    work::{EndCause, MergeRules, ServiceFailure},
 };
 
 /// A grant that is given back this soon was not used, and leaves a lock a lock. A semaphore's
@@ -27,6 +27,7 @@ pub(super) struct ElectionMut<'a> {
     revision: &'a mut Revision,
     now: WallTime,
     rules: MergeRules,
+    counts_vanished: bool,
     /// The cluster's outages. `None` if its version records no causes.
     outages: Option<&'a [Outage]>,
     events: &'a mut Vec<Event>,
@@ -40,6 +41,7 @@ impl Applier<'_> {
     ) -> Option<ElectionMut<'a>> {
         let Self { ledger, events } = self;
         let rules = ledger.merge_rules();
+        let counts_vanished = ledger.version() >= Versions::DECLARED_JOBS;
         let outages = (ledger.version() >= Versions::END_CAUSES).then_some(&*ledger.outages);
         let election = ledger.elections.get_mut(name)?;
         let sessions = &mut ledger.sessions;
@@ -54,6 +56,7 @@ impl Applier<'_> {
             revision,
             now,
             rules,
+            counts_vanished,
             outages,
             events,
         })
@@ -141,6 +144,19 @@ impl ElectionMut<'_> {
             gap: tenure.gap,
         };
         let vacant_since = self.record_cause(&past, last_alive_at);
+        if self.counts_vanished
+            && matches!(reason, EndReason::Died | EndReason::Expired)
+            && tenure.revoked.is_none()
+            && let Some(work) = &mut self.election.work
+            && work.was_serving(past.token)
+            && work.downtime.cause_of(past.token) != Some(EndCause::QuorumOutage)
+        {
+            work.failures.record(ServiceFailure::vanished(
+                past.token,
+                past.candidate.as_str(),
+                self.now,
+            ));
+        }
         self.election.vacant_since = Some(vacant_since.max(tenure.since));
         self.election.push_history(past);
         self.emit(EventKind::Ended {

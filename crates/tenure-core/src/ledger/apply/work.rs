@@ -4,7 +4,7 @@ use super::{Applier, CommandResult, limit_refusal};
 use crate::{
     ElectionName, Token,
     ledger::{Ledger, MAX_RUNS, Outcome, Refusal, Versions},
-    work::{Job, MergeRules, Run, Work, WorkReport},
+    work::{Job, JobUpdate, MergeRules, Run, Work, WorkReport},
 };
 
 impl Applier<'_> {
@@ -16,6 +16,14 @@ impl Applier<'_> {
         token: Token,
         report: WorkReport,
     ) -> CommandResult {
+        if matches!(report, WorkReport::Update(JobUpdate::Declare { .. }))
+            && !self.ledger.elections.contains(name)
+        {
+            self.make_room(name)?;
+            // Observers have seen this revision for every name that the ledger lacks.
+            self.ledger.elections.get_or_default(name).revision = self.ledger.forgotten;
+            self.update_idle(name);
+        }
         let election = self.election(name)?;
         if let WorkReport::Update(_) = report {
             self.ledger.update_work(name, |work| work.apply(report, Job::MAX_RUNS));
@@ -313,6 +321,29 @@ mod tests {
             );
         }
         assert_eq!(resign_at(&mut ledger, tenure, 28), (Some(EndCause::CrashLoop), 8, 8));
+    }
+
+    #[test]
+    fn vanished_leader_is_a_failure_from_version_9_unless_something_explains_it() {
+        for (version, event, count) in
+            [(9, "", 1), (8, "", 0), (9, "deploy", 0), (9, "eviction", 0), (9, "outage", 0)]
+        {
+            let mut ledger = ledger_at(version);
+            let (session, Run { token, .. }) = elect(&mut ledger, "job");
+            let WorkReport::Service(mut status) = service(token) else { unreachable!() };
+            let outage = Outage { since: second(2), until: second(20) };
+            let eviction = Command::Evict { election: name("job"), if_token: None, ban: None };
+            match event {
+                "deploy" => status.state = ServiceState::Stopping,
+                "eviction" => _ = ledger.apply(None, NOW, eviction),
+                "outage" => _ = ledger.apply(None, outage.until, Command::RecordOutage(outage)),
+                _ => {}
+            }
+            send(&mut ledger, "job", token, WorkReport::Service(status));
+            expire(&mut ledger, session);
+            let work = ledger.election(&name("job")).and_then(|it| it.work()).expect("a service");
+            assert_eq!(work.failures.as_slice().len(), count, "{version} {event}");
+        }
     }
 
     fn is_watched(ledger: &Ledger) -> bool {

@@ -35,7 +35,7 @@
  */
 /**
  * @typedef {{
- *   election: string, state: 'failed' | 'overdue' | 'running' | 'retrying' | 'acknowledged' | 'removed' | 'succeeded' | 'unreadable', health: Health, paused?: boolean, error?: string,
+ *   election: string, state: 'failed' | 'overdue' | 'running' | 'retrying' | 'acknowledged' | 'removed' | 'scheduled' | 'succeeded' | 'unreadable', health: Health, paused?: boolean, error?: string,
  *   last_run?: Run | null, backfill?: Run | null, last_success?: Run | null, expect_every_ms?: number | null, overdue_at?: string | null, has_future_run?: boolean,
  *   retry_at?: string | null, removed_at?: string | null, failed_runs?: number, last_failure_at?: string | null, missed_ticks?: number, gaps?: { first: string, last: string, count: number }[],
  * }} Job

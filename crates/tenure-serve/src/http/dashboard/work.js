@@ -125,7 +125,7 @@ export function jobsPage(loadRuns) {
   });
   return [title,
     el('dl', {}, alertStat('Failed', count('failed')), alertStat('Overdue', count('overdue')), stat('Running', atLeast, count('running')), stat('Succeeded', atLeast, count('succeeded')),
-      ['Retrying', 'Acknowledged', 'Removed'].map((name) => count(name.toLowerCase()) > 0 && stat(name, atLeast, count(name.toLowerCase())))),
+      ['Retrying', 'Acknowledged', 'Removed', 'Scheduled'].map((name) => count(name.toLowerCase()) > 0 && stat(name, atLeast, count(name.toLowerCase())))),
     model.hasMoreJobs && el('p', { class: 'quiet' }, `Only ${jobs.length} jobs are shown, failed and overdue ones first. To list all: `, el('code', {}, commandLine('tenure jobs'))),
     table([['Job', 'name'], ['Result', 'work'], ['Recent runs', 'wide'], ['Host', 'name'], ['Started', 'short'], ['Took', 'short'], ['Last success', 'short']], rows, 'jobs'),
     legend()];

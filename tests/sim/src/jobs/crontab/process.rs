@@ -145,7 +145,7 @@ impl Simulation<'_> {
 }
 
 /// Executes the requests of the election's holder.
-fn drive<M: Machine>(
+pub(super) fn drive<M: Machine>(
     machine: &mut M,
     name: &ElectionName,
     view: &mut JobView,
