@@ -130,6 +130,14 @@ pub(crate) enum Event {
         #[serde(skip)]
         unblock: String,
     },
+    /// A later slot has begun, while `leader` or else a pause has blocked this one.
+    SlotOvertaken {
+        slot: String,
+        leader: Option<CandidateId>,
+        /// The flag that reruns the slot.
+        #[serde(skip)]
+        rerun: String,
+    },
     /// A remark of `tenure cron` on its file or its store.
     Notice { message: String },
     /// `tenure cron` has given up a tick, which no replica is known to have taken.

@@ -8,6 +8,7 @@ mod embedded_node;
 pub(crate) mod host_lock;
 mod job;
 mod lease;
+mod overtaken;
 mod pause;
 pub(crate) mod preempt;
 mod reports;
@@ -101,8 +102,17 @@ pub(crate) async fn serve(
         sender.send(StoreEvent::VotingChanged(vote));
     });
     let (vacant_tx, vacancy) = watch::channel(false);
-    let observer_task =
-        forward_observations(elector.clone(), settings.election.clone(), events.clone(), vacant_tx);
+    let (views_tx, views) = watch::channel(View::Unknown);
+    let overtaken =
+        overtaken::report_overtaken(elector.clone(), settings.clone(), events.clone(), views);
+    let _overtaken_task = AbortOnDrop(tokio::spawn(overtaken));
+    let observer_task = forward_observations(
+        elector.clone(),
+        settings.election.clone(),
+        events.clone(),
+        vacant_tx,
+        views_tx,
+    );
     let observer_task = tokio::spawn(observer_task);
     let refusal_task = tokio::spawn(forward_refusals(elector.clone(), events.clone()));
     let job = JobRunner::new(&settings, &candidate, &elector, events.clone(), shm);
@@ -196,6 +206,7 @@ async fn forward_observations(
     election: ElectionName,
     events: EventSender,
     vacancy: Sender<bool>,
+    views: Sender<View>,
 ) {
     let Ok(mut observer) = elector.observe(election.as_str()).await else { return };
     let mut timeout_task = None;
@@ -213,6 +224,7 @@ async fn forward_observations(
             // A new reason for the same outage does not restart the timer.
             timeout_task = Some(AbortOnDrop(events.send_after_timeout(StoreEvent::Unresponsive)));
         }
+        views.send_replace(observation.view.clone());
         vacancy.send_replace(observation.view == View::Vacant);
         events.send(StoreEvent::Observed(Box::new(observation)));
     }

@@ -191,6 +191,20 @@ impl SlotRequest {
         &self.name
     }
 
+    /// How long an instance waits for a pause, or for a run that began at `run_started_at`, before
+    /// the start for a later slot replaces it. `None` if no such start is expected, or if that run
+    /// may be this slot's, whose result the instance needs.
+    #[must_use]
+    pub fn max_blocked_time(&self, run_started_at: Option<WallTime>) -> Option<Duration> {
+        let (start, length) = match &self.cadence {
+            Cadence::Named => return None,
+            Cadence::Period { start, length, .. } => (*start, *length),
+            Cadence::MinInterval(length) => (self.started_at.before(*length), *length),
+            Cadence::Tick(tick) => (tick.at, tick.expires_at.since(tick.at)),
+        };
+        run_started_at.is_none_or(|at| start.since(at) > MAX_CRON_SKEW).then_some(length)
+    }
+
     /// Whether a start counts as done, whatever its result.
     pub(super) fn counts_starts(&self) -> bool {
         matches!(self.cadence, Cadence::MinInterval(_))

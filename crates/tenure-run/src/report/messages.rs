@@ -190,6 +190,12 @@ impl Event {
             Self::SlotMismatch { slot, previous } => {
                 warn!(target: NOTICE, slot, previous, "previous run had another period or time zone, so the job can run twice; give all hosts one zone, as in 1d@UTC");
             }
+            Self::SlotOvertaken { slot, leader: None, rerun } => {
+                error!(slot, rerun, "skipping run: the job is paused, and a later slot has begun");
+            }
+            Self::SlotOvertaken { slot, leader: Some(leader), rerun } => {
+                error!(slot, %leader, rerun, "skipping run: an earlier run has not ended, and a later slot has begun");
+            }
             Self::SlotPassed { slot, later, rerun, unblock, reason, .. } => {
                 let (reason, next) = match reason {
                     _ if later.is_empty() => ("it is too late to start this tick", None),

@@ -35,7 +35,7 @@ async fn wait_for_vacancy(vacancy: &mut Receiver<bool>, expected: bool) -> bool 
     vacancy.wait_for(|is_vacant| *is_vacant == expected).await.is_ok()
 }
 
-async fn is_paused(elector: &Elector, election: &ElectionName) -> bool {
+pub(super) async fn is_paused(elector: &Elector, election: &ElectionName) -> bool {
     let Some(client) = elector.client() else {
         let marks = elector.marks(vec![election.clone()]).await.unwrap_or_default();
         return marks.iter().any(|marks| marks.is_paused && marks.holder.is_none());

@@ -1,0 +1,43 @@
+//! Ends the wait of a job's start that a later one has overtaken. Otherwise each start by the
+//! system's cron would add a process and a connection, for as long as a pause or a hung run lasts.
+//!
+//! An outage does not count: its starts have no connection, and run in order afterwards.
+
+use tenure::Elector;
+use tenure_core::{View, job::Mode};
+use tokio::{sync::watch::Receiver, time::timeout};
+
+use super::{
+    channel::{EventSender, StoreEvent},
+    pause::is_paused,
+};
+use crate::settings::Settings;
+
+/// Reports a pause or a tenure that has blocked this start for the length of its slot.
+pub(super) async fn report_overtaken(
+    elector: Elector,
+    settings: Settings,
+    events: EventSender,
+    mut views: Receiver<View>,
+) {
+    // `tenure cron` cancels its own ticks, and nothing replaces a start by hand.
+    let is_repeated = settings.options.tick.is_none() && settings.job.mode == Mode::Scheduled;
+    let Some(slot) = settings.job.slot.as_ref().filter(|_| is_repeated) else { return };
+    while views.has_changed().is_ok() {
+        let view = views.borrow().clone();
+        let limit = match &view {
+            View::Vacant => slot.max_blocked_time(None),
+            View::Led(run) if settings.options.timing.wait.is_none() => {
+                slot.max_blocked_time(Some(run.since))
+            }
+            View::Led(_) | View::Unknown => None,
+        };
+        let changed = views.wait_for(|latest| *latest != view);
+        if timeout(limit.unwrap_or(core::time::Duration::MAX), changed).await.is_ok() {
+            continue;
+        }
+        if view != View::Vacant || is_paused(&elector, &settings.election).await {
+            events.send(StoreEvent::Overtaken(view.leader().map(|leader| leader.id.clone())));
+        }
+    }
+}
