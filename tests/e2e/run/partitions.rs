@@ -155,6 +155,52 @@ fn an_instance_that_is_not_ready_takes_no_share() {
     }
 }
 
+/// Regression: the check was always asked about partition 0, so its leader took no others.
+#[test]
+fn ready_check_is_not_asked_about_a_partition_that_runs_here() {
+    let _permit = ClusterPermit::acquire();
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
+    let lock = format!("{}/$TENURE_ID.$TENURE_PARTITION", dir.path().display());
+    let check = dir.path().join("check");
+    fs::write(&check, format!("#!/bin/sh\nflock -sn {lock} true\n")).unwrap();
+    make_executable(&check);
+    let args = format!("--partitions 2 --check-interval 1s --ready-check {}", check.display());
+    let script = format!("exec 9>{lock}; flock 9; {SLEEPER}");
+    let start = |id| Wrapper::spawn(dir.path(), &journal, id, DEMO, &args, &script);
+    let first = start("w1");
+    wait_for_starts(&journal, &first, 2);
+    let second = start("w2");
+    wait_for_starts(&journal, &second, 1);
+    std::thread::sleep(Duration::from_secs(3));
+    assert!(journal.lines().iter().all(|line| line.text("event") != "refused"));
+    second.process.request_stop(Signal::TERM);
+    wait_for_starts(&journal, &first, 3);
+}
+
+/// Regression: `check` was critical during each handover.
+#[test]
+fn check_waits_for_a_partition_that_is_moving() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let [hook, in_sync] = ["hook", "in-sync"].map(|name| cluster.path().join(name));
+    let text = format!("#!/bin/sh\ntest $TENURE_PARTITION = 0 -o -e {}\n", in_sync.display());
+    fs::write(&hook, text).unwrap();
+    make_executable(&hook);
+    let (url, hook) = (cluster.url(), hook.display());
+    let args = format!("--url {url} --partitions 2 --check-interval 500ms --eligible-check {hook}");
+    let instance = Wrapper::spawn(cluster.path(), &cluster.journal, "w", DEMO, &args, SLEEPER);
+    instance.wait_for_output("runs");
+    let start = |what| {
+        let check = crate::support::tenure(&format!("check {what}")).url(&url);
+        std::thread::spawn(|| check.run().code.unwrap())
+    };
+    assert_eq!([DEMO, "--all"].map(start).map(|check| check.join().unwrap()), [2, 2]);
+    let checks = [DEMO, "--all"].map(start);
+    std::thread::sleep(Duration::from_millis(500));
+    fs::write(in_sync, "").unwrap();
+    assert_eq!(checks.map(|check| check.join().unwrap()), [0, 0]);
+}
+
 /// Regression: the instance kept its share forever, so those partitions did no work.
 #[test]
 fn failing_instance_loses_its_share_until_needed() {

@@ -7,7 +7,7 @@ mod quorum;
 use std::{
     collections::{BTreeMap, btree_map::Entry},
     io::Write,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use clap::Args;
@@ -24,6 +24,10 @@ use tenure_serve::health::Severity;
 
 use crate::reader::{self, Reader};
 pub(crate) use quorum::fetch_voter_view;
+
+/// How long a vacant partition may be on its way to another instance. Nagios allows a plugin 10 s.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
+const MOVE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The standard plugin exit codes of Nagios, Icinga, Sensu and others.
 const EXITS: [(&str, &str); 4] = [
@@ -42,7 +46,7 @@ const EXITS: [(&str, &str); 4] = [
 /// election it checks only the quorum, and with --all every service and job, too. A job is OK after
 /// a success and during a run, and a lock also while it is free. A paused job may be overdue. A
 /// paused service is a warning while its instances wait without a leader. A partitioned service
-/// gets the state of its worst partition.
+/// gets the state of its worst partition, and a vacant one has 5 s to finish moving.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue_with_codes(
     &[
@@ -76,6 +80,19 @@ pub(crate) struct CheckArgs {
     /// How far back --changes looks
     #[arg(long, value_name = "DUR", default_value = "15m", value_parser = args::positive_duration)]
     within: Duration,
+    #[arg(skip = Instant::now())]
+    started_at: Instant,
+}
+
+impl CheckArgs {
+    /// Waits before another look at a vacant partition. Returns false if its time is over.
+    async fn wait_for_move(&self) -> bool {
+        let has_time = self.started_at.elapsed() < MOVE_TIMEOUT;
+        if has_time {
+            tokio::time::sleep(MOVE_POLL_INTERVAL).await;
+        }
+        has_time
+    }
 }
 
 /// The result of checking one election or the quorum.

@@ -30,6 +30,13 @@ pub struct Coverage {
 type ByName = BTreeMap<ElectionName, Assessment>;
 
 impl Assessment {
+    /// Whether this service has instances, and its worst problem is a vacant partition. Only a second
+    /// look can tell whether that is a handover.
+    pub fn may_be_moving(&self) -> bool {
+        matches!(self.condition, Condition::Leaderless | Condition::Stopped)
+            && self.kind.coverage().is_some_and(|it| it.published.is_some() || it.led > 0)
+    }
+
     /// The number of a partition or of a semaphore's slot: 7 for `NAME/7`.
     pub fn number_in(&self, name: &ElectionName) -> Option<u32> {
         number(self.name().as_str().strip_prefix(name.as_str())?.strip_prefix('/')?)

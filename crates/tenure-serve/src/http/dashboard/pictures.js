@@ -190,7 +190,8 @@ export function longestGap(details, begin) {
     const isContinuous = detail.work ? detail.work.kind === 'service' : detail.leader;
     const tenures = tenuresSince(detail, begin);
     return tenures.flatMap((tenure, index) => {
-      if (!tenure.ended) return [];
+      // A store does not know when a leader vanished, so the gap after it may be the longest.
+      if (!tenure.ended) return tenure.reason && isContinuous ? [Infinity] : [];
       if (tenure.unknown_ms && isContinuous) return [tenure.gap];
       const next = tenures[index + 1];
       return next && (isContinuous || next.idle_ms === 0) ? [tenure.gap] : [];
@@ -198,6 +199,7 @@ export function longestGap(details, begin) {
   });
   if (!gaps.length) return '–';
   const longest = Math.max(...gaps);
+  if (longest === Infinity) return 'unknown';
   return longest > 0 ? formatDuration(longest) : '< 1 ms';
 }
 
