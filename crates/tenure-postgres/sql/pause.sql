@@ -1,6 +1,12 @@
 -- Rows cannot be deleted, so the value says whether the mark is set.
 -- $1 longest wait for a lock, $2 election, $3 whether it is paused
-WITH here AS MATERIALIZED ({here})
+WITH here AS MATERIALIZED ({here}),
+     -- acquire.sql sees a pause only beside the election's own row, which a job lacks until its first run.
+     own_row AS (
+         INSERT INTO {leases} (election, revision, token, process, session, candidate, value, ttl_ms, since, expires_at)
+         SELECT $2, 0, 0, 0, 0, '', '', 0, here.now, 'epoch' FROM here
+         ON CONFLICT (election) DO NOTHING
+     )
 INSERT INTO {leases} (election, revision, token, process, session, candidate, value, ttl_ms, since, expires_at)
 SELECT $2 || '!paused', 0, 0, 0, 0, '', $3::text, 0, here.now, 'epoch' FROM here
 ON CONFLICT (election) DO UPDATE SET value = EXCLUDED.value, since = EXCLUDED.since

@@ -1,5 +1,7 @@
 //! An operator's commands do the same on Tenure's nodes, PostgreSQL and Redis.
 
+mod pauses;
+
 use std::{
     fs,
     io::{BufRead, BufReader},
@@ -17,6 +19,9 @@ use tenure_testkit::{
     servers::{PgBouncer, Postgres, Redis},
 };
 
+use self::pauses::{
+    application_is_paused_by_prefix, overtaken_start_gives_up, partition_is_kept_stopped,
+};
 use super::services::{start_agent, stop, wait_for_verdict};
 use crate::support::{
     browser::Browser,
@@ -190,24 +195,6 @@ fn job_is_paused_and_its_run_is_stopped(store: &Store<'_>) {
     wait_until("the next run", || runs() > before);
 }
 
-fn partition_is_kept_stopped(store: &Store<'_>) {
-    let _instance = store.start("orders", "a", "--partitions 2", SLEEPER);
-    wait_for_verdict(store.url, "orders", "OK", "2 of 2");
-    store.run("pause orders").expect(EXIT_NOT_FOUND).assert_error(&["each of its partitions"]);
-    let token = |name| store.status(name)["leader"]["token"].as_u64();
-    let (first, second) = (token("orders/0"), token("orders/1"));
-    store.run("pause orders/1").expect(0);
-    assert_eq!(store.json("evict orders/1 --yes")["after"], Value::Null);
-    assert_eq!(store.status("orders/1")["paused"], true);
-    store.run("resume orders/1").expect(0);
-    wait_until("a new tenure", || token("orders/1") > second);
-    assert_eq!(token("orders/0"), first);
-
-    if !store.is_quorum() {
-        wait_until("no alarm", || store.run("check orders --standbys 1").out.starts_with("OK"));
-    }
-}
-
 /// The packages release, and then contend again on a new connection.
 fn program_that_was_moved_lets_the_standby_go_first(store: &Store<'_>) {
     let (_agent, web) = start_agent(store.url, store.dir);
@@ -241,10 +228,13 @@ fn library_leader_is_evicted(store: &Store<'_>) {
     assert_eq!(wait(second.election("api").ask_handover(Some("b"))).unwrap(), stuck.token());
     wait(stuck.handover_asked());
     assert_eq!(store.status("api")["handover"], json!({ "to": "b" }));
+    // A leader that does not hear of the eviction works until then.
+    let valid_until = Instant::now() + stuck.remaining().unwrap();
     assert_eq!(wait(second.election("api").evict()).unwrap(), stuck.token());
-    assert_eq!(wait(stuck.lost()).loss, Loss::Evicted);
     let successor = wait(standby.elected()).unwrap();
     assert_safe!(successor.token() > stuck.token() && stuck.check().is_err(), "two leaders");
+    assert_safe!(Instant::now() >= valid_until, "the eviction shortened the lease");
+    assert_eq!(wait(stuck.lost()).loss, Loss::Evicted);
     other.check().unwrap();
 }
 
@@ -329,6 +319,8 @@ on_each_store!(
     frozen_leader_is_evicted,
     job_is_paused_and_its_run_is_stopped,
     partition_is_kept_stopped,
+    overtaken_start_gives_up,
+    application_is_paused_by_prefix,
     program_that_was_moved_lets_the_standby_go_first,
     library_leader_is_evicted,
     program_is_operated_over_http
@@ -392,6 +384,11 @@ fn dashboard_shows_standbys_history_and_a_pause_of_a_store() {
         assert_eq!(store.status("web")["history"][0]["ended"], Value::Null);
         store.run("pause web").expect(0);
         browser.wait_for_text("no new leader will be elected");
+        // Regression: the longest gap left out a leader that had vanished.
+        browser.eval("location.hash = '#/'");
+        browser.wait_until(
+            "document.querySelector('#main tbody td:last-child')?.innerText === 'unknown'",
+        );
         assert!(
             browser.errors().iter().all(|error| error.contains("501")),
             "{:?}",

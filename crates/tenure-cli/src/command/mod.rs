@@ -149,13 +149,13 @@ pub(crate) fn run(
         Command::Forget(args) => run_client_command(forget::run(args, global, output)),
         Command::Pause(args) => run_operator_command(
             "pause",
-            &args.election,
+            args.election.as_ref(),
             global,
             pause::pause(&args, global, output),
         ),
         Command::Resume(args) => run_operator_command(
             "resume",
-            &args.election,
+            args.election.as_ref(),
             global,
             pause::resume(&args, global, output),
         ),
@@ -176,9 +176,9 @@ pub(crate) fn run(
 
 /// Runs an operator command on an election. On failure, checks whether the election is in local
 /// files instead.
-fn run_operator_command(
+fn run_operator_command<'a>(
     name: &str,
-    election: &ElectionName,
+    election: impl Into<Option<&'a ElectionName>>,
     global: &GlobalArgs,
     command: impl Future<Output = CliResult>,
 ) -> CliResult {
@@ -188,6 +188,7 @@ fn run_operator_command(
                 if failure.message == cluster_client::REFUSED {
                     failure.message = format!("{name} failed");
                 }
+                let Some(election) = election.into() else { return Err(failure) };
                 Err(targets::explain_if_in_files(failure, election, global).await)
             }
             outcome => outcome,

@@ -1,5 +1,7 @@
 //! `tenure pause` and `tenure resume`: stop and restart the election of new leaders.
 
+mod prefix;
+
 use clap::Args;
 use serde_json::json;
 use tenure_command::{
@@ -24,12 +26,19 @@ const ADVICE: &str = "to keep a job from running, comment out its entry in every
 /// but a paused election raises no alert for being vacant or overdue.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
-    &[("tenure pause billing", "until tenure resume billing")],
+    &[
+        ("tenure pause billing", "until tenure resume billing"),
+        ("tenure pause --prefix shop/", "a whole application"),
+    ],
     &client_exits(&[(Exit::Success, "paused, or was already"), (Exit::NotFound, "no such election")]),
 ))]
 pub(crate) struct PauseArgs {
     /// Name of the election
-    pub(super) election: ElectionName,
+    #[arg(required_unless_present = "prefix")]
+    pub(super) election: Option<ElectionName>,
+    /// Pause every job, service, partition and lock whose name starts with this, and list them
+    #[arg(long, value_name = "PREFIX", conflicts_with = "election")]
+    prefix: Option<String>,
 }
 
 /// Elect new leaders again after `tenure pause`
@@ -40,12 +49,18 @@ pub(crate) struct PauseArgs {
 ))]
 pub(crate) struct ResumeArgs {
     /// Name of the election
-    pub(super) election: ElectionName,
+    #[arg(required_unless_present = "prefix")]
+    pub(super) election: Option<ElectionName>,
+    /// Resume every paused election whose name starts with this, and list them
+    #[arg(long, value_name = "PREFIX", conflicts_with = "election")]
+    prefix: Option<String>,
 }
 
 /// Runs `tenure pause`.
 pub(crate) async fn pause(args: &PauseArgs, global: &GlobalArgs, output: Output) -> CliResult {
-    let election = &args.election;
+    let Some(election) = &args.election else {
+        return prefix::set_paused(args.prefix.as_deref().unwrap_or_default(), true, global).await;
+    };
     let command = Command::Pause { election: election.clone() };
     let was_paused = execute(election, command, global).await?;
     let state_text = if was_paused { "was already paused" } else { "is paused" };
@@ -59,7 +74,9 @@ pub(crate) async fn pause(args: &PauseArgs, global: &GlobalArgs, output: Output)
 
 /// Runs `tenure resume`.
 pub(crate) async fn resume(args: &ResumeArgs, global: &GlobalArgs, output: Output) -> CliResult {
-    let election = &args.election;
+    let Some(election) = &args.election else {
+        return prefix::set_paused(args.prefix.as_deref().unwrap_or_default(), false, global).await;
+    };
     let command = Command::Resume { election: election.clone() };
     let was_paused = execute(election, command, global).await?;
     let text = if was_paused {

@@ -55,7 +55,7 @@ pub async fn read(
     Ok(read_with_detail(elector, name, observation).await?.0)
 }
 
-/// Like [`read`]. There is a detail if the store keeps marks, and the election has ever been led.
+/// Like [`read`]. There is a detail if the store keeps marks, and the name was led or is a job.
 pub async fn read_with_detail(
     elector: &Elector,
     name: &ElectionName,
@@ -64,7 +64,7 @@ pub async fn read_with_detail(
     let marks = elector.marks(vec![name.clone()]);
     let (job, service, marks) = tokio::try_join!(job(elector, name), elector.service(name), marks)?;
     let entry = assess(name.clone(), observation, service, job, marks.first());
-    let marks = marks.first().filter(|marks| marks.exists);
+    let marks = marks.first().filter(|marks| marks.exists || entry.job().is_some());
     let detail = marks.map(|marks| detail(entry.summary.clone(), marks));
     Ok((entry, detail))
 }

@@ -1,0 +1,95 @@
+//! What a pause covers, and what waiting for its end costs.
+
+use std::{fs, thread::sleep, time::Duration};
+
+use serde_json::{Value, json};
+use tenure_test_support::wait_until;
+
+use super::{EXIT_NOT_FOUND, Store, wait_for_verdict};
+use crate::support::{
+    process::{Process, children, program},
+    wrapper::{SLEEPER, Wrapper},
+};
+
+const EXIT_OVERTAKEN: i32 = 119;
+
+pub(super) fn partition_is_kept_stopped(store: &Store<'_>) {
+    let instances = ["a", "b", "c"].map(|id| store.start("orders", id, "--partitions 3", SLEEPER));
+    // Each of these processes has its own connection.
+    let holders = || instances.each_ref().map(|it| children(it.process.pid()).len());
+    wait_until("even shares", || holders() == [1; 3]);
+    wait_for_verdict(store.url, "orders", "OK", "3 of 3");
+    store.run("pause orders").expect(EXIT_NOT_FOUND).assert_error(&["each of its partitions"]);
+    let token = |name| store.status(name)["leader"]["token"].as_u64();
+    let (first, second) = (token("orders/0"), token("orders/1"));
+    store.run("pause orders/1").expect(0);
+    assert_eq!(store.json("evict orders/1 --yes")["after"], Value::Null);
+    // Regression: by now every other instance had had its turn, and waited too.
+    sleep(Duration::from_secs(18));
+    assert_eq!((holders(), token("orders/1")), ([1; 3], None));
+    store.run("resume orders/1").expect(0);
+    wait_until("a new tenure", || token("orders/1") > second);
+    assert_eq!(token("orders/0"), first);
+
+    if !store.is_quorum() {
+        wait_until("no alarm", || store.run("check orders --standbys 1").out.starts_with("OK"));
+    }
+}
+
+/// Regression: every start waited with a connection, until the database had none left.
+pub(super) fn overtaken_start_gives_up(store: &Store<'_>) {
+    let start = |id, flags: &str, script| {
+        let args = format!("--ttl 5s --url {} {flags}", store.url);
+        Wrapper::spawn(store.dir, &store.journal, id, "poll", &args, script)
+    };
+    let assert_gives_up = |id, flags, why| {
+        let mut job = start(id, flags, "true");
+        assert_eq!(job.process.exit_code(), EXIT_OVERTAKEN);
+        assert!(job.process.stderr().contains(why), "{}", job.process.stderr());
+    };
+    let hung = start("hung", "--once-per 2s", SLEEPER);
+    hung.wait_for_output("runs");
+    // The run may be for the slot of this one, which needs its result.
+    let mut peer = start("peer", "--at-most-every 5s", "true");
+    sleep(Duration::from_secs(5));
+    let mut patient = start("patient", "--once-per 1s --wait 1h", "true");
+    assert_gives_up("late", "--once-per 2s", "an earlier run has not ended");
+    assert!(peer.process.is_running() && patient.process.is_running());
+    drop(peer);
+
+    store.run("pause poll").expect(0);
+    store.run("evict poll --yes --timeout 30s").expect(0);
+    let mut by_hand = start("by-hand", "--once-per 1s --again", "true");
+    assert_gives_up("paused", "--once-per 2s", "the job is paused, and a later slot");
+    assert_eq!(patient.process.exit_code(), EXIT_OVERTAKEN);
+    assert!(by_hand.process.is_running());
+}
+
+pub(super) fn application_is_paused_by_prefix(store: &Store<'_>) {
+    let _orders = store.start("shop/orders", "a", "--partitions 2", SLEEPER);
+    for job in ["shop/report", "shop/held", "shopping"] {
+        store.run(&format!("run {job} --once-per v1 -- true")).expect(0);
+    }
+    fs::write(store.dir.join("crontab"), "# tenure: shop/new\n0 0 29 2 * true\n").unwrap();
+    let mut command = program();
+    command.args(["cron", "crontab", "--name", "shop", "--url", store.url]).current_dir(store.dir);
+    command.env("XDG_STATE_HOME", store.dir);
+    let _cron = Process::start("cron", command, &store.dir.join("cron.log"), &store.journal);
+    wait_until("a job that has not run", || store.run("jobs").out.contains("shop/new"));
+    wait_for_verdict(store.url, "shop/orders", "OK", "2 of 2");
+    store.run("pause shop/held").expect(0);
+    store.run("pause --prefix typo/").expect(EXIT_NOT_FOUND);
+
+    let paused = store.run("pause --prefix shop/").expect(0);
+    assert_eq!(paused.out, "shop/new\nshop/orders/0\nshop/orders/1\nshop/report\n");
+    assert!(paused.err.contains("still running: shop/orders/0, shop/orders/1;"), "{paused:?}");
+    assert_eq!(store.json("pause shop/new")["was_paused"], true);
+    let try_run = |job| store.run(&format!("run {job} --no-wait -- echo ran")).out;
+    assert_eq!(["shop/new", "shop/report", "shopping"].map(try_run), ["", "", "ran\n"]);
+
+    let all = ["shop/held", "shop/new", "shop/orders/0", "shop/orders/1", "shop/report"];
+    let again = json!({ "paused": true, "changed": [], "unchanged": all });
+    assert_eq!(store.json("pause --prefix shop/"), again);
+    assert_eq!(store.json("resume --prefix shop/")["changed"], json!(all));
+    assert_eq!(["shop/new", "shop/report"].map(try_run), ["ran\n"; 2]);
+}
