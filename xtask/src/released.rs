@@ -19,7 +19,7 @@ use xtask::{
 };
 
 /// The latest commit that counts as released.
-const LATEST: &str = "9cc2424c";
+const LATEST: &str = "ee268e5a";
 /// The upgrade tests.
 const TESTS: &str = "package(tenure-cli) and test(/^compat::rolling::/)";
 

@@ -377,3 +377,9 @@ mod v0_1_6;
 #[rustfmt::skip]
 #[path = "released/released-0.1.7.rs"]
 mod v0_1_7;
+
+#[cfg(all(feature = "cron", feature = "quorum", target_os = "linux"))]
+#[allow(warnings, unused, deprecated, unreachable_patterns, clippy::all, clippy::pedantic)]
+#[rustfmt::skip]
+#[path = "released/released-0.1.8.rs"]
+mod v0_1_8;

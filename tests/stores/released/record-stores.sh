@@ -40,6 +40,8 @@ has_cron() { "$tenure" cron --help &>/dev/null; }
 has_service_records() { [[ $("$tenure" run --help) == *--wait-children* ]]; }
 # Since 0.1.7, which also brought cluster version 7.
 counts_failed_runs() { [[ $("$tenure" run --help) == *--on-failure* ]]; }
+# Since 0.1.8, which also brought cluster version 8, and an operator's commands on PostgreSQL and Redis.
+has_job_states() { [[ $("$tenure" jobs --help 2>&1) == *--acknowledge* ]]; }
 archive() { tar --owner=0 --group=0 -Sczf "$out/$1.tar.gz" "${@:2}"; }
 
 # Notes a command's exit code and output. The tests repeat the commands of a store in reverse order,
@@ -70,6 +72,55 @@ run_jobs() {
         record_derived_name
     fi
     if counts_failed_runs; then record_dropped_failures; fi
+    if has_job_states; then
+        # In files, 0.1.8 can change a run record only while it leads.
+        [[ $store == file && $("$tenure" --version) == *\ 0.1.8* ]] || record_job_states
+        if [[ $store == redis || $store == postgres ]]; then record_marks; fi
+    fi
+}
+
+prints() { "$tenure" --json "${@:2}" | jq -e "$1"; }
+
+# Creates a failure that was acknowledged, and a job that was removed from its crontab.
+record_job_states() {
+    "$tenure" run repaired --once-per v1 -- false || true
+    "$tenure" jobs repaired --acknowledge
+    note jobs repaired
+    for step in dropped:succeeded kept:removed; do
+        printf '%s\n' "# tenure: ${step%:*} --expect-every 36500d" '@every 2s true' >./edited
+        "$tenure" cron edited --name edited &
+        until_it_works prints ".state == \"${step#*:}\"" jobs dropped
+        kill $!
+        wait $!
+    done
+    note jobs dropped
+}
+
+# Creates a pause, a history, the request of an eviction, and the entry of a standby that was killed.
+record_marks() {
+    "$tenure" run paused --once-per v1 -- true
+    "$tenure" pause paused
+    note run paused --once-per v2 --no-wait -- true
+    note jobs paused
+    "$tenure" run moved --id a --forever -- sleep 600 &
+    local first=$!
+    until_it_works prints '.work.state == "running"' status moved
+    "$tenure" run moved --id b --forever -- sleep 600 &
+    local second=$!
+    until_it_works "$tenure" transfer moved --to b
+    until_it_works prints '.leader.id == "b" and .work.state == "running"' status moved
+    kill $first
+    wait $first || true
+    "$tenure" campaign moved --id c >/dev/null &
+    until_it_works prints 'any(.waiting[]; .id == "c")' status moved
+    kill -9 $!
+    echo "$store $(prints .leader.token status moved) moved" >>"$out/tokens"
+    "$tenure" pause moved
+    "$tenure" evict moved --yes
+    kill $second
+    wait $second || true
+    "$tenure" resume moved
+    note history moved
 }
 
 # Creates a run record whose failures were trimmed, and so are only counted. Nodes keep 32 runs, other stores 8.

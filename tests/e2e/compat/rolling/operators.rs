@@ -23,13 +23,25 @@ fn assert_one_leader_under_every_command(old: &Path, url: &str) {
     };
     let run = |args: &str| tenure(args).url(url).run();
     let status = || run("status web --json").json();
+    let wait_for_standby = |id: &str| {
+        wait_until(id, || status()["waiting"].as_array().unwrap().iter().any(|it| it["id"] == id));
+    };
     // The released program sets the store up.
     let mut released = start(old, "old");
     released.wait_for_output("runs");
     let first = start(Path::new(CURRENT_BINARY), "new1");
-    wait_until("a standby", || status()["waiting"][0]["id"] == "new1");
-    for command in ["resign web", "transfer web --to new1"] {
-        run(command).expect(3).assert_error(&["0.1.7 or earlier"]);
+    wait_for_standby("new1");
+    let resigned = run("resign web");
+    // Leaders read requests since 0.1.8, which also brought this flag.
+    let help = program_at(old).args(["jobs", "--help"]).output().unwrap().stdout;
+    if String::from_utf8_lossy(&help).contains("--acknowledge") {
+        resigned.expect(0);
+        wait_for_standby("old");
+        run("transfer web --to old").expect(0);
+    } else {
+        for output in [resigned, run("transfer web --to new1")] {
+            output.expect(3).assert_error(&["0.1.7 or earlier"]);
+        }
     }
     assert!(run("pause web").expect(0).err.contains("ignore the pause"));
     run("resume web").expect(0);
@@ -42,14 +54,15 @@ fn assert_one_leader_under_every_command(old: &Path, url: &str) {
     released.process.request_stop(Signal::TERM);
     released.process.wait();
     first.wait_for_output("runs");
+    wait_until("its successor", || status()["leader"]["id"] == "new1");
 
     let _released = start(old, "old");
     let second = start(Path::new(CURRENT_BINARY), "new2");
-    wait_until("a standby", || status()["waiting"][0]["id"] == "new2");
+    wait_for_standby("new2");
     run("transfer web --to new2").expect(0);
     second.wait_for_output("runs");
     for command in ["resign", "evict --yes", "pause", "evict --yes", "resume", "evict --yes"] {
-        wait_until("a leader", || status()["view"] == "led");
+        wait_until("a leader", || command == "resume" || status()["view"] == "led");
         let output = run(&format!("{command} web --timeout 30s"));
         assert!(matches!(output.code, Some(0 | 1)), "{output:?}");
     }

@@ -40,6 +40,8 @@ V0_1_5 = (0, 1, 5)
 V0_1_6 = (0, 1, 6)
 # Added verdicts on all work, counts of failed runs, the failure hook, and services over HTTP.
 V0_1_7 = (0, 1, 7)
+# Added retrying, acknowledged and removed jobs, and an application's own agent.
+V0_1_8 = (0, 1, 8)
 
 CRONTAB = r"""
 SHELL=/bin/sh
@@ -376,6 +378,32 @@ def conditions(scene: Recorder) -> None:
     scene.request("GET {node}/v1/conditions")
 
 
+def job_states(scene: Recorder) -> None:
+    scene.run(f"run repaired --once-per v1 {TTL}", "false")
+    for command in ("jobs repaired --acknowledge", "jobs missing --acknowledge"):
+        scene.run(command)
+    retrying, _ = scene.start("retrying", f"run retried --once-per v1 --attempts 2 --backoff 1h {TTL}", "false")
+    scene.wait_for_body("{node}/v1/jobs/retried", r'"state":\s*"retrying"')
+    for job, state in (("dropped", "succeeded"), ("kept", "removed")):
+        (scene.directory / "edited").write_text(f"# tenure: {job} {TTL}\n@every 2s true\n")
+        process, _ = scene.start("edited", "cron edited --name edited")
+        scene.wait_for_body("{node}/v1/jobs/dropped", rf'"state":\s*"{state}"')
+        process.terminate()
+        process.wait()
+    for job in ("repaired", "retried", "dropped"):
+        scene.run(f"check {job}")
+        request = f"GET {{node}}/v1/jobs/{job}"
+        scene.add(request, [f".state ={scene.request(request)['state']}"])
+    retrying.terminate()
+    retrying.wait()
+
+
+def private_agent(scene: Recorder) -> None:
+    scene.run("agent", "sh", "-c", "env >agent.env; exit 7")
+    record_environment(scene, "agent.env")
+    scene.run("agent", "./missing")
+
+
 def missed_ticks(scene: Recorder) -> None:
     (scene.directory / "ticks").write_text(f"CRON_TZ=UTC\n# tenure: poll {TTL}\n@every 2s true\n")
     # The pause outlasts two ticks.
@@ -566,6 +594,9 @@ def play(scene: Recorder, version: Version) -> None:
         scheduler(scene)
     if version >= V0_1_7:
         conditions(scene)
+    if version >= V0_1_8:
+        job_states(scene)
+        private_agent(scene)
     cluster(scene, version)
     if version >= V0_1_5:
         missed_ticks(scene)
