@@ -209,6 +209,7 @@ impl Job {
                 .last_finished()
                 .is_some_and(|last| last.slot == run.slot && self.is_acknowledged(last.token));
         let last_final = self.final_before(&run);
+        let is_only_declared = self.runs().is_empty() && self.expectations.is_some();
         if !self.merge_run(run, deadline)
             || self.last_regular_run().map(|it| it.token) != Some(token)
         {
@@ -224,6 +225,8 @@ impl Job {
             expectations.follow_up = Some((token, *follow_up));
         } else if !is_extra {
             self.expectations.iter_mut().for_each(|it| it.follow_up = None);
+        } else if is_only_declared {
+            self.set_deadline(previous_deadline);
         } else if has_succeeded && let Some(next) = self.next_deadline() {
             // This repairs the latest tick that has run. The one after it is still due.
             self.set_deadline(previous_deadline.max(Some(next)));
