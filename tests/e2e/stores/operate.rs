@@ -153,11 +153,14 @@ fn frozen_leader_is_evicted(store: &Store<'_>) {
     let detector = OverlapDetector::new(store.dir);
     let a = store.start("web", "a", "", &detector.script(SLEEPER));
     store.wait_for_work("web", "a");
-    let b = store.start("web", "b", "", &detector.script(SLEEPER));
+    let _b = store.start("web", "b", "", &detector.script(SLEEPER));
     store.wait_for_standbys("web", &["b"]);
     PidFd::new(a.supervisor_pid()).signal(Signal::STOP);
     store.run("evict web --yes --timeout 30s").expect(0);
-    b.wait_for_output("runs");
+    // The frozen supervisor is replaced, and on a store without a queue that instance may win again.
+    wait_until("the next command", || {
+        store.journal.lines().iter().filter(|line| line.text("text") == "runs").count() == 2
+    });
     // A quorum records the expiry of the session, if that comes first.
     if !store.is_quorum() {
         store.wait_for_history("web", &[("a", "evicted")]);
