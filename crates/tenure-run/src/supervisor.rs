@@ -224,7 +224,7 @@ impl Supervisor {
             self.on_store_event(event);
         }
         self.poll_tick();
-        self.poll_delayed_result();
+        self.poll_delayed_end();
         let now = clock::moment();
         self.workload.children.kill_overdue(now);
         self.start_check(now);
@@ -260,7 +260,7 @@ impl Supervisor {
         while let Some(effect) = self.machine.poll() {
             self.execute(effect);
         }
-        if self.machine.phase() != Phase::Releasing || self.tenure.delayed_result.is_some() {
+        if self.machine.phase() != Phase::Releasing || self.tenure.is_end_delayed() {
             for context in self.pending_failures.drain(..) {
                 self.workload.children.queue_hook(context);
             }

@@ -384,8 +384,17 @@ impl Campaigner {
             if let Some(mut campaign) = self.campaigns.pop() {
                 let _timeout_task =
                     AbortOnDrop(self.events.send_after_timeout(StoreEvent::ReleaseUnacknowledged));
-                let withdrawal = async { while campaign.elected().await.is_ok() {} };
-                let _ = tokio::time::timeout(RELEASE_TIMEOUT, withdrawal).await;
+                let mut withdrawal = pin!(async { while campaign.elected().await.is_ok() {} });
+                let budget = self.settings.budget;
+                let retry_time = budget.ttl.release_retry_time(budget.has_controls);
+                if tokio::time::timeout(RELEASE_TIMEOUT, &mut withdrawal).await.is_err()
+                    && !retry_time.is_zero()
+                {
+                    tracing::warn!(ttl = %budget.ttl, "the store has not released the lease yet, retrying");
+                    self.events.send(StoreEvent::ReleaseDelayed(true));
+                    let _ = tokio::time::timeout(retry_time, withdrawal).await;
+                    self.events.send(StoreEvent::ReleaseDelayed(false));
+                }
             }
         }
         !is_resigning && !handover_requested

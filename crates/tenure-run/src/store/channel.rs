@@ -59,6 +59,8 @@ pub(crate) enum StoreEvent {
     AttemptDelayed(Duration),
     /// The result that the store is slow to record. `None` once the retries have ended.
     ResultDelayed(Option<RunResult>),
+    /// Whether the release of a long lease is being retried.
+    ReleaseDelayed(bool),
     /// The start or the result of a run could not be recorded, for this reason.
     RunNotRecorded(String),
     /// Nothing to run: this slot or a later one was already taken. The flag says whether this

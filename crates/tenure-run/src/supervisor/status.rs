@@ -119,12 +119,14 @@ impl Supervisor {
             .then(|| self.hook_context(FAILURE_EVENT, false).into_failure(result))
     }
 
-    /// Neither `--on-failure` nor a requested exit waits for a delayed result. The lease then expires.
-    pub(super) fn poll_delayed_result(&mut self) {
-        let Some(result) = self.tenure.delayed_result else { return };
+    /// Neither `--on-failure` nor a requested exit waits for a delayed result or release. The lease then expires.
+    pub(super) fn poll_delayed_end(&mut self) {
+        if !self.tenure.is_end_delayed() {
+            return;
+        }
         self.run_effects();
         while self.machine.is_exit_requested() && self.machine.phase() == Phase::Releasing {
-            if self.tenure.delayed_result.take().is_some() {
+            if let Some(result) = self.tenure.delayed_result.take() {
                 let reason = format!("stopped before the store responded. Result: {result}");
                 self.event_log.emit(&Event::RunNotRecorded { reason });
             }

@@ -90,6 +90,7 @@ impl Supervisor {
                 self.on_store_event(StoreEvent::Failed(failure));
             }
             StoreEvent::AttemptDelayed(delay) => self.on_attempt_delayed(delay),
+            StoreEvent::ReleaseDelayed(is_delayed) => self.tenure.is_release_delayed = is_delayed,
             StoreEvent::ResultDelayed(result) => self.tenure.delayed_result = result,
             StoreEvent::RunNotRecorded(reason) => event_log.emit(&Event::RunNotRecorded { reason }),
             StoreEvent::SlotUnavailable(state, is_own) => {

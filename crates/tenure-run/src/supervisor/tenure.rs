@@ -38,6 +38,7 @@ pub(super) struct TenureState {
     pub(super) result: Option<RunResult>,
     /// The result that the store is slow to record.
     pub(super) delayed_result: Option<RunResult>,
+    pub(super) is_release_delayed: bool,
     /// The kernel's refusal to deliver a signal has been reported.
     pub(super) kill_denial_reported: bool,
     /// The number of restarts that have been reported.
@@ -69,6 +70,7 @@ impl TenureState {
             abandoned_run: None,
             result: None,
             delayed_result: None,
+            is_release_delayed: false,
             kill_denial_reported: false,
             reported_restarts: 0,
             reported_failures: 0,
@@ -84,6 +86,11 @@ impl TenureState {
         self.result = None;
         self.kill_denial_reported = false;
         self.reported_restarts = 0;
+    }
+
+    /// Whether the store thread is retrying the result or the release, which may take minutes.
+    pub(super) fn is_end_delayed(&self) -> bool {
+        self.delayed_result.is_some() || self.is_release_delayed
     }
 
     /// How the run ended. An instance that gives up waiting may have just been elected without
