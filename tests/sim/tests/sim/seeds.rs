@@ -85,6 +85,8 @@ const STORE_REGRESSION_SEEDS: &[(Store, u64)] = &[
 const JOB_REGRESSION_SEEDS: &[u64] = &[
     // A scheduler gave a tick up on a view from before its deadline, and another replica ran it.
     688_000_437,
+    // Simulator bug: it expected a hook for a failed retry of a success whose result was late.
+    9_100_178, 9_100_419,
     // A slot that started without the run record hid the failure before it behind its own retry.
     90,
     // An instance that had yielded to a run skipped the backoff after that run failed.

@@ -122,7 +122,12 @@ impl JobRules {
         };
         let is_comparable =
             run.is_scheduled() && last.is_scheduled() && !run.is_erased && run.has_read_runs;
+        // After a late success, the slot needs neither.
+        let is_needless = self.tenures.range(..*failed).any(|(_, it)| {
+            it.has_succeeded() && it.result_stored_at.is_some() && it.is_same_slot(last)
+        });
         if is_comparable
+            && !is_needless
             && !last.has_succeeded()
             && last.is_known_at(run.elected_at)
             && last.reported_by.is_some() == last.is_same_slot(run)
