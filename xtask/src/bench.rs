@@ -29,9 +29,21 @@ pub(crate) fn run(args: &BenchArgs) -> Outcome {
         run_cargo(
             install::cargo().args(["build", "--bin", "testkit-candidate"]).args(target).arg(name),
         )?;
-        return run_cargo(
-            install::cargo().arg("test").args(target).arg(name).arg("--").args(scenarios),
-        );
+        let mut bench = install::cargo();
+        // This one compares the program's speed with that of optimised peers.
+        if name == "postgres-load" && std::env::var_os("TENURE_PROGRAM").is_none() {
+            let build = [
+                "build",
+                "--quiet",
+                "--release",
+                "-j2",
+                "--package=tenure-cli",
+                "--features=stores",
+            ];
+            run_cargo(install::cargo().args(build))?;
+            bench.env("TENURE_PROGRAM", install::target().join("release/tenure"));
+        }
+        return run_cargo(bench.arg("test").args(target).arg(name).arg("--").args(scenarios));
     }
     let mut cargo = install::cargo();
     // Whole-program optimisation is for memory; here it would only take minutes.

@@ -2,8 +2,17 @@
 WITH own AS (
     SELECT oid, relname, relkind, relhasindex FROM pg_class
      WHERE relnamespace = to_regnamespace('{schema}') AND relname IN ('{table}', '{table}_line', '{table}_slots')
+),
+-- quote_all_identifiers puts quotes around some types.
+columns AS (
+    SELECT relname, attname || ':' || btrim(format_type(atttypid, atttypmod), '"') AS definition
+      FROM own JOIN pg_attribute ON attrelid = own.oid
+     WHERE attnum > 0 AND NOT attisdropped
 )
-SELECT to_regnamespace('{schema}') IS NOT NULL AS has_schema,
+SELECT (extract(epoch FROM clock_timestamp()) * 1000000)::bigint AS now_micros,
+       ARRAY(SELECT definition FROM columns WHERE relname = '{table}') AS lease_columns,
+       ARRAY(SELECT definition FROM columns WHERE relname = '{table}_line') AS lineage_columns,
+       to_regnamespace('{schema}') IS NOT NULL AS has_schema,
        coalesce(has_schema_privilege(to_regnamespace('{schema}'), 'USAGE'), true) AS may_use_schema,
        EXISTS (SELECT FROM own WHERE relname = '{table}') AS has_leases,
        EXISTS (SELECT FROM own WHERE relname = '{table}_line') AS has_lineage,

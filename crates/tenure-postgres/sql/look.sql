@@ -5,7 +5,8 @@ SELECT {holding}, {is_standby},
             THEN (extract(epoch FROM lease.expires_at) * 1000000)::bigint END AS expires_micros
   FROM here LEFT JOIN {line} AS line ON true
        CROSS JOIN unnest($1) WITH ORDINALITY AS asked (election, place)
-       LEFT JOIN {leases} AS lease ON lease.election = asked.election,
+       -- LIMIT forces a lookup for each name, where a join might read the whole index.
+       LEFT JOIN LATERAL (SELECT * FROM {leases} WHERE election = asked.election LIMIT 1) AS lease ON true,
        LATERAL (SELECT {grace_end} AS until) AS vacancy
  -- Emptied tables have no leader, but hidden rows may have one.
  WHERE line.only_row OR NOT row_security_active('{line}')

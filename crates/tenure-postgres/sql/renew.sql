@@ -4,7 +4,7 @@ UPDATE {leases} AS lease
    -- The clock is read again after a concurrent update, so a renewal that was overtaken cannot shorten the lease.
    SET expires_at = clock_timestamp() + hold.ttl_ms * interval '1 millisecond'
   FROM here, unnest($4, $5, $6) AS hold (election, token, ttl_ms)
- WHERE lease.election = hold.election
+ WHERE lease.election = hold.election {only_first}
    AND lease.token = hold.token
    AND lease.process = $2
    AND lease.session = $3

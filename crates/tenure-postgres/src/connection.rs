@@ -3,6 +3,7 @@
 mod transaction;
 
 use std::{
+    collections::BTreeMap,
     future::poll_fn,
     sync::{
         Arc, Weak,
@@ -30,7 +31,7 @@ use tokio_postgres::{
     types::{ToSql, Type},
 };
 
-use self::transaction::in_transaction;
+use self::transaction::{Usage, in_transaction};
 use crate::{
     address::{ConnectionSettings, Endpoint, is_balanced},
     error::{self, DialError, QueryError},
@@ -51,6 +52,8 @@ pub(crate) enum NotifySupport {
     Working,
     NotDelivered,
     Disabled,
+    /// Not probed until a candidate has to wait.
+    Deferred,
     /// The probe could not be sent, usually because the server is full.
     Unknown,
 }
@@ -81,7 +84,7 @@ pub(crate) struct Dialer {
     pub(crate) runtime: Handle,
     /// Several electors use the connections.
     pub(crate) is_shared: bool,
-    /// The result of the last probe.
+    /// The result of the last probe. `None` while the first is due.
     pub(crate) notify_support: Mutex<Option<NotifySupport>>,
     /// The server's limit for each statement of an operation.
     pub(crate) statement_timeout: Duration,
@@ -151,7 +154,8 @@ pub(crate) struct PgConnection {
     pub(crate) server: ServerInfo,
     pub(crate) process: Arc<ServerProcess>,
     /// There is no pooler, so transactions may be pipelined.
-    pub(crate) is_direct: bool,
+    pub(crate) is_direct: AtomicBool,
+    frequent_statements: Mutex<BTreeMap<String, Usage>>,
 }
 
 /// The endpoint's `HOST:PORT`, unless it needs no lookup.
@@ -356,7 +360,8 @@ impl Dialer {
             can_check_client: row.get("can_check_client"),
             server,
             process,
-            is_direct: false,
+            is_direct: AtomicBool::new(false),
+            frequent_statements: Mutex::default(),
         };
         if row.get("may_subscribe") {
             self.refuse_subscriber(
@@ -383,6 +388,13 @@ impl Dialer {
             self.sql.leases_table
         );
         Err(ConnectError::Unavailable { store: self.label.clone(), why })
+    }
+
+    /// Ends [`NotifySupport::Deferred`]. The hint causes another request, before which the client probes.
+    pub(crate) fn start_listening(&self) {
+        if self.notify_support.lock().take_if(|it| *it == NotifySupport::Deferred).is_some() {
+            self.hints.notify(Hints::mark_all_changed);
+        }
     }
 
     /// Has the heartbeat repair the tables.

@@ -55,6 +55,9 @@ pub(crate) fn capabilities(server: &ServerInfo, notify_support: NotifySupport) -
                 "a second connection is available to test for a transaction pooler; there was \
                  none, so changes are found by polling",
             )),
+            NotifySupport::Deferred => {
+                Guarantee::No(String::from("it listens only once it has to wait"))
+            }
             NotifySupport::Disabled => Guarantee::No(String::from("the URL says listen=no")),
         },
         queue: false,

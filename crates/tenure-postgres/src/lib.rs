@@ -37,6 +37,7 @@ use tenure_core::{
 use tokio::runtime::Handle;
 
 use address::ConnectionSettings;
+use clock_jump::ClockJumpDetector;
 use connection::{Dialer, NotifySupport};
 use environment::Environment;
 use reconnect::ReconnectingClient;
@@ -70,7 +71,7 @@ pub fn migrations(url: &str) -> Result<String, ConnectError> {
 /// # Errors
 /// [`ConnectError`], with the cause and a suggested fix.
 pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
-    Ok(Arc::new(Postgres::new(open(connect, Mode::Normal).await?)))
+    Ok(Arc::new(Postgres::new(open(connect, Mode::Normal).await?, None)))
 }
 
 /// Like [`connect`], but all candidates of this process with the same URL share a few connections.
@@ -79,7 +80,18 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
 /// As [`connect`].
 #[doc(hidden)]
 pub async fn connect_shared(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
-    Ok(Arc::new(Postgres::new(pool::get(connect.clone()).await?)))
+    let (state, entry) = pool::get(connect.clone()).await?;
+    Ok(Arc::new(Postgres::new(state, Some(entry))))
+}
+
+/// Like [`connect`], for a candidate that is usually elected at once. It probes and listens only if
+/// it has to wait. That holds up its other requests, so it should contend for one election.
+///
+/// # Errors
+/// As [`connect`].
+#[doc(hidden)]
+pub async fn connect_lazy(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
+    Ok(Arc::new(Postgres::new(open(connect, Mode::Lazy).await?, None)))
 }
 
 /// Like [`connect`], for a reader that does not wait for changes. It neither listens nor probes.
@@ -88,7 +100,7 @@ pub async fn connect_shared(connect: &Connect) -> Result<Arc<dyn Backend>, Conne
 /// As [`connect`].
 #[doc(hidden)]
 pub async fn connect_one_shot(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
-    Ok(Arc::new(Postgres::new(open(connect, Mode::OneShot).await?)))
+    Ok(Arc::new(Postgres::new(open(connect, Mode::OneShot).await?, None)))
 }
 
 /// Like [`connect`], but rolls back the creation of missing tables.
@@ -97,19 +109,20 @@ pub async fn connect_one_shot(connect: &Connect) -> Result<Arc<dyn Backend>, Con
 /// As [`connect`].
 #[doc(hidden)]
 pub async fn connect_dry_run(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
-    Ok(Arc::new(Postgres::new(open(connect, Mode::DryRun).await?)))
+    Ok(Arc::new(Postgres::new(open(connect, Mode::DryRun).await?, None)))
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
     Normal,
     Shared,
+    Lazy,
     OneShot,
     DryRun,
 }
 
 async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectError> {
-    let is_shared = mode == Mode::Shared;
+    let (is_shared, is_lazy) = (mode == Mode::Shared, mode == Mode::Lazy);
     let mut settings = ConnectionSettings::parse(&connect.url, &Environment::from_process())?;
     if settings.config.get_tcp_user_timeout().is_none() {
         settings.config.tcp_user_timeout(connect.timeout);
@@ -149,7 +162,11 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         attempt_delay: (response_budget / 8).max(Duration::from_millis(20)),
         runtime: Handle::current(),
         is_shared,
-        notify_support: Mutex::new((!listen).then_some(NotifySupport::Disabled)),
+        notify_support: Mutex::new(if listen {
+            is_lazy.then_some(NotifySupport::Deferred)
+        } else {
+            Some(NotifySupport::Disabled)
+        }),
         statement_timeout,
         is_statement_pool: AtomicBool::new(false),
         damaged_at: Mutex::default(),
@@ -157,7 +174,11 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
     dialer.prefetch().await?;
     let client = ReconnectingClient::new(&dialer, listen, idle_timeout);
     let connection = client.connection().await?;
+    let sent_at = tenure_clock::now();
     let tables = schema::Tables::find(&dialer, &connection, mode).await?;
+    // A step of the clock is noticed only after a first sample.
+    let mut clock_jumps = ClockJumpDetector::default();
+    clock_jumps.observe(tables.server_micros(), sent_at, tenure_clock::now(), Duration::ZERO);
     let has_tables =
         if connect.only_looks { tables.check().await? } else { tables.prepare(None).await? };
     let (setup_warnings, predates_slots) = (tables.warn().await, tables.predate_slots());
@@ -173,6 +194,7 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         read_grant: schema::grant_statement(&dialer, connect.only_looks, true),
         write_grant: schema::grant_statement(&dialer, false, true),
         has_tables: AtomicBool::new(has_tables),
+        has_slots: AtomicBool::new(has_tables && !predates_slots),
         predates_slots,
         setup_warnings,
         longest_ttl: Mutex::new(connect.ttl.get()),
@@ -181,15 +203,17 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         elections_in_grace_period: Mutex::default(),
         writer_ttl: (!connect.only_looks && mode != Mode::DryRun).then_some(connect.ttl),
         recorded_lineage: Mutex::default(),
-        clock_jumps: Mutex::default(),
+        clock_jumps: Mutex::new(clock_jumps),
         notify_queue: Mutex::default(),
         dialer,
     });
-    tokio::join!(biased; state.sample_clock(), state.warn_of_connection_usage()).0?;
+    if !is_lazy {
+        state.warn_of_connection_usage().await;
+    }
     // Only for the warning: reads still work, and a candidate waits for the standby.
     if connection.server.has_synchronous_standbys {
         let _ = state.check_standbys().await;
     }
-    state.start_heartbeat();
+    state.start_heartbeat(is_lazy);
     Ok(state)
 }

@@ -18,7 +18,10 @@ const UNLISTEN_ATTEMPTS: usize = 4;
 /// reconnection repeats the probe, because an address can move to a pooler.
 pub(crate) async fn listen(dialer: &Dialer, listener: &PgConnection) -> Result<(), QueryError> {
     let previous = *dialer.notify_support.lock();
-    if !matches!(previous, Some(NotifySupport::Disabled | NotifySupport::NotDelivered)) {
+    if !matches!(
+        previous,
+        Some(NotifySupport::Disabled | NotifySupport::Deferred | NotifySupport::NotDelivered)
+    ) {
         let support = probe(dialer, listener, previous).await?;
         *dialer.notify_support.lock() = Some(support);
     }

@@ -22,6 +22,9 @@ use crate::{
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
+/// A response this recent stands in for a test of the connection.
+const RECENT: Duration = Duration::from_millis(500);
+
 /// Runs statements in order over one connection.
 #[derive(Debug)]
 pub(crate) struct ReconnectingClient {
@@ -93,12 +96,22 @@ impl ReconnectingClient {
         }
     }
 
+    pub(crate) fn has_just_responded(&self) -> bool {
+        let connection = self.state.try_lock().ok().and_then(|state| state.connection.clone());
+        connection.is_some_and(|it| it.is_open() && it.last_response_at().elapsed() < RECENT)
+    }
+
+    /// Closes the connection, so that the next statement checks the server again.
+    pub(crate) async fn disconnect(&self) {
+        self.state.lock().await.connection.take().inspect(|connection| connection.close());
+    }
+
     /// Returns the connection, connecting first if necessary.
     pub(crate) async fn connection(&self) -> Result<Arc<PgConnection>, ConnectError> {
         let mut state = Arc::clone(&self.state).lock_owned().await;
-        if let Some(connection) =
-            state.connection.as_ref().filter(|connection| connection.is_open())
-        {
+        let open = state.connection.clone().filter(|connection| connection.is_open());
+        let is_probe_due = self.should_listen && self.dialer.notify_support.lock().is_none();
+        if let Some(connection) = open.as_ref().filter(|_| !is_probe_due) {
             return Ok(Arc::clone(connection));
         }
         state.connection = None;
@@ -111,9 +124,8 @@ impl ReconnectingClient {
         };
         let (dialer, should_listen) = (Arc::clone(&self.dialer), self.should_listen);
         let task = self.dialer.runtime.spawn(async move {
-            match connect(&dialer, should_listen).await {
+            match connect(&dialer, open, should_listen).await {
                 Ok(connection) => {
-                    let connection = Arc::new(connection);
                     *state = State { connection: Some(Arc::clone(&connection)), failure: None };
                     Ok(connection)
                 }
@@ -182,7 +194,7 @@ impl ReconnectingClient {
         let limit = self.dialer.statement_timeout;
         let comment = if self.dialer.read_only { "" } else { &self.dialer.sql.writer_comment };
         let result = match self.connection().await {
-            Ok(connection) if connection.is_direct => {
+            Ok(connection) if connection.is_direct.load(Ordering::Relaxed) => {
                 drop(guard);
                 connection.transact(limit, comment, statement, params, self.idle_timeout).await
             }
@@ -204,14 +216,22 @@ impl ReconnectingClient {
 }
 
 /// A connection that does not listen relies on the probe of the one that does.
-async fn connect(dialer: &Dialer, should_listen: bool) -> Result<PgConnection, ConnectError> {
-    let mut connection = dialer.dial().await?;
+async fn connect(
+    dialer: &Dialer,
+    unprobed: Option<Arc<PgConnection>>,
+    should_listen: bool,
+) -> Result<Arc<PgConnection>, ConnectError> {
+    let connection = match unprobed {
+        Some(connection) => connection,
+        None => Arc::new(dialer.dial().await?),
+    };
     if should_listen {
         let result = probe::listen(dialer, &connection).await;
         result.map_err(|error| schema::to_connect_error(dialer, error))?;
     }
-    connection.is_direct = !connection.server.is_pooled
+    let is_direct = !connection.server.is_pooled
         && *dialer.notify_support.lock() == Some(NotifySupport::Working);
+    connection.is_direct.store(is_direct, Ordering::Relaxed);
     Ok(connection)
 }
 

@@ -40,12 +40,17 @@ impl<'a> Tables<'a> {
         let catalog = rows.map_err(|error| to_connect_error(dialer, error))?.pop();
         let catalog = catalog.ok_or_else(|| dialer.unusable_error("it has no catalogue".into()))?;
         let tables = Self { dialer, connection, mode, catalog };
-        if tables.flag("may_use_schema") {
-            columns::validate(dialer, connection).await?;
-        } else if tables.exist() {
+        columns::validate(&dialer.sql, &tables.catalog)
+            .map_err(|why| dialer.unusable_error(why))?;
+        if tables.exist() && !tables.flag("may_use_schema") {
             return Err(tables.privileges_error());
         }
         Ok(tables)
+    }
+
+    /// The server's time when they were found.
+    pub(crate) fn server_micros(&self) -> i64 {
+        self.catalog.get("now_micros")
     }
 
     fn flag(&self, column: &str) -> bool {

@@ -100,6 +100,14 @@ pub(crate) fn begin(
     )
 }
 
+/// Begins each statement that a direct connection prepares. Planning it costs more than running it.
+pub(crate) const FREQUENT: &str = "/* frequent */ ";
+
+/// Appended to [`begin`] for a prepared statement. Its plan is made once, often for a few rows, and
+/// must still use the indexes when there are many.
+pub(crate) const GENERIC_PLAN: &str =
+    "; SET LOCAL plan_cache_mode = force_generic_plan; SET LOCAL enable_seqscan = off";
+
 /// All statements on one pair of tables.
 #[derive(Debug)]
 pub(crate) struct Statements {
@@ -111,9 +119,11 @@ pub(crate) struct Statements {
     pub(crate) subscription: String,
     pub(crate) revoke_slots: String,
     pub(crate) acquire: String,
-    pub(crate) read_elections: String,
+    pub(crate) read_one: String,
+    pub(crate) read_many: String,
     pub(crate) list: String,
-    pub(crate) renew: String,
+    pub(crate) renew_one: String,
+    pub(crate) renew_many: String,
     pub(crate) release: String,
     pub(crate) read_marks: String,
     pub(crate) set_paused: String,
@@ -122,6 +132,7 @@ pub(crate) struct Statements {
     pub(crate) close_session: String,
     pub(crate) open_session: String,
     pub(crate) notify: String,
+    pub(crate) read_slot: String,
     pub(crate) take_slot: String,
     pub(crate) replace_run_record: String,
     pub(crate) list_run_records: String,
@@ -187,6 +198,8 @@ impl Statements {
                 // `search_path` can put a schema with its own clock before the catalog.
                 .replace("clock_timestamp()", "pg_catalog.clock_timestamp()")
         };
+        let renew = include_str!("../sql/renew.sql");
+        let frequent = |text: &str| format!("{FREQUENT}{}", substitute(text));
         Self {
             create_tables: substitute(include_str!("../sql/schema.sql")),
             first_use: substitute(include_str!("../sql/first_use.sql")),
@@ -195,30 +208,35 @@ impl Statements {
             open_tables: substitute(include_str!("../sql/open_tables.sql")),
             subscription: substitute(include_str!("../sql/subscription.sql")),
             revoke_slots: revoke(&slots_table),
-            acquire: substitute(include_str!("../sql/acquire.sql")),
-            read_elections: substitute(include_str!("../sql/look.sql")),
+            acquire: frequent(include_str!("../sql/acquire.sql")),
+            read_one: frequent(include_str!("../sql/look.sql")),
+            // A batch is planned for its size each time.
+            read_many: substitute(include_str!("../sql/look.sql")),
             list: substitute(include_str!("../sql/list.sql")),
-            renew: substitute(include_str!("../sql/renew.sql")),
-            release: substitute(include_str!("../sql/release.sql")),
+            // With only the join's condition, a plan for a small table reads a whole index.
+            renew_one: frequent(&renew.replace("{only_first}", "AND lease.election = $4[1]")),
+            renew_many: substitute(&renew.replace("{only_first}", "")),
+            release: frequent(include_str!("../sql/release.sql")),
             read_marks: substitute(include_str!("../sql/marks.sql")),
             set_paused: substitute(include_str!("../sql/pause.sql")),
             set_request: substitute(include_str!("../sql/request.sql")),
             announce: substitute(include_str!("../sql/announce.sql")),
             close_session: substitute(include_str!("../sql/close.sql")),
             open_session: substitute(include_str!("../sql/open.sql")),
-            notify: substitute(include_str!("../sql/hint.sql")),
+            notify: frequent(include_str!("../sql/hint.sql")),
+            read_slot: substitute(include_str!("../sql/read_slot.sql")),
             take_slot: substitute(include_str!("../sql/take.sql")),
             replace_run_record: substitute(include_str!("../sql/runs.sql")),
             list_run_records: substitute(include_str!("../sql/list_runs.sql")),
             remove_run_record: substitute(include_str!("../sql/remove_runs.sql")),
             create_slots: substitute(include_str!("../sql/slots.sql")),
             has_slots: substitute(include_str!("../sql/has_slots.sql")),
-            heartbeat: substitute(include_str!("../sql/heartbeat.sql")),
-            heartbeat_with_lineage: substitute(concat!(
+            heartbeat: frequent(include_str!("../sql/heartbeat.sql")),
+            heartbeat_with_lineage: frequent(concat!(
                 include_str!("../sql/heartbeat.sql"),
                 ", CASE WHEN NOT pg_is_in_recovery() THEN {lineage} END AS lineage"
             )),
-            standbys: substitute(include_str!("../sql/standbys.sql")),
+            standbys: frequent(include_str!("../sql/standbys.sql")),
             test_commit: substitute(include_str!("../sql/test_commit.sql")),
             server_info: substitute(include_str!("../sql/server.sql")),
             check_write_access: substitute(include_str!("../sql/allowed.sql")),

@@ -10,12 +10,12 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
 use core::{
-    future::{Future, poll_fn},
+    future::{Future, poll_fn, ready},
     pin::Pin,
     time::Duration,
 };
@@ -34,6 +34,7 @@ use tokio_postgres::{Row, types::Type};
 use crate::{
     clock_jump::ClockJumpDetector,
     connection::{Dialer, SqlParam},
+    pool,
     reconnect::ReconnectingClient,
     sql::Statements,
 };
@@ -42,9 +43,17 @@ use crate::{
 /// until a connection that was silently dropped times out.
 const RELEASE_HEDGE_DELAY: Duration = Duration::from_millis(400);
 
-/// One elector's store, and its pending change notifications.
+/// One elector's store.
 #[derive(Debug)]
-pub(crate) struct Postgres(Arc<StoreState>, Arc<Mutex<Hints>>);
+pub(crate) struct Postgres {
+    state: Arc<StoreState>,
+    /// Its pending change notifications.
+    hints: Arc<Mutex<Hints>>,
+    /// While these counts are equal, every request was granted and released, so no row is left.
+    acquisitions: AtomicU64,
+    releases: AtomicU64,
+    _pool_entry: Option<pool::Entry>,
+}
 
 #[derive(Debug)]
 pub(crate) struct StoreState {
@@ -65,6 +74,7 @@ pub(crate) struct StoreState {
     pub(crate) write_grant: String,
     /// A read-only client does not create the tables; it waits for the first candidate to do so.
     pub(crate) has_tables: AtomicBool,
+    pub(crate) has_slots: AtomicBool,
     /// See [`crate::schema::Tables::predate_slots`].
     pub(crate) predates_slots: bool,
     pub(crate) setup_warnings: Vec<(String, String)>,
@@ -181,8 +191,8 @@ impl StoreState {
         }
         let sent_at = tenure_clock::now();
         let names: Vec<_> = elections.iter().map(ElectionName::as_str).collect();
-        let rows =
-            self.client.query(&self.sql.read_elections, &[(&names, Type::TEXT_ARRAY)]).await?;
+        let statement = if names.len() > 1 { &self.sql.read_many } else { &self.sql.read_one };
+        let rows = self.client.query(statement, &[(&names, Type::TEXT_ARRAY)]).await?;
         if rows.len() != elections.len() {
             return Err(self.missing_lineage_error());
         }
@@ -248,8 +258,9 @@ impl StoreState {
         let has_backlog = self.client.backlog();
         // On a shared connection, another elector's renewal may be the slow statement.
         let should_hedge = || !holds.is_empty() && (self.dialer.is_shared || has_backlog());
+        let statement = if holds.len() > 1 { &self.sql.renew_many } else { &self.sql.renew_one };
         let rows = self
-            .hedge(delay, should_hedge, |client| client.query_untracked(&self.sql.renew, params))
+            .hedge(delay, should_hedge, |client| client.query_untracked(statement, params))
             .await?;
         let renewed: BTreeMap<&str, Option<&str>> =
             rows.iter().map(|row| (row.get("election"), row.get("request"))).collect();
@@ -322,32 +333,40 @@ impl StoreState {
 }
 
 impl Postgres {
-    pub(crate) fn new(state: Arc<StoreState>) -> Self {
+    pub(crate) fn new(state: Arc<StoreState>, pool_entry: Option<pool::Entry>) -> Self {
         let hints = state.dialer.hints.subscribe();
-        Self(state, hints)
+        Self { state, hints, acquisitions: 0.into(), releases: 0.into(), _pool_entry: pool_entry }
     }
 }
 
 impl Backend for Postgres {
     fn capabilities(&self) -> &Capabilities {
-        &self.0.capabilities
+        &self.state.capabilities
     }
 
     fn open(&self, _session: SessionId, ttl: Ttl) -> StoreFuture<'_, ()> {
-        // Sessions are not stored: each row names its owner.
-        Box::pin(self.0.record_lineage(ttl))
+        // Sessions are not stored: each row names its owner. An acquisition records the lineage too,
+        // so this request is needed only to learn that the server is there.
+        if self.state.client.has_just_responded() {
+            return Box::pin(ready(Ok(())));
+        }
+        Box::pin(self.state.record_lineage(ttl))
     }
 
     fn close(&self, session: SessionId) -> StoreFuture<'_, ()> {
+        let releases = self.releases.load(Ordering::Relaxed);
+        if releases > 0 && releases == self.acquisitions.load(Ordering::Relaxed) {
+            return Box::pin(ready(Ok(())));
+        }
         Box::pin(async move {
-            let StoreState { sql, lock_timeout, .. } = &*self.0;
+            let StoreState { sql, lock_timeout, .. } = &*self.state;
             let params: &[SqlParam<'_>] = &[
                 (lock_timeout, Type::TEXT),
                 (&process_id(session), Type::INT8),
                 (&i64::from(session.number), Type::INT8),
                 (&sql.channel, Type::TEXT),
             ];
-            let closed = self.0.hedge(
+            let closed = self.state.hedge(
                 RELEASE_HEDGE_DELAY,
                 || true,
                 |client| client.query(&sql.close_session, params),
@@ -357,11 +376,12 @@ impl Backend for Postgres {
     }
 
     fn acquire(&self, acquire: AcquireRequest) -> StoreFuture<'_, ElectionState> {
-        Box::pin(Arc::clone(&self.0).acquire(acquire))
+        self.acquisitions.fetch_add(1, Ordering::Relaxed);
+        Box::pin(Arc::clone(&self.state).acquire(acquire))
     }
 
     fn withdraw(&self, session: SessionId, election: ElectionName) -> StoreFuture<'_, ()> {
-        Box::pin(self.0.withdraw(session, election))
+        Box::pin(self.state.withdraw(session, election))
     }
 
     fn renew(
@@ -370,28 +390,32 @@ impl Backend for Postgres {
         holds: Vec<HeldLease>,
     ) -> StoreFuture<'_, Vec<ElectionName>> {
         Box::pin(
-            async move { Ok(HeldLease::lapsed(&holds, &self.0.renew(session, &holds).await?)) },
+            async move { Ok(HeldLease::lapsed(&holds, &self.state.renew(session, &holds).await?)) },
         )
     }
 
     fn controls(&self) -> Option<&dyn Controls> {
-        Some(&*self.0)
+        Some(&*self.state)
     }
 
     fn release(&self, hold: HeldLease, successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
-        Box::pin(self.0.release(hold, successor))
+        Box::pin(async move {
+            let was_held = self.state.release(hold, successor).await?;
+            self.releases.fetch_add(was_held.into(), Ordering::Relaxed);
+            Ok(was_held)
+        })
     }
 
     fn bury(&self, hold: HeldLease) -> StoreFuture<'_, ()> {
-        Box::pin(async move { self.0.release(hold, None).await.map(drop) })
+        Box::pin(async move { self.state.release(hold, None).await.map(drop) })
     }
 
     fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {
-        Box::pin(self.0.read_elections(elections))
+        Box::pin(self.state.read_elections(elections))
     }
 
     fn list(&self, prefix: String) -> StoreFuture<'_, Vec<ElectionName>> {
-        Box::pin(self.0.list(prefix))
+        Box::pin(self.state.list(prefix))
     }
 
     fn read_record(
@@ -399,11 +423,11 @@ impl Backend for Postgres {
         kind: RecordKind,
         election: ElectionName,
     ) -> StoreFuture<'_, Option<Vec<u8>>> {
-        Box::pin(self.0.read_record(kind, election))
+        Box::pin(self.state.read_record(kind, election))
     }
 
     fn list_records(&self, kind: RecordKind, prefix: String) -> StoreFuture<'_, RunRecords> {
-        Box::pin(self.0.list_records(kind, prefix))
+        Box::pin(self.state.list_records(kind, prefix))
     }
 
     fn swap_record(
@@ -413,30 +437,30 @@ impl Backend for Postgres {
         expected: Option<Vec<u8>>,
         record: Option<String>,
     ) -> StoreFuture<'_, bool> {
-        Box::pin(self.0.swap_record(kind, election, expected, record))
+        Box::pin(self.state.swap_record(kind, election, expected, record))
     }
 
     fn setup_warnings(&self) -> &[(String, String)] {
-        &self.0.setup_warnings
+        &self.state.setup_warnings
     }
 
     fn free_connections(&self) -> StoreFuture<'_, Option<usize>> {
-        Box::pin(async move { Ok(self.0.free_connections().await) })
+        Box::pin(async move { Ok(self.state.free_connections().await) })
     }
 
     fn accepts_writes(&self) -> StoreFuture<'_, bool> {
         Box::pin(async move {
-            self.0.client.query_untracked(&self.0.sql.heartbeat, &[]).await?;
-            self.0.check_standbys().await.map(|()| true)
+            self.state.client.query_untracked(&self.state.sql.heartbeat, &[]).await?;
+            self.state.check_standbys().await.map(|()| true)
         })
     }
 
     fn slot(&self, election: ElectionName) -> StoreFuture<'_, Option<Slot>> {
-        Box::pin(self.0.read_slot(election))
+        Box::pin(self.state.read_slot(election))
     }
 
     fn take(&self, slot: Slot) -> StoreFuture<'_, Slot> {
-        Box::pin(self.0.take_slot(slot))
+        Box::pin(self.state.take_slot(slot))
     }
 
     // One channel covers all elections, and the store adapter filters them.
@@ -445,6 +469,6 @@ impl Backend for Postgres {
     fn unfollow(&self, _election: &ElectionName) {}
 
     fn changed(&self) -> Pin<Box<dyn Future<Output = Change> + Send + '_>> {
-        Box::pin(poll_fn(|cx| self.1.lock().poll(cx)))
+        Box::pin(poll_fn(|cx| self.hints.lock().poll(cx)))
     }
 }

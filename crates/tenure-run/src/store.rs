@@ -32,7 +32,10 @@ use tokio::{
 };
 
 use self::preempt::AbortOnDrop;
-use crate::{ipc::shared_deadline::SharedDeadline, settings::Settings};
+use crate::{
+    ipc::shared_deadline::SharedDeadline,
+    settings::{Settings, WorkKind},
+};
 use campaigner::Campaigner;
 use job::JobRunner;
 
@@ -66,6 +69,8 @@ pub(crate) async fn serve(
         realtime::with_hook(builder, settings.realtime).time_to_stop(budget.time_to_stop());
     // The command and its children may outlive the process that holds the lease by a moment.
     let builder = builder.drift(budget.drift).timeout(settings.request_timeout).local_proof(false);
+    let is_brief = settings.work_kind() != WorkKind::Service && settings.elections().len() == 1;
+    let builder = if is_brief { builder.listen_lazily() } else { builder };
     let mut http_server = Some(http_server);
     // Serve HTTP while connecting, too; the leader is unknown until then.
     if let Err(failure) =

@@ -1,8 +1,13 @@
-//! `cargo xtask bench postgres-load [jobs] [partitions] [agent] [idle] [handover] [resign]`: the
-//! connections that each load takes, the requests of an idle service, and the time of a handover.
+//! `cargo xtask bench postgres-load [SCENARIO...]`: what Tenure costs PostgreSQL, and how it compares
+//! with River and an advisory lock. The scenario `peers` needs root.
 //!
 //! `TENURE_PROGRAM` names other binaries, as absolute paths separated by colons.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
+
+#[path = "postgres/locks.rs"]
+mod locks;
+#[path = "postgres/peers.rs"]
+mod peers;
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +23,18 @@ use std::{
 use rustix::process::Signal;
 use tenure_testkit::servers::{Postgres, Server, free_port};
 
-const SCENARIOS: [&str; 6] = ["jobs", "partitions", "agent", "idle", "handover", "resign"];
+const SCENARIOS: [&str; 10] = [
+    "jobs",
+    "partitions",
+    "agent",
+    "idle",
+    "handover",
+    "resign",
+    "trips",
+    "locks",
+    "leaders",
+    "peers",
+];
 const REPLICAS: [&str; 3] = ["a", "b", "c"];
 const HANDOVERS: usize = 15;
 /// Long enough to include the announcements of the standbys.
@@ -193,6 +209,9 @@ fn main() {
             "agent" => setups.for_each(|setup| setup.agent()),
             "idle" => setups.for_each(|setup| setup.idle()),
             "resign" => setups.for_each(|setup| setup.resign()),
+            "trips" => setups.for_each(|setup| setup.round_trips()),
+            "locks" | "leaders" => setups.for_each(|setup| setup.load_agent(&scenario)),
+            "peers" => peers::compare(&programs),
             "handover" => {
                 let mut results: Vec<_> = setups.map(|setup| (setup, Vec::new())).collect();
                 for _ in 0..HANDOVERS {

@@ -1,6 +1,7 @@
 //! The commands on external stores.
 
 mod conformance;
+mod cost;
 mod databases;
 pub(crate) mod failover;
 mod features;

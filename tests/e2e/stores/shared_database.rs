@@ -25,8 +25,8 @@ use crate::support::{
     wrapper::{SLEEPER, Wrapper},
 };
 
-const SETTINGS_HASH: &str =
-    "(SELECT md5(string_agg(name || setting, ',' ORDER BY name)) FROM pg_settings)";
+/// Creating the tables loads PL/pgSQL, which adds its default settings to the list.
+const SETTINGS_HASH: &str = "(SELECT md5(string_agg(name || setting, ',' ORDER BY name)) FROM pg_settings WHERE name !~ '^plpgsql')";
 
 /// Runs a statement on `count` connections of the application at once. Returns each one's output.
 fn query_concurrently(url: &str, statement: &str, count: usize) -> Vec<String> {

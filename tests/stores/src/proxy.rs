@@ -32,6 +32,7 @@ struct LinkState {
     up: AtomicU64,
     down: AtomicU64,
     delay_us: AtomicU64,
+    round_trips: AtomicU32,
     /// Number of upcoming requests to truncate.
     pending_truncations: AtomicU32,
     /// Number of upcoming requests whose responses will be dropped.
@@ -184,6 +185,13 @@ impl Proxy {
         self.link.faults_injected.load(SeqCst)
     }
 
+    /// The connections accepted so far, and how often a response has followed a request on them.
+    /// Pipelined requests count once.
+    #[must_use]
+    pub fn connections_and_round_trips(&self) -> [u32; 2] {
+        [&self.link.connection_count, &self.link.round_trips].map(|count| count.load(SeqCst))
+    }
+
     /// Bytes forwarded so far.
     #[must_use]
     pub fn traffic(&self) -> Traffic {
@@ -239,6 +247,8 @@ fn connect(link: &Arc<LinkState>, client: &TcpStream, server: &TcpStream) -> io:
     let client_down = client.try_clone()?;
     let server_down = server.try_clone()?;
     let drop_response_up = Arc::clone(&drop_response);
+    let has_request = Arc::new(AtomicBool::new(false));
+    let has_request_up = Arc::clone(&has_request);
     let number = link.connection_count.fetch_add(1, SeqCst);
     std::thread::spawn(move || {
         let result = forward(&client_up, |chunk| {
@@ -246,6 +256,7 @@ fn connect(link: &Arc<LinkState>, client: &TcpStream, server: &TcpStream) -> io:
             if upstream_link.blackhole.load(SeqCst) {
                 return Ok(());
             }
+            has_request_up.store(true, SeqCst);
             upstream_link.apply_delay();
             upstream_link.up.fetch_add(chunk.len() as u64, SeqCst);
             if upstream_link.take_fault(&upstream_link.pending_truncations) {
@@ -266,6 +277,7 @@ fn connect(link: &Arc<LinkState>, client: &TcpStream, server: &TcpStream) -> io:
                 return Ok(());
             }
             downstream_link.apply_delay();
+            downstream_link.round_trips.fetch_add(has_request.swap(false, SeqCst).into(), SeqCst);
             downstream_link.down.fetch_add(chunk.len() as u64, SeqCst);
             if drop_response.load(SeqCst) {
                 return Err(io::ErrorKind::ConnectionAborted.into());

@@ -7,15 +7,30 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures_util::future::join3;
+use futures_util::future::{OptionFuture, join, join3};
 use tenure_core::{Span, backend::StoreError};
-use tokio_postgres::{Client, Row};
+use tokio_postgres::{Client, Row, Statement};
 
 use super::{PgConnection, SqlParam, is_standby};
 use crate::{
     error::{self, QueryError},
     sql,
 };
+
+/// How often a connection has sent a [frequent](sql::FREQUENT) statement.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Usage {
+    count: u32,
+    prepared: Option<Statement>,
+}
+
+impl Usage {
+    /// A single use prepares nothing. A cancelled attempt leaves its statement on the
+    /// server, so the attempts become rarer.
+    fn should_prepare(&self) -> bool {
+        self.count > 1 && self.count.is_power_of_two()
+    }
+}
 
 /// Runs a query between `begin`, if any, and `COMMIT`, in one round trip. The first poll queues all
 /// three requests, so a cancellation leaves no transaction open. A pooler keeps them together,
@@ -36,7 +51,7 @@ pub(super) async fn in_transaction<T>(
 impl PgConnection {
     /// Begins a transaction whose statements the server aborts after `statement_timeout`.
     pub(crate) fn begin(&self, statement_timeout: Duration) -> String {
-        let should_check_client = self.can_check_client && !self.is_direct;
+        let should_check_client = self.can_check_client && !self.is_direct.load(Ordering::Relaxed);
         sql::begin(statement_timeout, self.commit_timeout.unwrap_or_default(), should_check_client)
     }
 
@@ -91,14 +106,57 @@ impl PgConnection {
         statement: &str,
         params: &[SqlParam<'_>],
     ) -> Result<Vec<Row>, tokio_postgres::Error> {
-        let statement = format!("{comment}{}", self.adapt(statement));
-        let query = self.client.query_typed(&statement, params);
-        let mut requests = pin!(in_transaction(&self.client, comment, begin, query));
+        let text = format!("{comment}{}", self.adapt(statement));
+        let is_cached =
+            statement.starts_with(sql::FREQUENT) && self.is_direct.load(Ordering::Relaxed);
+        let usage = if is_cached { self.count_use(&text) } else { Usage::default() };
+        let plan = if usage.prepared.is_some() { sql::GENERIC_PLAN } else { "" };
+        let begin = begin.map(|begin| format!("{begin}{plan}"));
+        let query = self.execute(&text, usage, params);
+        let mut requests = pin!(in_transaction(&self.client, comment, begin.as_deref(), query));
         poll_fn(|cx| {
             let _guard = self.send_lock.lock();
             requests.as_mut().poll(cx)
         })
         .await
+    }
+
+    fn count_use(&self, text: &str) -> Usage {
+        let mut statements = self.frequent_statements.lock();
+        let usage = statements.entry(text.to_owned()).or_default();
+        usage.count = usage.count.saturating_add(1);
+        usage.clone()
+    }
+
+    /// Queues all its requests at the first poll. Preparing takes table locks, so it belongs in the
+    /// transaction, under its timeout.
+    async fn execute(
+        &self,
+        text: &str,
+        usage: Usage,
+        params: &[SqlParam<'_>],
+    ) -> Result<Vec<Row>, tokio_postgres::Error> {
+        let (values, types): (Vec<_>, Vec<_>) = params.iter().cloned().unzip();
+        let (rows, prepared) = if let Some(prepared) = &usage.prepared {
+            (self.client.query(prepared, &values).await, None)
+        } else {
+            let prepare = usage.should_prepare().then(|| self.client.prepare_typed(text, &types));
+            join(self.client.query_typed(text, params), OptionFuture::from(prepare)).await
+        };
+        let mut statements = self.frequent_statements.lock();
+        match (rows, prepared.transpose()) {
+            // Either error aborts the transaction, whose `COMMIT` then rolls back without an error.
+            (Err(error), _) | (_, Err(error)) => {
+                statements.remove(text);
+                Err(error)
+            }
+            (Ok(rows), Ok(prepared)) => {
+                if prepared.is_some() {
+                    statements.insert(text.to_owned(), Usage { prepared, ..usage });
+                }
+                Ok(rows)
+            }
+        }
     }
 
     async fn with_idle_timeout(

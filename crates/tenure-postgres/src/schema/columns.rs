@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use tenure_core::backend::ConnectError;
-use tokio_postgres::types::Type;
+use tokio_postgres::Row;
 
-use super::to_connect_error;
-use crate::connection::{Dialer, PgConnection};
+use crate::sql::Statements;
 
 /// The required columns of both tables, with their types as `format_type` prints them.
 const LEASE_COLUMNS: [(&str, &str); 12] = [
@@ -31,34 +29,15 @@ const LINEAGE_COLUMNS: [(&str, &str); 5] = [
     ("longest_ms", "bigint"),
 ];
 
-/// `quote_all_identifiers` puts quotes around some types.
-const COLUMNS_QUERY: &str = "SELECT attname::text AS name, \
-     btrim(format_type(atttypid, atttypmod), '\"') AS type \
-     FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped";
-
-/// Fails if the lease table or the lineage table exists, but is not Tenure's.
-pub(super) async fn validate(
-    dialer: &Dialer,
-    connection: &PgConnection,
-) -> Result<(), ConnectError> {
-    let sql = &dialer.sql;
-    for (table, expected) in
-        [(&sql.leases_table, &LEASE_COLUMNS[..]), (&sql.lineage_table, &LINEAGE_COLUMNS)]
-    {
-        let columns = columns(dialer, connection, table).await?;
-        check_columns(table, &columns, expected).map_err(|why| dialer.unusable_error(why))?;
-    }
-    Ok(())
-}
-
-async fn columns(
-    dialer: &Dialer,
-    connection: &PgConnection,
-    table: &str,
-) -> Result<BTreeMap<String, String>, ConnectError> {
-    let rows = connection.query(COLUMNS_QUERY, &[(&table, Type::TEXT)], dialer.timeout).await;
-    let rows = rows.map_err(|error| to_connect_error(dialer, error))?;
-    Ok(rows.iter().map(|row| (row.get("name"), row.get("type"))).collect())
+/// Fails if the row of `catalog.sql` has a lease table or a lineage table that is not Tenure's.
+pub(super) fn validate(sql: &Statements, catalog: &Row) -> Result<(), String> {
+    let columns = |name| {
+        let pairs =
+            catalog.get::<_, Vec<&str>>(name).into_iter().filter_map(|it| it.rsplit_once(':'));
+        pairs.map(|(name, sql_type)| (name.to_owned(), sql_type.to_owned())).collect()
+    };
+    check_columns(&sql.leases_table, &columns("lease_columns"), &LEASE_COLUMNS)?;
+    check_columns(&sql.lineage_table, &columns("lineage_columns"), &LINEAGE_COLUMNS)
 }
 
 /// Fails if the table exists with incompatible columns. A missing table passes.

@@ -48,7 +48,8 @@ impl StoreState {
         }
     }
 
-    pub(crate) fn start_heartbeat(self: &Arc<Self>) {
+    /// With `should_count_connections`, the first heartbeat makes up for that check at the start.
+    pub(crate) fn start_heartbeat(self: &Arc<Self>, mut should_count_connections: bool) {
         let state = Arc::downgrade(self);
         tokio::spawn(async move {
             loop {
@@ -56,7 +57,11 @@ impl StoreState {
                 let Some(state) = Weak::upgrade(&state) else { return };
                 state.spare_client.disconnect_if_idle(HEARTBEAT_INTERVAL / 2);
                 // A failure closes the connection, and the next statement reconnects.
-                let _ = state.heartbeat().await;
+                if state.heartbeat().await.is_some()
+                    && std::mem::take(&mut should_count_connections)
+                {
+                    state.warn_of_connection_usage().await;
+                }
             }
         });
     }
@@ -67,7 +72,7 @@ impl StoreState {
             let rows = self.client.query_untracked(&self.sql.subscription, &[]).await.ok();
             if let Err(error) = self.dialer.refuse_subscriber(Ok(rows.unwrap_or_default())) {
                 tracing::warn!(%error, "PostgreSQL has become a subscriber, looking for the primary");
-                self.client.connection().await.ok()?.close();
+                self.client.disconnect().await;
                 return None;
             }
         }
@@ -86,7 +91,10 @@ impl StoreState {
         {
             let _ = self.record_lineage(ttl).await;
         }
-        self.check_standbys().await.ok()
+        if row.get("synchronous") || self.lacks_standby.load(Ordering::Relaxed) {
+            self.check_standbys().await.ok()?;
+        }
+        Some(())
     }
 
     /// Creates what a reset has removed. A migration is a transaction of several statements, so it

@@ -52,6 +52,8 @@ impl StoreState {
         }
         if let Some((_, leader)) = state.holder.as_ref().filter(|it| it.0 == acquire.session) {
             self.confirm_grant(row, &acquire.election, leader.since)?;
+        } else {
+            self.dialer.start_listening();
         }
         if row.get("fresh") {
             self.notify_grant(acquire.election);

@@ -21,7 +21,24 @@ impl StoreState {
     ) -> Result<Vec<Row>, QueryError> {
         let is_candidate = self.is_candidate.load(Ordering::Relaxed);
         let _guard = if is_candidate { Some(self.slots_lock.lock().await) } else { None };
-        self.client.query(statement, params).await
+        let result = self.client.query(statement, params).await;
+        if result.as_ref().is_err_and(QueryError::is_missing_table) {
+            self.has_slots.store(false, Ordering::Relaxed);
+            return Err(self.dropped_slots_error().into());
+        }
+        result
+    }
+
+    fn dropped_slots_error(&self) -> StoreError {
+        StoreError::Unavailable {
+            why: format!("the table {} has been dropped", self.sql.slots_table),
+        }
+    }
+
+    /// In a statement pool, only the check itself keeps a statement from waiting for a locked table.
+    fn may_skip_slots_check(&self) -> bool {
+        self.has_slots.load(Ordering::Relaxed)
+            && !self.dialer.is_statement_pool.load(Ordering::Relaxed)
     }
 
     pub(super) async fn has_slots_table(&self) -> Result<bool, StoreError> {
@@ -29,19 +46,20 @@ impl StoreState {
             [(&self.lock_timeout as _, Type::TEXT), (&self.sql.slots_table as _, Type::TEXT)];
         let rows = self.query_slots(&self.sql.has_slots, &params).await;
         let rows = rows.map_err(|error| self.slots_error(error, &self.read_grant))?;
-        Ok(rows.iter().any(|row| row.get("there")))
+        let exists = rows.iter().any(|row| row.get("there"));
+        self.has_slots.store(exists, Ordering::Relaxed);
+        Ok(exists)
     }
 
     /// A leader adds the slots table to those of version 0.1.0, even with `migrate=no`. One that has
     /// disappeared is left to the heartbeat's repair, which waits for a restore.
     pub(super) async fn ensure_slots_table(&self) -> Result<(), StoreError> {
-        if self.has_slots_table().await? {
+        if self.may_skip_slots_check() || self.has_slots_table().await? {
             return Ok(());
         }
         if !self.predates_slots {
             self.dialer.report_damage();
-            let why = format!("the table {} has been dropped", self.sql.slots_table);
-            return Err(StoreError::Unavailable { why });
+            return Err(self.dropped_slots_error());
         }
         for statement in [&self.sql.create_slots, &self.sql.revoke_slots] {
             let result = self.client.query(statement, &[]).await;
@@ -77,12 +95,12 @@ impl StoreState {
     }
 
     pub(super) async fn slots_row(&self, key: &str) -> Result<Option<Row>, StoreError> {
-        if !self.has_slots_table().await? {
+        if !self.may_skip_slots_check() && !self.has_slots_table().await? {
             return Ok(None);
         }
-        let query = format!("SELECT slot, token FROM {} WHERE election = $1", self.sql.slots_table);
-        let rows = self.query_slots(&query, &[(&key, Type::TEXT)]).await;
-        Ok(rows.map_err(|error| self.slots_error(error, &self.read_grant))?.pop())
+        let rows = self.query_slots(&self.sql.read_slot, &[(&key, Type::TEXT)]).await;
+        let row = rows.map_err(|error| self.slots_error(error, &self.read_grant))?.pop();
+        Ok(row.filter(|row| row.get("there")))
     }
 
     fn parse_slot(&self, election: ElectionName, row: &Row) -> Result<Slot, StoreError> {

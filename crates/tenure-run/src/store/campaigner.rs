@@ -18,7 +18,7 @@ use tenure_core::{
 };
 use tenure_serve::http::Leads;
 use tokio::{
-    sync::{mpsc::UnboundedReceiver, oneshot, watch::Receiver},
+    sync::{Notify, mpsc::UnboundedReceiver, oneshot, watch::Receiver},
     task::JoinSet,
 };
 
@@ -231,8 +231,11 @@ impl Campaigner {
     async fn wait(&mut self, commands: &mut UnboundedReceiver<StoreCommand>) -> WaitOutcome {
         let mut vacancy = self.vacancy.clone();
         vacancy.mark_unchanged();
+        let queued = Notify::new();
         // After each change of leader, check whether the slot has been run.
         let slot_finished = async {
+            // An immediate grant would cancel this read, which can cost the store's connection.
+            let _ = tokio::time::timeout(READ_TIMEOUT, queued.notified()).await;
             while vacancy.changed().await.is_ok() {
                 if let Some(state) = self.job.driver.settled().await {
                     return state;
@@ -261,6 +264,7 @@ impl Campaigner {
                 && !is_queued
             {
                 is_queued = true;
+                queued.notify_one();
                 slot_observers.replace(observe_slots(&self.elector, &self.settings, events));
                 events.send(StoreEvent::Waiting(position, has_queue));
             }

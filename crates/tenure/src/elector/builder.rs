@@ -204,6 +204,14 @@ impl ElectorBuilder {
         Self { mode: ConnectMode::Shared, ..self }
     }
 
+    /// For Tenure's jobs and locks: an elector for one election, which subscribes to changes only if
+    /// it has to wait.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn listen_lazily(self) -> Self {
+        Self { mode: ConnectMode::Lazy, ..self }
+    }
+
     /// For Tenure's commands: a read-only elector that does not wait for changes, and so need not
     /// subscribe to them.
     #[doc(hidden)]

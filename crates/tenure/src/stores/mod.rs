@@ -40,6 +40,7 @@ pub(crate) struct StoreOpener(pub(crate) Box<dyn FnOnce(Connect) -> OpenFuture +
 pub(crate) enum ConnectMode {
     Normal,
     Shared,
+    Lazy,
     OneShot,
     DryRun,
 }
@@ -60,6 +61,10 @@ impl StoreOpener {
             #[cfg(has = "postgres")]
             (StoreKind::Postgres, ConnectMode::OneShot) if url.without("require").1.is_empty() => {
                 opener!(tenure_postgres::connect_one_shot)
+            }
+            #[cfg(has = "postgres")]
+            (StoreKind::Postgres, ConnectMode::Lazy) if url.without("require").1.is_empty() => {
+                opener!(tenure_postgres::connect_lazy)
             }
             #[cfg(has = "postgres")]
             (StoreKind::Postgres, ConnectMode::DryRun) => opener!(tenure_postgres::connect_dry_run),
