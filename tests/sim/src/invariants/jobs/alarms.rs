@@ -51,8 +51,9 @@ impl JobRules {
             return;
         }
         let is_failed_at = |time| job.state(wall_time(time)) == JobState::Failed;
+        let success = job.last_success().map(|it| &self.tenures[&it.token]);
         // A retry of a success whose result was late says nothing about the job.
-        if let Some(success) = job.last_success().map(|it| &self.tenures[&it.token])
+        if let Some(success) = success
             && success.is_same_slot(run)
             && success.attempt < run.attempt
         {
@@ -75,7 +76,11 @@ impl JobRules {
         };
         let has_failed_slot =
             earlier.iter().all(|it| !it.has_succeeded() && it.is_known_at(run.elected_at))
-                && earlier.iter().any(|it| it.is_scheduled() && it.slot < run.slot);
+                && earlier.iter().any(|it| {
+                    it.is_scheduled()
+                        && it.slot < run.slot
+                        && success.is_none_or(|success| !success.is_same_slot(it))
+                });
         match self.promised_retry(run).filter(|_| !has_failed_slot) {
             None if !is_failed_at(self.now) => {
                 self.fail(
