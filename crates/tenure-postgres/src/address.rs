@@ -134,7 +134,7 @@ impl RawParameters {
             _ if OTHER_CLIENTS.iter().any(|names| names.split(' ').any(|known| known == name)) => {}
             // The spellings of pgx, JDBC and Rails.
             ("search_path" | "currentSchema" | "schema_search_path", _) => {
-                self.has_search_path = true
+                self.has_search_path = true;
             }
             ("passfile", _) => self.passfile = Some(PathBuf::from(value)),
             ("host", _) => self.hosts = value.split(',').map(str::to_owned).collect(),

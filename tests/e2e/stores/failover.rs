@@ -176,3 +176,24 @@ fn idle_scheduler_starts_the_grace_period_and_each_election_shows_its_own() {
     // Its previous lease counts, although this one is short.
     tenure("lock nightly --wait 2s -- true").url(url).run().expect(123);
 }
+
+#[test]
+fn agent_delivers_the_result_of_a_job_that_ends_in_an_outage() {
+    let (dir, mut server) = (tempfile::tempdir().unwrap(), Postgres::start(&[]).unwrap());
+    let script = "import os, time, tenure\n\
+                  def job(_):\n while not os.path.exists('end'): time.sleep(0.05)\n\
+                  tenure.campaign('report', ttl=10).try_lead(job, slot='v1', wait=20)\n\
+                  time.sleep(600)";
+    let (url, mut agent) = (&server.url(), program());
+    agent.args(["agent", "--url", url, "--", "python3", "-B", "-c", script]).current_dir(&dir);
+    agent.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/python/src"));
+    let agent = Process::start("app", agent, &dir.path().join("log"), &Arc::default());
+    let has_result = |text| tenure("jobs report").url(url).run().out.contains(text);
+    wait_until("the start", || has_result("running"));
+    server.stop();
+    fs::write(dir.path().join("end"), "").unwrap();
+    wait_until("the end of the lease", || agent.stderr().contains("could not record the result"));
+    sleep(Duration::from_secs(6));
+    server.restart().unwrap();
+    wait_until("the result", || has_result("succeeded"));
+}

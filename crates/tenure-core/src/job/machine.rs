@@ -22,7 +22,7 @@ const MAX_CONFLICTS: u8 = 8;
 /// How long a late result is retried while a caller waits for the job.
 const MAX_RESULT_DELAY: Duration = Duration::from_secs(30);
 /// The same if nobody waits. It outlasts the failover of a hosted database.
-const MAX_BACKGROUND_RESULT_DELAY: Duration = Duration::from_secs(300);
+pub(super) const MAX_BACKGROUND_RESULT_DELAY: Duration = Duration::from_secs(300);
 
 /// One start of a job, through all its tenures.
 ///

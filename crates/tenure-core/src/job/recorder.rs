@@ -53,6 +53,11 @@ impl Recorder {
         }
     }
 
+    /// For a result that nobody waits for: if the lease is lost, the retries outlast a failover.
+    pub fn in_background(self) -> Self {
+        self.with_max_delay(super::machine::MAX_BACKGROUND_RESULT_DELAY)
+    }
+
     /// If the lease is lost, retries the report until this long after the first poll.
     pub(super) fn with_max_delay(self, max_delay: Duration) -> Self {
         Self { max_delay, ..self }

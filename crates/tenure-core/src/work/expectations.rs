@@ -185,7 +185,7 @@ impl Job {
             }
             JobUpdate::Declare { .. } => {}
             JobUpdate::Reported { token } => {
-                expectations.reported = expectations.reported.max(Some(token))
+                expectations.reported = expectations.reported.max(Some(token));
             }
             JobUpdate::Remove { token, at } => {
                 expectations.removed = expectations.removed.max(Some((token, at)));

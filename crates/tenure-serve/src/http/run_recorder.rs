@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use tenure::{Elector, Lead, job::driver};
+use tenure::{Elector, Lead, StoreError, job::driver};
 use tenure_core::work::{Run, WorkReport};
 use tenure_quorum::clock;
 use tokio::time::timeout;
@@ -55,8 +55,19 @@ impl RunRecorder {
             }
         }
         let report = options.end_report(run, result, ended_at);
-        if let Err(error) = driver::record(elector, &lead, report).await {
-            tracing::warn!(election = %lead.election(), %error, "could not record the result of a run");
+        let Err(error) = driver::record(elector, &lead, report.clone()).await else { return };
+        let (elector, is_retried) =
+            (elector.clone(), matches!(error, StoreError::Unavailable { .. }));
+        tracing::warn!(election = %lead.election(), %error, is_retried, "could not record the result of a run");
+        if is_retried {
+            tokio::spawn(async move {
+                match driver::record_late(&elector, &lead, report).await {
+                    Ok(()) => tracing::info!(election = %lead.election(), "recorded the result"),
+                    Err(error) => {
+                        tracing::warn!(election = %lead.election(), %error, "gave up recording the result");
+                    }
+                }
+            });
         }
     }
 }

@@ -100,6 +100,19 @@ pub async fn record(elector: &Elector, lead: &Lead, report: WorkReport) -> Resul
     drive(elector, lead, &mut recorder).await.run.unwrap_or(Ok(()))
 }
 
+/// Delivers a result for which [`record`] has found the store unavailable. This can take minutes.
+///
+/// # Errors
+/// As [`record`].
+pub async fn record_late(
+    elector: &Elector,
+    lead: &Lead,
+    report: WorkReport,
+) -> Result<(), StoreError> {
+    let mut recorder = Recorder::new([Request::Report(report)], lead.ttl()).in_background();
+    drive(elector, lead, &mut recorder).await.run.unwrap_or(Ok(()))
+}
+
 /// Reads what a scheduler needs to know of a job.
 ///
 /// # Errors

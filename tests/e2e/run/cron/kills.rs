@@ -144,3 +144,16 @@ fn one_survivor_calls_the_hook_unless_the_host_of_the_run_has() {
         assert_eq!(site.calls(), ["job crontab:3 lost 120"], "{is_killed}");
     }
 }
+
+/// Regression: the survivors stopped watching when it was too late to start the tick.
+#[test]
+fn run_that_is_killed_after_its_start_deadline_calls_the_hook() {
+    let server = Postgres::start(&[]).unwrap();
+    let (site, replica) = Site::with_running_job(server.url(), "--ttl 6s --wait 12s", "true");
+    let _survivor = site.start_with("b", HOOK);
+    sleep(Duration::from_secs(13));
+    kill_container(replica);
+    sleep(Duration::from_secs(6));
+    site.wait_for_lines("calls", 1);
+    assert_eq!(site.calls(), ["job crontab:3 lost 120"]);
+}

@@ -186,6 +186,19 @@ fn guard_tracks_admission_per_resource() {
     assert_eq!(mark.expect("a mark"), "5");
 }
 
+/// Regression: some failed with "tuple concurrently updated".
+#[test]
+fn replicas_install_the_fence_at_the_same_time() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = database(dir.path());
+    let install = format!("BEGIN; {} SELECT pg_sleep(0.5); COMMIT", fence::POSTGRES);
+    std::thread::scope(|scope| {
+        for _ in 0..3 {
+            scope.spawn(|| server.sql(&install).expect("a fence"));
+        }
+    });
+}
+
 /// With `tenure_admit` in a transaction, a newer leader waits only for transactions in progress.
 #[test]
 fn newer_token_waits_for_admitted_transaction() {

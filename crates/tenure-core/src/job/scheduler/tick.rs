@@ -106,9 +106,13 @@ impl TickState {
         self.owed_since = self.owed_since.map(|_| self.target());
     }
 
-    /// Further attempts may start until the next tick.
+    /// Further attempts may start until the next tick. A run is watched as long, to report its loss.
     pub(super) fn has_expired(&self, wall: WallTime) -> bool {
-        wall >= if self.job.max_attempts > 1 { self.next } else { self.start_deadline() }
+        wall >= if self.job.max_attempts > 1 || self.is_taken {
+            self.next
+        } else {
+            self.start_deadline()
+        }
     }
 
     /// Whether the tick is neither known to have been taken, nor logged.
