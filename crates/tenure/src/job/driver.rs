@@ -184,6 +184,16 @@ async fn send(elector: &Elector, lead: &Lead, request: Request) -> Result<Respon
             SlotOutcome::Before(slot) => slot,
         }),
         Request::ReadRuns => Response::Runs(read_runs(elector, &election).await?),
+        // A released tenure reports nothing new, but its result stays true.
+        Request::Report(WorkReport::JobRun { run, deadline })
+            if run.ended.is_some() && lead.tenure.state().is_released =>
+        {
+            let (store, tenure) = (elector.store().clone(), std::sync::Arc::clone(&lead.tenure));
+            let sent =
+                crate::work::send_report(store, tenure, WorkReport::JobRun { run, deadline });
+            elector.run_on_worker(async move { sent.await.map_err(Error::Work) }).await?;
+            Response::Reported
+        }
         Request::Report(report) => {
             if let WorkReport::Gap(gap) = &report {
                 tracing::warn!(job = %election, count = gap.count, "earlier ticks were missed");

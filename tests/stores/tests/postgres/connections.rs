@@ -189,12 +189,11 @@ async fn grant_is_not_confirmed_during_the_grace_period() {
 }
 
 #[tokio::test]
-async fn fifty_electors_share_a_pool_and_notify_each_other() {
+async fn fifty_electors_share_a_pool_that_closes_when_idle() {
     let server = server();
     let url = limited_url(&server, 8);
     let mut candidates = Vec::new();
     for index in 0..50 {
-        // With leases this long, polling would not find a release in time.
         let builder = Elector::builder().ttl(TTL * (50 + index)).share_connections();
         let elector = builder.connect(&url).await.expect("an elector");
         // Both candidates of an election have the same connection.
@@ -206,8 +205,7 @@ async fn fifty_electors_share_a_pool_and_notify_each_other() {
     }
     // The pool reconnects, and outlives the electors that opened it.
     server.sql(&format!("SELECT pg_terminate_backend(pid, 5000) {ACTIVITY}")).expect("a signal");
-    wait_for_connections(&server, 4, "state = 'idle' AND state_change < now() - interval '1 s'")
-        .await;
+    wait_for_connections(&server, 4, "backend_start < now() - interval '1 s'").await;
     for (leadership, campaign, elector) in candidates.drain(..28) {
         drop(leadership);
         campaign.withdraw(TTL).await;
@@ -216,6 +214,8 @@ async fn fifty_electors_share_a_pool_and_notify_each_other() {
     for (_, mut campaign, _elector) in candidates {
         drop(with_timeout(campaign.elected()).await.expect("leadership"));
     }
+    // The pool keeps its connections for 60 to 75 s.
+    sleep(Duration::from_secs(30)).await;
     wait_for_connections(&server, 0, "true").await;
 }
 
