@@ -348,7 +348,8 @@ def test_nobody_is_a_user_unless_it_stands_for_unmapped_ones(
     nobody = f"setpriv --reuid=65534 --regid=65534 --clear-groups {namespace}"
     if subprocess.call([*nobody.split(), "true"]):
         pytest.skip("users cannot create namespaces")
-    script = 'curl -qs --noproxy "*" -o /dev/null -w "status=%{http_code}\\n" $TENURE_HTTP/v1'
+    # The agent responds with 503 while it starts.
+    script = 'curl -qs --noproxy "*" --retry 4 -w "status=%{http_code}\\n" $TENURE_HTTP/v1'
     with tempfile.TemporaryDirectory() as folder:
         Path(folder).chmod(0o755)
         program = shutil.copy(PROGRAM, folder)
