@@ -33,6 +33,17 @@ append_new_lines() {
     [[ ! -s $work/new ]] || { echo "# $version" && cat "$work/new"; } >>"$1"
 }
 
+# save_if_new PREFIX NAME: writes standard input to the file PREFIX + NAME, unless a recording with
+# that prefix has the same interface. Only the first line names the version.
+save_if_new() {
+    local earlier
+    cat >"$work/new"
+    for earlier in "$1"*; do
+        [[ ! -f $earlier ]] || ! cmp -s <(tail -n +2 "$earlier") <(tail -n +2 "$work/new") || return 0
+    done
+    cp "$work/new" "$1$2"
+}
+
 record_cli() { tool cli "$program" | append_new_lines crates/tenure-cli/src/cli/released.txt; }
 
 # Keeps only what five runs agree on.
@@ -59,12 +70,12 @@ RUST
 }
 
 record_python() {
-    local out=clients/python/released name=v${version//./_}
+    local out=clients/python/released name=${version//./_}.py
     mkdir -p $out/{package,single_file}
     [[ ! -d $source/clients/python ]] ||
-        { echo "# $notice" && tool python_api "$source/clients/python/src/tenure"; } >"$out/package/$name.py"
-    { echo "# $notice" && tool python_api "$source/clients/tenure.py" campaign observe Campaign Leadership Refused; } \
-        >"$out/single_file/$name.py"
+        { echo "# $notice" && tool python_api "$source/clients/python/src/tenure"; } | save_if_new $out/package/v "$name"
+    { echo "# $notice" && tool python_api "$source/clients/tenure.py" campaign observe Campaign Leadership Refused; } |
+        save_if_new $out/single_file/v "$name"
 }
 
 record_typescript() {
@@ -74,15 +85,16 @@ record_typescript() {
     cd "$package"
     "${tsc[@]}" --ignoreConfig --allowJs --target es2022 --module nodenext --types node --skipLibCheck \
         --outDir "$work/file" "$source/clients/tenure.mjs"
-    { echo "// $notice" && tool typescript_api "$work/file" tenure=../../tenure.mjs; } \
-        >"released/single-file-$version.mts"
+    { echo "// $notice" && tool typescript_api "$work/file" tenure=../../tenure.mjs; } |
+        save_if_new released/single-file- "$version.mts"
     [[ -d $source/clients/typescript ]] || return 0
     ln -s "$package/node_modules" "$source/clients/typescript"
     "${tsc[@]}" --project "$source/clients/typescript" --outDir "$work/package"
     local modules
     mapfile -t modules < <(grep -oP '(?<=dist/)[\w-]+(?=\.js")' "$source/clients/typescript/package.json" |
         sort -u | sed 's|.*|&=../src/&.js|')
-    { echo "// $notice" && tool typescript_api "$work/package" "${modules[@]}"; } >"released/package-$version.ts"
+    { echo "// $notice" && tool typescript_api "$work/package" "${modules[@]}"; } |
+        save_if_new released/package- "$version.ts"
 }
 
 record_go() {
@@ -90,7 +102,7 @@ record_go() {
     cd "$source/clients/go"
     find . -name '*.go' -not -path '*/internal/*' -printf '%h\n' | sort -u | while read -r package; do
         { printf '// %s\n\n' "$notice" && GOWORK=off tool go_api "$package"; } |
-            gofmt >"$root/clients/go/$package/released_${version//./_}_test.go"
+            gofmt | save_if_new "$root/clients/go/$package/released_" "${version//./_}_test.go"
     done
 }
 
