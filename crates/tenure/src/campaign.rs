@@ -9,8 +9,8 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::{
     Elector, Error, Leadership, Lost,
+    lease_worker::shared::ElectorState,
     lease_worker::{CampaignUpdate, WorkerCommand},
-    shared::ElectorState,
     testing,
 };
 pub use run::Runner;

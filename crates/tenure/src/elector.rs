@@ -30,8 +30,8 @@ use tokio::{
 
 use crate::{
     Candidate, Election, Error, Events, Lead, Observer,
+    lease_worker::shared::ElectorState,
     lease_worker::{StoreHandle, WorkerCommand},
-    shared::ElectorState,
     testing,
 };
 pub use builder::ElectorBuilder;

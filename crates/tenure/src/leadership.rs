@@ -21,8 +21,8 @@ use tokio::sync::{mpsc::UnboundedSender, oneshot};
 use crate::{
     Error,
     events::{Event, EventKind},
+    lease_worker::shared::ElectorState,
     lease_worker::{SettingWrite, WorkerCommand},
-    shared::ElectorState,
     system,
     tenure::{Tenure, TenureState, TenureStatus},
 };

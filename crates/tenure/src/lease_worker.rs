@@ -8,14 +8,15 @@ mod command;
 mod connection;
 #[cfg_attr(not(has = "linux"), path = "lease_worker/no_death_proof.rs")]
 mod death_proof;
+mod external;
 mod input;
 mod observers;
 #[cfg(has = "client")]
 mod quorum;
-#[cfg(test)]
-mod schedules;
+pub(crate) mod shared;
 mod start;
-mod store;
+#[cfg(test)]
+mod tests;
 mod watchdog;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -32,8 +33,8 @@ use tokio::sync::{oneshot, watch};
 
 use crate::{
     Event, EventKind,
-    shared::ElectorState,
-    stores, system,
+    lease_worker::shared::ElectorState,
+    storage, system,
     tenure::{TenureState, TenureStatus},
 };
 use campaigns::CampaignTable;
@@ -52,14 +53,14 @@ pub(crate) enum StoreHandle {
     Quorum(Client),
     /// An external store: its backend, the file locks if it is `file://`, and its current reason
     /// for refusing requests.
-    Store(Arc<dyn Backend>, Option<stores::Locks>, watch::Receiver<Option<String>>),
+    Store(Arc<dyn Backend>, Option<storage::Locks>, watch::Receiver<Option<String>>),
 }
 
 impl StoreHandle {
     pub(crate) fn capabilities(&self) -> Capabilities {
         match self {
             #[cfg(has = "client")]
-            Self::Quorum(_) => stores::quorum_capabilities(),
+            Self::Quorum(_) => storage::quorum_capabilities(),
             Self::Store(backend, ..) => backend.capabilities().clone(),
         }
     }

@@ -153,9 +153,8 @@ mod partitions;
 pub mod quorum;
 #[cfg(has = "client")]
 mod settings;
-mod shared;
+mod storage;
 pub mod store;
-mod stores;
 mod system;
 mod tenure;
 pub mod testing;

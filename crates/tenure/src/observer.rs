@@ -20,8 +20,8 @@ use tokio::{
 
 use crate::{
     Error,
+    lease_worker::shared::ElectorState,
     lease_worker::{StoreHandle, WorkerCommand},
-    shared::ElectorState,
     system::lock,
 };
 
@@ -214,7 +214,7 @@ mod tests {
     use tokio::sync::mpsc::unbounded_channel;
 
     use super::*;
-    use crate::shared::SessionLease;
+    use crate::lease_worker::shared::SessionLease;
 
     /// Regression: the election stayed subscribed for the lifetime of the elector.
     #[tokio::test]
@@ -227,7 +227,7 @@ mod tests {
             timeout: second,
             only_looks: false,
         };
-        let opened = crate::stores::connect(&connect, None).await.unwrap();
+        let opened = crate::storage::connect(&connect, None).await.unwrap();
         let store = StoreHandle::Store(opened.backend, None, watch::channel(None).1);
         let (commands, mut commands_rx) = unbounded_channel();
         let validity = SessionLease::new(connect.ttl, watch::channel(second).1);

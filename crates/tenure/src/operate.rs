@@ -11,10 +11,8 @@ use tenure_core::{
 };
 
 use crate::{
-    Elector, Error,
-    lease_worker::StoreHandle,
-    listing::READ_BATCH_SIZE,
-    work::{self, store::with_timeout},
+    Elector, Error, lease_worker::StoreHandle, listing::READ_BATCH_SIZE,
+    storage::runs::with_timeout, work,
 };
 
 #[doc(hidden)]

@@ -24,7 +24,6 @@
 
 mod forget;
 mod service;
-pub(crate) mod store;
 
 use std::sync::Arc;
 
@@ -44,6 +43,7 @@ pub(crate) use self::service::record_end;
 use crate::{
     Elector, Error, Lead,
     lease_worker::{StoreHandle, WorkerCommand},
+    storage::runs,
     tenure::Tenure,
 };
 
@@ -88,7 +88,7 @@ impl Elector {
             }
             StoreHandle::Store(backend, ..) => {
                 let backend = Arc::clone(backend);
-                let read = async move { store::read(&*backend, election).await?.transpose() };
+                let read = async move { runs::read(&*backend, election).await?.transpose() };
                 self.run_on_worker(async move { read.await.map_err(Error::Work) }).await
             }
         }
@@ -107,7 +107,7 @@ impl Elector {
             StoreHandle::Store(backend, ..) => {
                 let backend = Arc::clone(backend);
                 self.run_on_worker(async move {
-                    store::write(&*backend, election, report).await.map_err(Error::Work)
+                    runs::write(&*backend, election, report).await.map_err(Error::Work)
                 })
                 .await
             }
@@ -146,9 +146,9 @@ impl Elector {
             }
             StoreHandle::Store(backend, ..) => {
                 let backend = Arc::clone(backend);
-                self.run_on_worker(async move {
-                    store::list(backend, prefix).await.map_err(Error::Work)
-                })
+                self.run_on_worker(
+                    async move { runs::list(backend, prefix).await.map_err(Error::Work) },
+                )
                 .await
             }
         }
@@ -183,9 +183,9 @@ pub(crate) async fn send_report(
                         work.record_tenure(&tenure.candidate, &report);
                     }
                 };
-                store::with_timeout(service::write(&*backend, election, update)).await
+                runs::with_timeout(service::write(&*backend, election, update)).await
             }
-            _ => store::write(&*backend, election, report).await,
+            _ => runs::write(&*backend, election, report).await,
         },
     }
 }

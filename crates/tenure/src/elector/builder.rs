@@ -19,7 +19,7 @@ use tenure_quorum::{
 use crate::{
     Elector, Error, ErrorKind,
     lease_worker::{self, ConnectTarget, WorkerConfig, WorkerHandle},
-    stores::{ConnectMode, StoreOpener},
+    storage::{ConnectMode, StoreOpener},
     system, testing,
 };
 

@@ -1,6 +1,6 @@
 //! Elections over the application's existing etcd channel.
 
-use crate::{Elector, ElectorBuilder, Error, store::StoreUrl, stores::StoreOpener};
+use crate::{Elector, ElectorBuilder, Error, storage::StoreOpener, store::StoreUrl};
 
 impl ElectorBuilder {
     /// Connects to etcd through a `tonic::transport::Channel` (version 0.14), such as the one that an

@@ -1,6 +1,6 @@
 //! Elections over the application's existing Redis client.
 
-use crate::{Elector, ElectorBuilder, Error, store::StoreUrl, stores::StoreOpener};
+use crate::{Elector, ElectorBuilder, Error, storage::StoreOpener, store::StoreUrl};
 
 impl ElectorBuilder {
     /// Connects to the server of a `redis::Client` (version 1), with its database, credentials and

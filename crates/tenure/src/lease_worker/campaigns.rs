@@ -15,7 +15,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::{CampaignRequest, CampaignUpdate};
 use crate::{
     Event, EventKind, Lead, Leadership,
-    shared::ElectorState,
+    lease_worker::shared::ElectorState,
     tenure::{Tenure, TenureState, TenureStatus},
 };
 

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 #[cfg(has = "client")]
 use super::quorum::QuorumConnection;
-use super::{SettingWrite, input::StoreInput, store::StoreConnection};
+use super::{SettingWrite, external::StoreConnection, input::StoreInput};
 
 /// An ordered stream of requests to a store, and of events from it.
 #[derive(Debug)]

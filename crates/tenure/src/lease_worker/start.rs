@@ -24,12 +24,12 @@ use tokio::{
 use super::quorum::QuorumConnection;
 use super::{
     CampaignTable, CommandReceiver, Connection, LeaseWorker, Observers, ResponseWatchdog,
-    StoreHandle, WorkerCommand, store::StoreConnection,
+    StoreHandle, WorkerCommand, external::StoreConnection,
 };
 use crate::{
     Error,
-    shared::{ElectorState, SessionLease},
-    stores::{self, ConnectedStore, StoreOpener},
+    lease_worker::shared::{ElectorState, SessionLease},
+    storage::{self, ConnectedStore, StoreOpener},
 };
 
 /// What the lease worker connects to.
@@ -195,7 +195,7 @@ async fn connect_store(
         }
         ConnectTarget::Store { connect, opener, local_proof } => {
             let ConnectedStore { backend, locks, mem_store: memory } =
-                stores::connect(&connect, opener).await?;
+                storage::connect(&connect, opener).await?;
             let capabilities = backend.capabilities();
             if !ttl.is_fixed() {
                 return Err(Error::FixedTtl { store: capabilities.store.clone() });

@@ -10,7 +10,7 @@ use tenure_core::{
     job::unrecorded_success,
 };
 
-use super::store;
+use crate::storage::runs;
 use crate::{Elector, Error, lease_worker::StoreHandle};
 
 /// The result of [`Elector::forget_job`].
@@ -49,7 +49,7 @@ impl Elector {
                 }
             }
             StoreHandle::Store(backend, ..) => {
-                let forget = store::with_timeout(remove_record(Arc::clone(backend), election));
+                let forget = runs::with_timeout(remove_record(Arc::clone(backend), election));
                 self.run_on_worker(async move { forget.await.map_err(Error::Work) }).await
             }
         }
@@ -69,7 +69,7 @@ async fn remove_record(
     backend: Arc<dyn Backend>,
     election: ElectionName,
 ) -> Result<ForgetOutcome, StoreError> {
-    for attempt in 0..store::MAX_ATTEMPTS {
+    for attempt in 0..runs::MAX_ATTEMPTS {
         let runs = backend.run_record(election.clone()).await?;
         let service = backend.read_record(RecordKind::Service, election.clone()).await?;
         if runs.is_none() && service.is_none() {
@@ -90,7 +90,7 @@ async fn remove_record(
         }
         let Some(stored) = runs else { return Ok(ForgetOutcome::Forgotten) };
         // The run record may be the only proof that the last slot succeeded.
-        if let Ok(job) = store::decode(&election, &stored)
+        if let Ok(job) = runs::decode(&election, &stored)
             && let Some(slot) = backend.slot(election.clone()).await?
             && let Some(succeeded) = unrecorded_success(&slot, &job)
         {
@@ -100,5 +100,5 @@ async fn remove_record(
             return Ok(ForgetOutcome::Forgotten);
         }
     }
-    Err(store::conflict_error(&election))
+    Err(runs::conflict_error(&election))
 }

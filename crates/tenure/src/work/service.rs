@@ -13,7 +13,7 @@ use tenure_core::{
 };
 use tokio::task::JoinSet;
 
-use super::store::{self, document::restore_unknown, keep_refusal};
+use crate::storage::runs::{self, document::restore_unknown, keep_refusal};
 use crate::{Elector, Error, lease_worker::StoreHandle, listing::read_views, system};
 
 const FORMAT_VERSION: u64 = 1;
@@ -31,7 +31,7 @@ impl Elector {
     pub async fn service(&self, election: &ElectionName) -> Result<Option<Work>, Error> {
         let election = election.clone();
         self.with_backend(|backend| {
-            store::with_timeout(async move {
+            runs::with_timeout(async move {
                 let stored = backend.read_record(RecordKind::Service, election.clone()).await;
                 let Ok(Some(stored)) = keep_refusal(stored)? else { return Ok(None) };
                 let work = decode(&stored).with_vanished_leaders(system::wall_time());
@@ -67,7 +67,7 @@ impl StoreHandle {
             Self::Quorum(client) => Some(*client.brief(election).await.ok()??.line.work?),
             Self::Store(backend, ..) => {
                 let read = backend.read_record(RecordKind::Service, election.clone());
-                Some(decode(&store::with_timeout(read).await.ok()??))
+                Some(decode(&runs::with_timeout(read).await.ok()??))
             }
         }
     }
@@ -77,7 +77,7 @@ impl StoreHandle {
     #[cfg_attr(not(has = "client"), allow(irrefutable_let_patterns))]
     pub(crate) async fn remove_service(&self, election: &ElectionName, token: Token) -> bool {
         let Self::Store(backend, ..) = self else { return false };
-        let removed = store::with_timeout(async {
+        let removed = runs::with_timeout(async {
             let stored = backend.read_record(RecordKind::Service, election.clone()).await?;
             let status = stored.as_deref().and_then(|stored| decode(stored).service);
             Ok(status.is_some_and(|status| status.token == token)
@@ -99,14 +99,14 @@ async fn list(
         );
     }
     let views =
-        store::with_timeout(read_views(&*backend, records.keys().cloned().collect())).await?;
+        runs::with_timeout(read_views(&*backend, records.keys().cloned().collect())).await?;
     let mut candidates = views.into_iter().zip(records.into_values());
     let mut services = BTreeMap::new();
     while candidates.len() > 0 {
-        let batch = candidates.by_ref().take(store::CONCURRENT_READS);
+        let batch = candidates.by_ref().take(runs::CONCURRENT_READS);
         let reads = batch.map(|((name, observation), work)| {
             let backend = Arc::clone(&backend);
-            store::with_timeout(async move {
+            runs::with_timeout(async move {
                 let tenures = observation.view.leader().zip(work.service.as_ref());
                 let is_service = tenures
                     .is_some_and(|(leader, status)| leader.token == status.token)
@@ -128,7 +128,7 @@ async fn has_later_run(
 ) -> Result<bool, StoreError> {
     let stored = keep_refusal(backend.run_record(election.clone()).await)?.ok().flatten();
     let mut work = service.clone();
-    work.job = stored.and_then(|stored| store::decode(election, &stored).ok());
+    work.job = stored.and_then(|stored| runs::decode(election, &stored).ok());
     Ok(work.is_intermittent())
 }
 
@@ -141,7 +141,7 @@ pub(crate) async fn record_end(
     at: Option<WallTime>,
 ) {
     let write = write(backend, election, |work| work.record_end(token, reason, at));
-    if store::with_timeout(write).await.is_err() {
+    if runs::with_timeout(write).await.is_err() {
         tracing::debug!(%token, "the end of the tenure was not recorded");
     }
 }
@@ -152,7 +152,7 @@ pub(super) async fn write(
     election: ElectionName,
     update: impl Fn(&mut Work),
 ) -> Result<(), StoreError> {
-    for _ in 0..store::MAX_ATTEMPTS {
+    for _ in 0..runs::MAX_ATTEMPTS {
         let stored = backend.read_record(RecordKind::Service, election.clone()).await?;
         let record = merge(stored.as_deref().unwrap_or_default(), &update)?;
         if record.is_none()
@@ -161,7 +161,7 @@ pub(super) async fn write(
             return Ok(());
         }
     }
-    Err(store::conflict_error(&election))
+    Err(runs::conflict_error(&election))
 }
 
 /// An unreadable record still marks a service, whose state is then unknown.

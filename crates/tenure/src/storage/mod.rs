@@ -3,6 +3,7 @@
 #[cfg_attr(not(has = "linux"), path = "no_file.rs")]
 mod file;
 mod mem;
+pub(crate) mod runs;
 
 use std::sync::Arc;
 

@@ -22,7 +22,7 @@ use crate::{
     Error, Lead, blocking,
     events::EventDispatcher,
     lease_worker::WorkerCommand,
-    stores::MemStoreHandle,
+    storage::MemStoreHandle,
     system::{Timers, lock, paused_runtime},
 };
 

@@ -27,7 +27,7 @@ use tokio::{
 use self::operation::{Completion, OperationKind, is_throttled, timeout_error};
 use self::predecessors::Predecessors;
 use super::death_proof::HolderDeathWatcher;
-use crate::{stores::MemStoreHandle, system, work};
+use crate::{storage::MemStoreHandle, system, work};
 
 /// Maximum number of throttled operations in flight. A store that processes requests serially, for
 /// example because of its disk, must not have more than this queued ahead of a renewal. Otherwise a

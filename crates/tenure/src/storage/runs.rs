@@ -1,6 +1,6 @@
 //! Run records in an external store: one JSON document for each job, updated by compare-and-swap.
 
-pub(super) mod document;
+pub(crate) mod document;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -12,20 +12,20 @@ use tenure_core::{
 };
 use tokio::{task::JoinSet, time::timeout};
 
-pub(super) use self::document::decode;
+pub(crate) use self::document::decode;
 use crate::listing::READ_BATCH_SIZE;
 
 /// Maximum number of compare-and-swap attempts. On Kubernetes, each renewal can cause a conflict.
-pub(super) const MAX_ATTEMPTS: usize = 8;
+pub(crate) const MAX_ATTEMPTS: usize = 8;
 /// Maximum number of records that are read concurrently.
-pub(super) const CONCURRENT_READS: usize = 16;
+pub(crate) const CONCURRENT_READS: usize = 16;
 /// Time limit for reading or updating one record.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A job, or why its record is unreadable.
 type DecodedJob = Result<Job, StoreError>;
 
-pub(super) fn conflict_error(election: &ElectionName) -> StoreError {
+pub(crate) fn conflict_error(election: &ElectionName) -> StoreError {
     let reason = format!("another client keeps changing the record of {election}");
     StoreError::Unavailable { why: reason }
 }
@@ -38,7 +38,7 @@ pub(crate) async fn with_timeout<T>(
 }
 
 /// Merges a report into the record.
-pub(super) async fn write(
+pub(crate) async fn write(
     backend: &dyn Backend,
     election: ElectionName,
     report: WorkReport,
@@ -66,7 +66,7 @@ pub(super) async fn write(
 }
 
 /// Reads a record. A run whose tenure has ended without a result is reported as lost.
-pub(super) async fn read(
+pub(crate) async fn read(
     backend: &dyn Backend,
     election: ElectionName,
 ) -> Result<Option<DecodedJob>, StoreError> {
@@ -98,7 +98,7 @@ fn has_ended(token: Token, election_state: &ElectionState) -> bool {
 
 /// Reads the records of all jobs with this prefix. Only a job whose run seems lost takes requests
 /// of its own.
-pub(super) async fn list(
+pub(crate) async fn list(
     backend: Arc<dyn Backend>,
     prefix: String,
 ) -> Result<Vec<(ElectionName, DecodedJob)>, StoreError> {
@@ -139,7 +139,7 @@ pub(super) async fn list(
 
 /// A refusal, as for a key of the wrong type or a file without permission, concerns one job only.
 /// Any other error fails the listing.
-pub(super) fn keep_refusal<T>(
+pub(crate) fn keep_refusal<T>(
     result: Result<T, StoreError>,
 ) -> Result<Result<T, StoreError>, StoreError> {
     match result {

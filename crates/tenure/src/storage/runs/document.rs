@@ -21,7 +21,7 @@ struct Document<J> {
     job: J,
 }
 
-pub(in crate::work) fn decode(election: &ElectionName, bytes: &[u8]) -> Result<Job, StoreError> {
+pub(crate) fn decode(election: &ElectionName, bytes: &[u8]) -> Result<Job, StoreError> {
     let cause = match serde_json::from_slice(bytes) {
         Ok(Document { format: FORMAT_VERSION, job }) => return Ok(job),
         Ok(Document { format, .. }) => format!("it has format {format}, not {FORMAT_VERSION}"),
@@ -68,7 +68,7 @@ pub(super) fn merge(
 
 /// A three-way merge: adds to `updated` what was lost when `original` was decoded as `known`. Runs
 /// are matched by their tokens.
-pub(in crate::work) fn restore_unknown(original: &Json, known: &Json, updated: &mut Json) {
+pub(crate) fn restore_unknown(original: &Json, known: &Json, updated: &mut Json) {
     if original.is_null() || known.get("token") != updated.get("token") {
         return;
     }
