@@ -19,18 +19,11 @@
 //! Use [`wait`] for any other future of this crate, for example `wait(lead.take("2026-11-21"))`. Do
 //! not call this module from an asynchronous task: it blocks the thread.
 
-use std::{
-    sync::Arc,
-    task::{Context, Poll, Wake, Waker},
-    thread::{self, Thread},
-    time::Instant,
-};
-
-use core::{pin::pin, time::Duration};
+use core::time::Duration;
 use tenure_core::{Observation, Token, backend::Capabilities};
-use tokio::task::coop::unconstrained;
 
-use crate::{ElectorBuilder, Error, Events, Lead, Leadership, Lost};
+pub use crate::system::wait;
+use crate::{ElectorBuilder, Error, Events, Lead, Leadership, Lost, system::wait_within};
 
 /// Blocking version of [`crate::Elector`]. Cheap to clone; all clones share one session.
 #[derive(Debug, Clone)]
@@ -318,43 +311,4 @@ impl Iterator for Observer {
 #[must_use]
 pub fn lost_within(lead: &Lead, limit: Duration) -> Option<Lost> {
     wait_within(limit, lead.lost())
-}
-
-/// Blocks this thread on a future of this crate. It starts no runtime, so it does not work for
-/// partitions, embedded nodes, or [`shutdown_signal`](crate::shutdown_signal).
-pub fn wait<T>(future: impl Future<Output = T>) -> T {
-    let mut future = pin!(future);
-    loop {
-        if let Some(value) = wait_within(Duration::MAX, &mut future) {
-            return value;
-        }
-    }
-}
-
-fn wait_within<T>(limit: Duration, future: impl Future<Output = T>) -> Option<T> {
-    let waker = Waker::from(Arc::new(ThreadWaker(thread::current())));
-    // Inside a Tokio task, cooperative scheduling would make channels yield to a scheduler that
-    // this call blocks.
-    let mut future = pin!(unconstrained(future));
-    let deadline = Instant::now().checked_add(limit);
-    loop {
-        if let Poll::Ready(value) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
-            return Some(value);
-        }
-        match deadline {
-            Some(deadline) => {
-                thread::park_timeout(deadline.checked_duration_since(Instant::now())?);
-            }
-            None => thread::park(),
-        }
-    }
-}
-
-/// Unparks the thread that is blocked on a future.
-struct ThreadWaker(Thread);
-
-impl Wake for ThreadWaker {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
-    }
 }

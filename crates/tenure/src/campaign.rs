@@ -1,18 +1,21 @@
 //! This process's campaign for one election.
 
+mod candidate;
 mod run;
 mod service;
+
+use std::sync::Arc;
 
 use core::time::Duration;
 use tenure_core::{ElectionName, candidate::Notice};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::{
-    Elector, Error, Leadership, Lost,
-    lease_worker::shared::ElectorState,
-    lease_worker::{CampaignUpdate, WorkerCommand},
-    testing,
+    Elector, Error, Lead, Leadership, Lost,
+    lease_worker::{CampaignUpdate, ElectorState, WorkerCommand},
+    system,
 };
+pub use candidate::Candidate;
 pub use run::Runner;
 pub(crate) use run::partition_result;
 pub use service::{ServiceEnd, ServiceRecorder};
@@ -75,9 +78,10 @@ impl Campaign {
         loop {
             let update = self.updates.recv().await;
             match *update.ok_or_else(|| self.closed_error())? {
-                CampaignUpdate::Elected(lead) => {
+                CampaignUpdate::Elected(tenure) => {
+                    let lead = Lead { tenure, shared: Arc::clone(self.elector.shared()) };
                     let Some(leadership) = Leadership::claim(lead) else { continue };
-                    self.elector.shared().register_lead(leadership.lead());
+                    self.elector.shared().register(Arc::clone(&leadership.tenure));
                     return Ok(leadership);
                 }
                 CampaignUpdate::Notice(Notice::Waiting { position, .. }) => {
@@ -116,10 +120,10 @@ impl Campaign {
                 }
             }
         };
-        let ElectorState { timers, events, .. } = self.elector.shared();
+        let ElectorState { timers, events, .. } = &**self.elector.shared();
         timers.timeout(timeout, confirmation).await;
         let flushed = timers.timeout(LOG_FLUSH_TIMEOUT.min(timeout), events.flushed());
-        testing::real(flushed).await;
+        system::real(flushed).await;
     }
 }
 

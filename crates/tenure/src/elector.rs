@@ -17,7 +17,7 @@ use std::sync::{
 
 use core::{ops::RangeInclusive, time::Duration};
 use tenure_core::{
-    ElectionName, Observation,
+    ElectionName,
     backend::{Backend, Capabilities, StoreError},
 };
 #[cfg(has = "client")]
@@ -29,10 +29,10 @@ use tokio::{
 };
 
 use crate::{
-    Candidate, Election, Error, Events, Lead, Observer,
-    lease_worker::shared::ElectorState,
-    lease_worker::{StoreHandle, WorkerCommand},
-    testing,
+    Error, Events, Lead, Observer,
+    lease_worker::{ElectorState, WorkerCommand},
+    storage::StoreHandle,
+    system,
 };
 pub use builder::ElectorBuilder;
 
@@ -132,7 +132,7 @@ impl Elector {
     }
 
     /// Returns this elector's current tenure of an election. Returns `None` if it does not lead, or
-    /// until [`Candidate::run`] or [`Campaign::elected`](crate::Campaign::elected) has received the
+    /// until [`Candidate::run`](crate::Candidate::run) or [`Campaign::elected`](crate::Campaign::elected) has received the
     /// grant. Does not contact the store, so a handler can call it for each request.
     ///
     /// The result can become stale immediately: guard the side effect itself with [`Lead::protect`]
@@ -140,7 +140,9 @@ impl Elector {
     #[must_use]
     #[doc(alias = "is_leader")]
     pub fn lead_of(&self, election: &str) -> Option<Lead> {
-        self.shared.lead_of(&election.parse().ok()?).filter(|lead| lead.validate().is_ok())
+        let tenure = self.shared.tenure_of(&election.parse().ok()?)?;
+        Some(Lead { tenure, shared: Arc::clone(&self.shared) })
+            .filter(|lead| lead.validate().is_ok())
     }
 
     /// Subscribes to this elector's campaign events, for example for metrics. They are the events
@@ -192,48 +194,6 @@ impl Elector {
         })
     }
 
-    /// Returns a handle for the named election. The name, 1 to 255 characters of `A-Z a-z 0-9 . _ :
-    /// / @ -`, is validated on use.
-    pub fn election(&self, name: impl Into<String>) -> Election {
-        Election::new(self.clone(), name.into())
-    }
-
-    /// Prepares to contend for an election: short for [`Elector::election`] and
-    /// [`Election::candidate`].
-    #[doc(alias("lock", "lease", "acquire"))]
-    pub fn candidate(&self, election: &str, id: &str) -> Candidate {
-        self.election(election).candidate(id)
-    }
-
-    /// Alias for [`Elector::candidate`].
-    pub fn campaign(&self, election: &str, candidate: &str) -> Candidate {
-        self.candidate(election, candidate)
-    }
-
-    /// Returns the current state of an election: short for [`Elector::election`] and
-    /// [`Election::leader`].
-    ///
-    /// # Errors
-    /// As [`Election::leader`].
-    ///
-    /// # Cancel safety
-    /// Safe.
-    pub async fn leader(&self, election: &str) -> Result<Observation, Error> {
-        self.election(election).leader().await
-    }
-
-    /// Follows an election without contending: short for [`Elector::election`] and
-    /// [`Election::observe`].
-    ///
-    /// # Errors
-    /// As [`Election::observe`].
-    ///
-    /// # Cancel safety
-    /// Safe.
-    pub async fn observe(&self, election: &str) -> Result<Observer, Error> {
-        self.election(election).observe().await
-    }
-
     pub(crate) async fn start_observer(&self, election: ElectionName) -> Result<Observer, Error> {
         Observer::start(&self.store, &self.shared, election).await
     }
@@ -254,7 +214,7 @@ impl Elector {
         self.shared.send_command(command)
     }
 
-    pub(crate) fn shared(&self) -> &ElectorState {
+    pub(crate) fn shared(&self) -> &Arc<ElectorState> {
         &self.shared
     }
 
@@ -274,7 +234,7 @@ impl Elector {
     ) -> Result<T, Error> {
         let mut task = JoinSet::new();
         task.spawn_on(future, &self.runtime);
-        match testing::real(task.join_next()).await {
+        match system::real(task.join_next()).await {
             Some(Ok(result)) => result,
             Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             _ => Err(Error::Closed),

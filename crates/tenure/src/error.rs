@@ -2,15 +2,26 @@
 
 use core::time::Duration;
 use tenure_core::{
-    NameError,
+    ElectionName, NameError, Token,
     backend::{ConnectError, StoreError},
+    candidate::Loss,
     ledger::Refusal,
     timing::{TtlError, adaptive::TtlRangeError},
 };
 #[cfg(has = "client")]
 use tenure_quorum::client::{ClientError, DeliveryStatus};
 
-use crate::Lost;
+/// Leadership is lost. The work must stop if it has not already.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("lost leadership of {election} with token {token}: {}", .loss.as_str())]
+pub struct Lost {
+    /// The election.
+    pub election: ElectionName,
+    /// The tenure that ended.
+    pub token: Token,
+    /// How it was lost.
+    pub loss: Loss,
+}
 
 /// An error of this crate. Each variant documents its effect on the lease; [`Error::kind`]
 /// classifies errors independently of the store.

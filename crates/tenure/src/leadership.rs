@@ -19,25 +19,12 @@ use tenure_core::{
 use tokio::sync::{mpsc::UnboundedSender, oneshot};
 
 use crate::{
-    Error,
+    Error, Lost,
     events::{Event, EventKind},
-    lease_worker::shared::ElectorState,
-    lease_worker::{SettingWrite, WorkerCommand},
+    lease_worker::{ElectorState, SettingWrite, WorkerCommand},
     system,
     tenure::{Tenure, TenureState, TenureStatus},
 };
-
-/// Leadership is lost. The work must stop if it has not already.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("lost leadership of {election} with token {token}: {}", .loss.as_str())]
-pub struct Lost {
-    /// The election.
-    pub election: ElectionName,
-    /// The tenure that ended.
-    pub token: Token,
-    /// How it was lost.
-    pub loss: Loss,
-}
 
 /// The result of trying to take a slot: a name or period for which a job runs at most once.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -341,8 +328,7 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    /// Takes ownership of a granted tenure, unless it already has an owner. The campaign claims a
-    /// grant to lead, and the lease worker to release it.
+    /// Takes ownership of a granted tenure, unless the lease worker has released it.
     pub(crate) fn claim(lead: Lead) -> Option<Self> {
         let commands = lead.shared.command_sender()?;
         lead.tenure.claim().then(|| Self { lead, successor: None, _commands: commands })
@@ -415,13 +401,6 @@ impl Deref for Leadership {
 
 impl Drop for Leadership {
     fn drop(&mut self) {
-        // Invalidate the handles first, so that no check succeeds once another candidate may lead.
-        self.tenure.mark_released();
-        self.shared.unregister_lead(&self.lead);
-        let election = self.election().clone();
-        let token = self.token();
-        let to = self.successor.take();
-        let _ =
-            self.shared.send_command(WorkerCommand::WorkStopped { election, token, successor: to });
+        self.lead.shared.release(&self.lead.tenure, self.successor.take());
     }
 }

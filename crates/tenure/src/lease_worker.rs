@@ -13,7 +13,7 @@ mod input;
 mod observers;
 #[cfg(has = "client")]
 mod quorum;
-pub(crate) mod shared;
+mod shared;
 mod start;
 #[cfg(test)]
 mod tests;
@@ -24,17 +24,15 @@ use std::{collections::BTreeMap, sync::Arc};
 use core::time::Duration;
 use tenure_core::{
     CandidateId, ElectionName, Moment, SessionId, Token,
-    backend::{Backend, Capabilities, ElectionUpdate, StoreEvent},
+    backend::{ElectionUpdate, StoreEvent},
     candidate::{Action, Contender, Loss, Notice, Phase, Ticket},
 };
-#[cfg(has = "client")]
-use tenure_quorum::client::Client;
 use tokio::sync::{oneshot, watch};
 
 use crate::{
     Event, EventKind,
-    lease_worker::shared::ElectorState,
-    storage, system,
+    storage::{StoreHandle, reports},
+    system,
     tenure::{TenureState, TenureStatus},
 };
 use campaigns::CampaignTable;
@@ -43,28 +41,11 @@ pub(crate) use command::{CampaignRequest, CampaignUpdate, SettingWrite, WorkerCo
 use connection::Connection;
 use input::StoreInput;
 use observers::Observers;
+pub(crate) use shared::ElectorState;
+#[cfg(test)]
+pub(crate) use shared::SessionLease;
 pub(crate) use start::{ConnectTarget, WorkerConfig, WorkerHandle, start};
 use watchdog::ResponseWatchdog;
-
-/// The connected store, for callers that need more than campaigns.
-#[derive(Debug, Clone)]
-pub(crate) enum StoreHandle {
-    #[cfg(has = "client")]
-    Quorum(Client),
-    /// An external store: its backend, the file locks if it is `file://`, and its current reason
-    /// for refusing requests.
-    Store(Arc<dyn Backend>, Option<storage::Locks>, watch::Receiver<Option<String>>),
-}
-
-impl StoreHandle {
-    pub(crate) fn capabilities(&self) -> Capabilities {
-        match self {
-            #[cfg(has = "client")]
-            Self::Quorum(_) => storage::quorum_capabilities(),
-            Self::Store(backend, ..) => backend.capabilities().clone(),
-        }
-    }
-}
 
 struct LeaseWorker {
     connection: Connection,
@@ -282,7 +263,7 @@ impl LeaseWorker {
             WorkerCommand::TakeSlot { slot, reply } => self.connection.take_slot(slot, reply),
             WorkerCommand::Publish { setting, reply } => self.connection.publish(setting, reply),
             WorkerCommand::Report { tenure, report, reply } => {
-                let send_report = crate::work::send_report(self.store.clone(), tenure, report);
+                let send_report = reports::send_report(self.store.clone(), tenure, report);
                 tokio::spawn(async move { reply.send(send_report.await) });
             }
             WorkerCommand::WaitForIdle(reply) => self.idle_waiters.push(reply),

@@ -134,6 +134,18 @@
 //! file fence, `tenure+unix://`, an embedded node, and [proof of
 //! death](ElectorBuilder::local_proof). Other systems have only `mem://`.
 
+// The layers. A module imports only those that this table names before it.
+//
+// | layer | modules | subject |
+// |---|---|---|
+// | base | `system`, `error`, `events`, `tenure`, `fence` | clocks, and the types that all layers share |
+// | store | `storage` | connecting, `file://`, `mem://`, and every record but the leases |
+// | worker | `lease_worker` | the thread that acquires and renews leases |
+// | handles | `leadership`, `observer`, `elector`, `operate`, `election`, `campaign` | what an application holds |
+// | queries | `listing`, `settings`, `work` | further methods of those handles |
+// | programs | `job`, `partitions`, `blocking`, `testing` | ways to run work |
+//
+// `store`, `quorum` and `compat` only re-export.
 pub mod blocking;
 mod campaign;
 mod compat;
@@ -160,12 +172,12 @@ mod tenure;
 pub mod testing;
 pub mod work;
 
-pub use campaign::{Campaign, Runner};
-pub use election::{Candidate, Election};
+pub use campaign::{Campaign, Candidate, Runner};
+pub use election::Election;
 pub use elector::{Elector, ElectorBuilder, Refusals, Renewals};
-pub use error::{Error, ErrorKind};
+pub use error::{Error, ErrorKind, Lost};
 pub use events::{Event, EventKind, Events};
-pub use leadership::{Lead, Leadership, Lost, SlotOutcome};
+pub use leadership::{Lead, Leadership, SlotOutcome};
 pub use observer::{Observations, Observer};
 pub use partitions::{Family, Participant, ShareAction, Shares};
 #[cfg(has = "client")]

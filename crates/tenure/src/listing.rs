@@ -2,16 +2,15 @@
 
 use std::sync::Arc;
 
-use core::time::Duration;
 use tenure_core::{
-    ElectionName, Observation, View,
-    backend::{Backend, Slot, StoreError},
+    ElectionName, Observation,
+    backend::{Backend, Slot},
 };
 
-use crate::{Elector, Error, lease_worker::StoreHandle};
-
-/// Number of elections to read from an external store in one request.
-pub(crate) const READ_BATCH_SIZE: usize = 256;
+use crate::{
+    Elector, Error,
+    storage::{StoreHandle, views::read_views},
+};
 
 impl Elector {
     /// Returns the last slot taken in this election. Leadership is not required, so a caller can
@@ -73,30 +72,10 @@ async fn list_from_store(
     read_views(&*backend, names).await.map_err(Error::List)
 }
 
-/// Reads these elections in batches, and returns them sorted by name.
-pub(crate) async fn read_views(
-    backend: &dyn Backend,
-    mut names: Vec<ElectionName>,
-) -> Result<Vec<(ElectionName, Observation)>, StoreError> {
-    names.sort_unstable();
-    names.dedup();
-    let mut elections = Vec::new();
-    for names in names.chunks(READ_BATCH_SIZE) {
-        let holdings = backend.look(names.to_vec()).await?;
-        elections.extend(names.iter().cloned().zip(holdings.into_iter().map(|holding| {
-            Observation {
-                view: holding.holder.map_or(View::Vacant, |(_, leader)| View::Led(leader)),
-                revision: holding.revision,
-                age: Duration::ZERO,
-                reason: None,
-            }
-        })));
-    }
-    Ok(elections)
-}
-
 #[cfg(test)]
 mod tests {
+    use core::time::Duration;
+
     use super::*;
 
     #[tokio::test]

@@ -20,8 +20,8 @@ use tokio::{
 
 use crate::{
     Error,
-    lease_worker::shared::ElectorState,
-    lease_worker::{StoreHandle, WorkerCommand},
+    lease_worker::{ElectorState, WorkerCommand},
+    storage::StoreHandle,
     system::lock,
 };
 
@@ -214,7 +214,7 @@ mod tests {
     use tokio::sync::mpsc::unbounded_channel;
 
     use super::*;
-    use crate::lease_worker::shared::SessionLease;
+    use crate::lease_worker::SessionLease;
 
     /// Regression: the election stayed subscribed for the lifetime of the elector.
     #[tokio::test]

@@ -10,7 +10,7 @@ use tenure_quorum::{
     wire::{ClientRequest, RecordsRequest, RecordsResult, Reply},
 };
 
-use crate::{Elector, Error, lease_worker::StoreHandle};
+use crate::{Elector, Error, storage::StoreHandle};
 
 /// Delay before retrying a failed request.
 const RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -7,6 +7,7 @@ mod platform;
 #[cfg(test)]
 pub(crate) mod simulation;
 mod timers;
+mod wait;
 
 use std::{
     io,
@@ -24,6 +25,8 @@ pub(crate) use platform::*;
 #[cfg(test)]
 pub(crate) use simulation::{LeaseTimer, moment, paused_runtime};
 pub(crate) use timers::Timers;
+pub(crate) use wait::wait_within;
+pub use wait::{real, wait};
 
 /// Generates the unique id under which an elector opens sessions.
 pub(crate) fn random_incarnation() -> io::Result<Incarnation> {

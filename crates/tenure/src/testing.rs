@@ -76,11 +76,10 @@
 //! [`stall_after`](crate::Candidate::stall_after), the [`settle`](crate::Participant::settle) time
 //! of partitions, and the backoff before a fourth lease after three were lost in quick succession.
 
-use std::sync::mpsc;
-
 use tenure_core::backend::ConnectError;
 
-use crate::{Elector, Error, lease_worker::WorkerCommand, system::paused_runtime};
+pub use crate::system::real;
+use crate::{Elector, Error, lease_worker::WorkerCommand};
 
 /// Simulates a lost lease on `mem://`: this elector loses all its tenures and queue positions. The
 /// next candidate takes over immediately, and the elector contends again as after a real loss.
@@ -104,22 +103,4 @@ pub async fn lose_lease(elector: &Elector) -> Result<(), Error> {
         Ok(())
     })
     .await
-}
-
-/// Keeps Tokio's paused clock from auto-advancing until the future completes, so that no enclosing
-/// `timeout` fires while it waits for another thread or a server. Does nothing if the clock is not
-/// paused.
-///
-/// The future must not wait on that clock, or it never completes.
-///
-/// # Cancel safety
-/// As safe as the future.
-pub async fn real<T>(future: impl Future<Output = T>) -> T {
-    let _clock_guard = paused_runtime().map(|runtime| {
-        let (guard_tx, guard_rx) = mpsc::channel::<()>();
-        // Tokio does not auto-advance while a blocking task is running.
-        runtime.spawn_blocking(move || guard_rx.recv());
-        guard_tx
-    });
-    future.await
 }

@@ -27,24 +27,22 @@ mod service;
 
 use std::sync::Arc;
 
-#[cfg(has = "client")]
-use tenure_core::ledger::{Outcome, Refusal};
 pub use tenure_core::work::{
     Deadline, ExitStatus, FailureHistory, FailureReason, Job, JobHealth, JobState, Run, RunReason,
     RunResult, ServiceFailure, ServiceState, ServiceStatus, Work, WorkReport,
 };
 use tenure_core::{ElectionName, backend::StoreError, work::JobUpdate};
 #[cfg(has = "client")]
-use tenure_quorum::{client::ClientError, wire::JobQuery};
+use tenure_quorum::wire::JobQuery;
 use tokio::sync::oneshot;
 
 pub use self::forget::ForgetOutcome;
-pub(crate) use self::service::record_end;
+#[cfg(has = "client")]
+use crate::storage::reports::to_result;
 use crate::{
     Elector, Error, Lead,
-    lease_worker::{StoreHandle, WorkerCommand},
-    storage::runs,
-    tenure::Tenure,
+    lease_worker::WorkerCommand,
+    storage::{StoreHandle, runs},
 };
 
 impl Lead {
@@ -152,51 +150,5 @@ impl Elector {
                 .await
             }
         }
-    }
-}
-
-/// Sends a report to the store. Runs on the lease worker's runtime.
-pub(crate) async fn send_report(
-    store: StoreHandle,
-    tenure: Arc<Tenure>,
-    report: WorkReport,
-) -> Result<(), StoreError> {
-    let (election, token) = (tenure.election.clone(), tenure.token);
-    if !report.is_valid_for(token) {
-        let reason =
-            format!("the report does not belong to token {token}, or its text fields are too long");
-        return Err(StoreError::Refused { why: reason });
-    }
-    match store {
-        #[cfg(has = "client")]
-        StoreHandle::Quorum(client) => to_result(client.report(election, token, report).await),
-        StoreHandle::Store(backend, ..) => match report {
-            WorkReport::Service(_) | WorkReport::ServiceFailure(_) => {
-                let keeps_history = backend.controls().is_some();
-                tenure.set_has_history(keeps_history);
-                let update = |work: &mut Work| {
-                    if let Some(token) = tenure.predecessor {
-                        work.record_takeover(token, crate::system::wall_time());
-                    }
-                    work.apply(report.clone(), 0);
-                    if keeps_history {
-                        work.record_tenure(&tenure.candidate, &report);
-                    }
-                };
-                runs::with_timeout(service::write(&*backend, election, update)).await
-            }
-            _ => runs::write(&*backend, election, report).await,
-        },
-    }
-}
-
-#[cfg(has = "client")]
-fn to_result(response: Result<Outcome, ClientError>) -> Result<(), StoreError> {
-    match response {
-        Ok(Outcome::Refused(Refusal::Later { why })) => Err(StoreError::Unavailable { why }),
-        Ok(Outcome::Refused(refusal)) => Err(StoreError::Refused { why: refusal.to_string() }),
-        Ok(_) => Ok(()),
-        Err(ClientError::Refused { why: reason }) => Err(StoreError::Refused { why: reason }),
-        Err(error) => Err(StoreError::Unavailable { why: error.to_string() }),
     }
 }

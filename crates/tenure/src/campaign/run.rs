@@ -338,7 +338,7 @@ impl<H> Runner<H> {
         F: FnMut(&Lead) -> Result<T, E>,
         E: From<Error>,
     {
-        use crate::blocking::wait;
+        use system::wait;
         let Self { candidate, mut on_lost } = self;
         let mut campaign = candidate.clone().start()?;
         loop {

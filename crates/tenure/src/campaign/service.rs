@@ -16,7 +16,11 @@ use tenure_core::{
 };
 use tokio::{sync::oneshot, task::JoinHandle, time::timeout};
 
-use crate::{Elector, Lead, blocking, lease_worker::StoreHandle, system, testing, work};
+use crate::{
+    Elector, Lead,
+    storage::{StoreHandle, reports},
+    system,
+};
 
 /// How long a release waits for the reports of its tenure.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -58,7 +62,7 @@ impl ServiceRecorder {
     pub async fn finish(&mut self, end: ServiceEnd) {
         if let Some((end_tx, task)) = self.task.take() {
             let _ = end_tx.send(end);
-            testing::real(self.lead.shared.timers.timeout(FLUSH_TIMEOUT, task)).await;
+            system::real(self.lead.shared.timers.timeout(FLUSH_TIMEOUT, task)).await;
         }
     }
 }
@@ -67,7 +71,7 @@ impl Drop for ServiceRecorder {
     fn drop(&mut self) {
         // This blocks, because the process may exit as soon as the panic has unwound.
         if std::thread::panicking() {
-            blocking::wait(self.finish(ServiceEnd::Failed));
+            system::wait(self.finish(ServiceEnd::Failed));
         }
     }
 }
@@ -75,7 +79,7 @@ impl Drop for ServiceRecorder {
 async fn record(store: StoreHandle, lead: Lead, mut end_rx: oneshot::Receiver<ServiceEnd>) {
     let (election, token) = (lead.election(), lead.token());
     let send = async |report| {
-        let sent = work::send_report(store.clone(), Arc::clone(&lead.tenure), report).await;
+        let sent = reports::send_report(store.clone(), Arc::clone(&lead.tenure), report).await;
         sent.inspect_err(
             |error| tracing::debug!(%error, "the state of the service was not recorded"),
         )

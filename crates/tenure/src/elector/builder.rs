@@ -20,7 +20,7 @@ use crate::{
     Elector, Error, ErrorKind,
     lease_worker::{self, ConnectTarget, WorkerConfig, WorkerHandle},
     storage::{ConnectMode, StoreOpener},
-    system, testing,
+    system,
 };
 
 /// Configures and connects an elector.
@@ -265,7 +265,7 @@ impl ElectorBuilder {
             match self.clone().connect_once(url).await {
                 Err(error) if self.wait_for_store && error.kind() == ErrorKind::Unavailable => {
                     tracing::warn!(%error, "store is unavailable, retrying");
-                    testing::real(system::Timers::default().sleep(CONNECT_RETRY_DELAY)).await;
+                    system::real(system::Timers::default().sleep(CONNECT_RETRY_DELAY)).await;
                 }
                 result => return result,
             }
@@ -423,7 +423,7 @@ impl ElectorBuilder {
             None => None,
         };
         let config = WorkerConfig { target, ttl, time_to_stop, drift, on_thread_start, resume };
-        let worker = testing::real(lease_worker::start(config)).await?;
+        let worker = system::real(lease_worker::start(config)).await?;
         let WorkerHandle { store, commands, shared, runtime } = worker;
         let max_ttl = ttl.max_ttl().get();
         let campaign_counter = Arc::default();

@@ -1,6 +1,8 @@
 //! Elections over the application's existing etcd channel.
 
-use crate::{Elector, ElectorBuilder, Error, storage::StoreOpener, store::StoreUrl};
+use tenure_core::backend::StoreUrl;
+
+use crate::{Elector, ElectorBuilder, Error, storage::StoreOpener};
 
 impl ElectorBuilder {
     /// Connects to etcd through a `tonic::transport::Channel` (version 0.14), such as the one that an

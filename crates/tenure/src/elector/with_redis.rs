@@ -1,6 +1,8 @@
 //! Elections over the application's existing Redis client.
 
-use crate::{Elector, ElectorBuilder, Error, storage::StoreOpener, store::StoreUrl};
+use tenure_core::backend::StoreUrl;
+
+use crate::{Elector, ElectorBuilder, Error, storage::StoreOpener};
 
 impl ElectorBuilder {
     /// Connects to the server of a `redis::Client` (version 1), with its database, credentials and

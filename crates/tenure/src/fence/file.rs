@@ -32,7 +32,7 @@ use nix::{
 use tenure_core::Span;
 
 use super::{Fenced, MarkStorage, NotAdmitted};
-use crate::Token;
+use tenure_core::Token;
 
 const HEADER: &str = "tenure-fence 1\n";
 /// Two 20-digit numbers, a space and a newline.

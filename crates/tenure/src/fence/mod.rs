@@ -25,7 +25,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 use core::marker::PhantomData;
 
-use crate::Token;
+use tenure_core::Token;
 
 #[cfg(has = "linux")]
 pub use file::{FileGate, FileMark, FilePass};

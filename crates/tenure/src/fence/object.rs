@@ -23,7 +23,7 @@
 use core::future::Future;
 
 use super::Fenced;
-use crate::Token;
+use tenure_core::Token;
 
 const HEADER: &str = "tenure-fence 1 ";
 /// Maximum number of attempts when writes conflict.

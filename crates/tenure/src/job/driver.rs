@@ -12,7 +12,9 @@ use tenure_core::{
 };
 
 use crate::{
-    Elector, Error, ErrorKind, Lead, SlotOutcome, Value, lease_worker::StoreHandle, system,
+    Elector, Error, ErrorKind, Lead, SlotOutcome, Value,
+    storage::{StoreHandle, reports},
+    system,
 };
 
 /// How often a yielding instance reads the slot record.
@@ -189,8 +191,7 @@ async fn send(elector: &Elector, lead: &Lead, request: Request) -> Result<Respon
             if run.ended.is_some() && lead.tenure.state().is_released =>
         {
             let (store, tenure) = (elector.store().clone(), std::sync::Arc::clone(&lead.tenure));
-            let sent =
-                crate::work::send_report(store, tenure, WorkReport::JobRun { run, deadline });
+            let sent = reports::send_report(store, tenure, WorkReport::JobRun { run, deadline });
             elector.run_on_worker(async move { sent.await.map_err(Error::Work) }).await?;
             Response::Reported
         }

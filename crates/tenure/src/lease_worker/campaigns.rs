@@ -12,10 +12,9 @@ use tenure_core::{
 };
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::{CampaignRequest, CampaignUpdate};
+use super::{CampaignRequest, CampaignUpdate, ElectorState};
 use crate::{
-    Event, EventKind, Lead, Leadership,
-    lease_worker::shared::ElectorState,
+    Event, EventKind,
     tenure::{Tenure, TenureState, TenureStatus},
 };
 
@@ -105,8 +104,8 @@ impl CampaignTable {
     pub(super) fn abandon(&mut self, election: &ElectionName) {
         if let Some(campaign) = self.by_election.get_mut(election) {
             campaign.is_abandoned = true;
-            if let Some(tenure) = campaign.tenure.clone() {
-                drop(Leadership::claim(Lead { tenure, shared: Arc::clone(&self.shared) }));
+            if let Some(tenure) = &campaign.tenure {
+                self.shared.release_unclaimed(tenure);
             }
         }
     }
@@ -284,12 +283,11 @@ impl CampaignTable {
         campaign.tenure = Some(Arc::clone(&tenure));
         let event = campaign.event(election, EventKind::Elected);
         self.shared.events.notify_subscribers(&event);
-        let lead = Lead { tenure, shared: Arc::clone(&self.shared) };
         if campaign.is_abandoned {
-            drop(Leadership::claim(lead));
+            self.shared.release_unclaimed(&tenure);
         } else {
             // If the campaign was just dropped, its withdrawal follows.
-            let _ = campaign.updates.send(CampaignUpdate::Elected(lead).into());
+            let _ = campaign.updates.send(CampaignUpdate::Elected(tenure).into());
         }
         // Log last: logging may spawn a thread, which should not delay a failover.
         self.shared.events.log_event(event);

@@ -11,11 +11,15 @@ use tenure_core::{
     work::WorkReport,
 };
 use tokio::sync::{
-    mpsc::{UnboundedReceiver, UnboundedSender},
+    mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender},
     oneshot, watch,
 };
 
-use crate::{Lead, blocking, tenure::Tenure};
+use crate::{
+    storage::{IdleProbe, MemWorker},
+    system,
+    tenure::Tenure,
+};
 
 /// The lease worker's end of the command channel.
 #[derive(Debug)]
@@ -26,7 +30,7 @@ impl Drop for CommandReceiver {
     /// dropped, and its caller would wait for the response forever.
     fn drop(&mut self) {
         self.0.close();
-        while blocking::wait(self.0.recv()).is_some() {}
+        while system::wait(self.0.recv()).is_some() {}
     }
 }
 
@@ -81,6 +85,13 @@ pub(crate) enum WorkerCommand {
     Close,
 }
 
+impl MemWorker for WeakUnboundedSender<WorkerCommand> {
+    fn idle_probe(&self) -> Option<IdleProbe> {
+        let commands = self.upgrade()?;
+        Some(Box::new(move |reply| _ = commands.send(WorkerCommand::WaitForIdle(reply))))
+    }
+}
+
 /// A request to start a campaign.
 #[derive(Debug)]
 pub(crate) struct CampaignRequest {
@@ -110,6 +121,6 @@ pub(crate) struct SettingWrite {
 #[derive(Debug)]
 pub(crate) enum CampaignUpdate {
     /// Not a `Leadership`: a channel may keep a message long after its receiver is dropped.
-    Elected(Lead),
+    Elected(Arc<Tenure>),
     Notice(Notice),
 }

@@ -27,7 +27,10 @@ use tokio::{
 use self::operation::{Completion, OperationKind, is_throttled, timeout_error};
 use self::predecessors::Predecessors;
 use super::death_proof::HolderDeathWatcher;
-use crate::{storage::MemStoreHandle, system, work};
+use crate::{
+    storage::{MemStoreHandle, services},
+    system,
+};
 
 /// Maximum number of throttled operations in flight. A store that processes requests serially, for
 /// example because of its disk, must not have more than this queued ahead of a renewal. Otherwise a
@@ -282,7 +285,7 @@ impl StoreConnection {
             }
             if let Some((election, (token, reason, at))) = end.filter(|_| result.is_ok()) {
                 let write = tokio::spawn(async move {
-                    work::record_end(&*backend, election, token, reason, Some(at)).await;
+                    services::record_end(&*backend, election, token, reason, Some(at)).await;
                 });
                 drop(tokio::time::timeout(RECORD_END_WAIT, write).await);
             }

@@ -1,29 +1,27 @@
 //! State that an elector's handles share with its lease worker, the thread that renews the leases.
-//!
-//! This module, the lease worker, the handles and `mem://` import each other: the worker creates
-//! handles, handles send it commands, and `mem://` waits for its workers to become idle.
 
 use std::{
     collections::BTreeMap,
     sync::{
-        Mutex, OnceLock,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
 use core::time::Duration;
-use tenure_core::{ElectionName, Moment, timing::Ttl};
+use tenure_core::{CandidateId, ElectionName, Moment, timing::Ttl};
 use tokio::sync::{
     mpsc::{UnboundedSender, WeakUnboundedSender},
     watch,
 };
 
+use super::WorkerCommand;
 use crate::{
-    Error, Lead, blocking,
+    Error,
     events::EventDispatcher,
-    lease_worker::WorkerCommand,
     storage::MemStoreHandle,
-    system::{Timers, lock, paused_runtime},
+    system::{Timers, lock, paused_runtime, wait},
+    tenure::Tenure,
 };
 
 /// An elector's shared state. It does not keep the lease worker alive; only a command sender does.
@@ -36,18 +34,18 @@ pub(crate) struct ElectorState {
     pub(crate) mem_store: OnceLock<MemStoreHandle>,
     /// The application was told that this store ignores priorities and ranks.
     pub(crate) has_warned_of_precedence: AtomicBool,
-    /// Whether another elector may resume this elector's tenure. See [`Lead::ticket`].
+    /// Whether another elector may resume this elector's tenure. See `Lead::ticket`.
     is_ticket_issued: AtomicBool,
     commands: WeakUnboundedSender<WorkerCommand>,
     /// The tenures that the application has received and not yet released.
-    leads: Mutex<BTreeMap<ElectionName, Lead>>,
+    tenures: Mutex<BTreeMap<ElectionName, Arc<Tenure>>>,
 }
 
 impl ElectorState {
     pub(crate) fn new(lease: SessionLease, commands: WeakUnboundedSender<WorkerCommand>) -> Self {
         let timers = Timers::default();
         let events = EventDispatcher::default();
-        let (mem_store, has_warned_of_precedence, is_ticket_issued, leads) = Default::default();
+        let (mem_store, has_warned_of_precedence, is_ticket_issued, tenures) = Default::default();
         Self {
             lease,
             timers,
@@ -56,7 +54,7 @@ impl ElectorState {
             has_warned_of_precedence,
             is_ticket_issued,
             commands,
-            leads,
+            tenures,
         }
     }
 
@@ -82,23 +80,38 @@ impl ElectorState {
             // Keep a paused clock from auto-advancing until all commands so far have been
             // processed.
             let settled = mem_store.wait_until_idle();
-            runtime.spawn_blocking(|| blocking::wait(settled));
+            runtime.spawn_blocking(|| wait(settled));
         }
         Ok(())
     }
 
-    pub(crate) fn lead_of(&self, election: &ElectionName) -> Option<Lead> {
-        lock(&self.leads).get(election).cloned()
+    pub(crate) fn tenure_of(&self, election: &ElectionName) -> Option<Arc<Tenure>> {
+        lock(&self.tenures).get(election).cloned()
     }
 
-    pub(crate) fn register_lead(&self, lead: Lead) {
-        lock(&self.leads).insert(lead.election().clone(), lead);
+    pub(crate) fn register(&self, tenure: Arc<Tenure>) {
+        lock(&self.tenures).insert(tenure.election.clone(), tenure);
     }
 
-    pub(crate) fn unregister_lead(&self, lead: &Lead) {
-        let mut leads = lock(&self.leads);
-        if leads.get(lead.election()).is_some_and(|current| current.token() == lead.token()) {
-            leads.remove(lead.election());
+    /// Declares that the work of a tenure has stopped. The caller must have claimed the tenure.
+    pub(crate) fn release(&self, tenure: &Tenure, successor: Option<CandidateId>) {
+        // Invalidate the handles first, so that no check succeeds once another candidate may lead.
+        tenure.mark_released();
+        let (election, token) = (tenure.election.clone(), tenure.token);
+        let mut tenures = lock(&self.tenures);
+        if tenures.get(&election).is_some_and(|current| current.token == token) {
+            tenures.remove(&election);
+        }
+        drop(tenures);
+        let _ = self.send_command(WorkerCommand::WorkStopped { election, token, successor });
+    }
+
+    /// Releases a grant, unless the application has claimed it.
+    pub(super) fn release_unclaimed(&self, tenure: &Tenure) {
+        if let Some(_commands) = self.command_sender()
+            && tenure.claim()
+        {
+            self.release(tenure, None);
         }
     }
 }

@@ -24,12 +24,13 @@ use tokio::{
 use super::quorum::QuorumConnection;
 use super::{
     CampaignTable, CommandReceiver, Connection, LeaseWorker, Observers, ResponseWatchdog,
-    StoreHandle, WorkerCommand, external::StoreConnection,
+    WorkerCommand,
+    external::StoreConnection,
+    shared::{ElectorState, SessionLease},
 };
 use crate::{
     Error,
-    lease_worker::shared::{ElectorState, SessionLease},
-    storage::{self, ConnectedStore, StoreOpener},
+    storage::{self, ConnectedStore, StoreHandle, StoreOpener},
 };
 
 /// What the lease worker connects to.
@@ -211,7 +212,7 @@ async fn connect_store(
             })?;
             let drift = if capabilities.pads_leases { drift } else { drift.of_both_sides() };
             if let Some((memory, commands)) = memory.clone().zip(shared.command_sender()) {
-                shared.mem_store.get_or_init(|| memory).register_worker(&commands);
+                shared.mem_store.get_or_init(|| memory).register_worker(commands.downgrade());
             }
             let timeout = connect.timeout;
             let process = connect.process;

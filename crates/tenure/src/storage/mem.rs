@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use core::{future::Future, pin::Pin, time::Duration};
+use core::{fmt, future::Future, pin::Pin, time::Duration};
 use tenure_core::{
     CandidateId, ElectionName, Moment, SessionId, Token, View,
     backend::{
@@ -17,13 +17,9 @@ use tenure_core::{
     ledger::{Command, EventKind, Ledger, Outcome, Precedence, Refusal, SessionEnd},
     timing::Ttl,
 };
-use tokio::sync::{
-    broadcast,
-    mpsc::{UnboundedSender, WeakUnboundedSender},
-    oneshot,
-};
+use tokio::sync::{broadcast, oneshot};
 
-use crate::{lease_worker::WorkerCommand, system};
+use crate::system;
 
 /// Notifications that a slow reader may miss before it has to reread everything.
 const NOTIFICATION_CAPACITY: usize = 256;
@@ -50,7 +46,16 @@ struct MemState {
     records: BTreeMap<(RecordKind, ElectionName), Vec<u8>>,
     /// Slots that were amended without a tenure, which the ledger does not accept.
     amended_slots: BTreeMap<ElectionName, Slot>,
-    workers: Vec<WeakUnboundedSender<WorkerCommand>>,
+    workers: Vec<Box<dyn MemWorker>>,
+}
+
+/// Makes a lease worker drop the sender once it is idle.
+pub(crate) type IdleProbe = Box<dyn Fn(oneshot::Sender<()>) + Send + Sync>;
+
+/// A lease worker that uses this store.
+pub(crate) trait MemWorker: fmt::Debug + Send {
+    /// The probe keeps the worker alive. `None` once the application has dropped all handles.
+    fn idle_probe(&self) -> Option<IdleProbe>;
 }
 
 /// The operations of an in-memory store that go beyond [`Backend`].
@@ -59,10 +64,10 @@ pub(crate) struct MemStoreHandle(Arc<MemStore>);
 
 impl MemStoreHandle {
     /// Registers a lease worker for [`MemStoreHandle::wait_until_idle`] to wait for.
-    pub(crate) fn register_worker(&self, commands: &UnboundedSender<WorkerCommand>) {
+    pub(crate) fn register_worker(&self, worker: impl MemWorker + 'static) {
         let workers = &mut self.0.state().workers;
-        workers.retain(|worker| worker.strong_count() > 0);
-        workers.push(commands.downgrade());
+        workers.retain(|worker| worker.idle_probe().is_some());
+        workers.push(Box::new(worker));
     }
 
     /// Completes when all electors of this store have fully processed their commands so far.
@@ -70,15 +75,15 @@ impl MemStoreHandle {
         let store = Arc::clone(&self.0);
         // Upgrade eagerly: an elector whose last handle is dropped next still has commands to
         // process.
-        let workers: Vec<_> =
-            store.state().workers.iter().filter_map(|worker| worker.upgrade()).collect();
+        let probes: Vec<_> =
+            store.state().workers.iter().filter_map(|worker| worker.idle_probe()).collect();
         async move {
             for _ in 0..MAX_IDLE_WAIT_ROUNDS {
                 let revision_before = store.state().ledger.revision();
-                for worker in &workers {
+                for probe in &probes {
                     let (reply, idle_rx) = oneshot::channel();
                     // A worker that has exited drops the sender, just like an idle worker.
-                    let _ = worker.send(WorkerCommand::WaitForIdle(reply));
+                    probe(reply);
                     let _ = idle_rx.await;
                 }
                 if store.state().ledger.revision() == revision_before {

@@ -13,7 +13,7 @@ use tenure_core::{
 use tokio::{task::JoinSet, time::timeout};
 
 pub(crate) use self::document::decode;
-use crate::listing::READ_BATCH_SIZE;
+use super::views::READ_BATCH_SIZE;
 
 /// Maximum number of compare-and-swap attempts. On Kubernetes, each renewal can cause a conflict.
 pub(crate) const MAX_ATTEMPTS: usize = 8;

@@ -150,7 +150,7 @@ impl Drop for Timer<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::blocking::wait;
+    use crate::system::wait;
 
     #[test]
     fn earlier_timer_fires_before_later_one_set_first() {

@@ -10,8 +10,10 @@ use tenure_core::{
     job::unrecorded_success,
 };
 
-use crate::storage::runs;
-use crate::{Elector, Error, lease_worker::StoreHandle};
+use crate::{
+    Elector, Error,
+    storage::{StoreHandle, runs},
+};
 
 /// The result of [`Elector::forget_job`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

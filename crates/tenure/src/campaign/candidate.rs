@@ -1,0 +1,154 @@
+//! A candidate's settings, and the start of its campaign.
+
+use core::time::Duration;
+use std::sync::atomic::Ordering;
+
+use tenure_core::{CandidateId, ElectionName, Value, ledger::Precedence};
+use tokio::sync::mpsc;
+
+use super::Campaign;
+use crate::{
+    Election, Elector, Error,
+    lease_worker::{CampaignRequest, WorkerCommand},
+    storage::StoreHandle,
+};
+
+impl Elector {
+    /// Prepares to contend for an election: short for [`Elector::election`] and
+    /// [`Election::candidate`].
+    #[doc(alias("lock", "lease", "acquire"))]
+    pub fn candidate(&self, election: &str, id: &str) -> Candidate {
+        self.election(election).candidate(id)
+    }
+
+    /// Alias for [`Elector::candidate`].
+    pub fn campaign(&self, election: &str, candidate: &str) -> Candidate {
+        self.candidate(election, candidate)
+    }
+}
+
+impl Election {
+    /// Creates a candidate with the given id. If two processes use the same id, a Tenure quorum
+    /// rejects the later process, and other stores make it wait. A killed process keeps its id
+    /// until its lease expires; [`Candidate::run`] waits for that expiry.
+    pub fn candidate(&self, id: impl Into<String>) -> Candidate {
+        Candidate {
+            elector: self.elector.clone(),
+            election: self.name().to_owned(),
+            id: id.into(),
+            value: String::new(),
+            standing: Precedence::default(),
+            grace: Duration::ZERO,
+            stall_after: None,
+            is_service: None,
+        }
+    }
+}
+
+/// A configured candidate that has not started its campaign yet.
+#[derive(Debug, Clone)]
+#[must_use = "call `start` or `run` to start the campaign"]
+pub struct Candidate {
+    pub(crate) elector: Elector,
+    pub(crate) election: String,
+    pub(crate) id: String,
+    value: String,
+    /// The candidate's sort key in the order of succession.
+    standing: Precedence,
+    pub(crate) grace: Duration,
+    stall_after: Option<Duration>,
+    pub(crate) is_service: Option<bool>,
+}
+
+impl Candidate {
+    /// Sets the value that observers see, such as an address. At most 4096 bytes, without control
+    /// characters. Empty by default.
+    pub fn value(mut self, value: impl Into<String>) -> Self {
+        self.value = value.into();
+        self
+    }
+
+    /// Sets the priority. A candidate with a higher priority is preferred as successor. Default 0.
+    /// Only a Tenure quorum honours it. On other stores, [`Candidate::start`] logs a warning.
+    pub fn priority(mut self, priority: i32) -> Self {
+        self.standing.priority = priority;
+        self
+    }
+
+    /// Sets the rank, for example a replication position. Among equal priorities, a higher rank is
+    /// preferred. The rank is fixed when the campaign starts. Like the priority, it counts only at
+    /// a Tenure quorum.
+    pub fn rank(mut self, rank: u64) -> Self {
+        self.standing.rank = rank;
+        self
+    }
+
+    /// Sets how long the work of [`Candidate::run`] has to finish after
+    /// [`Lead::stop_asked`](crate::Lead::stop_asked) completes, before it is dropped. Default zero.
+    /// The lease is renewed during the grace period. There is no grace period after a loss.
+    pub fn grace(mut self, grace: Duration) -> Self {
+        self.grace = grace;
+        self
+    }
+
+    /// Gives up leadership if the work has not called [`Lead::check`](crate::Lead::check) within
+    /// `limit`. By default, hung work leads forever, because another thread renews the lease.
+    ///
+    /// The tenure is then lost with [`Loss::Expired`](crate::Loss::Expired). The successor starts
+    /// once the work has stopped, or after one more lease TTL at the latest. [`Candidate::run`]
+    /// contends again when the work returns; a [`Campaign`] ends with [`Error::Left`].
+    pub fn stall_after(mut self, limit: Duration) -> Self {
+        self.stall_after = Some(limit);
+        self
+    }
+
+    /// Sets whether the work is recorded as a service, which should always run somewhere. `tenure
+    /// check`, `tenure ls` and the metrics then report it as stopped when no instance leads, and as
+    /// restarting after it returns an error or panics while leading. Work that returns `Ok` without
+    /// a request to stop has finished, which is no problem.
+    ///
+    /// The default is true for [`Candidate::run_until`], and false for [`Candidate::run`], which
+    /// also serves as a lock and for jobs. Turn it off for elections that come and go, such as one
+    /// for each customer. [`Candidate::start`] and [`Candidate::job`] ignore it.
+    pub fn service(mut self, is_service: bool) -> Self {
+        self.is_service = Some(is_service);
+        self
+    }
+
+    /// Starts the campaign. If the store rejects it, [`Campaign::elected`] returns the error.
+    ///
+    /// An elector has one campaign per election. A later campaign replaces the earlier one, once
+    /// the earlier one's tenure, if any, has ended. A grant that it has not claimed is released.
+    ///
+    /// # Errors
+    /// [`Error::Name`] for an invalid name, id or value; [`Error::Closed`] if the elector is
+    /// closed.
+    #[cfg_attr(not(has = "client"), allow(irrefutable_let_patterns))]
+    pub fn start(self) -> Result<Campaign, Error> {
+        let election = ElectionName::new(self.election)?;
+        let candidate = CandidateId::new(self.id)?;
+        let value = Value::new(self.value)?;
+        if let StoreHandle::Store(backend, ..) = self.elector.store()
+            && self.standing != Precedence::default()
+            && !self.elector.shared().has_warned_of_precedence.swap(true, Ordering::Relaxed)
+        {
+            tracing::warn!(
+                "{election}: {} ignores priority and rank; only a quorum of Tenure nodes chooses \
+                 the successor by them",
+                backend.capabilities().store
+            );
+        }
+        let (updates_tx, updates_rx) = mpsc::unbounded_channel();
+        let campaign_id = self.elector.next_campaign_id();
+        self.elector.send_command(WorkerCommand::Campaign(CampaignRequest {
+            id: campaign_id,
+            election: election.clone(),
+            candidate,
+            value,
+            standing: self.standing,
+            stall_after: self.stall_after,
+            updates: updates_tx,
+        }))?;
+        Ok(Campaign::new(self.elector, campaign_id, election, updates_rx))
+    }
+}
