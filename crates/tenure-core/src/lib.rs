@@ -26,12 +26,14 @@ pub mod candidate;
 mod compat;
 #[doc(hidden)]
 pub mod hash;
+mod history;
 mod identity;
 pub mod job;
 pub mod ledger;
 mod name;
 mod number;
 pub mod partitions;
+mod slot;
 mod span;
 #[cfg(feature = "std")]
 mod system_time;

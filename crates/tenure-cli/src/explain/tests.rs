@@ -138,7 +138,7 @@ fn every_http_error_code_is_explained() {
 
 #[test]
 fn every_reason_is_explained() {
-    assert_explained("reason", variants("../tenure-core/src/ledger/history.rs", "EndReason"));
+    assert_explained("reason", variants("../tenure-core/src/history.rs", "EndReason"));
     assert_explained("reason", variants("../tenure-core/src/candidate/phase.rs", "Loss"));
 }
 

@@ -35,10 +35,11 @@ mod version;
 use alloc::{collections::BTreeMap, collections::BTreeSet, vec::Vec};
 use serde::{Deserialize, Serialize};
 
+pub use crate::history::{EndReason, HISTORY_LENGTH, PastTenure};
 pub use command::{Command, Precedence, SessionEnd};
 pub use election::{Ban, Candidate, Election, Handover, Revocation, Tenure};
 pub use event::{Event, EventKind};
-pub use history::{EndReason, Outage, PastTenure};
+pub use history::Outage;
 pub use lineage::Lineage;
 pub use member::{Location, Member, MemberChange, Members, Role};
 pub use outcome::{Outcome, Refusal};
@@ -62,8 +63,6 @@ pub const MAX_CANDIDATES: usize = 10_000;
 /// Maximum number of elections. At the limit, the election that has been idle longest is dropped to
 /// make room for a new one.
 pub const MAX_ELECTIONS: usize = 200_000;
-/// Number of past tenures kept per election.
-pub const HISTORY_LENGTH: usize = 32;
 /// Maximum number of run records of all jobs together. Beyond it, the oldest are dropped.
 pub const MAX_RUNS: usize = 500_000;
 

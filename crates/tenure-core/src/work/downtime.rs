@@ -5,7 +5,7 @@ use core::{fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use super::{ExitStatus, FailureReason, ServiceState, ServiceStatus, Work};
-use crate::{Token, WallTime, ledger::HISTORY_LENGTH};
+use crate::{Token, WallTime, history::HISTORY_LENGTH};
 
 /// A command that exits sooner after its restart has done no work.
 const MIN_RUN: Duration = Duration::from_secs(2);

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{EndCause, ServiceFailure, Work, WorkReport};
 use crate::{
     CandidateId, Leader, Token, WallTime,
-    ledger::{EndReason, PastTenure},
+    history::{EndReason, PastTenure},
     timing::Ttl,
 };
 

@@ -3,8 +3,8 @@
 use super::{Applier, CommandResult};
 use crate::{
     CandidateId, ElectionName, SessionId, Token, Value,
-    backend::Slot,
     ledger::{EndReason, EventKind, Outcome, Refusal, Tenure},
+    slot::Slot,
 };
 
 impl Applier<'_> {
