@@ -8,7 +8,11 @@ use tenure_command::{
     command_line::{self, CommandLine},
     error::{CliResult, Failure},
 };
-use tenure_core::{backend::StoreProfile, job::Schedule, timing::adaptive::TtlRange};
+use tenure_core::{
+    backend::StoreProfile,
+    job::{Schedule, scheduler::CronJob},
+    timing::adaptive::TtlRange,
+};
 
 use crate::{
     machine::recipients::SignalScope,
@@ -25,8 +29,6 @@ const JOB_FLAGS: &str = "time-limit attempts backoff expect-every wait no-wait d
     stop-signal signal-scope kill-margin ttl drift realtime delay priority value cwd env clear-env cgroup check \
     check-interval check-fail check-start-period ready-check eligible-check on-promote on-demote on-loss \
     on-failure label-output hook-timeout events-file wait-children";
-/// How late a tick may start without `--wait`.
-const DEFAULT_MAX_DELAY: Duration = Duration::from_secs(3600);
 
 /// The flags of `tenure cron` that apply to all entries.
 #[derive(Debug, Clone, Default, Args)]
@@ -116,7 +118,7 @@ impl FlagParser {
 
 /// How long after its tick a job may start.
 pub(super) fn max_delay(options: &Options) -> Duration {
-    options.timing.wait.filter(|wait| !wait.is_zero()).unwrap_or(DEFAULT_MAX_DELAY)
+    options.timing.wait.filter(|wait| !wait.is_zero()).unwrap_or(CronJob::DEFAULT_MAX_DELAY)
 }
 
 /// Whether the scheduler cannot wait in place of the job's process. On Kubernetes, each new process

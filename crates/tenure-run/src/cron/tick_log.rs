@@ -65,7 +65,7 @@ impl TickLog {
             Cause::Unavailable(why) => {
                 Event::Unanswered { store: self.store.clone(), reason: Some(why) }
             }
-            cause => Event::Refused { reason: describe(&entry.job.name, &cause).1 },
+            cause => Event::Refused { reason: cause.describe(&entry.job.name).1 },
         };
         self.emit(entry, tick, &event);
     }
@@ -82,7 +82,7 @@ impl TickLog {
 
     pub(super) fn given_up(&mut self, entry: &Entry, tick: WallTime, cause: &Cause) {
         let job = &entry.job;
-        let (reason, description) = describe(&job.name, cause);
+        let (reason, description) = cause.describe(&job.name);
         let event = match cause {
             // The event of a start that finds this out by itself.
             Cause::NewSchedule => Event::SlotTaken {
@@ -121,25 +121,5 @@ impl TickLog {
             slot.insert(EventLog::start(name.clone(), id, pid, &monitoring, self.output)?);
         }
         Ok(())
-    }
-}
-
-/// The cause for programs, and for people.
-fn describe(name: &ElectionName, cause: &Cause) -> (&'static str, String) {
-    match cause {
-        Cause::Late => {
-            ("late", "start deadline missed: too many jobs are due, or the store is slow or in its grace period".into())
-        }
-        Cause::Held => {
-            ("held", "previous run is still in progress, or another process holds the lease".into())
-        }
-        Cause::Paused => ("paused", format!("the election is paused; run tenure resume {name}")),
-        Cause::Unavailable(why) => ("unavailable", format!("the store is unavailable: {why}")),
-        Cause::StartFailed => ("start_failed", "the command could not be started".into()),
-        Cause::NotElected => ("not_elected", "not elected in time".into()),
-        Cause::NewSchedule => ("new_schedule", "the schedule is new".into()),
-        Cause::Stopped => {
-            ("stopped", "shutting down; a pending start or another replica may still run it".into())
-        }
     }
 }

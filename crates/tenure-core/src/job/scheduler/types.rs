@@ -1,6 +1,6 @@
 //! The scheduler's configuration, inputs and effects.
 
-use alloc::string::String;
+use alloc::{format, string::String};
 use core::time::Duration;
 
 use crate::{ElectionName, Token, WallTime, backend::Slot, job::Schedule, work::Job};
@@ -20,6 +20,11 @@ pub struct CronJob {
     pub backoff: (Duration, Duration),
     /// Every replica must contend for every tick, for example to compare priorities.
     pub needs_candidate: bool,
+}
+
+impl CronJob {
+    /// The default of [`CronJob::max_delay`].
+    pub const DEFAULT_MAX_DELAY: Duration = Duration::from_secs(3600);
 }
 
 /// A job's state in the store, as read without leading.
@@ -100,4 +105,27 @@ pub enum Cause {
     NewSchedule,
     /// The replica is shutting down.
     Stopped,
+}
+
+impl Cause {
+    /// The cause for programs, and for people.
+    #[must_use]
+    pub fn describe(&self, name: &ElectionName) -> (&'static str, String) {
+        match self {
+        Self::Late => {
+            ("late", "start deadline missed: too many jobs are due, or the store is slow or in its grace period".into())
+        }
+        Self::Held => {
+            ("held", "previous run is still in progress, or another process holds the lease".into())
+        }
+        Self::Paused => ("paused", format!("the election is paused; run tenure resume {name}")),
+        Self::Unavailable(why) => ("unavailable", format!("the store is unavailable: {why}")),
+        Self::StartFailed => ("start_failed", "the command could not be started".into()),
+        Self::NotElected => ("not_elected", "not elected in time".into()),
+        Self::NewSchedule => ("new_schedule", "the schedule is new".into()),
+        Self::Stopped => {
+            ("stopped", "shutting down; a pending start or another replica may still run it".into())
+        }
+    }
+    }
 }
