@@ -1,5 +1,6 @@
 //! The entry point: one elector, one session, any number of campaigns.
 
+mod background;
 mod builder;
 #[cfg(has = "client")]
 mod clusters;
@@ -34,6 +35,7 @@ use crate::{
     storage::StoreHandle,
     system,
 };
+pub use background::BackgroundElector;
 pub use builder::ElectorBuilder;
 
 /// A process's connection to a store. Cheap to clone; all clones share one session. A dedicated

@@ -1,7 +1,32 @@
 //! Jobs: work that runs once for each name or period, on one of the hosts that start it.
 //!
-//! [`Candidate::job`] follows the rules of `tenure run --once-per`, and shares its records, so
-//! `tenure jobs` and the alerts cover it. It is no scheduler: call it when the job should run.
+//! They share the records of `tenure cron`, so `tenure jobs` and the alerts cover them.
+//!
+//! # On a schedule
+//! Every instance calls [`JobBuilder::spawn`], and one of them runs each tick. With the feature
+//! `cron`, `once_per_tick("0 3 * * *")` takes the place of the period.
+//!
+//! ```
+//! use std::time::Duration;
+//! use tenure::{Elector, Error};
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Error> {
+//! let elector = Elector::builder().connect_in_background("mem://ticks").await?;
+//! let job = elector.candidate("cleanup", "host-a").job().once_per(Duration::from_secs(3600));
+//! let cleanup = job.attempts(3).spawn(|run| async move {
+//!     println!("cleanup for {} under token {}", run.slot, run.lead.check()?);
+//!     Ok::<_, Error>(())
+//! })?;
+//! // Serve requests until shutdown.
+//! cleanup.stop().await; // lets a run finish
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # When something else starts it
+//! [`JobBuilder::run`] follows the rules of `tenure run --once-per`: it runs the job now, if it is
+//! due.
 //!
 //! ```
 //! use std::time::Duration;
@@ -25,21 +50,22 @@
 #[doc(hidden)]
 pub mod driver;
 mod run;
+mod scheduler;
 
 use core::{ops::RangeInclusive, time::Duration};
 use jiff::tz::TimeZone;
 use tenure_core::{
-    job::{Calendar, JobSpec, Mode, SlotRequest},
+    job::{Calendar, JobSpec, Mode, Schedule, SlotRequest},
     work::Deadline,
 };
 
-use crate::{Candidate, Lead, system};
+use crate::{Candidate, Elector, Lead, system};
 
 /// A job that has not started yet. Without a name or period, every call runs it.
 #[derive(Debug, Clone)]
-#[must_use = "call `run` to start the job"]
-pub struct JobBuilder {
-    candidate: Candidate,
+#[must_use = "call `spawn` or `run` to start the job"]
+pub struct JobBuilder<C = Elector> {
+    candidate: Candidate<C>,
     cadence: Option<Cadence>,
     time_zone: Option<String>,
     rerun_slot: Option<String>,
@@ -91,10 +117,10 @@ pub enum JobOutcome<T, E> {
     Superseded,
 }
 
-impl Candidate {
+impl<C> Candidate<C> {
     /// Configures a [job](crate::job) under this election. The candidate's id is the host in its
     /// run records.
-    pub fn job(self) -> JobBuilder {
+    pub fn job(self) -> JobBuilder<C> {
         let spec = JobSpec { owner: self.id.clone(), host: self.id.clone(), ..JobSpec::default() };
         JobBuilder {
             candidate: self,
@@ -107,20 +133,20 @@ impl Candidate {
     }
 }
 
-impl JobBuilder {
+impl<C> JobBuilder<C> {
     /// Runs once for this name. Names must increase, as `v1.9` and `v1.10` do.
     pub fn once_for(self, name: impl Into<String>) -> Self {
         Self { cadence: Some(Cadence::Name(name.into())), ..self }
     }
 
     /// Runs once in each period, of at least a second. The time of the call to
-    /// [`run`](Self::run) selects the period.
+    /// [`run`](JobBuilder::run) selects the period.
     pub fn once_per(self, period: Duration) -> Self {
         Self { cadence: Some(Cadence::Period(period)), ..self }
     }
 
-    /// Runs once for each tick of a cron expression, such as `0 3 * * mon-fri`. A call to
-    /// [`run`](Self::run) is for the latest tick, and does not wait for the next. Ticks without a
+    /// Runs once for each tick of a cron expression, such as `0 3 * * mon-fri`. [`spawn`](Self::spawn)
+    /// waits for each tick; a call to [`run`](JobBuilder::run) is for the latest one. Ticks without a
     /// run are recorded as missed, and the deadline follows the schedule. Needs the feature `cron`.
     #[cfg(has = "cron")]
     pub fn once_per_tick(self, expression: impl Into<String>) -> Self {
@@ -175,6 +201,20 @@ impl JobBuilder {
         Ok(zone.map_err(|error| error.to_string())?.map_or(Calendar::UTC, Calendar::from))
     }
 
+    /// The ticks of a job that is spawned.
+    fn schedule(&self) -> Result<Schedule, String> {
+        match (self.to_spec()?.mode, &self.cadence) {
+            (Mode::Scheduled, Some(Cadence::Period(length))) => {
+                Schedule::every(*length, self.calendar()?)
+            }
+            #[cfg(has = "cron")]
+            (Mode::Scheduled, Some(Cadence::Schedule(text))) => {
+                Schedule::cron(text, self.calendar()?)
+            }
+            _ => Err("spawn needs once_per or once_per_tick, and no rerun".into()),
+        }
+    }
+
     fn to_spec(&self) -> Result<JobSpec, String> {
         let JobSpec { mode, max_attempts, backoff: (min, max), .. } = self.spec;
         if max_attempts == 0 || min > max {
@@ -193,7 +233,7 @@ impl JobBuilder {
             Some(Cadence::Period(length)) => SlotRequest::period(*length, self.calendar()?, now),
             #[cfg(has = "cron")]
             Some(Cadence::Schedule(text)) => {
-                SlotRequest::tick(tenure_core::job::Schedule::cron(text, self.calendar()?)?, now)
+                SlotRequest::tick(Schedule::cron(text, self.calendar()?)?, now)
             }
             Some(Cadence::MinInterval(length)) => SlotRequest::min_interval(*length, now),
         };

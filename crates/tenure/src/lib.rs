@@ -143,7 +143,7 @@
 // | worker | `lease_worker` | the thread that acquires and renews leases |
 // | handles | `leadership`, `observer`, `elector`, `operate`, `election`, `campaign` | what an application holds |
 // | queries | `listing`, `settings`, `work` | further methods of those handles |
-// | programs | `job`, `partitions`, `blocking`, `testing` | ways to run work |
+// | programs | `task`, `job`, `partitions`, `blocking`, `testing` | ways to run work |
 //
 // `store`, `quorum` and `compat` only re-export.
 pub mod blocking;
@@ -168,13 +168,14 @@ mod settings;
 mod storage;
 pub mod store;
 mod system;
+mod task;
 mod tenure;
 pub mod testing;
 pub mod work;
 
 pub use campaign::{Campaign, Candidate, Runner};
 pub use election::Election;
-pub use elector::{Elector, ElectorBuilder, Refusals, Renewals};
+pub use elector::{BackgroundElector, Elector, ElectorBuilder, Refusals, Renewals};
 pub use error::{Error, ErrorKind, Lost};
 pub use events::{Event, EventKind, Events};
 pub use leadership::{Lead, Leadership, SlotOutcome};
@@ -183,6 +184,7 @@ pub use partitions::{Family, Participant, ShareAction, Shares};
 #[cfg(has = "client")]
 pub use settings::{Setting, SettingObserver};
 pub use system::shutdown_signal;
+pub use task::Task;
 
 #[doc(hidden)]
 pub use campaign::{ServiceEnd, ServiceRecorder};

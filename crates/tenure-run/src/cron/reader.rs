@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use tenure::{Elector, job::driver::read_view};
+use tenure::{
+    Elector,
+    job::driver::{read_view, tenure_end},
+};
 use tenure_command::{
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
@@ -26,8 +29,6 @@ use crate::settings::target::StoreTarget;
 
 const STORE_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
-/// Limits the rate of reads while a watch fails, or disagrees with them.
-const MIN_WATCH_TIME: Duration = Duration::from_millis(250);
 
 #[derive(Clone)]
 pub(super) struct Reader {
@@ -110,11 +111,6 @@ impl Reader {
 
     /// Returns once the tenure with this token may have ended.
     pub(super) async fn watch(self, name: &ElectionName, token: Token) {
-        let tenure_end = async {
-            let mut observer = self.elector().ok()?.observe(name.as_str()).await.ok()?;
-            while observer.changed().await?.view.leader()?.token == token {}
-            Some(())
-        };
-        tokio::join!(tenure_end, sleep(MIN_WATCH_TIME));
+        tenure_end(self.elector().ok().as_ref(), name, token).await;
     }
 }

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 
 use super::Campaign;
 use crate::{
-    Election, Elector, Error,
+    BackgroundElector, Election, Elector, Error,
     lease_worker::{CampaignRequest, WorkerCommand},
     storage::StoreHandle,
 };
@@ -32,24 +32,22 @@ impl Election {
     /// rejects the later process, and other stores make it wait. A killed process keeps its id
     /// until its lease expires; [`Candidate::run`] waits for that expiry.
     pub fn candidate(&self, id: impl Into<String>) -> Candidate {
-        Candidate {
-            elector: self.elector.clone(),
-            election: self.name().to_owned(),
-            id: id.into(),
-            value: String::new(),
-            standing: Precedence::default(),
-            grace: Duration::ZERO,
-            stall_after: None,
-            is_service: None,
-        }
+        Candidate::new(self.elector.clone(), self.name(), id.into())
     }
 }
 
-/// A configured candidate that has not started its campaign yet.
+impl BackgroundElector {
+    /// Prepares to contend for an election. See [`Election::candidate`] for the id.
+    pub fn candidate(&self, election: &str, id: &str) -> Candidate<Self> {
+        Candidate::new(self.clone(), election, id.to_owned())
+    }
+}
+
+/// A configured candidate that has not started its campaign yet. `C` is the kind of its elector.
 #[derive(Debug, Clone)]
-#[must_use = "call `start` or `run` to start the campaign"]
-pub struct Candidate {
-    pub(crate) elector: Elector,
+#[must_use = "call `spawn`, `run` or `start` to start the campaign"]
+pub struct Candidate<C = Elector> {
+    pub(crate) elector: C,
     pub(crate) election: String,
     pub(crate) id: String,
     value: String,
@@ -60,7 +58,30 @@ pub struct Candidate {
     pub(crate) is_service: Option<bool>,
 }
 
-impl Candidate {
+impl<C> Candidate<C> {
+    fn new(elector: C, election: &str, id: String) -> Self {
+        Self {
+            elector,
+            election: election.to_owned(),
+            id,
+            value: String::new(),
+            standing: Precedence::default(),
+            grace: Duration::ZERO,
+            stall_after: None,
+            is_service: None,
+        }
+    }
+
+    pub(crate) fn with_elector(self, elector: Elector) -> Candidate {
+        let Self { election, id, value, standing, grace, stall_after, is_service, .. } = self;
+        Candidate { elector, election, id, value, standing, grace, stall_after, is_service }
+    }
+
+    pub(crate) fn parse_names(&self) -> Result<(ElectionName, CandidateId, Value), Error> {
+        let (election, id) = (ElectionName::new(&*self.election)?, CandidateId::new(&*self.id)?);
+        Ok((election, id, Value::new(&*self.value)?))
+    }
+
     /// Sets the value that observers see, such as an address. At most 4096 bytes, without control
     /// characters. Empty by default.
     pub fn value(mut self, value: impl Into<String>) -> Self {
@@ -107,14 +128,16 @@ impl Candidate {
     /// restarting after it returns an error or panics while leading. Work that returns `Ok` without
     /// a request to stop has finished, which is no problem.
     ///
-    /// The default is true for [`Candidate::run_until`], and false for [`Candidate::run`], which
-    /// also serves as a lock and for jobs. Turn it off for elections that come and go, such as one
-    /// for each customer. [`Candidate::start`] and [`Candidate::job`] ignore it.
+    /// The default is true for [`Candidate::spawn`] and [`Candidate::run_until`], and false for
+    /// [`Candidate::run`], which also serves as a lock. Turn it off for elections that come and go,
+    /// such as one for each customer. [`Candidate::start`] and [`Candidate::job`] ignore it.
     pub fn service(mut self, is_service: bool) -> Self {
         self.is_service = Some(is_service);
         self
     }
+}
 
+impl Candidate {
     /// Starts the campaign. If the store rejects it, [`Campaign::elected`] returns the error.
     ///
     /// An elector has one campaign per election. A later campaign replaces the earlier one, once
@@ -125,9 +148,7 @@ impl Candidate {
     /// closed.
     #[cfg_attr(not(has = "client"), allow(irrefutable_let_patterns))]
     pub fn start(self) -> Result<Campaign, Error> {
-        let election = ElectionName::new(self.election)?;
-        let candidate = CandidateId::new(self.id)?;
-        let value = Value::new(self.value)?;
+        let (election, candidate, value) = self.parse_names()?;
         if let StoreHandle::Store(backend, ..) = self.elector.store()
             && self.standing != Precedence::default()
             && !self.elector.shared().has_warned_of_precedence.swap(true, Ordering::Relaxed)

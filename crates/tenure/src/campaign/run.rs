@@ -97,6 +97,9 @@ impl Candidate {
     /// The value of `stop` is ignored: a `stop` that fails ends the run like one that succeeds.
     /// By default the work is recorded as a [service](Candidate::service).
     ///
+    /// An error ends the run for good, with a warning in the log. That suits a program which then
+    /// exits. Beside a server, use [`Candidate::spawn`], which contends again.
+    ///
     /// ```
     /// # use std::time::Duration;
     /// # use tenure::{Elector, Error, Token};
@@ -204,6 +207,20 @@ impl Candidate {
         }
     }
 
+    /// The caller may not look at the result of a service until it shuts down.
+    fn warn_of_error<E>(&self) -> impl FnOnce(&E) + use<E> {
+        let service = (self.is_service == Some(true)).then(|| self.election.clone());
+        move |_| {
+            if let Some(election) = service {
+                tracing::warn!(
+                    election,
+                    error_type = type_name::<E>(),
+                    "an error ended the service on this instance; Candidate::spawn would retry"
+                );
+            }
+        }
+    }
+
     fn record_service(&self, lead: &Lead) -> ServiceRecorder {
         ServiceRecorder::start(&self.elector, lead.clone(), self.is_service == Some(true))
     }
@@ -234,7 +251,8 @@ impl<H> Runner<H> {
         W: Future<Output = Result<T, E>>,
         E: From<Error>,
     {
-        let Ok(value) = self.lead_until(pending::<Infallible>(), work).await?;
+        let warn = self.candidate.warn_of_error();
+        let Ok(value) = self.lead_until(pending::<Infallible>(), work).await.inspect_err(warn)?;
         Ok(value)
     }
 
@@ -253,11 +271,12 @@ impl<H> Runner<H> {
         E: From<Error>,
     {
         self.candidate.is_service.get_or_insert(true);
-        Ok(self.lead_until(stop, work).await?.ok())
+        let warn = self.candidate.warn_of_error();
+        Ok(self.lead_until(stop, work).await.inspect_err(warn)?.ok())
     }
 
     /// Returns the work's value, or the output of `stop`.
-    async fn lead_until<T, S, E, F, W>(
+    pub(crate) async fn lead_until<T, S, E, F, W>(
         self,
         stop: impl Future<Output = S>,
         mut work: F,

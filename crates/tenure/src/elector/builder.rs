@@ -69,7 +69,7 @@ impl Default for ElectorBuilder {
 }
 
 /// The delay between attempts to connect, with [`ElectorBuilder::wait_for_store`].
-const CONNECT_RETRY_DELAY: Duration = Duration::from_secs(1);
+pub(super) const CONNECT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Bounds for the idle timeout of a node connection, which is half the TTL.
 #[cfg(has = "client")]

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 use tenure_core::{
-    ElectionName, WallTime,
+    ElectionName, Token, WallTime,
     backend::{Slot, StoreError},
     job::{
         self, Decision, JobMachine, Machine, Now, Recorded, Recorder, Request, Response, RunEnd,
@@ -19,6 +19,8 @@ use crate::{
 
 /// How often a yielding instance reads the slot record.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Limits the rate of reads while a watch fails, or disagrees with them.
+const MIN_WATCH_TIME: Duration = Duration::from_millis(250);
 
 /// Drives one start of a job, for a caller that contends and runs the work by itself.
 #[derive(Debug)]
@@ -121,6 +123,16 @@ pub async fn record_late(
 /// If the store refuses or does not respond, or the run record is unreadable.
 pub async fn read_view(elector: &Elector, election: ElectionName) -> Result<JobView, StoreError> {
     try_read_view(elector, election).await.map_err(to_store_error)
+}
+
+/// Returns once the tenure with this token may have ended. Without an elector, that is soon.
+pub async fn tenure_end(elector: Option<&Elector>, election: &ElectionName, token: Token) {
+    let end = async {
+        let mut observer = elector?.observe(election.as_str()).await.ok()?;
+        while observer.changed().await?.view.leader()?.token == token {}
+        Some(())
+    };
+    tokio::join!(end, tokio::time::sleep(MIN_WATCH_TIME));
 }
 
 async fn try_read_view(elector: &Elector, election: ElectionName) -> Result<JobView, Error> {

@@ -1,15 +1,8 @@
 //! Contends for a job, and runs its work as a future.
 
-use std::{
-    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
-    thread,
-};
+use std::{panic::resume_unwind, thread};
 
-use core::{
-    future::{pending, poll_fn},
-    pin::pin,
-    task::Poll,
-};
+use core::{future::pending, pin::pin};
 use tenure_core::{
     ElectionName,
     job::{Decision, JobMachine, RunEnd, SkipReason, Start, StartError, Warning},
@@ -17,7 +10,7 @@ use tenure_core::{
 };
 
 use super::{JobBuilder, JobOutcome, JobRun, driver::JobDriver};
-use crate::{Error, Lead, campaign::WITHDRAW_TIMEOUT};
+use crate::{Campaign, Error, Lead, Leadership, campaign::WITHDRAW_TIMEOUT, task::catch_panic};
 
 impl JobBuilder {
     /// Waits for the lease, runs the work if it is due, and records the result. A result that
@@ -46,7 +39,9 @@ impl JobBuilder {
             if let Some(skip) = driver.settled().await {
                 break skip;
             }
-            match self.lead_once(&mut driver, &mut work).await? {
+            let mut campaign = candidate.clone().start()?;
+            let leadership = candidate.wait_until_elected(&mut campaign).await?;
+            match self.run_tenure(campaign, leadership, &mut driver, &mut work).await {
                 (Decision::Start(start), Some(outcome))
                     if matches!(outcome, JobOutcome::Succeeded(_)) || !start.has_attempts_left =>
                 {
@@ -70,15 +65,15 @@ impl JobBuilder {
         })
     }
 
-    /// One tenure: waits for the lease, runs the work if it is due, records the result, and releases
-    /// the lease. Returns the decision, and the outcome if the work ran.
-    async fn lead_once<T, E, W: Future<Output = Result<T, E>>>(
+    /// Runs the work if it is due, records the result, and releases the lease. Returns the decision,
+    /// and the outcome if the work ran.
+    pub(super) async fn run_tenure<T, E, W: Future<Output = Result<T, E>>>(
         &self,
+        campaign: Campaign,
+        leadership: Leadership,
         driver: &mut JobDriver,
         work: &mut impl FnMut(JobRun) -> W,
-    ) -> Result<(Decision, Option<JobOutcome<T, E>>), Error> {
-        let mut campaign = self.candidate.clone().start()?;
-        let leadership = self.candidate.wait_until_elected(&mut campaign).await?;
+    ) -> (Decision, Option<JobOutcome<T, E>>) {
         let decision = driver.begin(&leadership).await;
         let outcome = match &decision {
             Decision::Start(start) => {
@@ -97,7 +92,7 @@ impl JobBuilder {
         drop(leadership);
         campaign.withdraw(WITHDRAW_TIMEOUT).await;
         // A panic resumes only now that it is recorded and the lease is free.
-        Ok((decision, outcome.transpose().unwrap_or_else(|panic| resume_unwind(panic))))
+        (decision, outcome.transpose().unwrap_or_else(|panic| resume_unwind(panic)))
     }
 
     /// Runs the work until it ends. After a handover request or the time limit, it gets the grace period.
@@ -155,7 +150,7 @@ fn run_end<T, E>(outcome: &thread::Result<JobOutcome<T, E>>) -> RunEnd {
     }
 }
 
-fn to_error(error: StartError) -> Error {
+pub(super) fn to_error(error: StartError) -> Error {
     match error {
         StartError::Take(error) => Error::Slot(error),
         StartError::Read(error) | StartError::Attempt(_, error) => Error::Work(error),
@@ -165,13 +160,4 @@ fn to_error(error: StartError) -> Error {
         )),
         StartError::CannotStart => Error::Job("its work cannot start".into()),
     }
-}
-
-async fn catch_panic<T>(future: impl Future<Output = T>) -> thread::Result<T> {
-    let mut future = pin!(future);
-    poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context))) {
-        Ok(poll) => poll.map(Ok),
-        Err(panic) => Poll::Ready(Err(panic)),
-    })
-    .await
 }
