@@ -23,7 +23,9 @@ use core::time::Duration;
 use tenure_core::{Observation, Token, backend::Capabilities};
 
 pub use crate::system::wait;
-use crate::{ElectorBuilder, Error, Events, Lead, Leadership, Lost, system::wait_within};
+use crate::{
+    ElectorBuilder, Error, Events, Lead, Leadership, Lost, PastTenure, system::wait_within,
+};
 
 /// Blocking version of [`crate::Elector`]. Cheap to clone; all clones share one session.
 #[derive(Debug, Clone)]
@@ -160,6 +162,30 @@ impl Election {
     /// As [`crate::Election::evict`].
     pub fn evict(&self) -> Result<Token, Error> {
         wait(self.0.evict())
+    }
+
+    /// Elects no new leader until [`Election::resume`].
+    ///
+    /// # Errors
+    /// As [`crate::Election::pause`].
+    pub fn pause(&self) -> Result<(), Error> {
+        wait(self.0.pause())
+    }
+
+    /// Ends a pause.
+    ///
+    /// # Errors
+    /// As [`crate::Election::resume`].
+    pub fn resume(&self) -> Result<(), Error> {
+        wait(self.0.resume())
+    }
+
+    /// Returns the tenures that have ended, oldest first.
+    ///
+    /// # Errors
+    /// As [`crate::Election::history`].
+    pub fn history(&self) -> Result<Vec<PastTenure>, Error> {
+        wait(self.0.history())
     }
 }
 

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use tenure_core::{
     ElectionName, Observation, Token,
-    ledger::{Command, Outcome, Refusal},
+    ledger::{Command, Outcome, PastTenure, Refusal},
 };
 
 use crate::{
     Elector, Error, Observer,
-    storage::{StoreHandle, controls::store_error},
+    storage::{StoreHandle, controls::store_error, services},
 };
 
 impl Elector {
@@ -162,15 +162,73 @@ impl Election {
         .await
     }
 
-    async fn run_admin_command(&self, operation: &str, command: Command) -> Result<Token, Error> {
-        let unsupported = || Outcome::Refused(Refusal::Unsupported { what: operation.to_owned() });
-        let outcome = self.elector.operate(command).await?.unwrap_or_else(unsupported);
-        match outcome {
-            Outcome::Asked { token } => Ok(token),
+    /// Elects no new leader until [`Election::resume`], like `tenure pause`. The current leader
+    /// stays, and a scheduled job skips its ticks. The pause is stored, and never expires.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the store does not know the election, or has no pauses. A quorum,
+    /// PostgreSQL, Redis and `mem://` have them. [`Error::Name`] for an invalid name. After any
+    /// other error, the election may be paused.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the election may or may not be paused. It is safe to call again.
+    pub async fn pause(&self) -> Result<(), Error> {
+        self.operate("a pause", Command::Pause { election: self.name.parse()? }).await.map(drop)
+    }
+
+    /// Ends a pause, like `tenure resume`. Does nothing if there is none.
+    ///
+    /// # Errors
+    /// As [`Election::pause`].
+    ///
+    /// # Cancel safety
+    /// As [`Election::pause`].
+    pub async fn resume(&self) -> Result<(), Error> {
+        self.operate("a pause", Command::Resume { election: self.name.parse()? }).await.map(drop)
+    }
+
+    /// Returns the tenures that have ended, oldest first, like `tenure history`. A quorum and
+    /// `mem://` keep 32 of any election. PostgreSQL and Redis keep eight of a
+    /// [service](crate::Candidate::service); if they did not see a leader's end,
+    /// [`PastTenure::ended`] equals its start.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] on other stores. [`Error::Name`] for an invalid name. [`Error::Work`] or
+    /// [`Error::Client`] if the store does not respond.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn history(&self) -> Result<Vec<PastTenure>, Error> {
+        let election: ElectionName = self.name.parse()?;
+        match (self.elector.store(), self.elector.shared().mem_store.get()) {
+            #[cfg(has = "client")]
+            (StoreHandle::Quorum(client), _) => {
+                client.ask(tenure_quorum::wire::ClientRequest::Confirm).await?;
+                Ok(client.brief(&election).await?.map(|detail| detail.history).unwrap_or_default())
+            }
+            (_, Some(mem_store)) => Ok(mem_store.history(&election)),
+            _ if !self.elector.has_controls() => Err(unsupported("a history")),
+            _ => self.elector.with_backend(|backend| services::history(backend, election)).await,
+        }
+    }
+
+    async fn operate(&self, operation: &str, command: Command) -> Result<Outcome, Error> {
+        match self.elector.operate(command).await?.ok_or_else(|| unsupported(operation))? {
             Outcome::Refused(refusal) => Err(Error::Refused(refusal)),
+            outcome => Ok(outcome),
+        }
+    }
+
+    async fn run_admin_command(&self, operation: &str, command: Command) -> Result<Token, Error> {
+        match self.operate(operation, command).await? {
+            Outcome::Asked { token } => Ok(token),
             other => Err(Error::Refused(Refusal::Later {
                 why: format!("unexpected response: {other:?}"),
             })),
         }
     }
+}
+
+fn unsupported(operation: &str) -> Error {
+    Error::Refused(Refusal::Unsupported { what: operation.to_owned() })
 }

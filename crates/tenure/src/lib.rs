@@ -197,7 +197,7 @@ pub use tenure_core::{
     Token, Value, View, WallTime,
     backend::{Capabilities, ConnectError, Guarantee, Slot, StoreError},
     candidate::Loss,
-    ledger::{Precedence, Refusal},
+    ledger::{EndReason, PastTenure, Precedence, Refusal},
     timing::{Drift, Ttl, TtlError, adaptive::TtlRangeError},
 };
 

@@ -14,7 +14,7 @@ use tenure_core::{
         ElectionUpdate, Guarantee, HeldLease, RecordKind, RunRecords, Slot, StoreError,
         StoreFuture,
     },
-    ledger::{Command, EventKind, Ledger, Outcome, Precedence, Refusal, SessionEnd},
+    ledger::{Command, EventKind, Ledger, Outcome, PastTenure, Precedence, Refusal, SessionEnd},
     timing::Ttl,
 };
 use tokio::sync::{broadcast, oneshot};
@@ -96,6 +96,11 @@ impl MemStoreHandle {
     /// Applies an operator's command.
     pub(crate) fn apply(&self, command: Command) -> Outcome {
         self.0.apply(command)
+    }
+
+    pub(crate) fn history(&self, election: &ElectionName) -> Vec<PastTenure> {
+        let state = self.0.state();
+        state.ledger.election(election).into_iter().flat_map(|it| it.history()).cloned().collect()
     }
 
     /// Closes a session that its holder has already given up.

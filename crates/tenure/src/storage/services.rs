@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 use tenure_core::{
     ElectionName, Observation, Token, WallTime,
     backend::{Backend, RecordKind, StoreError},
-    ledger::EndReason,
+    ledger::{EndReason, PastTenure},
     work::Work,
 };
 use tokio::task::JoinSet;
@@ -37,6 +37,20 @@ pub(crate) async fn read(
     let Ok(Some(stored)) = keep_refusal(stored)? else { return Ok(None) };
     let work = decode(&stored).with_vanished_leaders(system::wall_time());
     Ok((!has_later_run(&*backend, &election, &work).await?).then_some(work))
+}
+
+/// The service's tenures before the current one.
+pub(crate) async fn history(
+    backend: Arc<dyn Backend>,
+    election: ElectionName,
+) -> Result<Vec<PastTenure>, StoreError> {
+    runs::with_timeout(async {
+        // The leader is read last: otherwise a new one's entry would count as a tenure that has ended.
+        let mut work = read(Arc::clone(&backend), election.clone()).await?.unwrap_or_default();
+        let holder = backend.look(vec![election]).await?.pop().and_then(|state| state.holder);
+        Ok(work.take_history(holder.as_ref().map(|(_, leader)| leader)).0)
+    })
+    .await
 }
 
 impl StoreHandle {
