@@ -29,8 +29,8 @@ impl Elector {
 
 impl Election {
     /// Creates a candidate with the given id. If two processes use the same id, a Tenure quorum
-    /// rejects the later process, and other stores make it wait. A killed process keeps its id
-    /// until its lease expires; [`Candidate::run`] waits for that expiry.
+    /// rejects the later process, and other stores make it wait and log a warning. A killed process
+    /// keeps its id until its lease expires; [`Candidate::run`] waits for that expiry.
     pub fn candidate(&self, id: impl Into<String>) -> Candidate {
         Candidate::new(self.elector.clone(), self.name(), id.into())
     }

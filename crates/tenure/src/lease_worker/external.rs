@@ -1,6 +1,7 @@
 //! The I/O shell around the sans-I/O [`StoreAdapter`]: executes the adapter's operations on an
 //! external store.
 
+mod duplicates;
 mod operation;
 mod predecessors;
 
@@ -11,7 +12,7 @@ use std::{
 
 use core::time::Duration;
 use tenure_core::{
-    ElectionName, Incarnation, Moment, RequestId, SessionId, Token, WallTime,
+    CandidateId, ElectionName, Incarnation, Moment, RequestId, SessionId, Token, WallTime,
     backend::{
         AdapterEffect, Backend, Capabilities, Change, ElectionUpdate, HeldLease, Slot,
         StoreAdapter, StoreError, StoreEvent, StoreOperation, StoreResponse,
@@ -24,6 +25,7 @@ use tokio::{
     task::JoinSet,
 };
 
+use self::duplicates::DuplicateIds;
 use self::operation::{Completion, OperationKind, is_throttled, timeout_error};
 use self::predecessors::Predecessors;
 use super::death_proof::HolderDeathWatcher;
@@ -62,8 +64,9 @@ pub(super) struct StoreConnection {
     release_retry_time: Duration,
     death_watcher: HolderDeathWatcher,
     pub(super) predecessors: Predecessors,
-    /// The elections that this process contends for.
-    contended_elections: BTreeSet<ElectionName>,
+    /// The elections that this process contends for, with its id in each.
+    contended_elections: BTreeMap<ElectionName, CandidateId>,
+    duplicate_ids: DuplicateIds,
     announcement_tasks: JoinSet<()>,
     /// Keeps the announcements in order, and at most one of them ahead of a renewal.
     announcement_lock: Arc<Mutex<()>>,
@@ -106,7 +109,8 @@ impl StoreConnection {
             timeout: timeout.min(ttl.get()),
             death_watcher: HolderDeathWatcher::new(process),
             predecessors: Predecessors::new(process),
-            contended_elections: BTreeSet::new(),
+            contended_elections: BTreeMap::new(),
+            duplicate_ids: DuplicateIds::new(process),
             announcement_tasks: JoinSet::new(),
             announcement_lock: Arc::default(),
             tenure_ends: BTreeMap::new(),
@@ -248,6 +252,8 @@ impl StoreConnection {
                         }
                         self.watch_holder(update);
                         self.predecessors.on_update(update, system::moment());
+                        let own_id = self.contended_elections.get(&update.election);
+                        self.duplicate_ids.on_update(update, own_id, system::moment());
                     }
                     self.events.push_back(event);
                 }
@@ -312,7 +318,7 @@ impl StoreConnection {
     /// Ends a tenure whose holder is proved dead, if this process contends for the election.
     /// Observers never modify the store.
     fn release_dead_holder(&mut self, hold: HeldLease) {
-        if !self.contended_elections.contains(&hold.election) {
+        if !self.contended_elections.contains_key(&hold.election) {
             return;
         }
         let backend = Arc::clone(&self.backend);
@@ -337,8 +343,8 @@ impl StoreConnection {
     }
 
     pub(super) fn submit(&mut self, request: RequestId, command: Command, now: Moment) {
-        if let Command::Campaign { election, .. } = &command {
-            self.contended_elections.insert(election.clone());
+        if let Command::Campaign { election, candidate, .. } = &command {
+            self.contended_elections.insert(election.clone(), candidate.clone());
         }
         self.adapter.submit(request, command, now);
         self.process_effects();
@@ -377,6 +383,7 @@ impl StoreConnection {
 
     pub(super) fn unfollow(&mut self, election: &ElectionName) {
         self.contended_elections.remove(election);
+        self.duplicate_ids.forget(election);
         self.tenure_ends.remove(election);
         self.predecessors.take(election, system::moment());
         self.clear_refusal(&OperationKind::Acquire(election.clone()));
@@ -388,6 +395,7 @@ impl StoreConnection {
     pub(super) fn tick(&mut self, now: Moment) {
         self.adapter.tick(now);
         self.process_effects();
+        self.duplicate_ids.tick(now);
     }
 
     pub(super) fn next_deadline(&self) -> Option<Moment> {
