@@ -7,7 +7,7 @@ mod warnings;
 use std::time::Duration;
 
 use tenure_core::backend::{ConnectError, StoreError};
-use tokio_postgres::{Row, types::Type};
+use tokio_postgres::Row;
 
 use crate::{
     Mode,
@@ -169,8 +169,7 @@ impl<'a> Tables<'a> {
     /// restore, which would collide with anything that is created now.
     async fn check_activity(&self) -> Result<bool, ConnectError> {
         let Self { dialer, connection, .. } = self;
-        let params = [(&dialer.sql.writer_comment as _, Type::TEXT)];
-        let rows = connection.query(&dialer.sql.activity, &params, dialer.timeout).await;
+        let rows = connection.query(&dialer.sql.activity, &[], dialer.timeout).await;
         let rows = error::ignore_denial(rows).map_err(|error| to_connect_error(dialer, error))?;
         if self.flag("lacks_keys") || rows.iter().any(|row| row.get("is_restoring")) {
             let why = "waiting for a restore to complete Tenure's tables: pg_restore is connected, \

@@ -163,6 +163,7 @@ impl Statements {
         let leases_table = format!("{schema}.{table}");
         let lineage_table = format!("{schema}.{table}_line");
         let slots_table = format!("{schema}.{table}_slots");
+        let writer_comment = format!("/* {leases_table} */ ");
         let from_upsert =
             ("EXCLUDED.since", "EXCLUDED.process", "EXCLUDED.session", "EXCLUDED.candidate");
         let from_parameters = ("may.now", "$4", "$5", "$6");
@@ -171,6 +172,9 @@ impl Statements {
         let substitute = |text: &str| {
             text.replace("{make_slots}", include_str!("../sql/slots.sql").trim_end())
                 .replace("{revoke_all}", &revoke("{leases}, {line}, {slots}"))
+                .replace("{activity}", include_str!("../sql/activity.sql").trim_end())
+                .replace("{writer_comment}", &writer_comment)
+                .replace("{max_shared_grace_ms}", &MAX_SHARED_GRACE.as_millis().to_string())
                 .replace("{may_subscribe}", MAY_SUBSCRIBE)
                 .replace("{schema}", schema)
                 .replace("{table}", table)
@@ -241,7 +245,7 @@ impl Statements {
             server_info: substitute(include_str!("../sql/server.sql")),
             check_write_access: substitute(include_str!("../sql/allowed.sql")),
             check_read_access: substitute(include_str!("../sql/readable.sql")),
-            writer_comment: format!("/* {leases_table} */ "),
+            writer_comment,
             channel: format!("{schema}.{table}"),
             leases_table,
             lineage_table,

@@ -90,6 +90,30 @@ fn new_process_outlasts_a_leader_from_before_the_reset() {
     });
 }
 
+/// Regression: this SQL always recorded a first use, so the new process led at once.
+#[test]
+fn printed_sql_starts_a_grace_period_only_after_a_reset() {
+    for_each([false, true], |is_pooled, dir, server| {
+        let pooler =
+            is_pooled.then(|| PgBouncer::start(server, &["pool_mode = transaction"]).unwrap());
+        let (url, port) =
+            pooler.as_ref().map_or((server.url(), server.port()), |it| (it.url(), it.port()));
+        let refused = tenure("lock web -- true").url(&format!("{url}&schema=tenure&migrate=no"));
+        let log = refused.run().expect(125).err;
+        let script = log.split("run this: ").nth(1).unwrap().split("; next:").next().unwrap();
+        server.sql(script).unwrap();
+        let link = Proxy::start(port).unwrap();
+        let old = serve(dir, "old", &link.url(&url, port));
+        wait_for_starts(dir, 1, &old);
+        assert!(!old.process.stderr().contains("grace period"), "the first use is immediate");
+        link.blackhole();
+        server.sql(&format!("{DROP}; {script}")).unwrap();
+        let new = serve(dir, "new", &url);
+        wait_for_starts(dir, 2, &new);
+        assert!(new.process.stderr().contains("grace period"));
+    });
+}
+
 /// The restore stalls before it creates the tables, and again before it loads their rows.
 #[test]
 fn repair_waits_for_a_restore() {
