@@ -143,6 +143,28 @@ fn new_tables_are_closed_to_the_public_api() {
 }
 
 #[test]
+fn doctor_names_a_fence_without_a_timeout() {
+    const SETTING: &str = "idle_in_transaction_session_timeout";
+    let server = Postgres::start(&[]).unwrap();
+    let doctor = || tenure("doctor").url(&server.url()).run().out;
+    assert!(!doctor().contains(SETTING));
+    server.sql(tenure::fence::POSTGRES).unwrap();
+    let report = doctor();
+    assert!(report.contains(SETTING), "{report}");
+    server.sql(report.split("or run: ").nth(1).unwrap().split(';').next().unwrap()).unwrap();
+    assert!(!doctor().contains(SETTING));
+}
+
+#[test]
+fn first_use_needs_no_access_to_the_statistics() {
+    let (server, url) = database();
+    let revoke = "REVOKE ALL ON FUNCTION pg_stat_get_activity FROM PUBLIC";
+    server.sql(&format!("{revoke}; CREATE SCHEMA own AUTHORIZATION app")).unwrap();
+    let log = tenure("lock web -- true").url(&format!("{url}&schema=own")).ok().err;
+    assert!(!log.contains("grace period"), "{log}");
+}
+
+#[test]
 fn row_level_security_suits_the_owner_and_is_named_to_others() {
     let (server, url) = database();
     server.sql("GRANT ALL ON SCHEMA public TO app; CREATE ROLE other LOGIN").unwrap();

@@ -43,6 +43,14 @@ impl Tables<'_> {
                 format!("let their owner run: REVOKE ALL ON {tables} FROM PUBLIC, {roles};"),
             ));
         }
+        let statement = include_str!("../../sql/fence_timeout.sql");
+        for row in connection.query(statement, &[], dialer.timeout).await.unwrap_or_default() {
+            let database: &str = row.get("database");
+            warnings.push((
+                "the fence is installed, but idle_in_transaction_session_timeout is off for this role, so a leader that freezes in a fenced transaction blocks its successor without limit".into(),
+                format!("set it in each fenced transaction with SET LOCAL, or run: ALTER DATABASE {database} SET idle_in_transaction_session_timeout = '30s';"),
+            ));
+        }
         warnings
     }
 }
