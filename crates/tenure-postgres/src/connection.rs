@@ -201,6 +201,9 @@ impl Dialer {
 
     /// Connects to the first server that can grant leases. If no server responds, the first server
     /// is retried in parallel, because the kernel retransmits a lost packet only after a second.
+    ///
+    /// An attempt that has logged in is not repeated. It may be in PgBouncer's queue, where a
+    /// connection counts towards `max_client_conn` even after we have closed it.
     async fn connect(&self) -> Result<PgConnection, DialError> {
         let endpoints = &self.settings.endpoints;
         let first_index = if is_balanced(&self.settings.config) {
@@ -208,17 +211,25 @@ impl Dialer {
         } else {
             self.last_endpoint.load(Ordering::Relaxed)
         };
+        let logins = &AtomicUsize::new(0);
         let attempt = |offset: usize| async move {
             let index = (first_index + offset) % endpoints.len();
-            let connection = self.connect_to_host(&endpoints[index]).await?;
+            let connection = self.connect_to_host(&endpoints[index], logins).await?;
             self.last_endpoint.store(index, Ordering::Relaxed);
             Ok(connection)
         };
-        self.race(endpoints.len(), MAX_EXTRA_ATTEMPTS, attempt).await
+        let may_repeat = |pending| {
+            pending < endpoints.len() + MAX_EXTRA_ATTEMPTS && logins.load(Ordering::Relaxed) == 0
+        };
+        self.race(endpoints.len(), may_repeat, attempt).await
     }
 
     /// Connects to one host, at whichever of its addresses can grant leases.
-    async fn connect_to_host(&self, endpoint: &Endpoint) -> Result<PgConnection, DialError> {
+    async fn connect_to_host(
+        &self,
+        endpoint: &Endpoint,
+        logins: &AtomicUsize,
+    ) -> Result<PgConnection, DialError> {
         let mut resolved_endpoints = Vec::new();
         if let Some(name) = name_to_resolve(endpoint) {
             let addresses =
@@ -233,18 +244,19 @@ impl Dialer {
             );
         }
         if resolved_endpoints.is_empty() {
-            return self.connect_to(endpoint).await;
+            return self.connect_to(endpoint, logins).await;
         }
-        self.race(resolved_endpoints.len(), 0, |index| self.connect_to(&resolved_endpoints[index]))
-            .await
+        let attempt = |index: usize| self.connect_to(&resolved_endpoints[index], logins);
+        self.race(resolved_endpoints.len(), |_| false, attempt).await
     }
 
     /// Starts attempts `0..count` in order, each when an earlier attempt fails or after
-    /// `attempt_delay`, then repeats attempt 0 up to `max_repeats` times. The first success wins.
+    /// `attempt_delay`, then repeats attempt 0 while `may_repeat` accepts the number of pending
+    /// attempts. The first success wins.
     async fn race<F>(
         &self,
         count: usize,
-        max_repeats: usize,
+        may_repeat: impl Fn(usize) -> bool,
         attempt: impl Fn(usize) -> F,
     ) -> Result<PgConnection, DialError>
     where
@@ -263,8 +275,9 @@ impl Dialer {
                         pending_attempts.extend(untried_indices.next().map(&attempt));
                     }
                 },
-                () = tokio::time::sleep(self.attempt_delay), if !untried_indices.is_empty() || (max_repeats > 0 && pending_attempts.len() < count + max_repeats) => {
-                    pending_attempts.push(attempt(untried_indices.next().unwrap_or(0)));
+                () = tokio::time::sleep(self.attempt_delay) => {
+                    let repeat = may_repeat(pending_attempts.len()).then_some(0);
+                    pending_attempts.extend(untried_indices.next().or(repeat).map(&attempt));
                 }
             }
         }
@@ -272,8 +285,13 @@ impl Dialer {
         Err(failure.unwrap_or_else(|| self.unusable_error(String::from("no host")).into()))
     }
 
-    /// Connects to one server, trying each TLS mode that `sslmode` allows in order.
-    async fn connect_to(&self, endpoint: &Endpoint) -> Result<PgConnection, DialError> {
+    /// Connects to one server, trying each TLS mode that `sslmode` allows in order. `logins`
+    /// counts the attempts that have logged in and wait for their first response.
+    async fn connect_to(
+        &self,
+        endpoint: &Endpoint,
+        logins: &AtomicUsize,
+    ) -> Result<PgConnection, DialError> {
         let mut configs = self.settings.configs(endpoint).into_iter().peekable();
         let process = Arc::default();
         let mut first_failure = None;
@@ -282,7 +300,12 @@ impl Dialer {
                 return Err(self.unusable_error(String::from("no sslmode is left to try")).into());
             };
             match self.open(&config, &process).await {
-                Ok((client, driver)) => return self.initialize(client, driver, process).await,
+                Ok((client, driver)) => {
+                    logins.fetch_add(1, Ordering::Relaxed);
+                    let result = self.initialize(client, driver, process).await;
+                    logins.fetch_sub(1, Ordering::Relaxed);
+                    return result;
+                }
                 Err(error) if configs.peek().is_some() && error::is_encryption_mismatch(&error) => {
                     first_failure =
                         Some((config.get_ssl_mode(), error::format_with_causes(&error)));

@@ -122,6 +122,8 @@ impl ReconnectingClient {
             Some(failure) => (failure.backoff * 2).min(MAX_BACKOFF),
             None => MIN_BACKOFF,
         };
+        // An attempt that times out has waited long enough.
+        let retry_at = Instant::now() + backoff;
         let (dialer, should_listen) = (Arc::clone(&self.dialer), self.should_listen);
         let task = self.dialer.runtime.spawn(async move {
             match connect(&dialer, open, should_listen).await {
@@ -130,7 +132,6 @@ impl ReconnectingClient {
                     Ok(connection)
                 }
                 Err(error) => {
-                    let retry_at = Instant::now() + backoff;
                     state.failure =
                         Some(ConnectFailure { backoff, retry_at, error: error.clone() });
                     Err(error)

@@ -167,7 +167,12 @@ impl StoreState {
     /// `None` behind a transaction pooler, where a client needs no connection of its own to the server.
     pub(crate) async fn free_connections(&self) -> Option<usize> {
         let support = *self.dialer.notify_support.lock();
-        if matches!(support, Some(NotifySupport::NotDelivered | NotifySupport::Disabled)) {
+        let is_pooled = match support {
+            // There was no probe, so a session pool counts too.
+            Some(NotifySupport::Disabled) => self.client.connection().await.ok()?.server.is_pooled,
+            support => support == Some(NotifySupport::NotDelivered),
+        };
+        if is_pooled {
             return None;
         }
         let rows = self.client.query(include_str!("../../sql/free_connections.sql"), &[]).await;

@@ -1,8 +1,14 @@
 //! A transaction pooler between us and the server: PgBouncer from Debian's packages.
 
-use std::{path::Path, time::Duration};
+use std::{
+    path::Path,
+    process::Command,
+    time::{Duration, Instant},
+};
 
 use tenure::{Elector, Error};
+use tenure_core::{Incarnation, backend::Connect, timing::Ttl};
+use tenure_test_support::with_timeout;
 use tenure_testkit::{
     servers::PgBouncer,
     suite::{
@@ -58,4 +64,53 @@ async fn listen_no_is_reported_in_capabilities() {
     assert!(elector.capabilities().pushed.to_string().contains("listen=no"));
     let listening = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'LISTEN%'";
     assert_eq!(server.sql(listening).expect("a count"), "0");
+}
+
+/// Regression: `listen=no` was taken for a pooler, so partitions did not warn of a full server.
+#[tokio::test]
+async fn free_connections_are_counted_only_without_a_pooler() {
+    let server = server();
+    let pooler = PgBouncer::start(&server, &["pool_mode = transaction"]).expect("PgBouncer");
+    for (url, is_counted) in [(server.url(), true), (pooler.url(), false)] {
+        let connect = Connect {
+            url: format!("{url}&listen=no").as_str().into(),
+            process: Incarnation::from_random(1),
+            ttl: Ttl::DEFAULT,
+            timeout: Duration::from_secs(5),
+            only_looks: false,
+        };
+        let backend = tenure_postgres::connect(&connect).await.expect("a database");
+        let free = backend.free_connections().await.expect("a response");
+        assert_eq!(free.is_some(), is_counted, "{url}");
+    }
+}
+
+/// Regression: each reconnection made four attempts. PgBouncer does not read from a client that
+/// waits for a server, so it kept them all after we had closed them.
+#[tokio::test]
+async fn hung_server_leaves_one_client_in_the_pooler_for_each_timeout() {
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    let server = server();
+    let settings = ["pool_mode = transaction", "default_pool_size = 1", "stats_users = postgres"];
+    let pooler = PgBouncer::start(&server, &settings).expect("PgBouncer");
+    let clients = || {
+        let console = pooler.url().replace("/postgres?", "/pgbouncer?");
+        let output = Command::new("psql").args(["-XAt", &console, "-c", "SHOW CLIENTS"]).output();
+        let table = String::from_utf8(output.expect("psql").stdout).expect("text");
+        table.lines().filter(|line| line.contains("|postgres|postgres|")).count()
+    };
+    let elector = Elector::builder().timeout(TIMEOUT).connect(&pooler.url()).await;
+    let elector = elector.expect("an elector");
+    let mut campaign = elector.campaign("e", "a").start().expect("a campaign");
+    let leadership = campaign.elected().await.expect("leadership");
+
+    let frozen_at = Instant::now();
+    server.freeze();
+    tokio::time::sleep(Duration::from_secs(14)).await;
+    let (count, timeouts) = (clients(), frozen_at.elapsed().as_secs() / TIMEOUT.as_secs() + 1);
+    server.thaw();
+    // The main connection and the spare one, and a statement that was already waiting.
+    assert!((1..=2 * timeouts + 1).contains(&(count as u64)), "{count} clients");
+    drop(leadership);
+    drop(with_timeout(campaign.elected()).await.expect("leadership"));
 }
