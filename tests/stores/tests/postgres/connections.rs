@@ -1,6 +1,9 @@
 //! An elector has one connection, and a second one only while a renewal or a release needs it.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use tenure::Elector;
 use tenure_core::{
@@ -13,6 +16,8 @@ use tenure_testkit::{assert_safe, proxy::Proxy, servers::Postgres};
 use tokio::time::{sleep, timeout};
 
 const TTL: Duration = Duration::from_secs(8);
+/// How often a standby with a long lease asks, unless it is notified.
+const POLL_INTERVAL: Duration = Duration::from_millis(7500);
 const ACTIVITY: &str = "FROM pg_stat_activity WHERE application_name = 'tenure'";
 
 /// A prepared transaction keeps its locks without a connection.
@@ -206,13 +211,18 @@ async fn fifty_electors_share_a_pool_that_closes_when_idle() {
     // The pool reconnects, and outlives the electors that opened it.
     server.sql(&format!("SELECT pg_terminate_backend(pid, 5000) {ACTIVITY}")).expect("a signal");
     wait_for_connections(&server, 4, "backend_start < now() - interval '1 s'").await;
-    for (leadership, campaign, elector) in candidates.drain(..28) {
+    let mut standbys = candidates.split_off(28).into_iter();
+    let mut waited = Duration::ZERO;
+    for (leadership, campaign, elector) in candidates {
         drop(leadership);
         campaign.withdraw(TTL).await;
         elector.close();
-    }
-    for (_, mut campaign, _elector) in candidates {
+        let Some((_, mut campaign, _elector)) = standbys.next() else { continue };
+        let released_at = Instant::now();
         drop(with_timeout(campaign.elected()).await.expect("leadership"));
+        waited += released_at.elapsed();
+        // Without notifications, each of the 22 standbys would wait for its next poll.
+        assert!(waited < POLL_INTERVAL * 2, "the standbys have waited for {waited:?}");
     }
     // The pool keeps its connections for 60 to 75 s.
     sleep(Duration::from_secs(30)).await;
