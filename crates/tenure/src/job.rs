@@ -145,9 +145,11 @@ impl<C> JobBuilder<C> {
         Self { cadence: Some(Cadence::Period(period)), ..self }
     }
 
-    /// Runs once for each tick of a cron expression, such as `0 3 * * mon-fri`. [`spawn`](Self::spawn)
-    /// waits for each tick; a call to [`run`](JobBuilder::run) is for the latest one. Ticks without a
+    /// Runs once for each tick of a cron expression, such as `0 3 * * mon-fri`. Ticks without a
     /// run are recorded as missed, and the deadline follows the schedule. Needs the feature `cron`.
+    ///
+    /// [`spawn`](Self::spawn) waits for each tick, and also takes seven fields: a second, those
+    /// five, and a year. A call to [`run`](JobBuilder::run) is for the latest tick.
     #[cfg(has = "cron")]
     pub fn once_per_tick(self, expression: impl Into<String>) -> Self {
         Self { cadence: Some(Cadence::Schedule(expression.into())), ..self }
@@ -203,25 +205,32 @@ impl<C> JobBuilder<C> {
 
     /// The ticks of a job that is spawned.
     fn schedule(&self) -> Result<Schedule, String> {
-        match (self.to_spec()?.mode, &self.cadence) {
+        self.check_attempts()?;
+        match (self.spec.mode, &self.cadence) {
             (Mode::Scheduled, Some(Cadence::Period(length))) => {
                 Schedule::every(*length, self.calendar()?)
             }
             #[cfg(has = "cron")]
             (Mode::Scheduled, Some(Cadence::Schedule(text))) => {
-                Schedule::cron(text, self.calendar()?)
+                Schedule::crontab(text, self.calendar()?)?.ok_or(format!("{text:?} never fires"))
             }
             _ => Err("spawn needs once_per or once_per_tick, and no rerun".into()),
         }
     }
 
-    fn to_spec(&self) -> Result<JobSpec, String> {
-        let JobSpec { mode, max_attempts, backoff: (min, max), .. } = self.spec;
+    fn check_attempts(&self) -> Result<(), String> {
+        let JobSpec { max_attempts, backoff: (min, max), .. } = self.spec;
         if max_attempts == 0 || min > max {
             return Err(
                 "it needs at least one attempt, and a backoff whose minimum comes first".into()
             );
         }
+        Ok(())
+    }
+
+    fn to_spec(&self) -> Result<JobSpec, String> {
+        self.check_attempts()?;
+        let JobSpec { mode, max_attempts, .. } = self.spec;
         let now = system::wall_time();
         let mut request = match &self.cadence {
             None if mode == Mode::Scheduled && max_attempts == 1 => return Ok(self.spec.clone()),
