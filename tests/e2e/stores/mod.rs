@@ -7,6 +7,7 @@ pub(crate) mod failover;
 mod features;
 mod footprint;
 pub(crate) mod kubernetes;
+mod library;
 mod long_leases;
 mod maintenance;
 mod migration_tools;

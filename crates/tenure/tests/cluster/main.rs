@@ -75,6 +75,8 @@ async fn successor_is_elected_after_resignation() {
     let mut two = second.campaign("demo", "two").start().unwrap();
     let leadership = with_timeout(two.elected()).await.unwrap();
     assert!(leadership.token() > token, "SAFETY VIOLATION: the token did not rise");
+    let history = first.election("demo").history().await.unwrap();
+    assert!(history.iter().map(|past| (past.candidate.as_str(), past.token)).eq([("one", token)]));
 }
 
 /// Regression: a withdrawal waited for a response that could not arrive without a quorum.

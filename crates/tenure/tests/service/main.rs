@@ -3,9 +3,13 @@
 
 mod events;
 mod jobs;
+mod log;
+mod operate;
 mod queries;
+mod scheduled;
 mod simulation;
 mod stopping;
+mod tasks;
 mod threads;
 
 use core::time::Duration;
