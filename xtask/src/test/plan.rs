@@ -18,6 +18,9 @@ pub(super) const NEEDS_OPENSSL: &str = "unsupported_key_error_names_the_curve";
 const REPEATED: &str = "package(tenure-testkit) and \
     test(/^(one_(member|server)_conforms|a_crowd_(at_(etcd|postgres|zookeeper)|in_a_directory))$/)";
 
+/// Selects the example application, which is a workspace of its own.
+const EXAMPLE: &str = "--manifest-path=examples/axum/Cargo.toml";
+
 /// The features of the library.
 const FEATURES: [&str; 9] =
     ["client", "tls", "quorum", "cron", "redis", "etcd", "zookeeper", "postgres", "kubernetes"];
@@ -68,6 +71,9 @@ impl Plan {
         if needs_stores {
             plan.before.push(build_all());
         }
+        if tiers.contains(&Tier::System) {
+            plan.before.push(example(&["build", &jobs]));
+        }
         if !tools.nextest && tiers.contains(&Tier::Unit) {
             plan.alone.push(cargo("unit tests", None, &["test", "--workspace", &jobs]));
             plan.alone.push(cargo(
@@ -99,6 +105,7 @@ impl Plan {
 
     fn add_lints(&mut self, args: &TestArgs, jobs: &str, tools: Tools) {
         self.before.push(cargo("format", None, &["fmt", "--all", "--check"]));
+        self.before.push(cargo("format", None, &["fmt", EXAMPLE, "--check"]));
         let command_line = "cargo xtask tidy".into();
         self.before.push(Step { name: "tidy", command_line, action: Action::Tidy });
         if tools.deny {
@@ -112,6 +119,7 @@ impl Plan {
         let clippy = ["clippy", "--workspace", "--all-targets", jobs, "--", "-D", "warnings"];
         self.background.push(cargo("lint", None, &clippy));
         if !args.quick {
+            self.background.push(example(&["clippy", jobs, "--", "-D", "warnings"]));
             self.background.extend(feature_checks(jobs, args.full));
             let docs = ["doc", "--workspace", "--no-deps", jobs];
             self.background.push(cargo("docs", Some(("RUSTDOCFLAGS", "-D warnings")), &docs));
@@ -152,6 +160,12 @@ fn doctests(jobs: &str, basic: &BasicTests) -> Step {
     let mut args = vec!["test", "--doc", "--workspace", jobs, "--"];
     args.extend(basic.dirs.iter().flat_map(|dir| ["--skip", dir]));
     cargo("examples in docs", None, &args)
+}
+
+/// The example shares the target directory, where its test looks for it.
+fn example(args: &[&str]) -> Step {
+    let target = format!("--target-dir={}", install::target().display());
+    cargo("example", None, &[&[args[0], EXAMPLE, &target], &args[1..]].concat())
 }
 
 fn script(name: &'static str, path: &'static str) -> Step {
@@ -221,24 +235,27 @@ mod tests {
     #[test]
     fn full_run_has_every_test_once() {
         let plan = plan(Tier::all(), TOOLS);
+        let build_example = example(&["build", "-j2"]).command_line;
         let before = [
             "cargo fmt --all --check",
+            "cargo fmt --manifest-path=examples/axum/Cargo.toml --check",
             "cargo xtask tidy",
             "cargo deny check bans licenses sources",
             "target/tools/shellcheck/bin/shellcheck SCRIPT...",
             "cargo test --workspace --no-run -j2",
+            &build_example,
             "cargo nextest list --build-jobs 2 --workspace --lib --bins --test='*'",
             "cargo test --doc --workspace -j2 -- --skip crates/a/",
         ];
         assert_eq!(command_lines(&plan.before), before);
-        assert_eq!(command_lines(&plan.alone), ["cargo test -j2", before[4]]);
+        assert_eq!(command_lines(&plan.alone), ["cargo test -j2", before[5]]);
         assert!(
             plan.tests[1].command_line.ends_with("only -E '(binary_id(=a) | binary_id(=a::b))'")
         );
         assert!(
             plan.tests[0].command_line.ends_with(" -E 'not (binary_id(=a) | binary_id(=a::b))'")
         );
-        assert_eq!(plan.background.len(), 13);
+        assert_eq!(plan.background.len(), 14);
         assert_eq!(plan.after.len(), PACKAGES.len());
     }
 
@@ -247,7 +264,7 @@ mod tests {
         let args = TestArgs { full: false, ..ARGS };
         let gate = Plan::new(&args, Tier::all(), TOOLS, &BasicTests::default());
         assert!(gate.tests[0].command_line.ends_with(&format!(" and not ({REPEATED})'")));
-        assert_eq!(gate.background.len(), 4);
+        assert_eq!(gate.background.len(), 5);
     }
 
     #[test]
