@@ -1,5 +1,5 @@
-//! Leader election with fencing tokens: of many processes, exactly one does the work, and another
-//! takes over when it exits or becomes unreachable.
+//! Leader election with fencing tokens: of many processes, at most one holds the lease and does the
+//! work, and another takes over when it exits or becomes unreachable.
 //!
 //! # One instance runs a task
 //! To try this program, start it in two terminals with `TENURE_URL=file:///tmp/demo`, and with
@@ -13,21 +13,19 @@
 //! #[tokio::main(flavor = "current_thread")]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # /*
-//!     let id = env::var("WORKER").expect("WORKER is unique, like the name of a host or a pod");
-//!     // Reads TENURE_URL and TENURE_CERTS, and waits until the store is reachable.
-//!     let elector = Elector::builder().wait_for_store(true).connect_from_env().await?;
-//! # */ let id = "a";
-//! # let elector = Elector::builder().wait_for_store(true).connect("mem://demo").await?;
-//!     let stop = tenure::shutdown_signal(); // SIGTERM or Ctrl-C
-//! #   let stop = async { while elector.lead_of("billing").is_none() { tokio::task::yield_now().await } };
-//!
-//!     // Waits to be elected, runs `bill` while it leads, and contends again after a loss.
-//!     // At `stop` it hands over at once.
-//!     elector.candidate("billing", &id).run_until(stop, bill).await?;
+//!     let url = env::var("TENURE_URL")?;
+//!     let id = env::var("WORKER")?; // unique, like the name of a host or a pod
+//! # */ let (url, id) = ("mem://demo", "a");
+//!     let elector = Elector::builder().connect_in_background(&url).await?;
+//!     let billing = elector.candidate("billing", &id).spawn(bill)?;
+//! # /*
+//!     tenure::shutdown_signal().await; // SIGTERM or Ctrl-C; or run your web server here
+//! # */ while elector.lead_of("billing").is_none() { tokio::task::yield_now().await }
+//!     billing.stop().await; // hands over at once
 //!     Ok(())
 //! }
 //!
-//! /// Cancelled when leadership ends. Returning an error while leading ends `run_until`.
+//! /// Runs while this instance leads, and is cancelled when that ends.
 //! async fn bill(lead: Lead) -> Result<(), Error> {
 //!     loop {
 //!         let token = lead.check()?; // right before each effect; no I/O
@@ -37,8 +35,10 @@
 //! }
 //! ```
 //!
-//! [`Candidate::run_until`] records the work as a [service](Candidate::service), so `tenure check`
-//! and the metrics report when it is stopped or keeps failing.
+//! The program starts even while its store is down. If the work fails or panics,
+//! [`Candidate::spawn`] logs that with `tracing`, lets another instance try, and contends again.
+//! `tenure check` and the metrics report work that is stopped or keeps failing. The repository's
+//! `examples/axum` is a whole service on PostgreSQL, with a fence and a daily job.
 //!
 //! # Every instance serves, and one writes
 //! A request handler calls [`Elector::lead_of`] to find out whether this instance leads, and
@@ -62,12 +62,10 @@
 //! let elector = Elector::connect(url).await?;
 //! let observer = Arc::new(elector.observe("web/writer").await?);
 //! let writer = elector.candidate("web/writer", id).value(address);
-//! // The only work is to lead. Await this task before `main` returns, so that it hands over.
-//! let campaign = tokio::spawn(
-//!     writer.run_until(tenure::shutdown_signal(), |_| pending::<Result<(), Error>>()),
-//! );
+//! let writer = writer.spawn(|_| pending::<Result<(), Error>>())?; // the only work is to lead
 //! // Give clones of `elector` and `observer` to your web framework.
 //! # while !handle(&elector, &observer).await.starts_with("written") { tokio::task::yield_now().await }
+//! writer.stop().await;
 //! # Ok(())
 //! # }
 //! ```
@@ -75,12 +73,15 @@
 //! # Other programs
 //! | to | use | in `examples/` |
 //! |---|---|---|
+//! | run a job on a schedule, with retries and alerts | [`job::JobBuilder::spawn`] | |
+//! | run a job if it is due, when something else starts the program | [`job::JobBuilder::run`] | `nightly` |
+//! | get the work's result, or exit when it fails | [`Candidate::run`], [`Candidate::run_until`] | `scheduler` |
 //! | finish a piece of work before a handover | [`Candidate::grace`], [`Lead::stop_asked`] | `scheduler` |
 //! | handle a loss, and errors that follow it | [`Candidate::on_lost`] | |
-//! | run a job once a day, with retries and alerts | [`Candidate::job`] | `nightly` |
 //! | hold leadership as a value, like a lock's guard | [`Candidate::start`], [`Leadership`] | `migration`, `promotion` |
 //! | spread partitions over the instances | [`Elector::partitions`] | |
 //! | follow who leads, without contending | [`Elector::leader`], [`Observer`] | `observer`, `service` |
+//! | pause an election, or read its history | [`Election`] | |
 //! | make a database refuse a former leader | [`fence`] | `fenced_write` |
 //! | read run records, or write your own | [`work`] | |
 //! | publish a setting as the leader | [`Lead::publish`], [`Elector::observe_setting`] | |
@@ -105,8 +106,11 @@
 //! | none: [a store of your own](store) | | |
 //!
 //! The default feature, `quorum`, includes `tls` and [an embedded node](quorum). For a smaller
-//! build, use `default-features = false, features = ["tls"]`, or `["client"]` if the nodes have no
-//! certificates.
+//! build, name only your store, as in `default-features = false, features = ["postgres"]`.
+//!
+//! Tenure's TLS enables the `ring` provider of rustls. If your program also has its default
+//! provider, rustls no longer picks one, and `ClientConfig::builder()` panics. Choose at the start
+//! of `main`: `rustls::crypto::aws_lc_rs::default_provider().install_default()`.
 //!
 //! When a host fails, a successor takes over after [the lease](ElectorBuilder::ttl) expires, 4.8 s
 //! by default. A dedicated thread renews the lease, so a blocked runtime does not lose it.
@@ -126,8 +130,8 @@
 //! each simulated instance. [`testing`] covers lost leases, handovers and paused time.
 //!
 //! # Runtimes and systems
-//! Works with any runtime, or none. Only partitions, embedded nodes and [`shutdown_signal`] need
-//! Tokio.
+//! Works with any runtime, or none. Only a [`Task`], a [`BackgroundElector`], partitions, embedded
+//! nodes and [`shutdown_signal`] need Tokio.
 #![doc = concat!("Requires Rust ", env!("CARGO_PKG_RUST_VERSION"), " or later.")]
 //!
 //! macOS and Windows have `tenure://` and the five external stores. Only Linux has `file://`, the

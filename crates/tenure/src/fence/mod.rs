@@ -37,6 +37,9 @@ pub use crate::compat::fence::*;
 /// SQL that installs a fence in PostgreSQL: `tenure_admit(resource, token)`, to be called first in
 /// the writing transaction, and the trigger function `tenure_guard`, which rejects writes to a
 /// table without a current token. Tokens are `bigint` there: `i64::try_from(token)`.
+///
+/// Replicas may install it at the same time. A successor waits for the former leader's open
+/// transactions, so begin each with `SET LOCAL idle_in_transaction_session_timeout = '5s'`.
 pub const POSTGRES: &str = include_str!("postgres.sql");
 
 /// A Lua script that runs a Redis command if its token is current:

@@ -3,12 +3,14 @@
 -- In any language, in the transaction that writes:
 --
 --     BEGIN;
+--     SET LOCAL idle_in_transaction_session_timeout = '5s';
 --     SELECT tenure_admit('billing', 42);   -- the resource, and the leader's token
 --     UPDATE accounts ...;
 --     COMMIT;
 --
 -- A token that is not the newest ends the transaction with SQLSTATE TF001. Until the
 -- transaction ends nobody is admitted with a newer token, so it cannot be overtaken either.
+-- So without the timeout, a leader that froze in its transaction would block its successor.
 -- Call it as soon as you are elected: from then on nothing of a former leader comes through.
 --
 -- Or let the table refuse every change without a current token, whatever makes it:
@@ -17,6 +19,7 @@
 --        FOR EACH STATEMENT EXECUTE FUNCTION tenure_guard('billing');
 --
 --     BEGIN;
+--     SET LOCAL idle_in_transaction_session_timeout = '5s';
 --     SET LOCAL tenure.token = '42';
 --     UPDATE accounts ...;
 --     COMMIT;
