@@ -37,6 +37,8 @@ pub const WITHOUT_ELECTIONS: &str = "tenure::elections=off";
 pub const WITHOUT_REFUSALS: &str = "tenure::elections=off,tenure::refusals=off";
 /// The same for a node, which reports why it stops.
 pub const NODE_FILTER: &str = "tenure::elections=off,tenure_quorum::stops=off";
+/// ZooKeeper's client warns of each attempt to reconnect.
+const WITHOUT_ZOOKEEPER_RETRIES: &str = "zookeeper_client::session=error";
 
 static CONFIG: OnceLock<Config> = OnceLock::new();
 static CONTEXT: OnceLock<Vec<(String, String)>> = OnceLock::new();
@@ -51,23 +53,8 @@ struct Config {
 /// Sets up logging from TENURE_LOG, else from `-v` or `-q`, else from `default_filter`.
 /// `duplicates` turns off the targets whose events the command reports itself.
 pub fn init(global: &GlobalArgs, default_filter: &str, duplicates: &str, is_child: bool) {
-    // ZooKeeper's client warns of each attempt to reconnect.
-    let duplicates = format!("{duplicates},zookeeper_client::session=error");
-    let flags = match (global.quiet, global.verbose) {
-        (true, _) => &format!("error,{NOTICE_TARGET}=warn,{duplicates}"),
-        (false, 0) => &format!("{default_filter},{FAILURE_TARGET}=error,{duplicates}"),
-        (false, 1) if global.json => &format!("info,{duplicates}"),
-        (false, 1) => &format!("info,tenure_run=debug,{duplicates}"),
-        (false, 2) => "debug",
-        (false, _) => "trace",
-    };
     let (env, invalid) = parse_filter(&std::env::var("TENURE_LOG").unwrap_or_default());
-    // A later directive replaces an earlier one for the same target.
-    let filter = match env.default_level() {
-        None => format!("{flags},{AUDIT_TARGET}=info,{env}"),
-        Some(level) if level < LevelFilter::DEBUG => format!("{duplicates},{env}"),
-        Some(_) => env.to_string(),
-    };
+    let filter = directives(global, default_filter, duplicates, &env).join(",");
     install(Config { is_json: global.log_format == LogFormat::Json, color: global.color, filter });
     // A child that repeats its parent's command line need not repeat the warning.
     if !invalid.is_empty() && !is_child {
@@ -75,6 +62,36 @@ pub fn init(global: &GlobalArgs, default_filter: &str, duplicates: &str, is_chil
         let value = invalid.join(",");
         tracing::warn!(target: queue::DROPS_TARGET, value, expected, "ignoring an invalid level in TENURE_LOG");
     }
+}
+
+/// The filter's directives, weakest first: a later one replaces an earlier one for the same target.
+fn directives(
+    global: &GlobalArgs,
+    default_filter: &str,
+    duplicates: &str,
+    env: &Targets,
+) -> Vec<String> {
+    let (mut directives, hides_duplicates) =
+        match (env.default_level(), global.quiet, global.verbose) {
+            // A default level in TENURE_LOG replaces the flags.
+            (Some(level), ..) => (Vec::new(), level < LevelFilter::DEBUG),
+            (None, true, _) => (vec!["error".into(), format!("{NOTICE_TARGET}=warn")], true),
+            (None, false, 0) => {
+                (vec![default_filter.into(), format!("{FAILURE_TARGET}=error")], true)
+            }
+            (None, false, 1) if global.json => (vec!["info".into()], true),
+            (None, false, 1) => (vec!["info".into(), "tenure_run=debug".into()], true),
+            (None, false, 2) => (vec!["debug".into()], false),
+            (None, false, _) => (vec!["trace".into()], false),
+        };
+    if hides_duplicates {
+        directives.extend([duplicates.into(), WITHOUT_ZOOKEEPER_RETRIES.into()]);
+    }
+    if env.default_level().is_none() {
+        directives.push(format!("{AUDIT_TARGET}=info"));
+    }
+    directives.push(env.to_string());
+    directives
 }
 
 /// Sets up logging in JSON for an error in the command line.

@@ -17,18 +17,18 @@ use super::{
     connection::{NodeConnection, RequestSender},
     embedded::{EmbeddedNode, OtherNodes},
     finder::{ClientKind, FindResult, Finder, Target, or_pending},
+    frame_numbers::{
+        FIRST_INTERNAL_NUMBER, MIN_SUBSCRIBE_NUMBER, PING_NUMBER, SUBSCRIBE_NUMBER, VOTERS_NUMBER,
+    },
     idle::{IdleAction, IdleTracker},
-    pending::{FIRST_INTERNAL_NUMBER, PendingCalls},
-    watches::{MIN_SUBSCRIBE_NUMBER, SUBSCRIBE_NUMBER, Watches},
+    pending::PendingCalls,
+    watches::Watches,
 };
 use crate::{
     tls::Credentials,
     wire::{ClientFrame, ClientRequest, DiallerKind, NodeFrame, RecordsRequest, Rejected, Reply},
 };
 
-/// Frame numbers reserved for the task's own requests.
-const PING_NUMBER: u64 = u64::MAX;
-const VOTERS_NUMBER: u64 = u64::MAX - 1;
 /// Refresh the voter addresses after this many idle timeouts: older nodes do not push changes.
 const VOTERS_REFRESH_FACTOR: u32 = 60;
 
@@ -306,6 +306,7 @@ impl Engine {
         // Not final: certificates can be replaced at run time.
         let is_final = !matches!(error, ClientError::Untrusted { .. });
         let reason = error.to_string();
+        // Only a mismatch of protocol versions leaves open whether the cluster admits this client.
         let is_excluded =
             !matches!(error, ClientError::Rejected { why: Rejected::Protocol { .. }, .. });
         if let Some(first_connect) = self.first_connect.take() {
@@ -337,6 +338,7 @@ impl Engine {
         }
     }
 
+    /// Routes a response by its [number](super::frame_numbers), from the highest range to the lowest.
     fn on_frame(&mut self, frame: NodeFrame) {
         self.last_received = Instant::now();
         self.idle_tracker.on_frame_received(self.last_received);

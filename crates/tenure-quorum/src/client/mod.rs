@@ -26,6 +26,7 @@ mod endpoint;
 mod engine;
 mod error;
 mod finder;
+mod frame_numbers;
 mod idle;
 mod leader;
 mod options;
@@ -75,8 +76,9 @@ use command::EngineCommand;
 use connection::{NodeConnection, RequestSender};
 use engine::Engine;
 use finder::{ClientKind, Finder};
+use frame_numbers::FIRST_INTERNAL_NUMBER;
 use idle::IdleTracker;
-use pending::{Caller, FIRST_INTERNAL_NUMBER};
+use pending::Caller;
 use watch::Scope;
 
 #[doc(hidden)]

@@ -9,11 +9,8 @@ use tenure_core::Moment;
 use tenure_protocol::requests::{PendingRequest, PendingRequests, RETRANSMIT_TIMEOUT};
 use tokio::{sync::oneshot, time::Instant};
 
-use super::{ClientError, connection::RequestSender};
+use super::{ClientError, connection::RequestSender, frame_numbers::FIRST_INTERNAL_NUMBER};
 use crate::wire::{ClientFrame, ClientRequest, RecordsRequest, Reply};
-
-/// Frame numbers from here up are the client's own. Posted frames use lower ones.
-pub(super) const FIRST_INTERNAL_NUMBER: u64 = 1 << 63;
 
 /// The caller waiting for one response.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 
 use super::command::EngineCommand;
 use super::connection::RequestSender;
-use super::pending::FIRST_INTERNAL_NUMBER;
+use super::frame_numbers::FIRST_INTERNAL_NUMBER;
 use super::{Client, ClientError, ClientEvent};
 use crate::wire::{ClientFrame, ClientRequest};
 

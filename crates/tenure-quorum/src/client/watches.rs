@@ -16,13 +16,11 @@ use tokio::{
 use super::{
     ClientError,
     connection::RequestSender,
+    frame_numbers::SUBSCRIBE_NUMBER,
     watch::{Scope, Subscription, Watch, split_into_frames},
 };
 use crate::wire::{ClientFrame, ClientRequest, Interest, Push};
 
-/// Subscription numbers count down from here, so that each watch gets its own response.
-pub(super) const SUBSCRIBE_NUMBER: u64 = u64::MAX - 2;
-pub(super) const MIN_SUBSCRIBE_NUMBER: u64 = SUBSCRIBE_NUMBER - (1 << 40);
 /// Delay before retrying when the send queue is full.
 const BUSY_RETRY_DELAY: Duration = Duration::from_millis(100);
 

@@ -63,7 +63,7 @@ pub(crate) struct SnapshotWriter {
 
 impl fmt::Debug for SnapshotWriter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SnapshotBook").field("path", &self.dir.path).finish_non_exhaustive()
+        f.debug_struct("SnapshotWriter").field("path", &self.dir.path).finish_non_exhaustive()
     }
 }
 

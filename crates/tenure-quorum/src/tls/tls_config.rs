@@ -42,7 +42,7 @@ pub(crate) struct TlsConfig {
 /// Omits the private key.
 impl fmt::Debug for TlsConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Trust").field("own", &self.own).finish_non_exhaustive()
+        f.debug_struct("TlsConfig").field("own", &self.own).finish_non_exhaustive()
     }
 }
 

@@ -74,7 +74,7 @@ impl StoreOpener {
 
 impl fmt::Debug for StoreOpener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Opener").finish_non_exhaustive()
+        f.debug_struct("StoreOpener").finish_non_exhaustive()
     }
 }
 

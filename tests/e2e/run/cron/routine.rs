@@ -21,6 +21,8 @@ const BACKOFF: Duration = Duration::from_secs(7);
 /// Longer than the leases of the service and of the job `slow`.
 const OUTAGE: Duration = Duration::from_secs(9);
 const FLAGS: &str = "--name shop --on-failure ./hook";
+/// Fails if there is a file `once`, and removes it.
+const FAIL_ONCE: &str = "if [ -e once ]; then rm once; exit 1; fi";
 
 impl Site {
     /// The file `NAME.fail` breaks a job, and the file `once` the next attempt of `sync`.
@@ -31,7 +33,7 @@ impl Site {
             )
         };
         let sync = format!(
-            "# tenure: sync --attempts 2 --backoff {BACKOFF:?}\n@every 15s echo >>sync.runs; ! rm once && ! test -e sync.fail\n"
+            "# tenure: sync --attempts 2 --backoff {BACKOFF:?}\n@every 15s echo >>sync.runs; {FAIL_ONCE}; ! test -e sync.fail\n"
         );
         self.write("crontab", &names.iter().map(entry).chain([sync]).collect::<String>());
     }
@@ -96,8 +98,8 @@ impl Site {
     }
 }
 
-/// `set_up` stops or starts the store.
-fn routine_week(url: String, set_up: impl FnMut(bool)) {
+/// Each part builds on the records of the one before. `set_store_up` stops or starts the store.
+fn routine_week(url: String, set_store_up: impl FnMut(bool)) {
     let site = Site::new(Some(url), "", "");
     site.write("hook", "#!/bin/sh\necho $TENURE_ELECTION $TENURE_SLOT >>calls\n");
     Command::new("chmod").arg("755").arg(site.dir.path().join("hook")).status().unwrap();
@@ -110,28 +112,12 @@ fn routine_week(url: String, set_up: impl FnMut(bool)) {
     let alarms = site.alarms_during(|| {
         site.write("once", "");
         site.tenure("pause mail").ok();
-        site.deploy(&mut replicas, 2, &["report", "mail", "added", "old-name"]);
-        site.wait_for_run("old-name");
-        site.deploy(&mut replicas, 3, &["report", "mail", "new-name"]);
+        add_remove_and_rename_jobs(&site, &mut replicas);
         site.tenure("cron crontab --name shop --run report").ok();
-        agent.signal(Signal::TERM);
-        agent.wait();
-        sleep(BACKOFF);
-        agent = site.start_agent(&address);
-        sleep(DEADLINE);
-        let line = site.tenure("check --all").ok().out;
-        assert!(
-            line.contains("paused: mail") && line.contains("removed: added, old-name"),
-            "{line}"
-        );
-        wait_for_log(&replicas[0], "removed job added");
+        restart_agent(&site, &mut agent, &address);
+        paused_and_removed_jobs_outlast_their_deadline(&site, &replicas[0]);
         site.tenure("resume mail").ok();
-
-        let runs = || site.tenure("jobs added --json").ok().json()["runs"].take();
-        let last_run = runs().as_array().unwrap().last().cloned().unwrap();
-        site.deploy(&mut replicas, 4, &["report", "mail", "added"]);
-        site.wait_for_state("added", "succeeded");
-        assert!(runs().as_array().unwrap().contains(&last_run));
+        rollback_restores_a_job_with_its_history(&site, &mut replicas);
     });
     assert_eq!(alarms, [""; 0]);
     let pages =
@@ -139,11 +125,39 @@ fn routine_week(url: String, set_up: impl FnMut(bool)) {
     assert!(pages[0].is_null(), "{pages}");
     assert_eq!(site.lines("calls"), [""; 0]);
     real_failures(&site, &prometheus, replicas);
-    outages_and_a_kill(site.url.clone(), &prometheus, set_up);
+    outages_and_a_kill(site.url.clone(), &prometheus, set_store_up);
+}
+
+fn add_remove_and_rename_jobs(site: &Site, replicas: &mut Vec<Process>) {
+    site.deploy(replicas, 2, &["report", "mail", "added", "old-name"]);
+    site.wait_for_run("old-name");
+    site.deploy(replicas, 3, &["report", "mail", "new-name"]);
+}
+
+fn restart_agent(site: &Site, agent: &mut Process, address: &str) {
+    agent.signal(Signal::TERM);
+    agent.wait();
+    sleep(BACKOFF);
+    *agent = site.start_agent(address);
+}
+
+fn paused_and_removed_jobs_outlast_their_deadline(site: &Site, replica: &Process) {
+    sleep(DEADLINE);
+    let line = site.tenure("check --all").ok().out;
+    assert!(line.contains("paused: mail") && line.contains("removed: added, old-name"), "{line}");
+    wait_for_log(replica, "removed job added");
+}
+
+fn rollback_restores_a_job_with_its_history(site: &Site, replicas: &mut Vec<Process>) {
+    let runs = || site.tenure("jobs added --json").ok().json()["runs"].take();
+    let last_run = runs().as_array().unwrap().last().cloned().unwrap();
+    site.deploy(replicas, 4, &["report", "mail", "added"]);
+    site.wait_for_state("added", "succeeded");
+    assert!(runs().as_array().unwrap().contains(&last_run));
 }
 
 /// A job succeeds in each of three outages, which also stop a service. Then its replica is killed.
-fn outages_and_a_kill(url: String, prometheus: &Prometheus, mut set_up: impl FnMut(bool)) {
+fn outages_and_a_kill(url: String, prometheus: &Prometheus, mut set_store_up: impl FnMut(bool)) {
     let site = Site::new(Some(url), "", "");
     site.write("crontab", &format!("# tenure: slow --ttl 8s --on-failure 'sh hook'\n@every 5s echo >>slow.runs; {WAIT_FOR_GATE}; rm gate\n"));
     site.write("hook", "echo $TENURE_RESULT >>calls");
@@ -156,10 +170,10 @@ fn outages_and_a_kill(url: String, prometheus: &Prometheus, mut set_up: impl FnM
             site.tenure("check slow web").run().out.starts_with("OK").then_some(())
         });
         if round < 4 {
-            set_up(false);
+            set_store_up(false);
             site.write("gate", "");
             sleep(OUTAGE);
-            set_up(true);
+            set_store_up(true);
         }
     }
     let survivor = site.start("b");
@@ -263,7 +277,7 @@ fn next_slot_calls_the_hook_for_a_retry_that_never_came() {
 #[test]
 fn migration_survives_a_rollback_and_is_repeated_once() {
     let site = Site::new(None, "", "");
-    site.write("migrate", "echo $TENURE_SLOT >>runs; ! rm once");
+    site.write("migrate", &format!("echo $TENURE_SLOT >>runs; {FAIL_ONCE}"));
     let start =
         |args: &str| site.tenure(&format!("run migrate --once-per {args} -- sh migrate")).run();
     start("v1.10.0").expect(0);

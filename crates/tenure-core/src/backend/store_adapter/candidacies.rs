@@ -252,7 +252,7 @@ impl StoreAdapter {
         state: ElectionState,
         now: Moment,
     ) {
-        let session = self.session.map(|(session, _)| session);
+        let session = self.session_id();
         let entry = self.entry(election);
         if let Some(token) = entry.held_token()
             && entry.pending_end.is_none()
@@ -277,7 +277,7 @@ impl StoreAdapter {
             return;
         }
         self.entries.values_mut().for_each(ElectionEntry::forget_reports);
-        if let Some((session, _)) = self.session {
+        if let Some(session) = self.session_id() {
             self.on_session_gone(session, now);
         }
     }

@@ -36,7 +36,7 @@ use entry::{ElectionEntry, Task};
 pub use operations::{AdapterEffect, StoreOperation, StoreResponse};
 use operations::{PendingOperation, unsupported};
 use renewals::RenewalTracker;
-use sessions::CloseRetry;
+use sessions::{CloseRetry, PendingOpen, Session};
 use timers::Timers;
 
 use super::{AcquireRequest, Announcement, Change, StoreError, StoreEvent};
@@ -55,11 +55,10 @@ const MAX_CONCURRENT_ACQUISITIONS: usize = 32;
 /// Translates one process's ledger commands into operations on a lease store.
 #[derive(Debug)]
 pub struct StoreAdapter {
-    session: Option<(SessionId, Ttl)>,
+    session: Option<Session>,
     entries: BTreeMap<ElectionName, ElectionEntry>,
     timers: Timers,
-    /// The pending open request, and when to send it (`None` while it is in flight).
-    pending_open: Option<(RequestId, Option<Moment>)>,
+    pending_open: Option<PendingOpen>,
     /// Sessions, and tenures of former sessions, whose end the store has not confirmed.
     close_retries: Vec<CloseRetry>,
     in_flight: BTreeMap<u64, PendingOperation>,
@@ -125,7 +124,7 @@ impl StoreAdapter {
     /// When [`StoreAdapter::tick`] must be called at the latest.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
-        let opening = self.pending_open.and_then(|(_, at)| at);
+        let opening = self.pending_open.and_then(|open| open.send_at);
         let closing = self.close_retries.iter().map(|closing| closing.retry_at);
         self.timers.first().into_iter().chain(opening).chain(closing).min()
     }
@@ -195,7 +194,7 @@ impl StoreAdapter {
 
     /// Renews the session and everything it holds. A standby may leave that to its next poll.
     pub fn renew(&mut self, session: SessionId, renewal: u64) {
-        let Some((current, ttl)) = self.session else { return };
+        let Some(Session { id: current, ttl }) = self.session else { return };
         if current != session || self.pending_open.is_some() {
             return;
         }
@@ -215,7 +214,7 @@ impl StoreAdapter {
     /// than a lease is reported as unknown.
     pub fn follow(&mut self, election: &ElectionName, now: Moment) {
         let max_age = self.ttl;
-        let session = self.session.map(|(session, _)| session);
+        let session = self.session_id();
         let entry = self.entry(election);
         entry.followed_since = entry.followed_since.or(Some(now));
         if entry.reported_at().is_some_and(|at| at + max_age <= now) {
@@ -265,12 +264,12 @@ impl StoreAdapter {
 
     /// Runs the timers that are due.
     pub fn tick(&mut self, now: Moment) {
-        if let Some((request, Some(at))) = self.pending_open
+        if let Some(PendingOpen { request, send_at: Some(at) }) = self.pending_open
             && at <= now
         {
-            self.pending_open = Some((request, None));
+            self.pending_open = Some(PendingOpen { request, send_at: None });
             debug_assert!(self.session.is_some(), "an open request ends with its session");
-            if let Some((session, ttl)) = self.session {
+            if let Some(Session { id: session, ttl }) = self.session {
                 self.start_operation(
                     StoreOperation::Open { session, ttl },
                     PendingOperation::Open { request, session },
@@ -350,7 +349,7 @@ impl StoreAdapter {
     }
 
     fn emit_update(&mut self, election: &ElectionName, now: Moment) {
-        let session = self.session.map(|(session, _)| session);
+        let session = self.session_id();
         if let Some(update) = self.entry(election).to_update(election, session, now) {
             self.emit(StoreEvent::Seen(update.into()));
         }

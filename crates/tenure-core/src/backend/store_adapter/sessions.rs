@@ -18,6 +18,21 @@ use crate::{
     timing::Ttl,
 };
 
+/// The session that is open, or being opened.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Session {
+    pub(super) id: SessionId,
+    pub(super) ttl: Ttl,
+}
+
+/// The contender's request to open the session, until the store has confirmed it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PendingOpen {
+    pub(super) request: RequestId,
+    /// `None` while it is in flight.
+    pub(super) send_at: Option<Moment>,
+}
+
 /// A session close or tenure release that is waiting for a retry.
 #[derive(Debug)]
 pub(super) struct CloseRetry {
@@ -29,12 +44,21 @@ pub(super) struct CloseRetry {
 }
 
 impl StoreAdapter {
+    pub(super) fn session_id(&self) -> Option<SessionId> {
+        self.session.map(|session| session.id)
+    }
+
+    fn is_current(&self, session: SessionId) -> bool {
+        self.session_id() == Some(session)
+    }
+
+    /// The session's ttl. Refuses the request if that session is not the current one.
     pub(super) fn require_session(
         &mut self,
         request: RequestId,
         session: SessionId,
     ) -> Option<Ttl> {
-        let ttl = self.session.filter(|(current, _)| *current == session).map(|(_, ttl)| ttl);
+        let ttl = self.session.filter(|current| current.id == session).map(|current| current.ttl);
         if ttl.is_none() {
             self.refuse(request, Refusal::NoSession { session });
         }
@@ -50,7 +74,7 @@ impl StoreAdapter {
         now: Moment,
     ) {
         let expires_at = now + self.ttl;
-        if let Some((old_session, _)) = self.session.take() {
+        if let Some(Session { id: old_session, .. }) = self.session.take() {
             if supersedes != Some(old_session) {
                 // Work is still running under the old session. Pending releases must complete
                 // anyway.
@@ -60,16 +84,16 @@ impl StoreAdapter {
             }
             self.abandon_session(old_session, now);
         }
-        if let Some((old_request, _)) = self.pending_open.take() {
+        if let Some(abandoned) = self.pending_open.take() {
             // The contender has abandoned the session that was being opened.
-            self.refuse(old_request, Refusal::NoSession { session });
+            self.refuse(abandoned.request, Refusal::NoSession { session });
         }
         if let Some(session) = supersedes {
             self.send_close(None, StoreOperation::Close { session }, expires_at);
         }
-        self.session = Some((session, ttl));
+        self.session = Some(Session { id: session, ttl });
         self.renewals = RenewalTracker::default();
-        self.pending_open = Some((request, Some(now)));
+        self.pending_open = Some(PendingOpen { request, send_at: Some(now) });
         self.tick(now);
     }
 
@@ -80,10 +104,8 @@ impl StoreAdapter {
         result: &Result<StoreResponse, StoreError>,
         now: Moment,
     ) {
-        if self.pending_open.is_none_or(|(open_request, _)| open_request != request) {
-            return;
-        }
-        if self.session.is_none_or(|(current, _)| current != session) {
+        if self.pending_open.is_none_or(|open| open.request != request) || !self.is_current(session)
+        {
             return;
         }
         match result {
@@ -91,12 +113,15 @@ impl StoreAdapter {
                 self.pending_open = None;
                 self.emit(StoreEvent::Outcome(request, Outcome::Done));
             }
-            Err(_) => self.pending_open = Some((request, Some(now + self.retry_delay))),
+            Err(_) => {
+                self.pending_open =
+                    Some(PendingOpen { request, send_at: Some(now + self.retry_delay) });
+            }
         }
     }
 
     pub(super) fn close(&mut self, request: RequestId, session: SessionId, now: Moment) {
-        if self.session.is_some_and(|(current, _)| current == session) {
+        if self.is_current(session) {
             self.session = None;
             self.pending_open = None;
             self.abandon_session(session, now);
@@ -125,11 +150,12 @@ impl StoreAdapter {
         result: &Result<StoreResponse, StoreError>,
         now: Moment,
     ) {
+        // `Stood` is the response with the states of elections.
         let Ok(StoreResponse::Stood(states)) = result else { return };
         let token = states.first().and_then(|state| state.token_of(acquire.session));
         // If the request belongs to the current session, that session may be contending for the
         // election again.
-        let has_session_ended = self.session.is_none_or(|(current, _)| current != acquire.session);
+        let has_session_ended = !self.is_current(acquire.session);
         if let Some(token) = token.filter(|_| has_session_ended) {
             let session = acquire.session;
             let election = acquire.election.clone();
@@ -169,7 +195,7 @@ impl StoreAdapter {
     }
 
     pub(super) fn on_session_gone(&mut self, session: SessionId, now: Moment) {
-        if self.session.is_some_and(|(current, _)| current == session) {
+        if self.is_current(session) {
             self.session = None;
             self.pending_open = None;
             self.abandon_session(session, now);
@@ -208,7 +234,7 @@ impl StoreAdapter {
         lost_elections: &[ElectionName],
         now: Moment,
     ) {
-        if self.session.is_none_or(|(current, _)| current != session) {
+        if !self.is_current(session) {
             return;
         }
         let holds: BTreeMap<_, _> = holds.iter().map(|hold| (&hold.election, hold.token)).collect();

@@ -1,6 +1,17 @@
 //! Schedules, missed slots, and retries within a minimum interval.
 
-use super::*;
+use alloc::format;
+use core::time::Duration;
+
+use super::{DAY, FAILED, HOUR, NOON, OK, SECOND, Store, daily, day, period, spec};
+use crate::{
+    job::{
+        Calendar, Decision, JobSpec, Mode, RunEnd, Schedule, Skip, SkipReason, SlotRequest, Start,
+        Wait,
+        calendar::tests::{at, berlin},
+    },
+    work::RunReason,
+};
 
 fn tick(expression: &str, started: &str) -> SlotRequest {
     SlotRequest::tick(Schedule::cron(expression, berlin()).unwrap(), at(started))
@@ -11,8 +22,10 @@ fn noon(started: &str) -> JobSpec {
     spec(tick("0 13 * * *", started))
 }
 
+/// A tick from before the scheduler started. It is due only if the job has run on this schedule.
 fn catch_up(expression: &str, started: &str) -> JobSpec {
-    spec(tick(expression, started).with_max_delay(HOUR, true))
+    let is_catch_up = true;
+    spec(tick(expression, started).with_max_delay(HOUR, is_catch_up))
 }
 
 #[test]
@@ -28,7 +41,8 @@ fn start_belongs_to_the_latest_tick_or_one_that_is_imminent() {
 
 #[test]
 fn tick_starts_late_only_within_its_window() {
-    let limited = spec(tick("0 13 * * *", NOON).with_max_delay(HOUR, false));
+    let is_catch_up = false;
+    let limited = spec(tick("0 13 * * *", NOON).with_max_delay(HOUR, is_catch_up));
     let runs = |line: &JobSpec, now: &str| Store::default().run(line, now, OK).is_ok();
     assert!(runs(&limited, "2026-12-17T12:59:59Z") && !runs(&limited, "2026-12-17T13:00:00Z"));
     assert!(runs(&noon(NOON), "2026-12-18T11:59:59Z") && !runs(&noon(NOON), &day(18)));
@@ -64,7 +78,7 @@ fn rerun_of_a_tick_from_before_an_edit_invents_no_past() {
     let mut store = Store::default();
     let hourly = |started: &str| spec(tick("@hourly", started));
     store.run(&noon(&day(11)), &day(11), FAILED).unwrap();
-    let unstarted = RunEnd { result: FAILED, reason: Some(crate::work::RunReason::StartFailed) };
+    let unstarted = RunEnd { result: FAILED, reason: Some(RunReason::StartFailed) };
     store.run(&hourly(&day(13)), &day(13), unstarted).unwrap();
     // This host's clock is behind.
     store.run(&JobSpec { mode: Mode::RerunFailed, ..hourly(&day(12)) }, &day(12), OK).unwrap();

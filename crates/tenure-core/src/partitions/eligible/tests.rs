@@ -64,13 +64,32 @@ fn largest_family_is_spread_evenly() {
     assert!((0..members.len()).all(|number| share(number) == 32));
 }
 
-/// Unassigned partitions, then the weighted squares of the shares. `None` beyond a maximum.
+/// The size of the exhaustive search.
+const MEMBERS: usize = 3;
+const PARTITIONS: u32 = 5;
+const MAX_WEIGHT: u16 = 3;
+/// Every weight divides this, so scores are whole numbers.
+const WEIGHTS_MULTIPLE: usize = 6;
+
+/// Every way to give each partition to a member, or to nobody.
+fn all_plans() -> Vec<Vec<Option<usize>>> {
+    let owners = || (0..MEMBERS).map(Some).chain([None]);
+    let mut plans = vec![Vec::new()];
+    for _ in 0..PARTITIONS {
+        let longer =
+            plans.iter().flat_map(|plan| owners().map(move |owner| [&plan[..], &[owner]].concat()));
+        plans = longer.collect();
+    }
+    plans
+}
+
+/// Lower is better: unassigned partitions, then the weighted squares of the shares. `None` beyond a maximum.
 fn score(members: &[(Capacity, EligibleSet)], planned: &[Option<usize>]) -> Option<(usize, usize)> {
     let count = |owner| planned.iter().filter(|it| **it == owner).count();
     let squares = members.iter().enumerate().map(|(number, (capacity, _))| {
         let share = count(Some(number));
         let fits = capacity.max.is_none_or(|max| share <= max as usize);
-        fits.then_some(share * share * 6 / usize::from(capacity.weight))
+        fits.then_some(share * share * WEIGHTS_MULTIPLE / usize::from(capacity.weight))
     });
     Some((count(None), squares.sum::<Option<usize>>()?))
 }
@@ -78,8 +97,10 @@ fn score(members: &[(Capacity, EligibleSet)], planned: &[Option<usize>]) -> Opti
 proptest! {
     #[test]
     fn plan_is_optimal_and_stable(
-        members in vec_of((1u16..4, option::of(0u32..4), vec_of(0u32..5, 0..6)), 3),
-        leaders in vec_of(option::of(0usize..4), 5),
+        // Each has a weight, perhaps a maximum, and the partitions for which it is eligible.
+        members in vec_of((1..=MAX_WEIGHT, option::of(0u32..4), vec_of(0..PARTITIONS, 0..6)), MEMBERS),
+        // The leader with the number `MEMBERS` has no seat.
+        leaders in vec_of(option::of(0..=MEMBERS), PARTITIONS as usize),
     ) {
         let members: Vec<_> = members.into_iter()
             .map(|(weight, max, set)| (Capacity { weight, max }, set_of(set))).collect();
@@ -90,10 +111,7 @@ proptest! {
         };
         let planned = plan_for(&members, &leaders);
         prop_assert!(is_allowed(&planned));
-        let all_plans = (0..1024).map(|code: usize| {
-            [0, 2, 4, 6, 8].map(|shift| Some((code >> shift) & 3).filter(|owner| *owner < 3))
-        });
-        let best = all_plans.filter(|it| is_allowed(it)).filter_map(|it| score(&members, &it)).min();
+        let best = all_plans().iter().filter(|it| is_allowed(it)).filter_map(|it| score(&members, it)).min();
         prop_assert_eq!(score(&members, &planned), best);
         prop_assert_eq!(&plan_for(&members, &planned), &planned);
     }
