@@ -4,6 +4,40 @@
 //! `supervisor`, must execute the effects from [`StateMachine::poll`] in order before the next
 //! input.
 //!
+//! ```text
+//! ┌───> Preparing ──Prepared, with --eligible-check──> Ineligible <─────────────────┐
+//! │         │ Prepared                                     │ Eligible(true)         │
+//! │         v                                              │                        │
+//! │     Campaigning <──────────────────────────────────────┘                        │
+//! │         │ Elected                                                               │
+//! │         v                                                                       │
+//! │     Renewing                                                                    │
+//! │         │ now < soft_stop_at                                                    │
+//! │         v                                                                       │
+//! │     [Promoting] ──HookDone──> [Delaying] ──timer──> Running <───────┐           │
+//! │                                                        │            │ timer     │
+//! │         ┌─────────────── ChildExited, or a stop ───────┘            │           │
+//! │         v                                                           │           │
+//! │     Stopping ──TreeEmpty after the command's own exit──┬──> RestartPending      │
+//! │         │ TreeEmpty, otherwise                         └──> Holding             │
+//! │         v                                                                       │
+//! │     [Demoting]                                                                  │
+//! │         │ TreeEmpty                                                             │
+//! │         v                                                                       │
+//! │     Releasing ──Released──┬── after Eligible(false), if no work had started ────┘
+//! │                           ├── to exit ──> Done
+//! │                           ├── to step aside ──> BackingOff ──timer──┐
+//! │                           │ to campaign again                       │
+//! └───────────────────────────┴─────────────────────────────────────────┘
+//!
+//! kill_at      = deadline - kill_margin             Stopping and Demoting kill by then
+//! soft_stop_at = kill_at - at_risk_stop_timeout     a leader stops, unless it is Renewing
+//! ```
+//!
+//! A phase in brackets is skipped without its hook or delay. A *stop* is any [`StopCause`], such as a
+//! signal or a lost lease. It leads from every earlier phase to `Stopping`, or past it if no process is
+//! alive. `Eligible(false)` leads from `Campaigning` straight to `Releasing`.
+//!
 //! **Invariant:** leadership is released only after [`Input::TreeEmpty`], the kernel's proof that
 //! every process that could act as the leader is dead.
 //!

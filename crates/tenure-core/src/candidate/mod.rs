@@ -10,6 +10,37 @@
 //! [`Contender::poll`], which must be drained after each of the others. The time passed in must
 //! never decrease.
 //!
+//! Each contest is in one [`Phase`]:
+//!
+//! ```text
+//!           ┌───────────┐
+//! ┌────────>│ Observing │
+//! │         └───────────┘
+//! │  campaign() │   ^ the store refuses
+//! │             v   │
+//! │         ┌───────────┐    on_work_stopped(), except after an eviction
+//! │ ┌───────│  Waiting  │<───────────────────────────────────────────┐
+//! │ │  ┌───>└───────────┘                                            │
+//! │ │  │          │ granted, before the deadline                     │
+//! │ │  │          v                                                  │
+//! │ │  │    ┌───────────┐  the deadline passes, the store ends   ┌───────┐
+//! │ │  │    │  Leading  │───────────────────────────────────────>│ Lost  │
+//! │ │  │    └───────────┘  the session or tenure, or it evicts   └───────┘
+//! │ │ (2)         │ resign(), or on_work_stopped()                   │ resign(), or
+//! │ │  │          v after a request to hand over                     │ on_work_stopped()
+//! │ │  └────┌───────────┐                                            │ after an eviction
+//! │ └─(1)──>│ Stopping  │<───────────────────────────────────────────┘
+//! └───(3)───└───────────┘
+//!
+//! (1) resign(), or a stale grant is given back
+//! (2) the store confirms a handover, an eviction or a returned grant: it campaigns again
+//! (3) the store confirms a resignation without a successor
+//!
+//! deadline = send time of the latest acknowledged renewal + ttl * (1 - drift)
+//! ```
+//!
+//! A contest that resumes a [`Ticket`] starts in `Lost`, and leads once the store confirms its tenure.
+//!
 //! **Invariant:** a contest is `Leading` only while a grant to the current session is known *and*
 //! the session's deadline has not passed. The deadline counts from when the acknowledged renewal
 //! was sent ([`crate::timing`]).
