@@ -21,6 +21,7 @@ use tenure_testkit::{
 
 use self::pauses::{
     application_is_paused_by_prefix, overtaken_start_gives_up, partition_is_kept_stopped,
+    resumed_job_has_time_for_its_next_run,
 };
 use super::services::{start_agent, stop, wait_for_verdict};
 use crate::support::{
@@ -324,6 +325,7 @@ on_each_store!(
     partition_is_kept_stopped,
     overtaken_start_gives_up,
     application_is_paused_by_prefix,
+    resumed_job_has_time_for_its_next_run,
     program_that_was_moved_lets_the_standby_go_first,
     library_leader_is_evicted,
     program_is_operated_over_http

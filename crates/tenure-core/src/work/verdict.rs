@@ -1,5 +1,28 @@
 //! Whether a job needs a person.
 //!
+//! A [`JobState`] is not stored: [`Job::state`] derives it from the record and the time.
+//!
+//! ```text
+//! Scheduled ──a run starts──> Running ──it succeeds──> Succeeded
+//!                              │   │
+//!     it fails, and a retry is │   │ it fails, and no retry is promised
+//!                     promised v   v
+//!                       Retrying   Failed ──a person acknowledges──> Acknowledged
+//!                              │   ^   │
+//!                              └───┘   └──a later run succeeds──> Succeeded
+//!            now > retry_at + RETRY_GRACE
+//!
+//! Succeeded, Retrying, Acknowledged ──a run starts───────────────> Running
+//! any but Failed and Removed ─────────now > overdue_at───────────> Overdue
+//! Overdue ────────────────────────────a run ends─────────────────> as from Running
+//! Overdue ────────────────────────────a person acknowledges──────> Acknowledged
+//! any ────────────────────────────────its crontab drops it───────> Removed
+//! Removed ────────────────────────────it runs, or is restored────> whatever its runs imply
+//! ```
+//!
+//! Only `Failed` and `Overdue` raise an alarm, which lasts through the next run. A run that times out
+//! or is lost has failed too. [`Job::overdue_at`] gives the deadline.
+//!
 //! **Invariant:** nothing here predicts a retry. The job machine decides that, and records it.
 
 use core::time::Duration;
@@ -121,12 +144,28 @@ impl Job {
         }
     }
 
+    /// The update that gives a job time for its next run, if it is overdue at the end of a pause. It
+    /// acknowledges no failure. A crontab's replicas postpone the deadlines of their own jobs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn postponement(&self, now: WallTime) -> Option<JobUpdate> {
+        let update =
+            JobUpdate::Acknowledge { token: Token::default(), deadline: self.next_due(now) };
+        (self.is_overdue(now) && self.crontab().is_none()).then_some(update)
+    }
+
     /// The update that ends the job's present alarm.
     #[doc(hidden)]
     #[must_use]
     pub fn acknowledgement(&self, now: WallTime) -> JobUpdate {
+        let token = self.last_finished().map(|run| run.token).unwrap_or_default();
+        JobUpdate::Acknowledge { token, deadline: self.next_due(now) }
+    }
+
+    /// The deadline if no run before `now` is owed.
+    fn next_due(&self, now: WallTime) -> Option<WallTime> {
         let next = self.next_deadline().and_then(|next| self.overdue_at().max(Some(next)));
-        let deadline = self.expect_every().map(|period| match next {
+        self.expect_every().map(|period| match next {
             None => now.after(period),
             Some(next) if next > now => next,
             // Ticks were missed, and the record does not have the schedule.
@@ -134,8 +173,6 @@ impl Job {
                 let periods = now.since(next).as_micros() / period.as_micros().max(1) + 1;
                 next.after(period.saturating_mul(periods.try_into().unwrap_or(u32::MAX)))
             }
-        });
-        let token = self.last_finished().map(|run| run.token).unwrap_or_default();
-        JobUpdate::Acknowledge { token, deadline }
+        })
     }
 }

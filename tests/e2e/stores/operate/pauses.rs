@@ -93,3 +93,20 @@ pub(super) fn application_is_paused_by_prefix(store: &Store<'_>) {
     assert_eq!(store.json("resume --prefix shop/")["changed"], json!(all));
     assert_eq!(["shop/new", "shop/report"].map(try_run), ["ran\n"; 2]);
 }
+
+/// Regression: a job without a crontab was overdue as soon as it was resumed.
+pub(super) fn resumed_job_has_time_for_its_next_run(store: &Store<'_>) {
+    for (job, command) in [("one", "true"), ("shop/two", "true"), ("shop/failed", "false")] {
+        store.run(&format!("run {job} --expect-every 8s -- {command}"));
+        store.run(&format!("pause {job}")).expect(0);
+    }
+    sleep(Duration::from_secs(9));
+    let state = |job| store.json(&format!("jobs {job}"))["health"]["condition"].take();
+    store.run("resume one").expect(0);
+    assert_eq!(state("one"), "succeeded");
+    store.run("resume --prefix shop/").expect(0);
+    assert_eq!([state("shop/two"), state("shop/failed")], ["succeeded", "failed"]);
+    wait_until("the next deadline", || state("one") == "overdue");
+    store.run("resume one").expect(0);
+    assert_eq!(state("one"), "overdue", "it was not paused");
+}
