@@ -94,6 +94,35 @@ fn assert_port_records_services(url: &str, dir: &Path) {
     assert_eq!(series("tenure_election_has_leader{election=\"done\"}"), None);
     lead(&web, "attempt", "&wait_ms=30000", "", || {});
     assert_ne!(work(url, "attempt")["kind"], "service");
+    assert_only_killed_programs_are_failures(url, &web);
+}
+
+/// Regression: the agent resigned for a killed program, so its service stayed healthy.
+fn assert_only_killed_programs_are_failures(url: &str, web: &HttpClient) {
+    let path = "/v1/elections/web/candidates/a";
+    for end in ["release", "eviction", "kill"] {
+        let stream = web.send(&format!("PUT {path}?service=true&ttl_ms=4000"), "", "");
+        let lines = BufReader::new(stream).lines().map(Result::unwrap);
+        let mut events = lines.filter_map(|line| serde_json::from_str::<Value>(&line).ok());
+        let token = events.find(|event| event["event"] == "elected").unwrap()["token"].take();
+        wait_until("a running service", || work(url, "web")["state"] == "running");
+        match end {
+            "release" => _ = web.request(&format!("DELETE {path}?token={token}"), "", "").ok(),
+            "eviction" => {
+                web.post("/v1/elections/web/evict", "{}").ok();
+                events.find(|event| event["event"] == "lost").unwrap();
+            }
+            _ => {}
+        }
+        drop(events);
+        wait_until("the candidate's end", || web.post(&format!("{path}/check"), "").status == 404);
+        let mut failure = Value::Null;
+        lead(web, "web", "", "", || {
+            wait_until("a running service", || work(url, "web")["state"] == "running");
+            failure = work(url, "web")["last_failure"].take();
+        });
+        assert_eq!(failure["reason"].as_str(), (end == "kill").then_some("vanished"), "{end}");
+    }
 }
 
 /// Leads one tenure as a service, and returns after its release.

@@ -8,7 +8,7 @@ use alloc::format;
 use serde::{Deserialize, Serialize};
 
 use super::{Command, MemberChange, Refusal};
-use crate::work::{JobUpdate, Run, WorkReport};
+use crate::work::{FailureReason, JobUpdate, Run, WorkReport};
 
 /// The range of cluster versions that a build supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +67,9 @@ impl WorkReport {
             Self::Service(_) | Self::Lock => Versions::WORK_REPORTS,
             Self::Run { run, expect_every: _ } => min_version_of(run),
             Self::JobRun { run, deadline: _ } => min_version_of(run).max(Versions::JOB_RUNS),
+            Self::ServiceFailure(failure) if failure.reason == FailureReason::Vanished => {
+                Versions::DECLARED_JOBS
+            }
             Self::ServiceFailure(_) => Versions::JOB_RUNS,
             Self::Gap(_) => Versions::SCHEDULES,
             Self::Update(JobUpdate::Declare { .. } | JobUpdate::Reported { .. }) => {

@@ -51,7 +51,9 @@ impl ServiceFailure {
     }
 
     /// The last failure of a tenure, which its own leader cannot report.
-    pub(crate) fn vanished(token: Token, id: &str, at: WallTime) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn vanished(token: Token, id: &str, at: WallTime) -> Self {
         Self::new(token, u32::MAX, id, at, FailureReason::Vanished)
     }
 }

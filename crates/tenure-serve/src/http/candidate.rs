@@ -20,7 +20,10 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use hyper::Response;
 use serde_json::json;
 use tenure::{Campaign, Elector, Error, Leadership, Loss, ServiceEnd, ServiceRecorder};
-use tenure_core::{CandidateId, ElectionName, Moment, Token, View};
+use tenure_core::{
+    CandidateId, ElectionName, Moment, Token, View,
+    work::{ServiceFailure, WorkReport},
+};
 use tenure_quorum::{
     clock,
     transport::{descriptors::Reservation, this_host},
@@ -296,15 +299,30 @@ impl CandidateTask {
             }
         };
         if !matches!(next_step, NextStep::Abandon) {
+            let has_vanished = self.has_vanished(&end_reason);
             let result = self.registration.lock().result.take();
             recorder.finish(result.filter(|_| !is_service), elector).await;
             service.finish(result.map_or(ServiceEnd::Stopped, ReportedResult::service_end)).await;
+            // Without a valid lease, the client may have left because the store was down.
+            if is_service && has_vanished && leadership.check().is_ok() {
+                let failure =
+                    ServiceFailure::vanished(token, self.request.id.as_str(), clock::wall_time());
+                let report = leadership.report(WorkReport::ServiceFailure(failure));
+                let _ = tokio::time::timeout(WITHDRAW_TIMEOUT, report).await;
+            }
             if matches!(end_reason, Wakeup::ChecksStopped) {
                 leadership.mark_stalled();
             }
             leadership.resign();
         }
         next_step
+    }
+
+    /// Whether the client died or disconnected without a release, and no operator had asked it to stop.
+    fn has_vanished(&self, end_reason: &Wakeup) -> bool {
+        matches!(end_reason, Wakeup::WorkStopped | Wakeup::Disconnected)
+            && !self.was_moved
+            && !self.registration.lock().has_stopped
     }
 
     /// Waits until the work has certainly stopped, or the tenure must be left to another port.
