@@ -31,7 +31,7 @@ use tenure_command::{
     realtime,
 };
 use tenure_core::{
-    CandidateId, ElectionName, Observation, partitions::partition_name, work::ServiceStatus,
+    CandidateId, ElectionName, Observation, Token, partitions::partition_name, work::ServiceStatus,
 };
 use tokio::{
     process::{Child, Command},
@@ -61,6 +61,8 @@ pub(crate) use checks::CheckPermit;
 
 /// A holder's partition and parent PID, as in `7:4711`. Not passed on to the command.
 pub(crate) const PARTITION_VAR: &str = "TENURE_RUN_PARTITION";
+/// The token of the partition's previous leader, which a new holder has not seen itself.
+const PREDECESSOR_VAR: &str = "TENURE_RUN_PREDECESSOR";
 /// A holder that has released its partition gets this long to exit, and so to say why.
 const EXIT_GRACE: Duration = Duration::from_secs(1);
 
@@ -87,6 +89,11 @@ pub(super) fn own_partition() -> CliResult<Option<u32>> {
         })?;
     }
     Ok(Some(partition))
+}
+
+/// In a holder: the leader that its parent saw last, unless the store was down.
+pub(crate) fn predecessor() -> Option<Token> {
+    std::env::var(PREDECESSOR_VAR).ok()?.parse().ok().map(Token::new)
 }
 
 /// An event of a holder process.
@@ -273,7 +280,7 @@ impl Coordinator {
                 },
                 actions = self.shares.next() => {
                     for action in actions? {
-                        self.apply(&action);
+                        self.apply(&action).await;
                     }
                 }
                 Some(is_ready) = ready_check.changed(&mut self.event_log) => {
@@ -296,9 +303,9 @@ impl Coordinator {
         Ok(is_forced)
     }
 
-    fn apply(&mut self, action: &ShareAction) {
+    async fn apply(&mut self, action: &ShareAction) {
         match action {
-            ShareAction::Contend(partition) => self.contend(*partition),
+            ShareAction::Contend(partition) => self.contend(*partition).await,
             ShareAction::Leave(partition) => self.stop_holder(*partition),
             ShareAction::HandOver(partition, successor) => {
                 let to = successor.as_ref().map(CandidateId::as_str);
@@ -316,17 +323,21 @@ impl Coordinator {
         }
     }
 
-    fn contend(&mut self, partition: u32) {
+    async fn contend(&mut self, partition: u32) {
         if self.holders.contains_key(&partition) {
             // The previous holder is still exiting, and two processes with one id would conflict.
             return self.shares.ended(partition, true);
         }
-        match self.start(partition) {
+        let election = partition_name(self.base_election.as_str(), partition).ok();
+        let predecessor = match election.clone() {
+            Some(election) => self.elector.take_predecessor(election).await,
+            None => None,
+        };
+        match self.start(partition, predecessor) {
             Ok(child) => {
                 let pid = child.id().unwrap_or_default();
                 self.events.spawn(wait_for_exit(child, partition, pid));
                 let observer = self.observe(partition, pid, HolderEvent::Elected);
-                let election = partition_name(self.base_election.as_str(), partition).ok();
                 let _report = (self.probes.as_ref().zip(election))
                     .map(|(probes, name)| probes.follow(self.elector.clone(), partition, name));
                 let started_at = Instant::now();
@@ -368,7 +379,7 @@ impl Coordinator {
         })
     }
 
-    fn start(&self, partition: u32) -> io::Result<Child> {
+    fn start(&self, partition: u32, predecessor: Option<Token>) -> io::Result<Child> {
         let mut command = std::process::Command::new("/proc/self/exe");
         // Make the holders distinguishable in `ps`.
         command.arg0(format!("tenure[{}/{partition}]", self.base_election));
@@ -379,6 +390,7 @@ impl Coordinator {
         command.env_remove(crate::children::environment::EVENT_VAR);
         notify::NOTIFY_VARS.iter().for_each(|variable| _ = command.env_remove(variable));
         command.env(PARTITION_VAR, format!("{partition}:{}", std::process::id()));
+        command.envs(predecessor.map(|token| (PREDECESSOR_VAR, token.to_string())));
         command.envs(self.permits_name.iter().map(|name| (checks::PERMITS_VAR, name)));
         // Terminal signals and stdin stay with this process.
         command.process_group(0).stdin(Stdio::null());

@@ -258,6 +258,9 @@ impl LeaseWorker {
                 // If the caller was cancelled, it has already sent `Unobserve`.
                 let _ = reply.send(self.observers.add(election));
             }
+            WorkerCommand::TakePredecessor { election, reply } => {
+                let _ = reply.send(self.connection.take_predecessor(&election, now));
+            }
             WorkerCommand::Unobserve { election } => self.unfollow(&election),
             WorkerCommand::SetTtl(ttl) => self.contender.set_ttl(ttl),
             WorkerCommand::TakeSlot { slot, reply } => self.connection.take_slot(slot, reply),

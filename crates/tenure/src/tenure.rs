@@ -4,6 +4,7 @@ use core::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
     time::Duration,
 };
+use std::sync::OnceLock;
 
 use tenure_core::{
     CandidateId, ElectionName, Moment, SessionId, Token, candidate::Loss, ledger::EndReason,
@@ -59,7 +60,7 @@ pub(crate) struct Tenure {
     pub(crate) token: Token,
     pub(crate) session: SessionId,
     /// On an external store: the tenure before this one, if it was seen to end without an outage.
-    pub(crate) predecessor: Option<Token>,
+    pub(crate) predecessor: OnceLock<Token>,
     state: watch::Sender<TenureState>,
     /// The stall timeout, and the time of the last check.
     stall_detection: Option<(Duration, AtomicU64)>,
@@ -92,7 +93,7 @@ impl Tenure {
             candidate,
             token,
             session,
-            predecessor,
+            predecessor: predecessor.map(OnceLock::from).unwrap_or_default(),
             state,
             stall_detection,
             is_stop_observed,

@@ -46,6 +46,13 @@ use crate::{
 };
 
 impl Lead {
+    /// Names the tenure before this one, if this process started too late to see it. Call it before
+    /// the first report, which then counts that leader as a failure if it has vanished.
+    #[doc(hidden)]
+    pub fn set_predecessor(&self, token: tenure_core::Token) {
+        self.tenure.predecessor.get_or_init(|| token);
+    }
+
     /// Reports on the work of this tenure. The result of a run is still accepted after the lease
     /// was lost. External stores ignore [`WorkReport::Lock`]. A cluster with a node of
     /// 0.1.3 drops the reason of a run, and refuses a backfill.
@@ -90,6 +97,15 @@ impl Elector {
                 self.run_on_worker(async move { read.await.map_err(Error::Work) }).await
             }
         }
+    }
+
+    /// On an external store: the latest leader of an election that this process observes, unless an
+    /// outage may have cost it the lease. Pass it to [`Lead::set_predecessor`] of the next tenure.
+    #[doc(hidden)]
+    pub async fn take_predecessor(&self, election: ElectionName) -> Option<tenure_core::Token> {
+        let (reply, response) = oneshot::channel();
+        self.send_command(WorkerCommand::TakePredecessor { election, reply }).ok()?;
+        response.await.ok()?
     }
 
     /// Changes what is expected of a job, without leading. Safe to repeat.

@@ -293,6 +293,9 @@ impl Campaigner {
         // An external store never drops a record by itself, so a single run must not leave one.
         let is_permanent = self.job.kind == WorkKind::Service
             && (self.settings.options.restart.forever || self.settings.partition.is_some());
+        if let Some(token) = crate::partitions::predecessor() {
+            leadership.set_predecessor(token);
+        }
         let reporter = (is_quorum || is_permanent)
             .then(|| Reporter::start(leadership.lead(), self.job.kind, self.updates.clone()));
         if self.job.kind == WorkKind::Service && self.settings.partition.is_none() {

@@ -73,6 +73,11 @@ pub(crate) enum WorkerCommand {
         election: ElectionName,
         reply: oneshot::Sender<watch::Receiver<Option<Observation>>>,
     },
+    /// Asks for the latest leader of an observed election, unless an outage may have ended its tenure.
+    TakePredecessor {
+        election: ElectionName,
+        reply: oneshot::Sender<Option<Token>>,
+    },
     /// An observer was dropped.
     Unobserve {
         election: ElectionName,

@@ -34,7 +34,7 @@ pub(crate) async fn send_report(
                 let keeps_history = backend.controls().is_some();
                 tenure.set_has_history(keeps_history);
                 let update = |work: &mut Work| {
-                    if let Some(token) = tenure.predecessor {
+                    if let Some(&token) = tenure.predecessor.get() {
                         work.record_takeover(token, system::wall_time());
                     }
                     work.apply(report.clone(), 0);
