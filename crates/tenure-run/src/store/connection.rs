@@ -18,6 +18,8 @@ use crate::{
 
 /// Delays before retrying an unreachable store.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
+/// PostgreSQL's SQLSTATE `invalid_catalog_name`, as it appears in an error.
+const MISSING_DATABASE: &str = "(3D000)";
 
 /// Connects to the store. After a boot the store may not be up yet, so transient errors are retried
 /// unless `--no-wait` is set.
@@ -34,7 +36,7 @@ pub(crate) async fn open(
         let connecting = store.connect(builder.clone(), ttl, drift, settings.realtime);
         match connecting.await {
             Err(failure)
-                if failure.exit == Exit::Unavailable && !settings.options.timing.no_wait =>
+                if is_transient(&failure, settings) && !settings.options.timing.no_wait =>
             {
                 on_error(failure);
                 sleep(backoff.next_delay()).await;
@@ -42,6 +44,12 @@ pub(crate) async fn open(
             result => return result,
         }
     }
+}
+
+/// A service also waits for its database, which the same deploy may be about to create.
+fn is_transient(failure: &Failure, settings: &Settings) -> bool {
+    failure.exit == Exit::Unavailable
+        || (settings.options.restart.forever && failure.reason.contains(MISSING_DATABASE))
 }
 
 /// Keeps the embedded node running, if there is one; see [`embedded_node`].
