@@ -127,6 +127,8 @@ pub(crate) struct Children {
     running: BTreeMap<u32, Child>,
     /// Background hooks, which run one at a time.
     queue: VecDeque<HookContext>,
+    /// The background hook that was started last.
+    last_hook: Option<HookContext>,
     /// The last signal for the command came from the terminal.
     pub(crate) signal_from_terminal: bool,
 }
@@ -156,6 +158,7 @@ impl Children {
             exec_error: None,
             running: BTreeMap::new(),
             queue: VecDeque::new(),
+            last_hook: None,
             signal_from_terminal: false,
         }
     }
@@ -235,12 +238,18 @@ impl Children {
         }
     }
 
+    /// Queues the last background hook again.
+    pub(crate) fn repeat_hook(&mut self) {
+        self.queue.extend(self.last_hook.take());
+    }
+
     /// Starts the next queued hook unless one is running, and returns its name.
     pub(crate) fn start_queued(&mut self, now: Moment) -> Option<(&'static str, io::Result<u32>)> {
         if self.is_running(|kind| matches!(kind, ChildKind::Background(_))) {
             return None;
         }
         let context = self.queue.pop_front()?;
+        self.last_hook = Some(context.clone());
         let deadline = now + self.settings.options.hooks.hook_timeout;
         Some((
             context.event,

@@ -88,8 +88,8 @@ struct Supervisor {
     deferred_exit: Option<End>,
     /// `--on-failure` waits for the release, so that it finds the result recorded, unless that is delayed.
     pending_failures: Vec<HookContext>,
-    /// Other hosts' runs to report, each with whether the wait for its result is over.
-    lost_runs: BTreeMap<Token, (Run, bool)>,
+    /// Other hosts' runs to report, unless their results are only late.
+    lost_runs: BTreeMap<Token, Run>,
     exit_code: Option<u8>,
 }
 
@@ -104,7 +104,7 @@ pub(crate) fn run(settings: Settings, output: Output) -> CliResult<u8> {
         supervisor.wait();
         supervisor.poll_all();
     };
-    supervisor.report_lost_runs();
+    supervisor.report_unchecked_runs();
     supervisor.run_final_hooks();
     crate::children::output_labels::flush();
     supervisor.event_log.finish();
@@ -275,7 +275,9 @@ impl Supervisor {
             Effect::Prepare => self.prepare(),
             Effect::Campaign => {
                 self.event_log.emit(&Event::Campaigning);
-                if self.candidacy.begin_campaign() {
+                self.candidacy.leader_tracker.on_campaign();
+                // Otherwise it is sent as soon as the store thread has connected.
+                if self.candidacy.is_connected() {
                     self.send_campaign();
                 }
                 self.notify_waiting();
@@ -329,7 +331,7 @@ impl Supervisor {
     /// Tells the service manager that this instance has started. A store that is down does not
     /// prevent that, but a fatal error does, such as an unreadable certificate.
     fn notify_waiting(&mut self) {
-        if self.candidacy.has_tried_store && self.machine.phase() == Phase::Campaigning {
+        if self.candidacy.has_tried_store() && self.machine.phase() == Phase::Campaigning {
             self.workload.front.notify("READY=1\nSTATUS=waiting for leadership");
         }
     }
@@ -408,7 +410,7 @@ impl Supervisor {
         }
         self.tenure.token = None;
         self.eligibility.accept_tx = None;
-        if !self.candidacy.is_connected {
+        if !self.candidacy.is_connected() {
             // Nothing is held, and the store thread may be busy connecting for a while.
             return self.handle(Input::Released);
         }

@@ -3,9 +3,10 @@
 //! **Invariant:** only [`RetryPolicy::retry_at`] decides whether a failure is final. If a retry that
 //! it has promised does not start, the run of the next slot reports that failure.
 
+use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{JobSpec, Mode, Schedule, SlotRequest, Start};
+use super::{JobSpec, LostRun, Mode, Schedule, SlotRequest, Start};
 use crate::{
     ElectionName, WallTime,
     work::{Deadline, FollowUp, Job, Run, RunReason, RunResult},
@@ -61,6 +62,9 @@ impl JobSpec {
 pub(super) struct History {
     /// The failure of an earlier slot whose retry has not come.
     pub(super) abandoned: Option<Run>,
+    /// See [`LostRun::inherited`].
+    pub(super) unreported: Vec<LostRun>,
+    pub(super) is_retry: bool,
     crontab: Option<ElectionName>,
     /// How long the last success took. A failed run is often shorter.
     usual_duration: Duration,
@@ -73,6 +77,8 @@ impl History {
                 .unrepaired_run()
                 .filter(|_| job.retry_at().is_some() && !is_retry)
                 .cloned(),
+            unreported: LostRun::inherited(job),
+            is_retry,
             crontab: job.crontab().cloned(),
             usual_duration: job.usual_duration(),
         }

@@ -1,6 +1,6 @@
 //! The steps of a run: read both records, take the slot, record the start, record the result.
 
-use alloc::{borrow::ToOwned, boxed::Box, string::String};
+use alloc::{borrow::ToOwned, boxed::Box, string::String, vec::Vec};
 use core::{mem, time::Duration};
 
 use super::{
@@ -176,8 +176,16 @@ impl JobMachine {
             .abandoned_run()
             .filter(|run| run.result == RunResult::Lost && self.tenure.run.is_some());
         abandoned
-            .map(|run| LostRun { run: run.clone(), had_attempts_left: true })
+            .map(|run| LostRun { run: run.clone(), had_attempts_left: true, is_inherited: false })
             .or_else(|| self.tenure.lost_run.clone())
+    }
+
+    /// [`JobMachine::lost_run`], after the runs whose report was lost with the run before this tenure.
+    #[must_use]
+    pub fn lost_runs(&self) -> Vec<LostRun> {
+        let (history, last) = (&self.tenure.history, self.lost_run());
+        let inherited = history.unreported.iter().filter(|_| last.is_some() || history.is_retry);
+        inherited.cloned().chain(last.clone()).collect()
     }
 
     /// How long to stay out of the election after [`Decision::Wait`].

@@ -118,7 +118,7 @@ impl<'a> Planner<'a> {
             _ => false,
         };
         let is_unfinished = self.last?.status == RunStatus::Started && self.has_failed();
-        Some(LostRun { run, had_attempts_left: false })
+        Some(LostRun { run, had_attempts_left: false, is_inherited: false })
             .filter(|lost| is_final && is_replaced && is_unfinished && !lost.is_settled_by(job))
     }
 

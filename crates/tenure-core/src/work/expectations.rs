@@ -73,7 +73,7 @@ pub enum JobUpdate {
         /// The crontab, the first tick and its deadline.
         follow_up: Box<FollowUp>,
     },
-    /// The host of a lost run has called `--on-failure`, so no other host needs to.
+    /// A host has called `--on-failure` for a lost run, so no other host needs to.
     Reported {
         /// That run.
         token: Token,
@@ -161,10 +161,13 @@ impl Job {
         self.expectations.as_ref().is_some_and(|it| it.acknowledged >= Some(token))
     }
 
-    /// Whether somebody knows that this run was lost: through its own host's hook, or by acknowledging it.
+    /// Whether somebody knows that this run was lost: through a hook, or by acknowledging it.
     pub(crate) fn is_reported(&self, token: Token) -> bool {
-        self.is_acknowledged(token)
-            || self.expectations.as_ref().is_some_and(|it| it.reported == Some(token))
+        self.is_acknowledged(token) || self.last_reported() == Some(token)
+    }
+
+    pub(crate) fn last_reported(&self) -> Option<Token> {
+        self.expectations.as_ref()?.reported
     }
 
     /// Whether something other than a crontab started the last run.

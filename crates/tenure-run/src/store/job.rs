@@ -8,7 +8,7 @@ use tenure_core::{
     job::{
         Decision, JobMachine, LostRun, Recorded, RunEnd, RunOptions, SkipReason, StartError, Wait,
     },
-    work::{RunReason, RunResult},
+    work::{JobUpdate, RunReason, RunResult},
 };
 use tokio::time::{sleep, timeout};
 
@@ -95,16 +95,15 @@ impl JobRunner {
         self.events.send(StoreEvent::Claiming(true));
         let decision = self.driver.begin(lead).await;
         let is_decided = matches!(decision, Decision::Start(_) | Decision::Skip(_));
-        let lost_run =
-            self.driver.machine().lost_run().filter(|_| is_decided && self.has_failure_hook);
-        if let Some(lost) = lost_run.clone() {
+        let mut lost_runs = self.driver.machine().lost_runs();
+        lost_runs.retain(|_| is_decided && self.has_failure_hook);
+        for lost in &lost_runs {
             self.events.send(StoreEvent::RunLost(lost.run.clone()));
-            tokio::spawn(await_late_result(
-                self.elector.clone(),
-                lead.election().clone(),
-                lost,
-                self.events.clone(),
-            ));
+        }
+        let has_lost_runs = !lost_runs.is_empty();
+        if has_lost_runs {
+            let (elector, job) = (self.elector.clone(), lead.election().clone());
+            tokio::spawn(await_late_results(elector, job, lost_runs, self.events.clone()));
         }
         match decision {
             Decision::Start(start) => {
@@ -113,7 +112,7 @@ impl JobRunner {
                 }
                 let machine = self.driver.machine();
                 self.events.send(StoreEvent::RunStarting(start, machine.retry_policy()));
-                if let Some(run) = machine.abandoned_run().filter(|_| lost_run.is_none()) {
+                if let Some(run) = machine.abandoned_run().filter(|_| !has_lost_runs) {
                     self.events.send(StoreEvent::RunAbandoned(run.clone()));
                 }
                 Ok(elected)
@@ -172,25 +171,34 @@ impl JobRunner {
     }
 }
 
-async fn await_late_result(
+/// Tells the supervisor which of these runs are lost for good, and marks them as reported.
+async fn await_late_results(
     elector: Elector,
-    job: ElectionName,
-    lost: LostRun,
+    name: ElectionName,
+    mut lost: Vec<LostRun>,
     events: EventSender,
 ) {
-    let is_lost = async {
+    let grace_period = async {
         // Only the time in which the store responds counts.
         let mut waited = Duration::ZERO;
-        while waited < LostRun::GRACE_PERIOD {
+        while waited < LostRun::GRACE_PERIOD && !lost.is_empty() {
             sleep(LOST_RUN_POLL_INTERVAL).await;
-            match elector.job(job.as_str()).await {
-                Ok(Some(job)) if lost.is_settled_by(&job) => return false,
-                Ok(_) => waited += LOST_RUN_POLL_INTERVAL,
-                Err(_) => {}
+            let Ok(job) = elector.job(name.as_str()).await else { continue };
+            waited += LOST_RUN_POLL_INTERVAL;
+            let is_settled =
+                |it: &mut LostRun| job.as_ref().is_some_and(|job| it.is_settled_by(job));
+            for settled in lost.extract_if(.., is_settled) {
+                events.send(StoreEvent::LostRunChecked(settled.run.token, false));
             }
         }
-        true
     };
-    let is_lost = timeout(LOST_RUN_TIMEOUT, is_lost).await.unwrap_or(true);
-    events.send(StoreEvent::LostRunChecked(lost.run.token, is_lost));
+    let _ = timeout(LOST_RUN_TIMEOUT, grace_period).await;
+    if let Some(token) = lost.iter().map(|it| it.run.token).max() {
+        // Without the mark, a successor repeats the report if this tenure's run is lost too.
+        let _ =
+            timeout(READ_TIMEOUT, elector.update_job(name, JobUpdate::Reported { token })).await;
+    }
+    for LostRun { run, .. } in lost {
+        events.send(StoreEvent::LostRunChecked(run.token, true));
+    }
 }

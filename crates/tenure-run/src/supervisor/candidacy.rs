@@ -29,6 +29,16 @@ use crate::{
     supervisor::leader_tracker::LeaderTracker,
 };
 
+/// How far the store thread has come with connecting. It never goes back: a later outage shows in
+/// the observations.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ConnectionState {
+    FirstAttempt,
+    /// The store was down or slow at the first attempt.
+    Retrying,
+    Connected,
+}
+
 /// The state of this instance's campaign and store connection.
 pub(super) struct Candidacy {
     store: StoreTarget,
@@ -36,9 +46,7 @@ pub(super) struct Candidacy {
     events: mpsc::Receiver<StoreEvent>,
     commands: CommandSender,
     pub(super) leader_tracker: LeaderTracker,
-    pub(super) is_connected: bool,
-    /// The first attempt to connect has succeeded, or shown that the store is down or slow.
-    pub(super) has_tried_store: bool,
+    connection: ConnectionState,
     /// False while the store cannot say who leads.
     pub(super) knows_leader: bool,
     /// The last tenure that was observed. An outage does not clear it.
@@ -46,7 +54,6 @@ pub(super) struct Candidacy {
     leadership_registry: Leads,
     service: watch::Sender<Option<ServiceStatus>>,
     failures: watch::Sender<FailureHistory>,
-    campaign_pending: bool,
     /// A handover was requested since this instance last began to lead or wait.
     pub(super) is_handing_over: bool,
     /// Why the embedded node is not voting.
@@ -117,14 +124,12 @@ impl Candidacy {
                 settings.options.candidate.slots > 1,
                 store::observed_slot_count(settings),
             ),
-            is_connected: false,
-            has_tried_store: false,
+            connection: ConnectionState::FirstAttempt,
             knows_leader: true,
             last_leader: None,
             leadership_registry,
             service,
             failures,
-            campaign_pending: false,
             is_handing_over: false,
             not_voting_reason: None,
             failure: None,
@@ -157,7 +162,9 @@ impl Candidacy {
         next: impl FnOnce(Option<&ServiceStatus>) -> Option<ServiceStatus>,
     ) -> Option<ServiceStatus> {
         self.service.send_if_modified(|status| {
-            next(status.as_ref()).map(|next| *status = Some(next)).is_some()
+            let Some(next) = next(status.as_ref()) else { return false };
+            *status = Some(next);
+            true
         });
         let latest = self.service.borrow().clone();
         self.leadership_registry.set_work(latest.clone(), is_serving);
@@ -169,27 +176,38 @@ impl Candidacy {
         self.leadership_registry.set_failures(self.failures.borrow().clone());
     }
 
-    /// Starts a campaign. Returns whether the campaign command can be sent to the store thread now.
-    pub(super) fn begin_campaign(&mut self) -> bool {
-        self.leader_tracker.on_campaign();
-        self.campaign_pending |= !self.is_connected;
-        self.is_connected
+    pub(super) fn is_connected(&self) -> bool {
+        self.connection == ConnectionState::Connected
     }
 
-    /// Records the connection. Returns whether a campaign was waiting for it.
+    /// Whether the first attempt to connect has succeeded, or shown that the store is down or slow.
+    pub(super) fn has_tried_store(&self) -> bool {
+        self.connection != ConnectionState::FirstAttempt
+    }
+
+    /// Records the connection. Returns whether it is new, so that a campaign may be waiting for it.
     pub(super) fn on_connected(&mut self) -> bool {
-        (self.is_connected, self.failure) = (true, None);
-        std::mem::take(&mut self.campaign_pending)
+        self.failure = None;
+        let previous = std::mem::replace(&mut self.connection, ConnectionState::Connected);
+        previous != ConnectionState::Connected
+    }
+
+    fn on_attempt_failed(&mut self) {
+        if self.connection == ConnectionState::FirstAttempt {
+            self.connection = ConnectionState::Retrying;
+        }
     }
 
     /// Records a connection failure. If the outage was reported without a reason, reports it again.
     pub(super) fn on_unreachable(&mut self, failure: Failure) -> Option<Event> {
+        self.on_attempt_failed();
         let is_first = self.failure.replace(failure).is_none();
         (is_first && self.leader_tracker.is_outage_reported()).then(|| self.outage_event())
     }
 
     /// The store is slow to respond.
     pub(super) fn on_unresponsive(&mut self) -> Option<Event> {
+        self.on_attempt_failed();
         self.leader_tracker.should_report_outage().then(|| self.outage_event())
     }
 
@@ -230,8 +248,11 @@ impl Candidacy {
 
     /// If the store denied this instance, makes that its failure and returns true.
     pub(super) fn fail_if_denied(&mut self) -> bool {
-        let failure = self.leader_tracker.denial_failure(&self.store.describe());
-        failure.map(|failure| self.failure = Some(failure)).is_some()
+        let Some(failure) = self.leader_tracker.denial_failure(&self.store.describe()) else {
+            return false;
+        };
+        self.failure = Some(failure);
+        true
     }
 
     /// The event that says what this instance is waiting for, and why.
@@ -240,7 +261,7 @@ impl Candidacy {
         let is_member = self.store.voter_count().is_some();
         let reason = match &self.failure {
             _ if is_member => None,
-            Some(failure) if !self.is_connected => Some(failure.reason.clone()),
+            Some(failure) if !self.is_connected() => Some(failure.reason.clone()),
             _ => self.leader_tracker.unknown_reason(),
         };
         self.leader_tracker.set_reason_reported(is_member || reason.is_some());
@@ -251,7 +272,7 @@ impl Candidacy {
     pub(super) fn not_elected_failure(&self) -> Failure {
         self.leader_tracker.not_elected_failure(
             &self.store.describe(),
-            self.is_connected,
+            self.is_connected(),
             self.store.idle_reason(),
         )
     }
@@ -272,7 +293,8 @@ impl Candidacy {
     /// The warning that this process's exit costs the quorum a vote.
     pub(super) fn vote_loss_message(&self) -> Option<String> {
         // A process that was never connected had no node that could vote.
-        let voters = self.store.voter_count().filter(|voters| self.is_connected && *voters > 1)?;
+        let voters =
+            self.store.voter_count().filter(|voters| self.is_connected() && *voters > 1)?;
         let majority = voters / 2 + 1;
         Some(match &self.not_voting_reason {
             Some(reason) => format!("the embedded node had stopped voting ({reason})"),

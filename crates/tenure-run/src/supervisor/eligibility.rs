@@ -82,7 +82,7 @@ impl Supervisor {
             self.workload.front.notify("READY=1\nSTATUS=not eligible to lead");
         }
         self.handle(Input::Eligible(passed));
-        if self.machine.phase() == Phase::Ineligible && self.candidacy.is_connected {
+        if self.machine.phase() == Phase::Ineligible && self.candidacy.is_connected() {
             self.send_command(StoreCommand::ReadSlot);
         }
     }

@@ -34,7 +34,7 @@ impl Supervisor {
         status.is_serving = is_serving;
         status.service = service;
         status.is_campaigning = phase == Phase::Campaigning;
-        status.connected = self.candidacy.is_connected && self.candidacy.knows_leader;
+        status.connected = self.candidacy.is_connected() && self.candidacy.knows_leader;
         status.not_voting_reason.clone_from(&self.candidacy.not_voting_reason);
     }
 

@@ -25,13 +25,14 @@ use crate::{
 
 impl Supervisor {
     pub(super) fn on_store_event(&mut self, event: StoreEvent) {
-        if matches!(
-            event,
-            StoreEvent::Connected | StoreEvent::Unreachable(_) | StoreEvent::Unresponsive
-        ) && !std::mem::replace(&mut self.candidacy.has_tried_store, true)
-        {
+        let had_tried_store = self.candidacy.has_tried_store();
+        self.dispatch_store_event(event);
+        if !had_tried_store {
             self.notify_waiting();
         }
+    }
+
+    fn dispatch_store_event(&mut self, event: StoreEvent) {
         let token = self.tenure.token;
         let phase = self.machine.phase();
         let is_campaigning = phase == Phase::Campaigning;

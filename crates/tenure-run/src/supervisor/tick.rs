@@ -51,7 +51,7 @@ impl Supervisor {
             );
         if is_waiting && (self.tick.is_cancelled || has_lost_race) {
             self.handle(Input::Signal(Signal::TERM.as_raw()));
-        } else if is_waiting && stays_queued && self.candidacy.has_tried_store {
+        } else if is_waiting && stays_queued && self.candidacy.has_tried_store() {
             self.report_progress(Progress::Waiting);
         } else if self.tenure.token.is_some() {
             self.report_progress(Progress::Running);

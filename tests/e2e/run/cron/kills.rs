@@ -21,20 +21,30 @@ pub(super) fn kill_container(mut process: Process) {
 impl Site {
     /// An instance of the service `web`. The file `ID.fail` makes it crash.
     pub(super) fn start_service(&self, id: &str) -> Process {
-        let mut command = program();
-        command.args(["run", "web", "--forever", "--id", id, "--url", &self.url, "-c"]);
-        command
-            .arg("echo >>web.runs; test ! -e $TENURE_ID.fail && exec sleep 1000")
-            .current_dir(self.dir.path());
-        let instance = Process::start(id, command, &self.dir.path().join(id), &Arc::default());
+        let instance = self.start_instance(id, &[]);
         wait_for_log(&instance, "leadership");
         instance
     }
 
+    fn start_instance(&self, id: &str, flags: &[&str]) -> Process {
+        let mut command = program();
+        command.args(["run", "web", "--forever", "--id", id, "--url", &self.url]).args(flags);
+        command
+            .arg("-c")
+            .arg("echo >>web.runs; test ! -e $TENURE_ID.fail && exec sleep 1000")
+            .current_dir(self.dir.path());
+        Process::start(id, command, &self.dir.path().join(id), &Arc::default())
+    }
+
     /// Waits until this instance runs the service, and returns the status.
     fn wait_for_service(&self, id: &str) -> Value {
+        self.wait_for_leader("web", id)
+    }
+
+    fn wait_for_leader(&self, election: &str, id: &str) -> Value {
         poll_until(id, || {
-            let status = self.tenure("status web --json").run().json();
+            let output = self.tenure("status --json").arg(election).run();
+            let status: Value = serde_json::from_str(&output.out).ok()?;
             (status["leader"]["id"] == id && status["work"]["state"] == "running").then_some(status)
         })
     }
@@ -156,4 +166,98 @@ fn run_that_is_killed_after_its_start_deadline_calls_the_hook() {
     sleep(Duration::from_secs(6));
     site.wait_for_lines("calls", 1);
     assert_eq!(site.calls(), ["job crontab:3 lost 120"]);
+}
+
+/// Regression: the hook waited for the end of the next run, and was lost with that run's host.
+#[test]
+fn each_of_three_killed_runs_calls_the_hook_while_the_next_one_runs() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let entry = format!("@every 2s {LOG_TICK}; sleep 1000");
+    let site = Site { url: cluster.url(), ..Site::with_hook("--ttl 5s", &entry) };
+    let mut replica = site.start_with("0", HOOK);
+    site.wait_for_lines("ticks", 1);
+    // The second kill comes during the wait for the first run's result, and the third after the hooks.
+    for (kills, calls) in [(1, 0), (2, 2), (3, 3)] {
+        kill_container(replica);
+        replica = site.start_with(&kills.to_string(), HOOK);
+        site.wait_for_lines("ticks", kills + 1);
+        site.wait_for_lines("calls", calls);
+    }
+    sleep(Duration::from_secs(2));
+    assert_eq!(site.calls(), ["job crontab:3 lost 120"; 3]);
+    kill_container(replica);
+}
+
+#[test]
+fn hook_that_the_end_of_the_next_run_stops_is_called_again() {
+    let site = Site::new(None, "", "");
+    site.write(
+        "hook",
+        "test -e gate || { touch gate; exec sleep 1000; }; echo $TENURE_SLOT >>calls",
+    );
+    site.write("job", &format!("{LOG_TICK}; {WAIT_FOR_GATE}"));
+    let start = |slot: &str| {
+        let mut command = program();
+        command.args(["run", "job", "--url", &site.url, "--once-per", slot, "--on-failure"]);
+        command.args(["sh hook", "--", "sh", "job"]).current_dir(site.dir.path());
+        Process::start(slot, command, &site.dir.path().join(slot), &Arc::default())
+    };
+    let first = start("v1");
+    site.wait_for_lines("ticks", 1);
+    kill_container(first);
+    assert_eq!(start("v2").exit_code(), 0);
+    assert_eq!(site.lines("calls"), ["v1"]);
+}
+
+/// Regression: a partition has no standby that could see its leader vanish.
+#[test]
+fn only_killed_holders_of_partitions_are_failures() {
+    let server = Postgres::start(&[]).unwrap();
+    let site = Site::new(Some(server.url()), "", "");
+    let start = |id| site.start_instance(id, &["--partitions", "1"]);
+    let mut leader = site.start_instance("first", &["--partitions", "1"]);
+    site.wait_for_leader("web/0", "first");
+    for id in ["deploy", "outage", "kill"] {
+        let old = std::mem::replace(&mut leader, start(id));
+        // A kill within two leases of an outage is blamed on the outage.
+        sleep(Duration::from_secs(if id == "kill" { 12 } else { 3 }));
+        match id {
+            "deploy" => stop(old),
+            "outage" => {
+                server.freeze();
+                kill_container(old);
+                sleep(Duration::from_secs(7));
+                server.thaw();
+            }
+            _ => kill_container(old),
+        }
+        site.wait_for_leader("web/0", id);
+        sleep(Duration::from_secs(3));
+        let failure = site.wait_for_leader("web/0", id)["work"]["last_failure"].take();
+        assert_eq!(failure["reason"].as_str(), (id == "kill").then_some("vanished"), "{id}");
+    }
+}
+
+#[test]
+fn only_a_service_waits_for_its_database_to_be_created() {
+    let server = Postgres::start(&[]).unwrap();
+    let site = Site::new(Some(server.url().replace("/postgres?", "/later?")), "", "");
+    site.tenure("run web -- true").run().assert_error(&["create the database"]);
+    let mut command = program();
+    command.args([
+        "run",
+        "web",
+        "--forever",
+        "--id",
+        "a",
+        "--url",
+        &site.url,
+        "--",
+        "sleep",
+        "1000",
+    ]);
+    let service = Process::start("a", command, &site.dir.path().join("a"), &Arc::default());
+    wait_for_log(&service, "create the database");
+    server.sql("CREATE DATABASE later").unwrap();
+    site.wait_for_service("a");
 }

@@ -242,3 +242,22 @@ fn file_at_a_new_path_retires_only_healthy_jobs_of_the_file_that_it_replaces() {
     assert!(!may_retire(&old, &[&old, &own], "17T13:00"), "only an entry has moved");
     assert!(!may_retire(&old, &[&old], "17T11:00"), "the other file is still in use");
 }
+
+#[test]
+fn report_of_a_lost_run_passes_to_the_next_host_until_it_is_made() {
+    let mut store = Store::default();
+    let lose_run = |store: &mut Store, spec: &JobSpec, date| {
+        let (machine, _) = store.begin(spec, &day(date));
+        store.work.job.as_mut().unwrap().end_tenure(Token::new(store.token), None);
+        Vec::from_iter(machine.lost_runs().iter().map(|lost| lost.run.token.get()))
+    };
+    assert_eq!(lose_run(&mut store, &tick(14), 14), [0; 0]);
+    assert_eq!(lose_run(&mut store, &tick(15), 15), [1]);
+    assert_eq!(lose_run(&mut store, &tick(16), 16), [1, 2]);
+    store.update(Some(JobUpdate::Reported { token: Token::new(2) }));
+    assert_eq!(lose_run(&mut store, &with_retry(17, HOUR), 17), [3]);
+    assert_eq!(lose_run(&mut store, &with_retry(17, HOUR), 17), [3], "run 4 is retried");
+    assert_eq!(lose_run(&mut store, &tick(18), 18), [3, 5]);
+    store.run(&tick(21), &day(21), OK).unwrap();
+    assert_eq!(lose_run(&mut store, &tick(22), 22), [0; 0]);
+}
