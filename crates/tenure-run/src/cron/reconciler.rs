@@ -59,7 +59,7 @@ impl Reconciler {
         }
     }
 
-    /// Creates the records of jobs that have never run. Files, Kubernetes and older nodes refuse that.
+    /// Creates the records of jobs that have never run. Kubernetes and older nodes refuse that.
     pub(super) async fn create_all(self, entries: Vec<(CronJob, Deadline)>) {
         for (entry, deadline) in entries {
             while let Some(update) =

@@ -212,3 +212,15 @@ fn path_behind_a_wrapper_need_not_exist_here() {
     site.wait_for_lines("runs", 1);
     stop(replica);
 }
+
+/// Regression: on files, only the leader could write the record.
+#[test]
+fn failure_is_acknowledged_on_files_until_the_next_one() {
+    let site = Site::new(None, "", "");
+    for slot in ["v1", "v2"] {
+        site.tenure(&format!("run job --once-per {slot} -- false")).run().expect(1);
+        site.tenure("check job").run().expect(2);
+        site.tenure("jobs job --acknowledge").ok();
+        site.tenure("check job").ok();
+    }
+}

@@ -31,10 +31,10 @@ fn applications_with_equal_lines_get_every_tick_through_a_rolling_deploy() {
         assert_safe!(ran.is_sorted_by(|a, b| a < b), "a tick ran twice: {ran:?}");
         assert!(ran.len() >= 2 && ran.is_sorted_by(|a, b| b - a == 3), "{ran:?}");
     }
-    let log = new[1].stderr();
-    let advice: Vec<_> = log.lines().filter_map(|line| line.split_once("with: tenure ")).collect();
-    assert_eq!(advice.len(), 1, "{log}");
-    let _ = shop.tenure(advice[0].1).ok();
+    let removed =
+        || shop.tenure("jobs --json").ok().out.matches(r#""condition":"removed""#).count();
+    poll_until("one removed job", || (removed() == 1).then_some(()));
+    new.into_iter().for_each(stop);
 }
 
 #[test]

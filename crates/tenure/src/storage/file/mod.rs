@@ -543,11 +543,13 @@ impl Backend for FileStore {
         record: Option<String>,
     ) -> StoreFuture<'_, bool> {
         let (name, is_removal) = (election.clone(), record.is_none());
+        // An operator or a scheduler changes a job without contending for it.
+        let is_candidate = self.open_files.get(&election).is_some();
         let swap = move |directory: &Directory| {
             directory.swap_record(kind, &name, expected.as_deref(), record)
         };
         match kind {
-            RecordKind::Runs if is_removal => self.while_vacant(election, swap),
+            RecordKind::Runs if is_removal || !is_candidate => self.while_vacant(election, swap),
             RecordKind::Runs => self.while_held(election, swap),
             RecordKind::Service => {
                 self.run_blocking(Arc::clone(&self.queues.services), move |directory, _| {
