@@ -67,6 +67,8 @@ pub(crate) struct Settings {
     pub(crate) start_error: Option<StartError>,
     /// The partition that this process holds, and the number of partitions.
     pub(crate) partition: Option<(u32, u32)>,
+    /// That partition's previous leader, if the parent process saw it end while the store worked.
+    pub(crate) predecessor: Option<tenure::Token>,
     /// Also report routine events, such as renewals.
     pub(crate) verbose: bool,
     /// Warnings about likely mistakes.
@@ -198,6 +200,7 @@ impl Settings {
             job,
             start_error,
             partition: None,
+            predecessor: None,
             verbose,
             warnings,
             quota_notice: quota.map(|quota| budget.quota_notice(quota)),

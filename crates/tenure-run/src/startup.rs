@@ -69,7 +69,7 @@ pub(crate) fn run_with_options(
     }
     let settings = match own_partition {
         Some(partition) => match settings.for_partition(partition) {
-            Ok(settings) => settings,
+            Ok(settings) => Settings { predecessor: partitions::predecessor(), ..settings },
             Err(failure) => return fail((FAILED, failure)),
         },
         None => settings,

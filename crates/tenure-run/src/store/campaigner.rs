@@ -293,7 +293,7 @@ impl Campaigner {
         // An external store never drops a record by itself, so a single run must not leave one.
         let is_permanent = self.job.kind == WorkKind::Service
             && (self.settings.options.restart.forever || self.settings.partition.is_some());
-        if let Some(token) = crate::partitions::predecessor() {
+        if let Some(token) = self.settings.predecessor {
             leadership.set_predecessor(token);
         }
         let reporter = (is_quorum || is_permanent)
