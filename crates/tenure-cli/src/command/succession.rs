@@ -101,7 +101,7 @@ impl SuccessionRequest {
             return Err(Failure::new(
                 Exit::Negative,
                 format!("the leader stopped, but {} was elected again", old.id),
-                "no standby took over; one that has died stays listed for a minute",
+                "no standby took over, unless it has the same id; one that has died stays listed for a minute",
                 format!("tenure status {}", self.election),
             ));
         }
