@@ -163,7 +163,8 @@ impl Election {
     }
 
     /// Elects no new leader until [`Election::resume`], like `tenure pause`. The current leader
-    /// stays, and a scheduled job skips its ticks. The pause is stored, and never expires.
+    /// stays, and a scheduled job starts no run; its latest tick may still start late, after the
+    /// pause. The pause is stored, and never expires.
     ///
     /// # Errors
     /// [`Error::Refused`] if the store does not know the election, or has no pauses. A quorum,
@@ -190,7 +191,8 @@ impl Election {
     /// Returns the tenures that have ended, oldest first, like `tenure history`. A quorum and
     /// `mem://` keep 32 of any election. PostgreSQL and Redis keep eight of a
     /// [service](crate::Candidate::service); if they did not see a leader's end,
-    /// [`PastTenure::ended`] equals its start.
+    /// [`PastTenure::ended`] equals its start. An unknown name has an empty history, and
+    /// [`Elector::job`] has the runs of a job.
     ///
     /// # Errors
     /// [`Error::Refused`] on other stores. [`Error::Name`] for an invalid name. [`Error::Work`] or

@@ -2,6 +2,7 @@
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
+    sync::Mutex,
     thread,
 };
 
@@ -13,7 +14,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::{BackgroundElector, Candidate, Elector, Error, ErrorKind, Lead};
+use crate::{BackgroundElector, Candidate, Elector, Error, ErrorKind, Lead, system::lock};
 
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Work that has run for this long starts again with the minimum.
@@ -85,7 +86,7 @@ impl StopSignal {
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error("the work failed")]
-    Work { run_time: Duration },
+    Work,
     #[error(transparent)]
     Campaign(#[from] Error),
 }
@@ -99,7 +100,7 @@ impl<C: Clone + Send + Into<BackgroundElector> + 'static> Candidate<C> {
     /// | the work returns an error or panics | logs it as an error, and releases leadership so that another instance can try. Contends again after 1 s, which doubles up to 30 s |
     /// | leadership is lost, or a handover is requested | as in [`Candidate::run`]: the work is dropped, and the candidate contends again |
     /// | the work returns `Ok` without a request to stop | it has finished, and this process contends no more |
-    /// | the work hangs | it keeps leading, unless you set [`Candidate::stall_after`] |
+    /// | the work hangs | it keeps leading. With [`Candidate::stall_after`] it is dropped, and counts as failed |
     ///
     /// The work is recorded as a [service](Candidate::service), so `tenure check` and the metrics
     /// report when it is stopped or keeps failing.
@@ -131,15 +132,15 @@ async fn retry_campaigns<E: Display, W: Future<Output = Result<(), E>>>(
     let election = candidate.election.as_str();
     let mut backoff = Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY);
     loop {
-        // `log_failure` has already logged an error that follows a loss.
-        let runner = candidate.clone().on_lost(|_, _| Ok(()));
-        let result = runner.lead_until(stop.raised(), |lead| {
-            let started_at = Instant::now();
+        let latest_start = Mutex::new(None::<(Lead, Instant)>);
+        let has_stalled =
+            || lock(&latest_start).as_ref().is_some_and(|(lead, _)| lead.tenure.state().is_stalled);
+        // Any other loss is not this instance's fault, and `log_failure` has logged its error.
+        let on_lost = |_, _| if has_stalled() { Err(Failure::Work) } else { Ok(()) };
+        let result = candidate.clone().on_lost(on_lost).lead_until(stop.raised(), |lead| {
+            *lock(&latest_start) = Some((lead.clone(), Instant::now()));
             let future = catch_unwind(AssertUnwindSafe(|| work(lead.clone())));
-            async move {
-                let result = log_failure(lead, future).await;
-                result.map_err(|()| Failure::Work { run_time: started_at.elapsed() })
-            }
+            async move { log_failure(lead, future).await.map_err(|()| Failure::Work) }
         });
         match result.await {
             Ok(Err(())) => return,
@@ -149,8 +150,13 @@ async fn retry_campaigns<E: Display, W: Future<Output = Result<(), E>>>(
                 return tracing::warn!(election, %error, "no longer contending");
             }
             Err(Failure::Campaign(error)) => tracing::error!(election, %error, "cannot contend"),
-            Err(Failure::Work { run_time }) if run_time >= MAX_RETRY_DELAY => backoff.reset(),
-            Err(Failure::Work { .. }) => {}
+            Err(Failure::Work) => {
+                let hang_time = candidate.stall_after.filter(|_| has_stalled()).unwrap_or_default();
+                let run_time = lock(&latest_start).take().map(|(_, at)| at.elapsed());
+                if run_time >= Some(hang_time + MAX_RETRY_DELAY) {
+                    backoff.reset();
+                }
+            }
         }
         let delay = backoff.next_delay();
         tracing::info!(election, ?delay, "waiting before contending again");

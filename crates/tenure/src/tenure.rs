@@ -33,6 +33,8 @@ pub(crate) struct TenureState {
     is_stop_requested: bool,
     /// The lease worker has ended the tenure because the work stopped calling `check`.
     pub(crate) is_stalled: bool,
+    /// The stall is recorded as a failure. Without an end, it would count again, as a vanished leader.
+    is_stall_reported: bool,
     /// A service record has the tenure's start, and should get its end.
     pub(crate) has_history: bool,
 }
@@ -47,6 +49,7 @@ impl TenureState {
         match self.status {
             TenureStatus::Leading if !has_successor => Some(EndReason::Resigned),
             TenureStatus::Leading | TenureStatus::HandoverRequested => Some(EndReason::Transferred),
+            TenureStatus::Lost(..) if self.is_stall_reported => Some(EndReason::Resigned),
             TenureStatus::Lost(loss, _) => (loss == Loss::Evicted).then_some(EndReason::Evicted),
         }
     }
@@ -83,6 +86,7 @@ impl Tenure {
             is_released: false,
             is_stop_requested: false,
             is_stalled: false,
+            is_stall_reported: false,
             has_history: false,
         });
         let stall_detection =
@@ -153,6 +157,10 @@ impl Tenure {
 
     pub(crate) fn set_has_history(&self, has_history: bool) {
         self.state.send_modify(|state| state.has_history = has_history);
+    }
+
+    pub(crate) fn mark_stall_reported(&self) {
+        self.state.send_modify(|state| state.is_stall_reported = true);
     }
 
     pub(crate) fn mark_released(&self) {

@@ -1,4 +1,4 @@
-//! `Election::pause`, `resume` and `history`, on the stores that have them.
+//! The library's `Election::pause`, `resume` and `history`, on the stores that have them.
 
 use std::{future::pending, time::Duration};
 
@@ -31,6 +31,18 @@ async fn check(url: &str) {
     let tenures = history.iter().map(|past| (past.candidate.as_str(), past.token, past.reason));
     assert!(tenures.eq([("a", token, EndReason::Resigned)]), "{history:?}");
     second.stop().await;
+
+    // A stall is one failure, and its leader has not vanished too.
+    let hung = election.candidate("c").stall_after(Duration::from_secs(1)).spawn(move |lead| {
+        tokens_tx.send(lead.token()).unwrap();
+        pending::<Result<(), Error>>()
+    });
+    let stalled = with_timeout(tokens.recv()).await.unwrap();
+    with_timeout(tokens.recv()).await.unwrap();
+    let history = election.history().await.unwrap();
+    let past = history.iter().find(|past| past.token == stalled);
+    assert_eq!(past.map(|past| past.reason), Some(EndReason::Resigned), "{history:?}");
+    hung.unwrap().stop().await;
 }
 
 #[tokio::test]

@@ -54,7 +54,7 @@ pub struct Candidate<C = Elector> {
     /// The candidate's sort key in the order of succession.
     standing: Precedence,
     pub(crate) grace: Duration,
-    stall_after: Option<Duration>,
+    pub(crate) stall_after: Option<Duration>,
     pub(crate) is_service: Option<bool>,
 }
 
@@ -117,7 +117,8 @@ impl<C> Candidate<C> {
     ///
     /// The tenure is then lost with [`Loss::Expired`](crate::Loss::Expired). The successor starts
     /// once the work has stopped, or after one more lease TTL at the latest. [`Candidate::run`]
-    /// contends again when the work returns; a [`Campaign`] ends with [`Error::Left`].
+    /// contends again when the work returns; a [`Campaign`] ends with [`Error::Left`]. A
+    /// [service](Candidate::service) records a failed check, and [`Candidate::spawn`] backs off.
     pub fn stall_after(mut self, limit: Duration) -> Self {
         self.stall_after = Some(limit);
         self

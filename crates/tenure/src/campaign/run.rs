@@ -388,6 +388,7 @@ impl<H> Runner<H> {
 fn service_end<T, E>(lead: &Lead, work_result: Option<&Result<T, E>>, is_lost: bool) -> ServiceEnd {
     match work_result {
         Some(Ok(_)) if !lead.tenure.is_stop_observed() => ServiceEnd::Finished,
+        _ if lead.tenure.state().is_stalled => ServiceEnd::Failed,
         Some(Err(_)) if !is_lost => ServiceEnd::Failed,
         _ => ServiceEnd::Stopped,
     }

@@ -84,9 +84,8 @@ impl JobBuilder {
         };
         let end = outcome.as_ref().map_or(RunEnd::NOT_STARTED, run_end);
         let recorded = driver.finish(&leadership, end).await;
-        if let Some(error) =
-            [recorded.run, recorded.slot].into_iter().find_map(|write| write?.err())
-        {
+        // The next leader completes the slot record from the run record.
+        if let Some(Err(error)) = recorded.run.or(recorded.slot) {
             tracing::warn!(election = %leadership.election(), %error, "could not record the result of a run");
         }
         drop(leadership);

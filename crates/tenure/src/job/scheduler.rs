@@ -36,6 +36,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often the job's record is compared with its schedule. That also keeps a proxy from silently
 /// dropping an idle connection, which would delay the next tick.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(30);
+/// A stop that takes longer logs why.
+const QUIET_STOP_TIME: Duration = Duration::from_secs(1);
 
 impl<C: Clone + Send + Into<BackgroundElector> + 'static> JobBuilder<C> {
     /// Runs the job in a Tokio task at each tick of its schedule, on one of the instances, until
@@ -45,7 +47,8 @@ impl<C: Clone + Send + Into<BackgroundElector> + 'static> JobBuilder<C> {
     /// The rules are those of `tenure cron`. A new job waits for its first tick. A tick that found
     /// every instance down, or the previous run still going, starts up to an hour late, unless the
     /// next one comes first. A run is dropped when the [lease](crate::ElectorBuilder::ttl) is lost:
-    /// to outlast a failover of the store, give the job an elector with a longer one.
+    /// to outlast a failover of the store, give the job an elector with a longer one. Without a
+    /// [`time_limit`](Self::time_limit), a run that hangs blocks all later ticks, and the shutdown.
     ///
     /// # Errors
     /// [`Error::Job`] for invalid settings, or without a schedule from `once_per_tick` or
@@ -157,7 +160,16 @@ where
             }
             if is_stopping {
                 cancel.raise();
-                start.join_next().await;
+                if elector
+                    .shared()
+                    .timers
+                    .timeout(QUIET_STOP_TIME, start.join_next())
+                    .await
+                    .is_none()
+                {
+                    tracing::info!(election = %name, "shutting down, waiting for a run to finish");
+                    start.join_next().await;
+                }
                 return drop(watch);
             }
             let sleep_time = scheduler.timeout(moment(), wall_time());

@@ -120,6 +120,7 @@ async fn stop_lets_a_run_finish_and_no_tick_overlaps_it() {
     wait_for_job(&elector, |_| log.count(&["WARN", "skipped a tick", "in progress"]) > 0).await;
     let mut stop = Box::pin(task.unwrap().stop());
     assert!(timeout(SECOND, &mut stop).await.is_err());
+    wait_for_job(&elector, |_| log.count(&["waiting for a run to finish"]) == 1).await;
     finish.send(()).unwrap();
     with_timeout(stop).await;
     assert!(runs.recv().await.is_none());
@@ -142,6 +143,21 @@ async fn later_ticks_run_after_a_hung_run_and_a_lost_one() {
     let job = elector.job("e").await.unwrap().unwrap();
     let results = job.runs().iter().map(|run| run.result).take(2);
     assert!(results.eq([RunResult::TimedOut, RunResult::Lost]), "{job:?}");
+}
+
+/// Regression: the slot record, which only a leader can write, caused a warning that no result was recorded.
+#[tokio::test]
+async fn result_that_is_recorded_after_a_loss_raises_no_warning() {
+    let (log, _guard) = Log::capture();
+    let elector = elector("late-result").await;
+    let own = elector.clone();
+    let _task = every(SECOND, &elector, "a").spawn(move |_| {
+        let elector = own.clone();
+        async move { tenure::blocking::wait(testing::lose_lease(&elector)) }
+    });
+    wait_for_job(&elector, |job| job.last_success().is_some() && log.count(&["run succeeded"]) > 0)
+        .await;
+    assert_eq!(log.count(&["could not record"]), 0);
 }
 
 #[tokio::test]

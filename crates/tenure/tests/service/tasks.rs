@@ -2,7 +2,7 @@
 
 use core::{future::pending, time::Duration};
 
-use tenure::{Elector, Error, ErrorKind, Lead, Task, testing};
+use tenure::{Elector, Error, ErrorKind, Lead, Task, testing, work::FailureReason};
 use tenure_test_support::free_address;
 use tokio::{
     sync::mpsc::{UnboundedReceiver, unbounded_channel},
@@ -73,6 +73,29 @@ async fn failing_instance_leaves_the_work_to_a_healthy_one() {
     with_timeout(started.recv()).await;
     let (_healthy, mut leads) = spawn_idle(&healthy, "healthy");
     assert!(with_timeout(leads.recv()).await.unwrap().check().is_ok());
+}
+
+/// Regression: a hung instance contended again at once, and so beat the standbys that have to poll.
+/// No failure was recorded.
+#[tokio::test]
+async fn stalled_work_backs_off_and_counts_as_a_failure() {
+    let (log, _guard) = Log::capture();
+    let dir = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", dir.path().display());
+    let elector = Elector::builder().ttl(HOUR).connect(&url).await.unwrap();
+    let (starts_tx, mut starts) = unbounded_channel();
+    let candidate = elector.candidate("e", "a").stall_after(Duration::from_millis(300));
+    let _task = candidate.spawn(move |_| {
+        starts_tx.send(()).unwrap();
+        pending::<Result<(), Error>>()
+    });
+    for _ in 0..3 {
+        with_timeout(starts.recv()).await;
+    }
+    assert_eq!(log.count(&["waiting before contending again", "delay=2s"]), 1);
+    let work = elector.service(&"e".parse().unwrap()).await.unwrap().unwrap();
+    let reasons = work.failures.as_slice().iter().map(|failure| failure.reason);
+    assert!(reasons.take(2).eq([FailureReason::CheckFailed; 2]), "{work:?}");
 }
 
 #[tokio::test]
