@@ -9,7 +9,7 @@ use tenure_testkit::{
 };
 
 use crate::support::{
-    process::Process,
+    process::{Process, program},
     tenure,
     wrapper::{OverlapDetector, SLEEPER, Wrapper},
 };
@@ -68,6 +68,22 @@ fn running_service_returns_after_a_reset() {
         assert!(!service.process.stderr().contains("grace period"), "the first use is immediate");
         wait_until(reset, || server.sql(reset).is_ok());
         wait_for_starts(dir, 2, &service);
+    });
+}
+
+/// Regression: a rare job stayed unlisted until its next run, so no alarm would have noticed its absence.
+#[test]
+fn crontab_declares_its_jobs_again_after_a_reset() {
+    for_each([DROP, TRUNCATE], |reset, dir, server| {
+        let url = format!("{}&schema=tenure", server.url());
+        fs::write(dir.join("crontab"), "# tenure: leap\n0 3 29 2 * true\n").unwrap();
+        let mut cron = program();
+        cron.args(["cron", "crontab", "--name", "shop", "--url", &url]).current_dir(dir);
+        let _cron = Process::start("cron", cron, &dir.join("log"), &Arc::default());
+        let is_listed = || tenure("jobs").url(&url).run().out.contains("leap");
+        wait_until("the job", is_listed);
+        wait_until(reset, || server.sql(reset).is_ok());
+        wait_until("the job after the reset", is_listed);
     });
 }
 

@@ -255,7 +255,8 @@ impl Daemon<'_> {
         notice(self.output, Ok(format!("loaded {jobs} from {}", self.source.path.display())));
         self.leads.set_jobs(names);
         (self.reconciliations, self.listing) = (JoinSet::new(), JoinSet::new());
-        let entries = self.crontab.entries.iter().map(|entry| entry.job.clone()).collect();
+        let entries =
+            self.crontab.entries.iter().map(|entry| (entry.job.clone(), entry.deadline)).collect();
         self.reconciliations.spawn(self.reconciler.clone().poll(entries));
         self.listing.spawn(self.reader.clone().jobs());
     }
@@ -369,8 +370,10 @@ impl Daemon<'_> {
             }
             (Action::Delay(cause), Some(entry)) => {
                 if cause == Cause::Paused {
-                    let (reconciler, job) = (self.reconciler.clone(), entry.job.clone());
-                    self.reconciliations.spawn(async move { _ = reconciler.check(&job).await });
+                    let (reconciler, job, deadline) =
+                        (self.reconciler.clone(), entry.job.clone(), entry.deadline);
+                    self.reconciliations
+                        .spawn(async move { _ = reconciler.check(&job, deadline).await });
                 }
                 self.log.delayed(entry, tick, cause);
             }

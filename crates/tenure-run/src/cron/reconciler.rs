@@ -32,11 +32,11 @@ pub(super) struct Reconciler {
 
 impl Reconciler {
     /// Checks the file's jobs in turn. Never returns, unless there are none.
-    pub(super) async fn poll(self, entries: Vec<CronJob>) {
+    pub(super) async fn poll(self, entries: Vec<(CronJob, Deadline)>) {
         let count = AtomicUsize::new(0);
         let check = || async {
-            match self.check(&entries[count.fetch_add(1, Ordering::Relaxed) % entries.len()]).await
-            {
+            let (entry, deadline) = &entries[count.fetch_add(1, Ordering::Relaxed) % entries.len()];
+            match self.check(entry, *deadline).await {
                 Err(StoreError::Unavailable { why }) if !self.output.json => Err(Some(why)),
                 _ => Ok(()),
             }
@@ -46,8 +46,19 @@ impl Reconciler {
         }
     }
 
-    pub(super) async fn check(&self, entry: &CronJob) -> Result<(), StoreError> {
+    pub(super) async fn check(
+        &self,
+        entry: &CronJob,
+        deadline: Deadline,
+    ) -> Result<(), StoreError> {
         let view = self.reader.clone().read(entry.name.clone()).await?;
+        // A reset of the store has removed the record. Without one, no alarm would notice a missing run.
+        if view.job.is_none()
+            && let Some(update) =
+                entry.declaration(self.crontab.as_ref(), deadline, clock::wall_time())
+        {
+            let _ = self.reader.update(&entry.name, update).await;
+        }
         self.declare(entry, &view, false).await;
         Ok(())
     }
