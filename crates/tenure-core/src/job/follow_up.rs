@@ -71,11 +71,12 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) fn new(job: &Job, is_retry: bool) -> Self {
+    /// `has_attempts` says whether the record has a run of the newest slot.
+    pub(super) fn new(job: &Job, is_retry: bool, has_attempts: bool) -> Self {
         Self {
             abandoned: job
                 .unrepaired_run()
-                .filter(|_| job.retry_at().is_some() && !is_retry)
+                .filter(|_| job.retry_at().is_some() && !(is_retry && has_attempts))
                 .cloned(),
             unreported: LostRun::inherited(job),
             is_retry,

@@ -347,7 +347,7 @@ impl JobMachine {
         let job_before =
             records.1.filter(|_| !matches!(&plan, Plan::Extra(start) if start.is_backfill));
         self.tenure.history = job_before
-            .map(|job| History::new(job, matches!(plan, Plan::Retry(..))))
+            .map(|job| History::new(job, matches!(plan, Plan::Retry(..)), planner.has_attempts()))
             .unwrap_or_default();
         self.tenure.is_first_run =
             job.as_ref().is_ok_and(|job| job.is_none_or(|job| job.runs().is_empty()));

@@ -88,6 +88,10 @@ impl<'a> Planner<'a> {
         self.runs().filter(move |run| run.took_slot() && is_match(run))
     }
 
+    pub(super) fn has_attempts(&self) -> bool {
+        self.attempts().next().is_some()
+    }
+
     /// Whether the newest slot was started, and nothing says that it succeeded.
     pub(super) fn has_failed(&self) -> bool {
         self.last.is_some_and(|last| matches!(last.status, RunStatus::Started | RunStatus::Failed))

@@ -38,7 +38,7 @@ impl Versions {
     /// From this version on, a job records its retry and its crontab, and can be acknowledged or removed.
     pub const FOLLOW_UPS: u16 = 8;
     /// From this version on, a job can exist before its first run, a lost run can be marked as
-    /// reported, and a service's leader that vanishes counts as a failure.
+    /// reported, and a service's leader that vanishes counts as a failure. Only a run of the same slot is a retry.
     pub const DECLARED_JOBS: u16 = 9;
     /// From this version on, a campaign key may contain a negative lease id with a sign.
     pub(super) const SIGNED_LEASE_IDS: u16 = 3;

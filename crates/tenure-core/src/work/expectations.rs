@@ -7,7 +7,7 @@ use alloc::boxed::Box;
 use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
-use super::{Deadline, Job, Run, RunReason, RunResult};
+use super::{Deadline, Job, MergeRules, Run, RunReason, RunResult};
 use crate::{ElectionName, Token, WallTime};
 
 /// What the job machine has decided follows a run. A run that is lost keeps the one from its start.
@@ -202,7 +202,7 @@ impl Job {
     }
 
     /// Records a run. Only the latest follow-up is kept, apart from its run.
-    pub(super) fn record(&mut self, mut run: Run, deadline: Deadline) {
+    pub(super) fn record(&mut self, mut run: Run, deadline: Deadline, rules: MergeRules) {
         let (follow_up, previous_deadline) = (run.follow_up.take(), self.overdue_at());
         let (token, has_succeeded) = (run.token, run.result == RunResult::Succeeded);
         let is_extra = run.slot.as_str().is_empty() && deadline == Deadline::Unchanged;
@@ -211,7 +211,7 @@ impl Job {
             && self
                 .last_finished()
                 .is_some_and(|last| last.slot == run.slot && self.is_acknowledged(last.token));
-        let last_final = self.final_before(&run);
+        let last_final = self.final_before(&run, rules);
         let is_only_declared = self.runs().is_empty() && self.expectations.is_some();
         if !self.merge_run(run, deadline)
             || self.last_regular_run().map(|it| it.token) != Some(token)
@@ -237,12 +237,16 @@ impl Job {
     }
 
     /// The latest run, if `next` is new and is not its retry.
-    fn final_before(&self, next: &Run) -> Option<Token> {
+    fn final_before(&self, next: &Run, rules: MergeRules) -> Option<Token> {
         let last = self.last_regular_run().filter(|last| last.token < next.token)?;
         // An older version has not said whether it retries.
         let was_promised =
             self.follow_up().is_none_or(|(token, it)| token == last.token && it.retry_at.is_some());
-        let is_retry = was_promised && (next.attempt > 1 || next.slot == last.slot);
+        // The first attempt at a slot may have left no record. Hosts format a slot in their own zones.
+        let time = |run: &Run| run.slot.as_str().parse::<jiff::Timestamp>().ok();
+        let is_same_time = time(next).is_some_and(|at| time(last) == Some(at));
+        let is_later_attempt = next.attempt > 1 && (is_same_time || rules != MergeRules::Current);
+        let is_retry = was_promised && (is_later_attempt || next.slot == last.slot);
         (!is_retry).then_some(last.token)
     }
 

@@ -495,7 +495,7 @@ impl Job {
         let protected = if rules == MergeRules::Version4 { &[][..] } else { &protected };
         let (runs, dropped) = self.latest_runs(count, protected);
         self.runs = runs;
-        if rules == MergeRules::Current {
+        if matches!(rules, MergeRules::Version7 | MergeRules::Current) {
             self.dropped = dropped;
         }
     }

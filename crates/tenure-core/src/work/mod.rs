@@ -172,6 +172,8 @@ pub(crate) enum MergeRules {
     Version4,
     /// Trimming does not count the failed runs that it drops.
     Version5,
+    /// Any later attempt counts as a retry of the previous run, even if it is for another slot.
+    Version7,
     Current,
 }
 
@@ -213,17 +215,15 @@ impl Work {
     pub(crate) fn merge(&mut self, report: WorkReport, max_runs: usize, rules: MergeRules) {
         let mut record = |run: Run, deadline| {
             let job = self.job.get_or_insert_with(|| Job::new(run.started));
-            job.record(run, deadline);
+            job.record(run, deadline, rules);
             job.trim(max_runs, rules);
         };
         match report {
             WorkReport::JobRun { run, deadline } => record(run, deadline),
             WorkReport::Run { run, expect_every } => match (expect_every, rules) {
                 (Some(period), _) => record(run, Deadline::Every(period)),
-                (None, MergeRules::Version5 | MergeRules::Current) => {
-                    record(run, Deadline::Unchanged);
-                }
                 (None, MergeRules::Version4) => record(run, Deadline::Never),
+                (None, _) => record(run, Deadline::Unchanged),
             },
             WorkReport::Service(status) => {
                 if self.service.as_ref().is_none_or(|known| status.is_newer_than(known)) {

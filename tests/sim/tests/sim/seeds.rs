@@ -102,6 +102,10 @@ const JOB_REGRESSION_SEEDS: &[u64] = &[
     91_206_068,
     // A host with the previous schedule marked a failed tick of the new one as succeeded.
     7_100_248,
+    // A slot whose first attempt left no record passed for the retry of an earlier slot's failure.
+    61_000_880,
+    // Simulator bug: it expected a rerun of a slot whose success was late.
+    61_005_861,
 ];
 
 /// Regression seeds of the partition series.

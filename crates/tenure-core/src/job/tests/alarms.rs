@@ -111,6 +111,19 @@ fn next_tick_reports_a_retry_that_never_came_and_its_own_retry_does_not_hide_tha
     assert_eq!(store.state("18T13:00"), JobState::Succeeded);
 }
 
+/// Regression: the second attempt at Friday's slot passed for the retry of Thursday's.
+#[test]
+fn slot_whose_first_attempt_left_no_record_reports_the_failure_before_it() {
+    let mut store = Store::default();
+    store.run(&with_retry(17, HOUR), &day(17), FAILED).unwrap();
+    let thursday = store.work.clone();
+    store.begin(&with_retry(18, HOUR), &day(18));
+    store.work = thursday;
+    let (machine, _) = store.begin(&with_retry(18, HOUR), &day(18));
+    assert_eq!(machine.abandoned_run().map(|run| run.started), Some(time("17T12:00")));
+    assert_eq!(store.state("18T12:00"), JobState::Failed);
+}
+
 /// Regression: the last interval counted again from the extra run.
 #[test]
 fn extra_runs_leave_the_deadline_at_the_next_tick() {

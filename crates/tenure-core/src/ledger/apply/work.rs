@@ -71,7 +71,8 @@ impl Ledger {
         match self.version() {
             ..Versions::JOB_RUNS => MergeRules::Version4,
             Versions::JOB_RUNS..Versions::FAILED_RUNS => MergeRules::Version5,
-            Versions::FAILED_RUNS.. => MergeRules::Current,
+            Versions::FAILED_RUNS..Versions::DECLARED_JOBS => MergeRules::Version7,
+            Versions::DECLARED_JOBS.. => MergeRules::Current,
         }
     }
 
@@ -109,8 +110,8 @@ mod tests {
         ledger::{Command, Outage, Precedence, SessionEnd},
         timing::Ttl,
         work::{
-            EndCause, ExitStatus, FailureReason, RunResult, ServiceFailure, ServiceState,
-            ServiceStatus,
+            EndCause, ExitStatus, FailureReason, FollowUp, JobState, RunResult, ServiceFailure,
+            ServiceState, ServiceStatus,
         },
     };
 
@@ -377,6 +378,22 @@ mod tests {
                 expire(&mut ledger, session);
             }
             assert_eq!(job(&ledger).failed_runs().count, expected as u64);
+        }
+    }
+
+    #[test]
+    fn only_a_run_of_the_same_slot_is_a_retry_from_version_9() {
+        let (same, later) = ("2026-12-17T13:00:00+01:00", "2026-12-18T12:00:00Z");
+        for (version, slot, is_retry) in [(8, later, true), (9, later, false), (9, same, true)] {
+            let mut ledger = ledger_at(version);
+            for (slot, attempt) in [("2026-12-17T12:00:00Z", 1), (slot, 2)] {
+                let run = Run::start(slot, attempt, "host", past_run(&mut ledger).token, NOW);
+                let follow_up = FollowUp { retry_at: Some(NOW), ..FollowUp::default() };
+                let run = run.finish(RunResult::Failed(None), NOW);
+                report(&mut ledger, "job", Run { follow_up: Some(follow_up.into()), ..run });
+            }
+            let expected = if is_retry { JobState::Retrying } else { JobState::Failed };
+            assert_eq!(job(&ledger).state(NOW), expected, "{version} {slot}");
         }
     }
 

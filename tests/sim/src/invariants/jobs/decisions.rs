@@ -157,6 +157,11 @@ impl JobRules {
                 attempts.clone().any(is_final)
                     || attempts.count() >= usize::from(self.config.max_attempts)
             }
+            // Starts failed after a store had lost the slot, whose success then arrived late.
+            (Purpose::Slot(Mode::RerunFailed, _), SkipReason::Done) => {
+                let newest = all.clone().filter_map(|other| other.slot).max();
+                all.any(|other| other.slot == newest && other.has_succeeded())
+            }
             (Purpose::Interval, SkipReason::Done | SkipReason::Unfinished) => {
                 all.any(Tenure::may_hold_slot)
             }
