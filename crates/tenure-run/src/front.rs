@@ -235,7 +235,7 @@ impl Front {
         if terminal.is_some_and(Terminal::is_owned) {
             let _ = kill_current_process_group(Signal::CONT);
         } else {
-            suspend_by(signal);
+            suspend_by(signal, false);
         }
     }
 
@@ -290,11 +290,9 @@ impl Front {
             Message::Disarmed => (helpers.armed, helpers.lock) = (None, None),
             // Stop too, so that the shell takes the terminal back and can resume the job later.
             Message::Stopped(signal) => {
-                if helpers.sigint.is_some() || is_terminal_access(signal) {
-                    // A calling script missed the signal, which went to the command's group.
-                    let _ = Signal::from_named_raw(signal).map(kill_current_process_group);
-                }
-                if suspend_by(signal) {
+                // A calling script missed the signal if it went to the command's group.
+                let with_group = helpers.sigint.is_some() || is_terminal_access(signal);
+                if suspend_by(signal, with_group) {
                     return;
                 }
                 // No shell will resume the command, which would keep the lease for ever.

@@ -163,10 +163,20 @@ fn command_has_the_terminal_in_a_pid_namespace() {
 /// Regression: the script kept waiting, so the shell never took the terminal back.
 #[test]
 fn ctrl_z_stops_the_calling_script_too() {
+    assert_script_stops_and_resumes("");
+}
+
+/// Regression: if `fg` came before `tenure` had stopped itself, it stayed stopped.
+#[test]
+fn fg_that_follows_ctrl_z_at_once_is_not_lost() {
+    assert_script_stops_and_resumes("strace -DD -o /dev/null -e inject=kill:delay_exit=1s");
+}
+
+fn assert_script_stops_and_resumes(tracer: &str) {
     let dir = tempfile::tempdir().unwrap();
     let script = dir.path().join("script");
     let up = "until pgrep -g 0 -f __ea[r] >/dev/null; do sleep 0.02; done; echo up";
-    let lock = format!("{} lock demo --", env!("CARGO_BIN_EXE_tenure"));
+    let lock = format!("{tracer} {} lock demo --", env!("CARGO_BIN_EXE_tenure"));
     std::fs::write(&script, format!("{lock} sh -c '{up}; read line; exit $line'\nexit $?"))
         .unwrap();
     let start = format!("sh {}\n", script.display());

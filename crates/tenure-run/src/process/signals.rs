@@ -109,9 +109,16 @@ pub(crate) fn terminate_by(signal: Signal) {
 /// Suspends this process by a job-control signal that it blocks, so that its parent sees the cause.
 /// Returns true once it is resumed. The kernel does not suspend an orphaned process group, which no
 /// shell could resume.
-pub(crate) fn suspend_by(signal: i32) -> bool {
+///
+/// With `with_group`, the other members of the process group stop too.
+pub(crate) fn suspend_by(signal: i32, with_group: bool) -> bool {
     let Ok(signal) = Signal::try_from(signal) else { return false };
+    // Raise it first. The shell may send SIGCONT as soon as a calling script has stopped, which
+    // cancels a pending stop, but would itself be cancelled by a later one.
     let _ = nix::sys::signal::raise(signal);
+    if with_group {
+        let _ = nix::sys::signal::killpg(nix::unistd::Pid::from_raw(0), signal);
+    }
     let _ = SigSet::from(signal).thread_unblock();
     let _ = SigSet::from(signal).thread_block();
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
