@@ -12,6 +12,7 @@ use serde_json::Value;
 use tenure::{Elector, Error, blocking::wait};
 use tenure_test_support::wait_until;
 use tenure_testkit::servers::{Postgres, Redis};
+use tokio::sync::Notify;
 
 use super::services::start_agent;
 use crate::support::{cluster::ClusterSpec, prometheus::poll_until, tenure, web::HttpClient};
@@ -35,17 +36,18 @@ fn assert_runs_in_crash_loop(url: &str, name: &str, restarts: i32) {
 
 fn assert_library_records_services(url: &str) {
     let elector = wait(Elector::builder().ttl(Duration::from_secs(4)).connect(url)).unwrap();
-    let run_until_stopped = |candidate: tenure::Candidate, name| {
-        let stop = async {
-            while elector.lead_of(name).is_none() {
-                tokio::task::yield_now().await;
-            }
+    let run_until_stopped = |candidate: tenure::Candidate| {
+        // A stop between the grant and the start of the work would record nothing.
+        let started = Notify::new();
+        let work = |_| {
+            started.notify_one();
+            pending::<Result<(), Error>>()
         };
-        wait(candidate.run_until(stop, |_| pending::<Result<(), Error>>())).unwrap();
+        wait(candidate.run_until(started.notified(), work)).unwrap();
     };
-    run_until_stopped(elector.candidate("stopped", "a"), "stopped");
+    run_until_stopped(elector.candidate("stopped", "a"));
     assert_eq!(work(url, "stopped")["state"], "stopped");
-    run_until_stopped(elector.candidate("entity", "a").service(false), "entity");
+    run_until_stopped(elector.candidate("entity", "a").service(false));
     assert_eq!(work(url, "entity"), Value::Null);
     wait(elector.candidate("once", "a").run(|_| async { Err::<(), _>(Error::Left) })).unwrap_err();
     assert_eq!(work(url, "once"), Value::Null);

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::TEST_TIMEOUT;
 
@@ -76,11 +76,16 @@ impl Server {
         i32::try_from(self.child.id()).ok().and_then(Pid::from_raw)
     }
 
-    /// Sends the server a signal.
+    /// Sends the server a signal. After SIGSTOP, waits until all of its threads have stopped: the
+    /// others go on serving until the one that got the signal is scheduled.
     pub fn signal(&self, signal: Signal) {
         if let Some(pid) = self.pid() {
             // The process may have exited already.
             let _ = kill_process(pid, signal);
+            if signal == Signal::STOP {
+                let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED;
+                let _ = waitid(WaitId::Pid(pid), options | WaitIdOptions::NOWAIT);
+            }
         }
     }
 
