@@ -2,7 +2,7 @@
 //! that no store driver, nor any library below it, can block a renewal by logging.
 
 use core::{cell::OnceCell, fmt};
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
 use tracing::{
     Dispatch, Event, Metadata, Subscriber, Value,
@@ -13,25 +13,25 @@ use tracing::{
     subscriber::{Interest, NoSubscriber},
 };
 
-use super::dispatcher::{LogEntry, LogWriter};
-
 /// Maximum number of fields that are kept of one event.
 const MAX_FIELDS: usize = 32;
 
+type Enqueue = Box<dyn Fn(Record)>;
+
 thread_local! {
-    static LOG: OnceCell<(Arc<LogWriter>, DefaultGuard)> = const { OnceCell::new() };
+    static LOG: OnceCell<(Enqueue, DefaultGuard)> = const { OnceCell::new() };
 }
 
 /// Defers the current thread's events until it exits. Does nothing while the application has no
 /// subscriber: setting one would stop `tracing` from forwarding to the `log` crate in all threads.
-pub(super) fn install(log: &Arc<LogWriter>) {
+pub(super) fn install(enqueue: Enqueue) {
     // Shared by all electors, because each new `Dispatch` revisits every call site.
     static DISPATCH: OnceLock<Dispatch> = OnceLock::new();
     let current = dispatcher::get_default(Dispatch::clone);
     if !current.is::<NoSubscriber>() {
         let dispatch = DISPATCH.get_or_init(|| Dispatch::new(DeferringSubscriber(current)));
         LOG.with(|cell| {
-            _ = cell.get_or_init(|| (Arc::clone(log), dispatcher::set_default(dispatch)));
+            _ = cell.get_or_init(|| (enqueue, dispatcher::set_default(dispatch)));
         });
     }
 }
@@ -89,8 +89,7 @@ impl Subscriber for DeferringSubscriber {
         let mut record = Record { metadata: event.metadata(), values: Vec::new() };
         event.record(&mut record);
         // Fails only while the thread exits.
-        let _ =
-            LOG.try_with(|cell| cell.get().map(|(log, _)| log.enqueue(LogEntry::Deferred(record))));
+        let _ = LOG.try_with(|cell| cell.get().map(|(enqueue, _)| enqueue(record)));
     }
 
     /// `tracing` uses the most verbose hint of all subscribers, so the application's applies.

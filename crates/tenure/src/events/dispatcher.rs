@@ -39,7 +39,7 @@ struct Subscriber {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct LogWriter {
+struct LogWriter {
     queue: Mutex<LogQueue>,
     /// Whether the writer thread is running. Only changed while `queue` is locked.
     is_writing: watch::Sender<bool>,
@@ -52,7 +52,7 @@ struct LogQueue {
 }
 
 #[derive(Debug)]
-pub(super) enum LogEntry {
+enum LogEntry {
     Campaign(Event),
     Deferred(deferred::Record),
 }
@@ -93,7 +93,8 @@ impl EventDispatcher {
 
     /// Routes everything that the current thread logs from now on through the log thread.
     pub(crate) fn defer_thread_logs(&self) {
-        deferred::install(&self.log);
+        let log = Arc::clone(&self.log);
+        deferred::install(Box::new(move |record| log.enqueue(LogEntry::Deferred(record))));
     }
 
     pub(crate) fn notify_subscribers(&self, event: &Event) {
@@ -117,7 +118,7 @@ impl EventDispatcher {
 }
 
 impl LogWriter {
-    pub(super) fn enqueue(self: &Arc<Self>, entry: LogEntry) {
+    fn enqueue(self: &Arc<Self>, entry: LogEntry) {
         let mut queue = lock(&self.queue);
         if queue.pending.len() < MAX_BACKLOG {
             queue.pending.push_back(entry);
