@@ -93,9 +93,10 @@ pub(crate) fn run(args: &TestArgs) -> Outcome {
         let names: Vec<_> = tiers.iter().map(Tier::to_string).collect();
         notes.push(format!("skipped {}: {failure}", names.join(", ")));
     }
-    print_skipped_tests(&skip_dir);
     notes.iter().for_each(|note| println!("{note}"));
     if failed.is_empty() {
+        // After a failure, this list would push the cause out of the end of the log.
+        print_skipped_tests(&skip_dir);
         let stages = [&build_steps, &plan.alone, &plan.tests, &plan.background, &plan.after];
         let count: usize = stages.iter().map(|steps| steps.len()).sum();
         println!("all {count} steps passed in {:.1} s", started.elapsed().as_secs_f32());
