@@ -12,8 +12,6 @@ use tenure_command::{
     targets,
 };
 use tenure_core::{ElectionName, ledger::Command};
-use tenure_quorum::clock;
-use tenure_serve::health::Assessment;
 
 use crate::reader::Reader;
 
@@ -107,22 +105,8 @@ async fn execute(
         },
         _ => failure,
     })?;
-    let was_paused = detail.line.paused;
-    if was_paused
-        && matches!(command, Command::Resume { .. })
-        && let Ok((entry, _)) = reader.read_own(election).await
-    {
-        postpone_deadline(&reader, &entry).await;
-    }
     reader.command(command).await?;
-    Ok(was_paused)
-}
-
-/// A job could not run during its pause. If this write fails, the job is overdue until its next success.
-async fn postpone_deadline(reader: &Reader, entry: &Assessment) {
-    if let Some(update) = entry.job().and_then(|job| job.ok()?.postponement(clock::wall_time())) {
-        let _ = reader.update_job(entry.name(), update).await;
-    }
+    Ok(detail.line.paused)
 }
 
 fn print_result(

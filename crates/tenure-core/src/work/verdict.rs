@@ -146,6 +146,7 @@ impl Job {
 
     /// The update that gives a job time for its next run, if it is overdue at the end of a pause. It
     /// acknowledges no failure. A crontab's replicas postpone the deadlines of their own jobs.
+    /// A resume goes ahead even if this write fails: the job is then overdue until its next success.
     #[doc(hidden)]
     #[must_use]
     pub fn postponement(&self, now: WallTime) -> Option<JobUpdate> {

@@ -452,6 +452,13 @@ impl Client {
     /// # Errors
     /// As [`Client::write`]. If the cluster is still not ready, the outcome is [`Refusal::Later`].
     pub async fn command(&self, command: Command) -> Result<Outcome, ClientError> {
+        if let Command::Resume { election } = &command {
+            self.postpone_deadline(election).await;
+        }
+        self.send_command(command).await
+    }
+
+    async fn send_command(&self, command: Command) -> Result<Outcome, ClientError> {
         // Stop early, so that a caller with the same timeout still sees the refusal.
         let deadline = Instant::now() + self.timeout * 4 / 5;
         // Reuse one request id: another node may have accepted the command already. `Later` comes

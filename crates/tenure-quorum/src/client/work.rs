@@ -17,6 +17,13 @@ const VERSION_UPGRADE_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 impl Client {
+    /// Applies [`Job::postponement`](tenure_core::work::Job::postponement) to a paused job.
+    pub(super) async fn postpone_deadline(&self, election: &ElectionName) -> Option<Outcome> {
+        let line = self.brief(election).await.ok()?.filter(|it| it.line.paused)?.line;
+        let report = WorkReport::Update(line.work?.job?.postponement(tenure_clock::wall_time())?);
+        self.report(election.clone(), Token::default(), report).await.ok()
+    }
+
     /// Records a work report for the tenure with this token. An older cluster gets the
     /// closest report that it understands.
     ///
@@ -49,7 +56,7 @@ impl Client {
                     downgraded.ok_or_else(|| version_error(&cluster, "records no backfill"))?;
             }
         }
-        self.command(Command::Report { election, token, report }).await
+        self.send_command(Command::Report { election, token, report }).await
     }
 
     async fn recorded_deadline(&self, job: &ElectionName) -> Result<Option<Duration>, ClientError> {

@@ -1,11 +1,15 @@
 //! Detects that a waiting candidate is not elected because the election is paused.
 
+use std::time::Duration;
+
 use tenure::Elector;
-use tenure_core::{ElectionName, View};
+use tenure_core::{Backoff, ElectionName, View};
 use tenure_quorum::wire::{ClientRequest, Reply};
-use tokio::sync::watch::Receiver;
+use tokio::{sync::watch::Receiver, time::timeout};
 
 use super::channel::{EventSender, SLOW_STORE_THRESHOLD, StoreEvent};
+
+const QUERY_BACKOFF: Backoff = Backoff::new(SLOW_STORE_THRESHOLD, Duration::from_secs(15));
 
 /// Reports a paused election, which an operator may have forgotten. Queries the store only after
 /// the election has been vacant for a while, because normally it elects at once.
@@ -19,20 +23,23 @@ pub(super) async fn report_pauses(
         return;
     }
     while wait_for_vacancy(&mut vacancy, true).await {
-        tokio::select! {
-            () = tokio::time::sleep(SLOW_STORE_THRESHOLD) => {}
-            _ = wait_for_vacancy(&mut vacancy, false) => continue,
+        // Keep asking: a query can fail, and the pause can begin later. Behind a pooler, even a
+        // whole tenure can pass between two polls.
+        let mut backoff = QUERY_BACKOFF;
+        while timeout(backoff.next_delay(), wait_for_vacancy(&mut vacancy, false)).await.is_err() {
+            if is_paused(&elector, &election).await {
+                events.send(StoreEvent::Paused);
+                wait_for_vacancy(&mut vacancy, false).await;
+                break;
+            }
         }
-        if is_paused(&elector, &election).await {
-            events.send(StoreEvent::Paused);
-        }
-        wait_for_vacancy(&mut vacancy, false).await;
     }
 }
 
 /// Waits until the election's vacancy flag equals `expected`. Returns false if the sender is gone.
 async fn wait_for_vacancy(vacancy: &mut Receiver<bool>, expected: bool) -> bool {
-    vacancy.wait_for(|is_vacant| *is_vacant == expected).await.is_ok()
+    vacancy.has_changed().is_ok()
+        && vacancy.wait_for(|is_vacant| *is_vacant == expected).await.is_ok()
 }
 
 pub(super) async fn is_paused(elector: &Elector, election: &ElectionName) -> bool {

@@ -3,14 +3,19 @@
 use std::sync::Arc;
 
 use tenure_core::{
+    ElectionName,
     backend::{
         Backend, ConnectError, Controls, LeaderRequest, MarkWrite, Marks, RecordKind, StoreError,
     },
     ledger::{Command, EndReason, Outcome, Refusal},
+    work::WorkReport,
 };
 
-use super::{runs::with_timeout, services};
-use crate::Error;
+use super::{
+    runs::{self, with_timeout},
+    services,
+};
+use crate::{Error, system};
 
 /// Returns `None` if the store does not support the command.
 pub(crate) async fn operate(
@@ -39,6 +44,9 @@ async fn mark(
             Err(refusal) => return Ok(Some(Outcome::Refused(refusal))),
             Ok(MarkWrite::Nothing) => return Ok(Some(Outcome::Done)),
             Ok(MarkWrite::Paused(is_paused)) => {
+                if marks.is_paused && !is_paused {
+                    postpone_deadline(backend, election).await;
+                }
                 controls.set_paused(election.clone(), is_paused).await?;
                 return Ok(Some(Outcome::Done));
             }
@@ -55,6 +63,13 @@ async fn mark(
             return Ok(Some(if is_cancelled { Outcome::Done } else { Outcome::Asked { token } }));
         }
     }
+}
+
+/// Applies [`Job::postponement`](tenure_core::work::Job::postponement).
+async fn postpone_deadline(backend: &dyn Backend, election: &ElectionName) -> Option<()> {
+    let job = runs::read(backend, election.clone()).await.ok()??.ok()?;
+    let report = WorkReport::Update(job.postponement(system::wall_time())?);
+    runs::write(backend, election.clone(), report).await.ok()
 }
 
 /// A store without controls may still forward a request for a handover to any candidate.

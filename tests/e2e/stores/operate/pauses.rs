@@ -3,9 +3,10 @@
 use std::{fs, thread::sleep, time::Duration};
 
 use serde_json::{Value, json};
+use tenure::{Elector, blocking::wait};
 use tenure_test_support::wait_until;
 
-use super::{EXIT_NOT_FOUND, Store, wait_for_verdict};
+use super::{EXIT_NOT_FOUND, Store, start_agent, wait_for_verdict};
 use crate::support::{
     process::{Process, children, program},
     wrapper::{SLEEPER, Wrapper},
@@ -96,7 +97,10 @@ pub(super) fn application_is_paused_by_prefix(store: &Store<'_>) {
 
 /// Regression: a job without a crontab was overdue as soon as it was resumed.
 pub(super) fn resumed_job_has_time_for_its_next_run(store: &Store<'_>) {
-    for (job, command) in [("one", "true"), ("shop/two", "true"), ("shop/failed", "false")] {
+    let (_agent, web) = start_agent(store.url, store.dir);
+    let elector = wait(Elector::connect(store.url)).unwrap();
+    for job in ["one", "shop/two", "shop/failed", "by-http", "by-library"] {
+        let command = if job == "shop/failed" { "false" } else { "true" };
         store.run(&format!("run {job} --expect-every 8s -- {command}"));
         store.run(&format!("pause {job}")).expect(0);
     }
@@ -106,7 +110,25 @@ pub(super) fn resumed_job_has_time_for_its_next_run(store: &Store<'_>) {
     assert_eq!(state("one"), "succeeded");
     store.run("resume --prefix shop/").expect(0);
     assert_eq!([state("shop/two"), state("shop/failed")], ["succeeded", "failed"]);
+    web.post("/v1/elections/by-http/resume", "{}").ok();
+    assert_eq!(state("by-http"), "succeeded");
+    wait(elector.election("by-library").resume()).unwrap();
+    assert_eq!(state("by-library"), "succeeded");
     wait_until("the next deadline", || state("one") == "overdue");
     store.run("resume one").expect(0);
     assert_eq!(state("one"), "overdue", "it was not paused");
+}
+
+/// Regression: a standby asked only once, at the start of a vacancy.
+#[test]
+fn pause_that_begins_during_a_vacancy_is_logged() {
+    super::on_nodes(|store| {
+        let a = store.start("web", "a", "", SLEEPER);
+        store.wait_for_work("web", "a");
+        store.run("evict web --ban 10m --yes").expect(0);
+        a.wait_for("lost");
+        sleep(Duration::from_secs(4));
+        store.run("pause web").expect(0);
+        wait_until("the cause in the log", || a.process.stderr().contains("run tenure resume web"));
+    });
 }

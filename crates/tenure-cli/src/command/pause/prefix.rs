@@ -49,9 +49,6 @@ pub(super) async fn set_paused(prefix: &str, paused: bool, global: &GlobalArgs) 
         names.iter().partition(|name| paused_before.contains(*name) == paused);
     let (mut changed, mut result) = (Vec::new(), Ok(Exit::Success));
     for name in pending {
-        if let Some(entry) = list.iter().find(|it| !paused && it.name() == name) {
-            super::postpone_deadline(&reader, entry).await;
-        }
         let election = name.clone();
         let command =
             if paused { Command::Pause { election } } else { Command::Resume { election } };
