@@ -63,7 +63,7 @@ def expect_success(worker: Worker) -> None:
 
 def expect_failure(worker: Worker, naming: str) -> None:
     worker.wait_exit(1)
-    worker.assert_never("elected", "it must not get in")
+    worker.assert_never_leads("it must not get in")
     message = worker.errors()
     expect(naming in message.lower(), f"the message of {worker.name} does not name `{naming}`")
     expect(WRONG not in message and SECRET not in message, f"{worker.name} has printed a secret")

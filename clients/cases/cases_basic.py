@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from fixture import LONG, SHORT, Fixture, case
-from processes import Unsupported, expect, pause, until
+from processes import Unsupported, expect, expect_safe, pause, until
 
 
 @case(1, "body returns")
@@ -53,7 +53,7 @@ def sigterm_while_waiting(fixture: Fixture) -> None:
         sent = a.terminate()
         fixture.note_time("gone after", a.wait_for_exit().at - sent)
         until("a has left the queue", lambda: not node.waiting())
-    a.assert_never("elected", "another one led")
+    a.assert_never_leads("another one led")
 
 
 @case(3, "SIGTERM while no port answers")
@@ -83,7 +83,7 @@ def fork_ends(fixture: Fixture) -> None:
     until("the child has ended", lambda: not a.forks())
     a.wait_for("work", after=time.time() + 1)
     a.assert_never("over", "only its child has ended")
-    b.assert_never("elected", "only the child of the leader has ended")
+    b.assert_never_leads("only the child of the leader has ended")
 
 
 @case(11, "fork: the parent is killed")
@@ -124,7 +124,7 @@ def operators(fixture: Fixture) -> None:
     a.terminate()
     a.wait_for_exit()
     pause(1)
-    expect(not b.lines("elected", after=sent), "b was elected during the pause")
+    expect_safe(not b.lines("elected", after=sent), "b was elected during the pause")
     sent = node.operate("resume")
     fixture.note_time("resume", b.wait_for("elected", after=sent).at - sent)
 
@@ -165,7 +165,7 @@ def try_once(fixture: Fixture) -> None:
     b = fixture.worker("b", node, "--try", ttl=LONG)
     b.wait_for_exit()
     fixture.note_time("skipped after", b.wait_for("skipped").at - b.wait_for("started").at)
-    b.assert_never("elected", "a led")
+    b.assert_never_leads("a led")
     until("b has left the queue", lambda: not node.waiting())
     c = node.wait_queued(fixture.worker("c", node, ttl=LONG))
     node.operate("transfer", to="c")
@@ -205,7 +205,9 @@ def slots(fixture: Fixture) -> None:
         return sum(len(worker.lines("elected")) for worker in workers)
 
     # The plus and the colon have to be encoded in a query.
-    expect(runs("02:00+01", "a", "b", "c") == 1, "not exactly one of three has run the slot")
-    expect(runs("02:00+01", "d") == 0, "a slot has run again")
-    expect(runs("01:00+01", "e") == 0, "an earlier slot has run after a later one")
+    count = runs("02:00+01", "a", "b", "c")
+    expect(count, "none of three has run the slot")
+    expect_safe(count == 1, "several have run the slot")
+    expect_safe(runs("02:00+01", "d") == 0, "a slot has run again")
+    expect_safe(runs("01:00+01", "e") == 0, "an earlier slot has run after a later one")
     expect(runs("03:00+01", "a") == 1, "the next slot has not run")

@@ -8,7 +8,7 @@ import signal
 import time
 
 from fixture import LONG, SHORT, STEADY, Fixture, Port, case
-from processes import Process, Unsupported, Worker, expect, pause, until
+from processes import Process, Unsupported, Worker, expect, expect_safe, pause, until
 
 ENDLESS_STEP = ("--step-ms", 600_000)
 
@@ -217,7 +217,7 @@ def kill_rude(fixture: Fixture) -> None:
     expect(a.code() is None, "a was killed although its lease was renewed")
     proxy.process.freeze()
     b.wait_for("elected")
-    expect(a.has_sigkill(), "a lived when b was elected")
+    expect_safe(a.has_sigkill(), "a lived when b was elected")
     a.wait_exit(-signal.SIGKILL)
 
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from cases_faults import urls
 from fixture import Fixture, case
-from processes import Process, expect, until
+from processes import Process, expect, expect_safe, until
 
 PERIOD = 2
 """Seconds between two ticks."""
@@ -44,7 +44,9 @@ def logged_skips(replicas: list[Process]) -> list[float]:
     return [at.replace(tzinfo=timezone.utc).timestamp() for at in times]
 
 
-def three_replicas(fixture: Fixture, plugin: str, standby_has_ticks: bool = True) -> None:
+def three_replicas(
+    fixture: Fixture, plugin: str, *, has_slots: bool, standby_has_ticks: bool = True
+) -> None:
     nodes = fixture.nodes(3)
     replicas: list[Process] = []
 
@@ -68,7 +70,8 @@ def three_replicas(fixture: Fixture, plugin: str, standby_has_ticks: bool = True
         fault(victim)
         victim.wait_exit()
         start()
-    all_started()
+        # A replica that is alone logs nothing for a tick that its busy scheduler never fires.
+        all_started()
     paused = next_run().replica
     paused.freeze()
     next_run()
@@ -79,12 +82,14 @@ def three_replicas(fixture: Fixture, plugin: str, standby_has_ticks: bool = True
     next_run()
 
     done = runs(replicas)
+    # Without a slot, a new leader whose timer is late can repeat the tick of a killed one.
+    expect_once = expect_safe if has_slots else expect
     # One scheduler fires each tick once, but a stalled one may label it with the next tick's time.
     for run, other in itertools.combinations(done, 2):
         if run.replica is not other.replica:
-            expect(run.tick != other.tick, f"tick {run.tick} ran twice")
+            expect_once(run.tick != other.tick, f"tick {run.tick} ran twice")
             if run.end and run.replica is not paused:
-                expect(run.end <= other.begin, f"ticks {run.tick} and {other.tick} overlap")
+                expect_safe(run.end <= other.begin, f"ticks {run.tick} and {other.tick} overlap")
     missed = sorted(set(range(done[0].tick, done[-1].tick, PERIOD)) - {run.tick for run in done})
     skips = logged_skips(replicas)
     for tick in missed if standby_has_ticks else []:
@@ -95,20 +100,20 @@ def three_replicas(fixture: Fixture, plugin: str, standby_has_ticks: bool = True
 
 @case(24, "gocron's Elector", only="go")
 def gocron_elector(fixture: Fixture) -> None:
-    three_replicas(fixture, "gocron-elector")
+    three_replicas(fixture, "gocron-elector", has_slots=False)
 
 
 @case(24, "gocron's Locker", only="go")
 def gocron_locker(fixture: Fixture) -> None:
-    three_replicas(fixture, "gocron-locker")
+    three_replicas(fixture, "gocron-locker", has_slots=True)
 
 
 @case(24, "ShedLock", only="java")
 def shedlock(fixture: Fixture) -> None:
-    three_replicas(fixture, "shedlock")
+    three_replicas(fixture, "shedlock", has_slots=True)
 
 
 @case(24, "Spring Integration", only="java")
 def spring(fixture: Fixture) -> None:
     """A standby's poller is stopped, so it has no tick that it could log."""
-    three_replicas(fixture, "spring", standby_has_ticks=False)
+    three_replicas(fixture, "spring", has_slots=False, standby_has_ticks=False)

@@ -6,7 +6,7 @@ import threading
 import time
 
 from fixture import LONG, SHORT, STEADY, Fixture, case
-from processes import TIMEOUT, expect, pause, until
+from processes import TIMEOUT, expect, expect_safe, pause, until
 from scripted import TOKEN, Request, Scripted, in_sequence
 
 
@@ -74,7 +74,7 @@ def no_time(fixture: Fixture) -> None:
     a = fixture.worker("a", port.url, ttl=STEADY)
     until("a has had every response", lambda: done.is_set() or a.code() is not None)
     pause(0.5)
-    a.assert_never("elected", "no check granted it time")
+    a.assert_never_leads("no check granted it time")
     port.on_check = lambda r: r.grant(0.9 * STEADY)
     a.wait_for("work")
 
@@ -117,7 +117,7 @@ def stale(fixture: Fixture) -> None:
     thawed = a.thaw()
     fixture.note_time("over after", a.wait_for("over", after=deadline - SHORT).at - thawed)
     pause(1.5)
-    expect(not a.lines("work", after=deadline), "a worked on what had waited in its buffers")
+    expect_safe(not a.lines("work", after=deadline), "a worked on what had waited in its buffers")
 
 
 @case(16, "`tenure_over` stops the body, 503 does not")
@@ -202,8 +202,8 @@ def twin(fixture: Fixture) -> None:
     until("a checks", lambda: port.count("POST"))
     a.terminate()
     a.wait_for_exit()
-    a.assert_never("elected", "its own connection named no token")
-    expect(not any(port.queries("DELETE")), "a has released the tenure of another process")
+    a.assert_never_leads("its own connection named no token")
+    expect_safe(not any(port.queries("DELETE")), "a has released the tenure of another process")
 
 
 def lost_slot(fixture: Fixture, code: str) -> None:

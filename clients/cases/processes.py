@@ -26,6 +26,10 @@ class CaseFailed(Exception):
     """An expectation of a case was not met."""
 
 
+class SafetyViolation(CaseFailed):
+    """A failure that no stalled machine can explain, and no retry forgives."""
+
+
 class Unsupported(Exception):
     """The language lacks the feature that a case tests."""
 
@@ -33,6 +37,11 @@ class Unsupported(Exception):
 def expect(condition: object, message: str) -> None:
     if not condition:
         raise CaseFailed(message)
+
+
+def expect_safe(condition: object, message: str) -> None:
+    if not condition:
+        raise SafetyViolation(message)
 
 
 def pause(seconds: float) -> None:
@@ -161,6 +170,9 @@ class Worker(Process):
 
     def assert_never(self, event: str, because: str) -> None:
         expect(not self.lines(event), f"{self.name} printed `{event}`, although {because}")
+
+    def assert_never_leads(self, because: str) -> None:
+        expect_safe(not self.lines("elected"), f"{self.name} has led, although {because}")
 
     def wait_for_exit(self) -> Line:
         left = self.wait_for("left")

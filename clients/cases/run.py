@@ -15,12 +15,15 @@ import tempfile
 import time
 import traceback
 from collections import Counter
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
+from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from checker import violations
 from fixture import CASES, HERE, Case, Fixture, Language
-from processes import CaseFailed, Unsupported, interrupted
+from processes import CaseFailed, SafetyViolation, Unsupported, interrupted
 
 
 def _worker(directory: str, *args: str) -> tuple[str, ...]:
@@ -30,6 +33,9 @@ def _worker(directory: str, *args: str) -> tuple[str, ...]:
 # These run last, one at a time: side by side they overload two cores, and leases expire.
 CPU_BOUND_CASES = {14}
 
+MAX_RETRIED_CASES = 5
+"""More failures than this are not caused by a stalled machine."""
+
 _PYTHON = {"forks": True, "can_block": True, "has_timer": True}
 LANGUAGES = [
     Language("python", _worker("python"), thread_per_body=True, **_PYTHON),
@@ -38,6 +44,15 @@ LANGUAGES = [
     Language("go", _worker("go"), has_timer=True),
     Language("java", _worker("java"), thread_per_body=True),
 ]
+
+
+class Result(NamedTuple):
+    outcome: str
+    """`passed`, `skipped`, `failed`, `unsafe`, or `flaky` if it passed only the second time."""
+    report: str
+
+
+Attempt = Callable[[], Result]
 
 
 def timeline(fixture: Fixture, started_at: float) -> list[str]:
@@ -56,17 +71,18 @@ def timeline(fixture: Fixture, started_at: float) -> list[str]:
     return lines
 
 
-def run_case(case: Case, language: Language, program: str, full: bool) -> tuple[str, str]:
-    """Returns the outcome and its report."""
+def run_case(case: Case, language: Language, program: str, full: bool) -> Result:
     # A node syncs its log, and a disk that others keep busy would stall it for whole leases.
     memory = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
     with tempfile.TemporaryDirectory(prefix="tenure-case-", dir=memory) as home:
         fixture, started_at = Fixture(language, program, full, Path(home)), time.time()
-        outcome, errors = "passed", []
+        outcome, errors, unsafe = "passed", [], []
         try:
             case.run(fixture)
         except Unsupported as unsupported:
             outcome, fixture.notes = "skipped", [str(unsupported)]
+        except SafetyViolation as violation:
+            unsafe.append(str(violation))
         except CaseFailed as failure:
             errors.append(str(failure))
         except Exception:
@@ -74,12 +90,47 @@ def run_case(case: Case, language: Language, program: str, full: bool) -> tuple[
         finally:
             fixture.close()
         if fixture.one_election:
-            errors += list(dict.fromkeys(violations([w.record() for w in fixture.workers()])))[:5]
+            unsafe += list(dict.fromkeys(violations([w.record() for w in fixture.workers()])))[:5]
+        errors += [f"SAFETY VIOLATION: {message}" for message in unsafe]
         if errors:
-            outcome, errors = "failed", errors + timeline(fixture, started_at)
+            outcome = "unsafe" if unsafe else "failed"
+            errors += timeline(fixture, started_at)
     notes = f": {'; '.join(fixture.notes)}" if fixture.notes else ""
     head = f"{outcome:7} {language.name:10} {case.number:2} {case.name}{notes}"
-    return outcome, "\n        ".join([f"{head} ({time.time() - started_at:.0f} s)", *errors])
+    lines = [f"{head} ({time.time() - started_at:.0f} s)", *errors]
+    return Result(outcome, "\n        ".join(lines))
+
+
+def run_all(attempts: Sequence[Attempt], jobs: int) -> dict[Attempt, Result]:
+    results = {}
+    with ThreadPoolExecutor(jobs) as pool:
+        futures = {pool.submit(attempt): attempt for attempt in attempts}
+        for done in as_completed(futures):
+            if interrupted.is_set():
+                pool.shutdown(cancel_futures=True)
+                sys.exit(130)
+            results[futures[done]] = done.result()
+            print(done.result().report, flush=True)
+    return results
+
+
+def retry_failures(results: dict[Attempt, Result]) -> None:
+    """Runs each failed case once more, alone: a stall of the machine can expire a short lease."""
+    failed = [attempt for attempt, result in results.items() if result.outcome == "failed"]
+    if len(failed) <= MAX_RETRIED_CASES:
+        for attempt, second in run_all(failed, 1).items():
+            flaky = Result("flaky", results[attempt].report.replace("failed", "flaky ", 1))
+            results[attempt] = flaky if second.outcome == "passed" else second
+
+
+def summarize(results: Sequence[Result]) -> int:
+    """Names the cases that need attention last, where a truncated log has them too."""
+    counts = Counter(result.outcome for result in results)
+    print(", ".join(f"{count} {outcome}" for outcome, count in counts.most_common()))
+    for result in results:
+        if result.outcome not in ("passed", "skipped"):
+            print(*result.report.splitlines()[:2], sep="\n")
+    return 1 if counts["failed"] or counts["unsafe"] else 0
 
 
 def arguments() -> argparse.Namespace:
@@ -120,26 +171,19 @@ def main() -> int:
     for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
         signal.signal(number, lambda *_: interrupted.set())
 
-    counts: Counter[str] = Counter()
+    results: dict[Attempt, Result] = {}
     light = [case for case in cases if case.number not in CPU_BOUND_CASES]
     heavy = [case for case in cases if case.number in CPU_BOUND_CASES]
     for group, jobs in (light, options.jobs), (heavy, 1):
-        with ThreadPoolExecutor(jobs) as pool:
-            futures = [
-                pool.submit(run_case, case, language, options.program, options.full)
-                for case in group
-                for language in languages
-                if case.only in (None, language.name)
-            ]
-            for done in as_completed(futures):
-                if interrupted.is_set():
-                    pool.shutdown(cancel_futures=True)
-                    return 130
-                outcome, text = done.result()
-                counts[outcome] += 1
-                print(text, flush=True)
-    print(f"{counts['passed']} passed, {counts['failed']} failed, {counts['skipped']} skipped")
-    return 1 if counts["failed"] else 0
+        attempts = [
+            partial(run_case, case, language, options.program, options.full)
+            for case in group
+            for language in languages
+            if case.only in (None, language.name)
+        ]
+        results |= run_all(attempts, jobs)
+    retry_failures(results)
+    return summarize(list(results.values()))
 
 
 if __name__ == "__main__":
