@@ -23,6 +23,7 @@ const MAX_PLAIN_VACANCY: u64 = 8 * SECOND;
 const MAX_VACANCY: u64 = 35 * SECOND;
 /// By then the quarantines that began during the faults have ended.
 const QUIET_AFTER_FAILURES: u64 = 45 * MINUTE;
+const FIRST_QUARANTINE: u64 = 10 * MINUTE;
 /// From then to the end of the run, a quarantine that doubles ends at most twice.
 const RARE_AFTER: u64 = 180 * MINUTE;
 
@@ -164,16 +165,23 @@ impl World {
             return self.violate("keeps_seat", message);
         }
         let calm_for = self.now.saturating_sub(self.rules.calm_at);
-        // With few copies and maxima, healthy work may have to make room for a retry.
+        // With maxima, healthy work may have to make room for a retry: again and again if there are
+        // few copies, and otherwise once on each instance.
         let must_make_room = self.config.failing_everywhere != 0
-            && self.config.has_checks
             && self.running().any(|index| self.instances[index].host.capacity.max.is_some());
-        let broken =
-            if must_make_room { self.running().count() as u64 } else { self.broken_instances() };
+        let displaced = if must_make_room { self.running().count() as u64 } else { 0 };
+        let broken = if must_make_room && self.config.has_checks {
+            displaced
+        } else {
+            self.broken_instances()
+        };
         let is_plain = !self.rules.has_failed && self.rules.expired.is_empty();
         // A check's probation, and then a few rounds of moves.
-        let quiet_after =
-            if is_plain { MINUTE + 4 * self.config.settle } else { QUIET_AFTER_FAILURES };
+        let quiet_after = if is_plain {
+            MINUTE + 4 * self.config.settle
+        } else {
+            QUIET_AFTER_FAILURES + displaced * FIRST_QUARANTINE
+        };
         let late = &mut self.rules.late_interruptions;
         if broken == 0 && calm_for > quiet_after {
             self.violate("stays_quiet", message);

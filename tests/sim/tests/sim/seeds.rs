@@ -119,6 +119,8 @@ const PARTITION_REGRESSION_SEEDS: &[u64] = &[
     5576,
     // A quarantine stopped doubling, because its instance had long had no chance to fail.
     211_870,
+    // Six full instances each made room for a failing partition, one quarantine after the other.
+    61_012_488,
 ];
 
 #[test]
