@@ -110,7 +110,7 @@
 //!
 //! Tenure's TLS enables the `ring` provider of rustls. If your program also has its default
 //! provider, rustls no longer picks one, and `ClientConfig::builder()` panics. Choose at the start
-//! of `main`: `rustls::crypto::aws_lc_rs::default_provider().install_default()`.
+//! of `main`: `let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();`
 //!
 //! When a host fails, a successor takes over after [the lease](ElectorBuilder::ttl) expires, 4.8 s
 //! by default. A dedicated thread renews the lease, so a blocked runtime does not lose it.

@@ -103,7 +103,8 @@ impl<C: Clone + Send + Into<BackgroundElector> + 'static> Candidate<C> {
     /// | the work hangs | it keeps leading. With [`Candidate::stall_after`] it is dropped, and counts as failed |
     ///
     /// The work is recorded as a [service](Candidate::service), so `tenure check` and the metrics
-    /// report when it is stopped or keeps failing.
+    /// report when it is stopped or keeps failing. An error is logged with `{:#}`, which includes
+    /// its causes for `anyhow::Error`, but not for `Box<dyn Error>`.
     ///
     /// # Errors
     /// [`Error::Name`] for an invalid name, id or value.

@@ -8,6 +8,7 @@ use tenure_core::{
     job::{Decision, JobMachine, RunEnd, SkipReason, Start, StartError, Warning},
     work::{RunReason, RunResult},
 };
+use tokio::time::Instant;
 
 use super::{JobBuilder, JobOutcome, JobRun, driver::JobDriver};
 use crate::{Campaign, Error, Lead, Leadership, campaign::WITHDRAW_TIMEOUT, task::catch_panic};
@@ -101,9 +102,13 @@ impl JobBuilder {
         work: impl Future<Output = Result<T, E>>,
     ) -> JobOutcome<T, E> {
         let mut work = pin!(lead.protect(work));
+        // The work is polled before the timer, and may block.
+        let started_at = Instant::now();
         let time_limit = async {
             match self.time_limit {
-                Some(limit) => self.candidate.sleep(limit).await,
+                Some(limit) => {
+                    self.candidate.sleep(limit.saturating_sub(started_at.elapsed())).await
+                }
                 None => pending().await,
             }
         };

@@ -145,6 +145,20 @@ async fn later_ticks_run_after_a_hung_run_and_a_lost_one() {
     assert!(results.eq([RunResult::TimedOut, RunResult::Lost]), "{job:?}");
 }
 
+/// Regression: the limit counted from the work's first `await`.
+#[tokio::test]
+async fn time_limit_includes_a_blocking_start() {
+    let elector = elector("blocking-start").await;
+    let _task = every(SECOND, &elector, "a").time_limit(2 * SECOND).spawn(|_| async {
+        std::thread::sleep(2 * SECOND);
+        sleep(SECOND * 3 / 2).await;
+        Ok::<_, Error>(())
+    });
+    wait_for_job(&elector, |job| job.last_finished().is_some()).await;
+    let job = elector.job("e").await.unwrap().unwrap();
+    assert_eq!(job.runs()[0].result, RunResult::TimedOut);
+}
+
 /// Regression: the slot record, which only a leader can write, caused a warning that no result was recorded.
 #[tokio::test]
 async fn result_that_is_recorded_after_a_loss_raises_no_warning() {
