@@ -180,14 +180,13 @@ fn leadership(
     unreadable: bool,
 ) -> Condition {
     let is_awaited = candidates(summary).is_some_and(|count| count > 0);
+    let is_intermittent = work.is_some_and(WorkView::is_intermittent);
     match (&summary.sighting.view, summary.paused) {
         (View::Unknown, _) => Condition::Unknown,
-        (View::Led(_), false) => Condition::Led,
-        (View::Led(_), true) => Condition::NoFailover,
+        (View::Led(_), true) if !is_intermittent => Condition::NoFailover,
+        (View::Led(_), _) => Condition::Led,
         // Starts of a job are meant to wait during a pause.
-        (View::Vacant, true) if is_awaited && !work.is_some_and(WorkView::is_intermittent) => {
-            Condition::PausedWithoutLeader
-        }
+        (View::Vacant, true) if is_awaited && !is_intermittent => Condition::PausedWithoutLeader,
         (View::Vacant, true) => Condition::Paused,
         (View::Vacant, false) if is_awaited => Condition::Leaderless,
         (View::Vacant, false) => match work {

@@ -185,6 +185,8 @@ fn job_is_paused_and_its_run_is_stopped(store: &Store<'_>) {
     wait_until("a run that hangs", || store.dir.join("hung").exists());
 
     store.run("pause poll").expect(0);
+    // Regression: the run in progress was a warning, like a service that cannot fail over.
+    store.run("check poll").expect(0);
     assert_eq!(store.json("evict poll --yes --timeout 30s")["after"], Value::Null);
     let before = runs();
     wait_until("a tick that waits", || log().contains("run tenure resume poll"));

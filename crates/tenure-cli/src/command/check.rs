@@ -45,7 +45,7 @@ const EXITS: [(&str, &str); 4] = [
 /// Prints one line, with performance data after a `|`, and exits with a Nagios code. Without an
 /// election it checks only the quorum, and with --all every service and job, too. A job is OK after
 /// a success and during a run, and a lock also while it is free. A paused job may be overdue. A
-/// paused service is a warning while its instances wait without a leader. A partitioned service
+/// paused service is a warning while it has a leader or waiting instances. A partitioned service
 /// gets the state of its worst partition, and a vacant one has 5 s to finish moving.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue_with_codes(

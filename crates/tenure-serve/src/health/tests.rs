@@ -76,6 +76,7 @@ fn condition_of_one_election() {
         ("service = successor", Condition::Led),
         ("succeeded", Condition::Succeeded),
         ("succeeded paused awaited", Condition::Paused),
+        ("lock = paused", Condition::Led),
         ("failed paused", Condition::Failed),
         ("failed service =", Condition::Failed),
         ("succeeded service", Condition::Stopped),
