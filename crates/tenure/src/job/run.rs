@@ -107,7 +107,7 @@ impl JobBuilder {
         let time_limit = async {
             match self.time_limit {
                 Some(limit) => {
-                    self.candidate.sleep(limit.saturating_sub(started_at.elapsed())).await
+                    self.candidate.sleep(limit.saturating_sub(started_at.elapsed())).await;
                 }
                 None => pending().await,
             }
