@@ -86,6 +86,10 @@ impl Recording {
             let args = command["args"].as_str().unwrap();
             let output = self.tenure_at(url, &format!("--json {args}")).run();
             let context = format!("{}, {store}, {args}", self.source.display());
+            // Every recorded `run` was skipped or refused.
+            assert_safe!(!output.err.contains("child_started"), "{context} ran: {output:#?}");
+            let is_stale_write = args.starts_with("fence verify") && output.code == Some(0);
+            assert_safe!(!is_stale_write, "{context} was accepted");
             assert_eq!(json!(output.code), command["exit"], "{context}: {output:#?}");
             let values = serde_json::Deserializer::from_str(&output.out).into_iter::<Value>();
             assert_contains(&values.map(Result::unwrap).collect(), &command["output"], &context);
@@ -154,7 +158,7 @@ fn check_each(file: &str, min: usize, check: impl Fn(&Recording) + Sync) {
 
 #[test]
 fn released_files_open() {
-    check_each("file.tar.gz", 9, |recording| {
+    check_each("file.tar.gz", 10, |recording| {
         recording.unpack("file.tar.gz");
         let url = format!("file://{}/elections", recording.dir().display());
         recording.assert_continues("file", &url);
@@ -163,7 +167,7 @@ fn released_files_open() {
 
 #[test]
 fn released_data_directories_open() {
-    check_each("quorum.tar.gz", 9, |recording| {
+    check_each("quorum.tar.gz", 10, |recording| {
         recording.unpack("quorum.tar.gz");
         let names = ["n1", "n2", "n3"];
         let addresses = names.map(|_| free_address());
@@ -190,7 +194,7 @@ fn released_backups_restore() {
     if !Command::new("unshare").args(["-Urn", "true"]).status().is_ok_and(|exit| exit.success()) {
         return skip_test("a restore cannot be isolated: unshare -Urn fails");
     }
-    check_each("backup", 8, |recording| {
+    check_each("backup", 9, |recording| {
         fs::copy(recording.source.join("backup"), recording.dir().join("backup")).unwrap();
         let restore = "cluster restore backup --id n1 --data-dir n1 --longest-lease 300ms --yes";
         recording.tenure(restore).env("TENURE_TIMEOUT", "1s").started_by("unshare -Urn").ok();
@@ -207,7 +211,7 @@ fn released_backups_restore() {
 
 #[test]
 fn cluster_remembered_by_a_release_is_not_confused_with_another() {
-    check_each("clusters.tar.gz", 7, |recording| {
+    check_each("clusters.tar.gz", 8, |recording| {
         recording.unpack("clusters.tar.gz");
         let address = free_address();
         let journal = Arc::new(Journal::default());
@@ -228,7 +232,7 @@ fn cluster_remembered_by_a_release_is_not_confused_with_another() {
 
 #[test]
 fn released_redis_data_opens() {
-    check_each("redis.rdb", 9, |recording| {
+    check_each("redis.rdb", 10, |recording| {
         fs::copy(recording.source.join("redis.rdb"), recording.dir().join("dump.rdb")).unwrap();
         let redis = Redis::start(recording.dir(), &["save", ""]).unwrap();
         recording.assert_continues("redis", &redis.url_for(Duration::from_secs(5)));
@@ -238,7 +242,7 @@ fn released_redis_data_opens() {
 // In etcd and ZooKeeper a token is a revision of the server, so releases cannot share one.
 #[test]
 fn released_etcd_data_opens() {
-    check_each("etcd.tar.gz", 9, |recording| {
+    check_each("etcd.tar.gz", 10, |recording| {
         recording.unpack("etcd.tar.gz");
         let etcd = Etcd::start(recording.dir(), 1).unwrap();
         recording.assert_continues("etcd", &etcd.url());
@@ -247,7 +251,7 @@ fn released_etcd_data_opens() {
 
 #[test]
 fn released_zookeeper_data_opens() {
-    check_each("zookeeper.tar.gz", 9, |recording| {
+    check_each("zookeeper.tar.gz", 10, |recording| {
         recording.unpack("zookeeper.tar.gz");
         let zookeeper =
             ZooKeeper::start_with(recording.dir(), 1, "maxSessionTimeout=60000").unwrap();
@@ -257,18 +261,17 @@ fn released_zookeeper_data_opens() {
 
 #[test]
 fn released_postgres_data_opens() {
-    let postgres = Postgres::start(&[]).unwrap();
-    for recording in Recording::all_with("postgres.sql", 9) {
+    check_each("postgres.sql", 10, |recording| {
+        let postgres = Postgres::start(&[]).unwrap();
         postgres.sql(&recording.read("postgres.sql")).unwrap();
         recording.assert_continues("postgres", &postgres.url());
-        postgres.sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public").unwrap();
-    }
+    });
 }
 
 #[test]
 fn released_kubernetes_leases_open() {
     let cluster = Kubernetes::start().unwrap();
-    for recording in Recording::all_with("kubernetes.json", 7) {
+    for recording in Recording::all_with("kubernetes.json", 8) {
         cluster
             .kubectl("create --validate=false -f -", &recording.read("kubernetes.json"))
             .unwrap();

@@ -42,6 +42,8 @@ has_service_records() { [[ $("$tenure" run --help) == *--wait-children* ]]; }
 counts_failed_runs() { [[ $("$tenure" run --help) == *--on-failure* ]]; }
 # Since 0.1.8, which also brought cluster version 8, and an operator's commands on PostgreSQL and Redis.
 has_job_states() { [[ $("$tenure" jobs --help 2>&1) == *--acknowledge* ]]; }
+# Since 0.1.9, which also brought cluster version 9, the row `!failover`, and copies of leases on Redis.
+declares_jobs() { [[ $("$tenure" pause --help) == *--prefix* ]]; }
 archive() { tar --owner=0 --group=0 -Sczf "$out/$1.tar.gz" "${@:2}"; }
 
 # Notes a command's exit code and output. The tests repeat the commands of a store in reverse order,
@@ -77,9 +79,20 @@ run_jobs() {
         [[ $store == file && $("$tenure" --version) == *\ 0.1.8* ]] || record_job_states
         if [[ $store == redis || $store == postgres ]]; then record_marks; fi
     fi
+    # On Kubernetes a record needs a Lease, which only the first run creates.
+    if declares_jobs && [[ $store != kubernetes ]]; then record_job_without_runs; fi
 }
 
 prints() { "$tenure" --json "${@:2}" | jq -e "$1"; }
+
+record_job_without_runs() {
+    printf '%s\n' '# tenure: leap --expect-every 36500d' '0 0 29 2 * true' >./planned
+    "$tenure" cron planned --name planned &
+    until_it_works prints '.state == "scheduled"' jobs leap
+    kill $!
+    wait $!
+    note jobs leap
+}
 
 # Creates a failure that was acknowledged, and a job that was removed from its crontab.
 record_job_states() {
@@ -307,6 +320,11 @@ as_postgres=(setpriv --reuid postgres --regid postgres --clear-groups)
     -c unix_socket_directories= 2>/dev/null &
 until_it_works "$programs/psql" -h 127.0.0.1 -p 27440 -U postgres -c 'select 1'
 run_jobs postgres "postgres://postgres@127.0.0.1:27440/postgres?sslmode=disable"
+if declares_jobs; then
+    # Another lineage looks like a failover, which leaves the row `!failover`.
+    "$programs/psql" -qh 127.0.0.1 -p 27440 -U postgres -c "UPDATE tenure_lease_line SET lineage = '1/1'"
+    echo "$store $("$tenure" run promoted -- printenv TENURE_TOKEN) promoted" >>"$out/tokens"
+fi
 # Strip psql meta-commands.
 "$programs/pg_dump" -h 127.0.0.1 -p 27440 -U postgres --no-owner --inserts | sed '/^\\/d' >"$out/postgres.sql"
 

@@ -158,6 +158,7 @@ class Module:
     crates: dict[str, Module]
     parent: Module | None
     attributes: str = ""
+    is_public: bool = True
     items: list[Item] = field(default_factory=list)
     children: dict[str, Module] = field(default_factory=dict)
     imports: list[tuple[str, list[str], bool]] = field(default_factory=list)
@@ -175,7 +176,7 @@ class Module:
         return self
 
     def load_child(self, item: Item, directory: Path, file: Path) -> Module:
-        child = Module(self.crates, self, self.attributes + item.attributes)
+        child = Module(self.crates, self, self.attributes + item.attributes, item.is_public)
         directory /= item.name
         if item.body is not None:
             return child.load(item.body, directory, file)
@@ -244,7 +245,8 @@ class Module:
                 yield from source.exports()
             elif is_public:
                 targets = dict.fromkeys(self.resolve(path, is_value=is_value) for is_value in (False, True))
-                yield from ((name, target) for target in targets if target)
+                # A private module can have the name of the function that is exported.
+                yield from ((name, it) for it in targets if it and (not isinstance(it, Module) or it.is_public))
 
     def walk(self) -> Iterator[Item]:
         yield from self.items

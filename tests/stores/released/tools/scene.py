@@ -42,6 +42,8 @@ V0_1_6 = (0, 1, 6)
 V0_1_7 = (0, 1, 7)
 # Added retrying, acknowledged and removed jobs, and an application's own agent.
 V0_1_8 = (0, 1, 8)
+# Added jobs that have not run yet, and pauses by prefix.
+V0_1_9 = (0, 1, 9)
 
 CRONTAB = r"""
 SHELL=/bin/sh
@@ -398,6 +400,17 @@ def job_states(scene: Recorder) -> None:
     retrying.wait()
 
 
+def scheduled_jobs(scene: Recorder) -> None:
+    (scene.directory / "planned").write_text("# tenure: planned/leap\n0 0 29 2 * true\n")
+    process, _ = scene.start("planned", f"cron planned --name planned {TTL}")
+    scene.wait_for_body("{node}/v1/jobs?prefix=planned/", r'"state":\s*"scheduled"')
+    for command in ("jobs", "check", "pause", "resume"):
+        scene.run(f"{command} --prefix planned/")
+    scene.run("pause --prefix missing/")
+    process.terminate()
+    process.wait()
+
+
 def private_agent(scene: Recorder) -> None:
     scene.run("agent", "sh", "-c", "env >agent.env; exit 7")
     record_environment(scene, "agent.env")
@@ -597,6 +610,8 @@ def play(scene: Recorder, version: Version) -> None:
     if version >= V0_1_8:
         job_states(scene)
         private_agent(scene)
+    if version >= V0_1_9:
+        scheduled_jobs(scene)
     cluster(scene, version)
     if version >= V0_1_5:
         missed_ticks(scene)
