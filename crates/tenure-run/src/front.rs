@@ -55,7 +55,7 @@ use crate::{
     process::{
         cgroup,
         notify::ServiceManager,
-        signals::{SIGCHLD, SIGINT, SignalReader, is_terminal_access, suspend_by},
+        signals::{SIGCHLD, SIGINT, SIGTSTP, SignalReader, is_terminal_access, suspend_by},
         terminal::Terminal,
         tree::{self, WaitResult, own_group},
     },
@@ -89,6 +89,9 @@ struct Front {
     /// The signal that requested shutdown.
     stop_signal: Option<i32>,
     ctrl_c: CtrlC,
+    /// SIGTSTP has arrived, and the job has not been resumed since. A slow supervisor may handle
+    /// that signal only after `fg`, when the command has already exited.
+    is_suspend_pending: bool,
     /// Delay before the process table is scanned again.
     kill_interval: Duration,
     manager: ServiceManager,
@@ -144,6 +147,7 @@ pub(crate) fn run(manager: ServiceManager, settings: &Settings, output: Output) 
         standby_delay: settings.standby_after_loss().then_some(settings.options.restart.backoff.0),
         stop_signal: None,
         ctrl_c: CtrlC::NotPressed,
+        is_suspend_pending: false,
         kill_interval: MIN_KILL_INTERVAL,
         manager,
         is_on_terminal,
@@ -241,8 +245,11 @@ impl Front {
 
     fn next_signal(&mut self) -> Option<(i32, bool)> {
         let signal = self.signals.next();
-        if signal == Some((SIGINT, true)) {
-            self.ctrl_c = CtrlC::FrontGroup;
+        match signal {
+            Some((SIGINT, true)) => self.ctrl_c = CtrlC::FrontGroup,
+            Some((SIGTSTP, _)) => self.is_suspend_pending = true,
+            Some((number, _)) if number == Signal::CONT.as_raw() => self.is_suspend_pending = false,
+            _ => {}
         }
         let stop = signal.filter(|(number, _)| STOP_SIGNALS.contains(number));
         self.stop_signal = stop.map(|(number, _)| number).or(self.stop_signal);
@@ -288,23 +295,8 @@ impl Front {
                 helpers.armed = Some(KillDeadline { kill_at, token, cgroup, has_killed, is_late });
             }
             Message::Disarmed => (helpers.armed, helpers.lock) = (None, None),
-            // Stop too, so that the shell takes the terminal back and can resume the job later.
-            Message::Stopped(signal) => {
-                // A calling script missed the signal if it went to the command's group.
-                let with_group = helpers.sigint.is_some() || is_terminal_access(signal);
-                if suspend_by(signal, with_group) {
-                    return;
-                }
-                // No shell will resume the command, which would keep the lease for ever.
-                let next = if is_terminal_access(signal) { Signal::TERM } else { Signal::CONT };
-                if next == Signal::TERM {
-                    tracing::error!(
-                        "command needs the terminal, which this background job cannot get"
-                    );
-                }
-                let message = Message::Signal { number: next.as_raw(), from_terminal: false };
-                let _ = helpers.ipc.send(&message, None);
-            }
+            Message::Stopped(signal) => self.suspend(signal),
+            Message::NothingToSuspend if self.is_suspend_pending => self.suspend(SIGTSTP),
             Message::Standby => self.manager.notify_standby(),
             Message::Running(is_running) => self.manager.set_command_running(is_running),
             Message::Notify(text) => self.manager.notify(&text),
@@ -316,6 +308,7 @@ impl Front {
                 helpers.sigint = SigintWatcher::start(command, self.may_restart, self.output).ok();
             }
             Message::Pong
+            | Message::NothingToSuspend
             | Message::Hello { .. }
             | Message::SharedMemory
             | Message::Backstop
@@ -324,6 +317,23 @@ impl Front {
             | Message::ForceStop
             | Message::Ping => {}
         }
+    }
+
+    /// Stops this process, so that the shell takes the terminal back and can resume the job later.
+    fn suspend(&mut self, signal: i32) {
+        self.is_suspend_pending = false;
+        // A calling script missed the signal if it went to the command's group.
+        let with_group = self.helpers.sigint.is_some() || is_terminal_access(signal);
+        if suspend_by(signal, with_group) {
+            return;
+        }
+        // No shell will resume the command, which would keep the lease for ever.
+        let next = if is_terminal_access(signal) { Signal::TERM } else { Signal::CONT };
+        if next == Signal::TERM {
+            tracing::error!("command needs the terminal, which this background job cannot get");
+        }
+        let message = Message::Signal { number: next.as_raw(), from_terminal: false };
+        let _ = self.helpers.ipc.send(&message, None);
     }
 
     /// Messages may be stale or lost if this process was stopped for a while.

@@ -72,6 +72,8 @@ pub(crate) enum Message {
     ForceStop,
     /// Supervisor to front: this signal suspended the command, so the front process should stop too.
     Stopped(i32),
+    /// Supervisor to front: SIGTSTP found no command, so the front process should stop by itself.
+    NothingToSuspend,
     /// Supervisor to front: this instance is waiting to lead.
     Standby,
     /// Supervisor to front: the command has started, or has exited.
@@ -100,6 +102,7 @@ impl fmt::Display for Message {
             Self::Interrupted => write!(f, "interrupted"),
             Self::ForceStop => write!(f, "hurry"),
             Self::Stopped(signal) => write!(f, "stopped {signal}"),
+            Self::NothingToSuspend => write!(f, "nothing-to-suspend"),
             Self::Standby => write!(f, "standby"),
             Self::Running(is_running) => write!(f, "running {is_running}"),
             Self::Notify(text) => write!(f, "notify {text}"),
@@ -139,6 +142,7 @@ impl Message {
             "interrupted" => Self::Interrupted,
             "hurry" => Self::ForceStop,
             "stopped" => Self::Stopped(first.parse().ok()?),
+            "nothing-to-suspend" => Self::NothingToSuspend,
             "standby" => Self::Standby,
             "running" => Self::Running(first.parse().ok()?),
             "notify" => Self::Notify(rest.to_owned()),
@@ -258,6 +262,7 @@ mod tests {
             Message::Ping,
             Message::Pong,
             Message::Stopped(20),
+            Message::NothingToSuspend,
             Message::Standby,
             Message::Running(true),
             Message::Notify("READY=1\nSTATUS=a b".into()),

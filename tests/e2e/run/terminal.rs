@@ -198,6 +198,34 @@ fn ctrl_z_stops_tenure_too_with_foreground() {
     assert_eq!(code, Some(7), "{transcript}");
 }
 
+/// Regression: a slow supervisor saw the key only after the resumed command had exited, and
+/// suspended `tenure` again.
+#[test]
+fn one_ctrl_z_stops_tenure_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = dir.path().join("script");
+    // The supervisor is frozen after it has reported the stop, until the command has exited.
+    let command = "await() { until grep -q $1 /proc/$$/status; do sleep 0.02; done; }
+        (trap '' TSTP; echo up; await stopped; sleep 0.3; kill -STOP $PPID
+         await zombie; kill -CONT $PPID) &
+        read code; exit $code";
+    std::fs::write(&script, command).unwrap();
+    let tracer = "strace -DD -o /dev/null -e inject=sendmsg:delay_enter=1s";
+    let line = format!("{tracer} tenure run demo --foreground -- sh {}", script.display());
+    let dialogue = [("up\r\n", "\u{1a}"), ("topped", "fg; exit $?\n7\n")];
+    let (code, transcript) = run_in_interactive_shell(&line, &dialogue);
+    assert_eq!(code, Some(7), "{transcript}");
+}
+
+#[test]
+fn ctrl_z_stops_a_standby() {
+    let line = "tenure lock a -- sleep 60 </dev/null & until tenure leader a; do sleep 0.1; done; \
+                tenure lock a -- sh -c 'exit 7'";
+    let dialogue = [("waiting for leadership", "\u{1a}"), ("topped", "kill $!; fg; exit $?\n")];
+    let (code, transcript) = run_in_interactive_shell(line, &dialogue);
+    assert_eq!(code, Some(7), "{transcript}");
+}
+
 /// Regression: a job that exited in the background took the terminal from the shell, which then
 /// exited too.
 #[test]

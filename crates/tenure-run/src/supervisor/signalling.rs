@@ -49,7 +49,7 @@ impl Supervisor {
         let children = &self.workload.children;
         let is_job_control = from_terminal || children.is_on_terminal();
         if signal == SIGTSTP && is_job_control && children.command_pid().is_none() {
-            self.workload.front.send(&Message::Stopped(signal));
+            self.workload.front.send(&Message::NothingToSuspend);
         }
     }
 
