@@ -5,12 +5,13 @@ from __future__ import annotations
 import itertools
 import re
 import time
+from collections.abc import Iterator
 from datetime import datetime, timezone
 from typing import NamedTuple
 
 from cases_faults import urls
 from fixture import Fixture, case
-from processes import Process, expect, expect_safe, until
+from processes import Process, expect, until
 
 PERIOD = 2
 """Seconds between two ticks."""
@@ -44,6 +45,19 @@ def logged_skips(replicas: list[Process]) -> list[float]:
     return [at.replace(tzinfo=timezone.utc).timestamp() for at in times]
 
 
+def pairs(done: list[Run]) -> list[tuple[Run, Run]]:
+    """Of different replicas: a stalled scheduler may label a tick with the next tick's time."""
+    return [(a, b) for a, b in itertools.combinations(done, 2) if a.replica is not b.replica]
+
+
+def check_exclusion(done: list[Run], *, has_slots: bool) -> Iterator[str]:
+    for run, other in pairs(done):
+        if has_slots and run.tick == other.tick:
+            yield f"tick {run.tick} ran twice"
+        if run.end and run.end > other.begin and not run.replica.freezes:
+            yield f"ticks {run.tick} and {other.tick} overlap"
+
+
 def three_replicas(
     fixture: Fixture, plugin: str, *, has_slots: bool, standby_has_ticks: bool = True
 ) -> None:
@@ -62,6 +76,7 @@ def three_replicas(
     def all_started() -> None:
         until("all have started", lambda: all("started" in r.out.read_text() for r in replicas))
 
+    fixture.final_checks.append(lambda: check_exclusion(runs(replicas), has_slots=has_slots))
     for _ in range(3):
         start()
     all_started()
@@ -83,13 +98,8 @@ def three_replicas(
 
     done = runs(replicas)
     # Without a slot, a new leader whose timer is late can repeat the tick of a killed one.
-    expect_once = expect_safe if has_slots else expect
-    # One scheduler fires each tick once, but a stalled one may label it with the next tick's time.
-    for run, other in itertools.combinations(done, 2):
-        if run.replica is not other.replica:
-            expect_once(run.tick != other.tick, f"tick {run.tick} ran twice")
-            if run.end and run.replica is not paused:
-                expect_safe(run.end <= other.begin, f"ticks {run.tick} and {other.tick} overlap")
+    for run, other in pairs(done):
+        expect(run.tick != other.tick, f"tick {run.tick} ran twice")
     missed = sorted(set(range(done[0].tick, done[-1].tick, PERIOD)) - {run.tick for run in done})
     skips = logged_skips(replicas)
     for tick in missed if standby_has_ticks else []:

@@ -115,9 +115,11 @@ def stale(fixture: Fixture) -> None:
     frozen.set()
     pause(10 if fixture.full else SHORT + 0.5)
     thawed = a.thaw()
+    fixture.final_checks.append(
+        lambda: ["a worked on what had waited in its buffers"] if a.lines("work", deadline) else []
+    )
     fixture.note_time("over after", a.wait_for("over", after=deadline - SHORT).at - thawed)
     pause(1.5)
-    expect_safe(not a.lines("work", after=deadline), "a worked on what had waited in its buffers")
 
 
 @case(16, "`tenure_over` stops the body, 503 does not")

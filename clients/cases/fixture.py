@@ -11,7 +11,7 @@ import socket
 import ssl
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -158,6 +158,8 @@ class Fixture:
         self.processes: list[Process] = []
         self.notes: list[str] = []
         self.one_election = True
+        # Each lists safety violations after the case, even if a timeout has cut the case short.
+        self.final_checks: list[Callable[[], Iterable[str]]] = []
         self.cleanup = contextlib.ExitStack()
         self._env = {k: v for k, v in os.environ.items() if not k.startswith("TENURE_")}
 

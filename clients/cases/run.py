@@ -89,6 +89,7 @@ def run_case(case: Case, language: Language, program: str, full: bool) -> Result
             errors += traceback.format_exc().splitlines()
         finally:
             fixture.close()
+        unsafe += [violation for check in fixture.final_checks for violation in check()]
         if fixture.one_election:
             unsafe += list(dict.fromkeys(violations([w.record() for w in fixture.workers()])))[:5]
         errors += [f"SAFETY VIOLATION: {message}" for message in unsafe]

@@ -5,7 +5,7 @@ import io
 import unittest
 from functools import partial
 
-from fixture import Case, Language
+from fixture import Case, Fixture, Language
 from processes import CaseFailed, SafetyViolation
 from run import MAX_RETRIED_CASES, retry_failures, run_all, run_case, summarize
 
@@ -38,6 +38,14 @@ class RetryTest(unittest.TestCase):
     def test_safety_violation_in_either_attempt_fails_the_run(self) -> None:
         self.assertEqual(play([SafetyViolation()])[0], 1)
         self.assertEqual(play([CaseFailed(), SafetyViolation()])[0], 1)
+
+    def test_timeout_does_not_hide_a_recorded_violation(self) -> None:
+        def attempt(fixture: Fixture) -> None:
+            fixture.final_checks.append(lambda: ["a tick ran twice"])
+            raise CaseFailed("too slow")
+
+        result = run_case(Case(1, "scripted", attempt, None), Language("none", ()), "", False)
+        self.assertEqual(result.outcome, "unsafe")
 
     def test_many_failures_are_not_retried(self) -> None:
         scripts: list[list[Exception]] = [[CaseFailed()] for _ in range(MAX_RETRIED_CASES + 1)]

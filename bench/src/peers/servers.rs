@@ -31,7 +31,7 @@ impl Servers {
         Ok(match store {
             "tenure" | TENURE_TCP => Self::Ours(Nodes::start(tenure, &dir, false)?),
             "etcd" => Self::Etcd(Etcd::start(&dir, 3)?),
-            "zookeeper" => Self::ZooKeeper(ZooKeeper::start(&dir, 3)?),
+            "zookeeper" => Self::ZooKeeper(ZooKeeper::start_for_benchmark(&dir, 3)?),
             _ => Self::Redis(Redis::start(&dir, &["save", "", "appendonly", "no"])?),
         })
     }

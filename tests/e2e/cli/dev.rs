@@ -192,7 +192,6 @@ fn one_supervisor_per_directory() {
 
 #[test]
 fn without_a_directory_all_commands_find_the_same_one() {
-    let _permit = crate::support::cluster_limit::ClusterPermit::acquire();
     let home = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
     let mut command = program();
     command.args(["dev", "--nodes", "1"]).env("XDG_RUNTIME_DIR", home.path());

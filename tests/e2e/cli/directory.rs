@@ -6,7 +6,9 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tenure_testkit::assert_safe;
 
-use crate::support::{Candidate, DEMO, FailoverTimes, exclusivity, journal::Journal, tenure};
+use crate::support::{
+    Candidate, DEMO, FailoverTimes, exclusivity, finally, journal::Journal, tenure,
+};
 
 fn url(dir: &Path) -> String {
     format!("file://{}/locks", dir.display())
@@ -17,6 +19,7 @@ fn killed_holder_is_replaced_immediately_but_a_paused_one_is_not() {
     let dir = tempfile::tempdir().unwrap();
     let url = url(dir.path());
     let journal = Arc::new(Journal::default());
+    let _check = finally(|| exclusivity::check(&journal));
     let start = |id: &str| Candidate::start(id, &url, "--ttl 1s", dir.path(), &journal);
     let mut times = FailoverTimes::new(Duration::from_secs(1));
     let mut holder = start("c0");
@@ -41,14 +44,15 @@ fn killed_holder_is_replaced_immediately_but_a_paused_one_is_not() {
     holder.process.signal(Signal::STOP);
     tenure(&format!("leader {DEMO}")).url(&url).run().expect(0);
     std::thread::sleep(Duration::from_secs(2));
-    assert!(journal.lines()[from..].iter().all(|line| line.event != "elected"));
+    let has_successor = journal.lines()[from..].iter().any(|line| line.event == "elected");
     holder.process.signal(Signal::CONT);
     assert_eq!(holder.wait_from(from, "lost").number("token"), token);
+    // Only the `lost` event lets the exclusivity check prove an overlap.
+    assert!(!has_successor);
     holder.process.kill();
     standby.wait_from(from, "elected");
     standby.process.request_stop(Signal::TERM);
     assert_eq!(standby.process.exit_code(), 0);
-    exclusivity::check(&journal);
 }
 
 #[test]

@@ -14,8 +14,7 @@ use serde_json::{Value, json};
 use tenure_testkit::servers::Redis;
 
 use crate::support::{
-    TIMEOUT, cluster_limit::ClusterPermit, ports::free_address, process::program,
-    prometheus::poll_until, web::HttpClient,
+    TIMEOUT, ports::free_address, process::program, prometheus::poll_until, web::HttpClient,
 };
 
 fn command(dir: &Path, args: &str) -> Command {
@@ -78,7 +77,6 @@ impl Drop for Logger {
 
 #[test]
 fn every_command_logs_an_outage_and_its_end_in_json() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let start = |args: &str| Logger::start(dir.path(), args);
     let [a, b, c, http, proxy] = [(); 5].map(|()| free_address());
@@ -155,7 +153,6 @@ fn outage_that_outlasts_the_lease_ends_only_when_the_store_is_back() {
 
 #[test]
 fn standby_logs_each_leader_once_through_an_outage() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let address = free_address();
     let start = |args: &str| Logger::start(dir.path(), &format!("--url tenure://{address} {args}"));
@@ -201,7 +198,6 @@ fn node_warns_that_it_ignores_a_store() {
 
 #[test]
 fn dev_logs_a_failover_in_json() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let dev = Logger::start(dir.path(), "dev --nodes 3 --dir cluster");
     dev.expect("cluster is ready", &json!({}));
@@ -211,7 +207,6 @@ fn dev_logs_a_failover_in_json() {
 
 #[test]
 fn proxy_logs_stale_tokens_and_an_outage_of_its_upstream() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let start = |args: &str| Logger::start(dir.path(), args);
     let [listen, upstream, peer] = [(); 3].map(|()| free_address());

@@ -5,7 +5,7 @@ use std::{io::Write, os::unix::fs::symlink, sync::Arc};
 use rustix::process::Signal;
 
 use crate::support::{
-    DEMO, TIMEOUT,
+    DEMO, POLL_INTERVAL, TIMEOUT,
     cluster::ClusterSpec,
     command::run_until_prompt,
     dev::DevCluster,
@@ -89,8 +89,8 @@ fn elections_are_found_in_both_files_and_dev_cluster() {
     let both = local_tenure(&format!("leader {DEMO}")).ok();
     assert!(both.out.starts_with("w2 "), "{both:?}");
     assert!(both.err.contains("has an election of that name"), "{both:?}");
-    let stderr =
-        local_tenure(&format!("lock {DEMO} -n {FAST_TIMINGS} -- true")).run().expect(124).err;
+    let rival = local_tenure(&format!("lock {DEMO} -n {FAST_TIMINGS} -- echo ran")).run();
+    let stderr = rival.assert_excluded_by(&second.wait_for("child_started")).expect(124).err;
     assert!(stderr.contains("the leader is w2") && stderr.contains("--dir"), "{stderr}");
     // Once `tenure dev` is down, only the file store is searched.
     dev.record_shutdown();
@@ -135,11 +135,13 @@ fn check_top_and_doctor_report_cluster_health() {
     let started = std::time::Instant::now();
     while check().code != Some(1) {
         assert!(started.elapsed() < TIMEOUT, "{:?}", check());
+        std::thread::sleep(POLL_INTERVAL);
     }
     assert!(check().out.contains("one failure from losing the quorum"));
     cluster.kill(&followers[1]);
     while check().code != Some(2) {
         assert!(started.elapsed() < TIMEOUT * 2, "{:?}", check());
+        std::thread::sleep(POLL_INTERVAL);
     }
     // Regression: responsive nodes without a quorum were reported as healthy.
     cluster.wait_for_view("unknown");

@@ -3,6 +3,7 @@
 use std::{fs, os::unix::fs::PermissionsExt, path::Path, sync::Arc};
 
 use rustix::process::Signal;
+use tenure_testkit::assert_safe;
 
 use crate::support::{
     command::tenure,
@@ -59,10 +60,13 @@ fn quick_start_commands_work() {
         command.env("TENURE_ELECTIONS", dir.path().join("elections"));
         Process::start(name, command, &log, &journal)
     };
+    let today = || jiff::Timestamp::now().as_second() / 86_400;
+    let first_day = today();
     for _ in 0..2 {
         assert_eq!(start("job", job).exit_code(), 0);
     }
-    let run_count = || journal.lines().iter().filter(|line| line.text("text") == "works").count();
+    let run_count = || journal.count_output("works");
+    assert_safe!(run_count() <= 1 || today() != first_day, "the job ran twice");
     assert_eq!(run_count(), 1, "the job must run once per day");
     let from = journal.position();
     let first = start("first", service);
@@ -72,7 +76,7 @@ fn quick_start_commands_work() {
     journal.wait(from, "the second to wait", |line| {
         line.pid == second.pid() && line.event == "standby"
     });
-    tenure_test_support::assert_safe!(run_count() == 2, "the standby started the service");
+    assert_safe!(run_count() <= 2, "the standby started the service");
     first.request_stop(Signal::TERM);
     journal.wait(from, "the service of the second", |line| line.text("text") == "works");
 

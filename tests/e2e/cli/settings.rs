@@ -25,7 +25,7 @@ fn setting_supports_watch_conditional_write_edit_and_limits() {
     let cluster = ClusterSpec::new(3).without_candidates().start();
     // The cluster has just started, so the write waits until it supports settings.
     let first = config(&cluster, "set plan/a 1 --json").ok().json();
-    assert_eq!(config(&cluster, "get plan/a").ok().out, "1\n");
+    config(&cluster, "get plan/a").run().assert_value("1");
     config(&cluster, "get plan/b").run().expect(6).assert_error(&["plan/b", "--prefix"]);
 
     let mut watch = program();
@@ -37,10 +37,11 @@ fn setting_supports_watch_conditional_write_edit_and_limits() {
 
     let revision = &first["revision"];
     config(&cluster, &format!("set plan/a 2 --if-revision {revision}")).ok();
-    let stale_write = config(&cluster, &format!("set plan/a 3 --if-revision {revision}")).run();
+    let stale_write =
+        config(&cluster, &format!("set plan/a 3 --if-revision {revision}")).run().assert_rejected();
     stale_write.expect(4).assert_error(&["precondition failed", "its revision is not"]);
     config(&cluster, "set plan/b --if-revision 0").arg("two words").ok();
-    let second = config(&cluster, "set plan/b x --if-revision 0").run().expect(4);
+    let second = config(&cluster, "set plan/b x --if-revision 0").run().assert_rejected().expect(4);
     second.assert_error(&["precondition failed", "it already exists"]);
     config(&cluster, "rm plan/a").ok();
     config(&cluster, "rm plan/a").run().expect(6).assert_error(&["setting plan/a not found"]);

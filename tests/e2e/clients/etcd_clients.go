@@ -28,6 +28,13 @@ func must(err error) {
 	}
 }
 
+// The gate searches for these words, so that no retry hides the failure.
+func assertSafe(condition bool, message string) {
+	if !condition {
+		must(fmt.Errorf("SAFETY VIOLATION: %s", message))
+	}
+}
+
 // Creates a session with a client-chosen lease ID. kube-vip derives its IDs from a name, so half of them are
 // negative.
 func chosen(client *clientv3.Client, id int64) *concurrency.Session {
@@ -109,6 +116,7 @@ func count(client *clientv3.Client) int {
 		number, _ := strconv.Atoi(string(kv.Value))
 		sum += number
 	}
+	assertSafe(sum >= 200, "an increment is lost")
 	_, err = client.Delete(context.Background(), "/go/count/", clientv3.WithPrefix())
 	must(err)
 	return sum
@@ -147,6 +155,7 @@ func main() {
 	go func() { elected <- second.Campaign(ctx, "two") }()
 	select {
 	case err := <-elected:
+		assertSafe(err != nil || first.Proclaim(ctx, "one") != nil, "two leaders")
 		fmt.Println("both lead", err)
 	case <-time.After(300 * time.Millisecond):
 	}
@@ -158,6 +167,7 @@ func main() {
 	before := first.Rev()
 	must(first.Resign(ctx))
 	must(<-elected)
+	assertSafe(second.Rev() > before, "the revision did not rise")
 	fmt.Println("next", second.Rev() > before, string((<-observed).Kvs[0].Value))
 	fmt.Println("a late word", first.Proclaim(ctx, "one"))
 
@@ -165,13 +175,15 @@ func main() {
 	mine, theirs := concurrency.NewMutex(one, "/go/mutex"), concurrency.NewMutex(two, "/go/mutex")
 	must(mine.Lock(ctx))
 	soon, giveUp := context.WithTimeout(ctx, 300*time.Millisecond)
-	fmt.Println("locked", theirs.Lock(soon))
+	lockErr := theirs.Lock(soon)
+	fmt.Println("locked", lockErr)
 	giveUp()
 	fenced := func() bool {
 		done, err := client.Txn(ctx).If(mine.IsOwner()).Then(clientv3.OpPut("/go/plan", "7")).Commit()
 		must(err)
 		return done.Succeeded
 	}
+	assertSafe(lockErr != nil || !fenced(), "two holders of a lock")
 	fmt.Println("fenced", fenced())
 	// Cancelled calls must not affect other calls, whether blocked or fast.
 	locked := make(chan error)
@@ -199,7 +211,7 @@ func main() {
 	// Closing a session releases everything that it holds.
 	must(one.Close())
 	must(<-locked)
-	fmt.Println("fenced", fenced())
+	assertSafe(!fenced(), "a stale write was accepted")
 	must(theirs.Unlock(ctx))
 
 	// A lease with a negative ID waits and leads like any other.

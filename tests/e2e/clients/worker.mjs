@@ -18,7 +18,7 @@ for await (const leadership of campaign(url, 'eu/jobs', name, { ttlMs: 1500, val
   while (!stop) {
     const now = Number(process.hrtime.bigint());
     if (!leadership.check()) break;
-    say('acts', { mono_ns: now });
+    say('acts', { mono_ns: now, token: leadership.token });
     await new Promise((done) => { setTimeout(done, 10); });
   }
   say('stopped');

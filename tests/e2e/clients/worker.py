@@ -29,7 +29,7 @@ with tenure.campaign(url, "eu/jobs", name, ttl_ms=1500, value="from Python") as 
             now = time.monotonic_ns()
             if not leadership.check():
                 break
-            say("acts", mono_ns=now)
+            say("acts", mono_ns=now, token=leadership.token)
             time.sleep(0.01)
         say("stopped")
 say("left", believes=leadership is not None and leadership.check())

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use tenure_testkit::assert_safe;
 
-use crate::support::{Cluster, DEMO, TIMEOUT, cluster::ClusterSpec, tenure};
+use crate::support::{Cluster, DEMO, POLL_INTERVAL, TIMEOUT, cluster::ClusterSpec, tenure};
 
 const UPPER_BOUND_MS: u64 = 2000;
 
@@ -25,6 +25,7 @@ fn lease_shrinks_when_stable_and_grows_after_a_stall() {
     let deadline = Instant::now() + TIMEOUT;
     while lease()["ttl_ms"] == UPPER_BOUND_MS {
         assert!(Instant::now() < deadline, "the quorum never granted the shorter lease");
+        std::thread::sleep(POLL_INTERVAL);
     }
     assert_eq!(lease()["token"], token, "the tenure must not be interrupted");
 
@@ -33,6 +34,7 @@ fn lease_shrinks_when_stable_and_grows_after_a_stall() {
     let deadline = Instant::now() + TIMEOUT;
     while cluster.tenure(&format!("leader {DEMO}")).run().code == Some(0) {
         assert!(Instant::now() < deadline, "the paused leader's lease never expired");
+        std::thread::sleep(POLL_INTERVAL);
     }
     let resume_position = cluster.journal.position();
     first.process.signal(Signal::CONT);

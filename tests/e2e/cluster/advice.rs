@@ -45,8 +45,8 @@ impl Acknowledged {
         cluster.wait_until_whole();
         let token = next_token(cluster);
         assert_safe!(token > self.0, "token {token} after {}", self.0);
-        assert_eq!(cluster.tenure("config get key").ok().out.trim(), "value");
-        assert_safe!(cluster.tenure(Self::JOB).ok().out.is_empty(), "a finished job ran again");
+        cluster.tenure("config get key").run().assert_value("value");
+        cluster.tenure(Self::JOB).run().assert_not_run().expect(0);
     }
 }
 

@@ -3,7 +3,9 @@
 use rustix::process::Signal;
 use tenure_testkit::assert_safe;
 
-use crate::support::{DEMO, FailoverTimes, cluster::ClusterSpec, journal::now, tenure};
+use crate::support::{
+    DEMO, FailoverTimes, POLL_INTERVAL, cluster::ClusterSpec, journal::now, tenure,
+};
 
 /// Sends SIGKILL to a leading client that is connected over a Unix socket or TCP.
 fn assert_killed_client_is_replaced_quickly(use_unix_socket: bool) {
@@ -174,6 +176,7 @@ fn lease_survives_a_pause_of_the_holders_node() {
     while now() < paused_at + 2 * lease_ns {
         let leader = tenure(&format!("leader {DEMO} --json")).url(&url).run();
         assert_eq!(leader.expect(0).json()["leader"]["token"], token);
+        std::thread::sleep(POLL_INTERVAL);
     }
     let lines = cluster.journal.lines();
     assert!(!lines[from..].iter().any(|line| line.is("lost", DEMO)));

@@ -8,10 +8,10 @@ use tenure_testkit::assert_safe;
 use crate::support::{
     Cluster, DEMO,
     cluster::ClusterSpec,
-    cluster_limit::ClusterPermit,
     command::{assert_error, tenure},
     journal::Journal,
     ports::free_address,
+    prometheus::poll_until,
     wrapper::{FAST_TIMINGS, OverlapDetector, SLEEPER, Wrapper},
 };
 
@@ -127,7 +127,6 @@ fn node_joins_as_a_relay_with_its_own_certificate() {
 
 #[test]
 fn embedded_quorum_uses_certificates() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
     let journal = Arc::<Journal>::default();
     let detector = OverlapDetector::new(dir.path());
@@ -193,8 +192,7 @@ fn certificates_are_issued_shown_and_never_overwritten_by_accident() {
     let client_cert = cert_dir.join("short/tls.crt");
     let exits_with =
         |code| tenure(&format!("certs show {}", client_cert.display())).run().code == Some(code);
-    // Wait until the client's certificate has expired.
-    while !exits_with(1) {}
+    poll_until("the client's certificate expires", || exits_with(1).then_some(()));
     let doctor = tenure("doctor --json --certs").arg(cert_dir.join("n1")).run().json();
     let certificate =
         doctor["machine"].as_array().unwrap().iter().find(|check| check["check"] == "certificate");

@@ -29,7 +29,6 @@ use tenure_testkit::assert_safe;
 use crate::support::{
     Cluster, DEMO,
     cluster::ClusterSpec,
-    cluster_limit::ClusterPermit,
     command::{CliOutput, tenure},
     journal::Journal,
     ports::free_address,
@@ -99,7 +98,6 @@ fn foreign_data_dir_is_rejected_and_left_unchanged() {
 /// rejected as a duplicate of itself, and could not prove the other's death.
 #[test]
 fn nodes_with_the_same_relative_data_dir_form_a_cluster() {
-    let _permit = ClusterPermit::acquire();
     let root = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
     let journal = Arc::new(Journal::default());
     let node_addrs = ["n1", "n2"].map(|name| (name, free_address()));
@@ -126,7 +124,6 @@ fn nodes_with_the_same_relative_data_dir_form_a_cluster() {
 /// but not ready, and logged nothing.
 #[test]
 fn member_that_reaches_no_peer_logs_its_contacts() {
-    let _permit = ClusterPermit::acquire();
     let root = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
     let unresponsive_peer = TcpListener::bind("127.0.0.1:0").unwrap();
     let contact = unresponsive_peer.local_addr().unwrap().to_string();
@@ -346,9 +343,9 @@ fn a_full_disk_stops_one_node_and_loses_nothing() {
         let output = cluster.tenure_at(name, "ls bulk/ --json").ok();
         output.json().as_array().unwrap().len()
     };
+    cluster.tenure_at(&victim, "config get bulk").run().assert_value("399");
+    cluster.tenure_at(&victim, "config get written").run().assert_value("meanwhile");
     assert_eq!(elections(&victim), elections(&quorum_leader));
-    assert_eq!(cluster.tenure_at(&victim, "config get bulk").ok().out, "399\n");
-    assert_eq!(cluster.tenure_at(&victim, "config get written").ok().out, "meanwhile\n");
     drop(cluster);
 }
 

@@ -8,7 +8,6 @@ use tempfile::TempDir;
 
 use crate::support::{
     cluster::ClusterSpec,
-    cluster_limit::ClusterPermit,
     command::tenure,
     journal::{Entry, Journal},
     lan::Lan,
@@ -22,16 +21,14 @@ struct Founders {
     peers: String,
     journal: Arc<Journal>,
     dir: TempDir,
-    _permit: ClusterPermit,
 }
 
 impl Founders {
     fn new<const N: usize>(names: [&str; N]) -> Self {
-        let permit = ClusterPermit::acquire();
         let peers = names.map(|name| format!("{name}={}", free_address())).join(",");
         let dir = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
         let peers = format!("--peers {peers}");
-        Self { peers, journal: Arc::default(), dir, _permit: permit }
+        Self { peers, journal: Arc::default(), dir }
     }
 
     /// Returns the command line for node `name`.
@@ -169,7 +166,6 @@ fn node_rejoins_after_peer_addresses_change_to_hostnames() {
 /// Debian maps a host's own name to 127.0.1.1. Here, `127.1` stands for such a name.
 #[test]
 fn node_whose_hostname_resolves_to_loopback_is_reachable() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
     let journal = Arc::new(Journal::default());
     let Some(hosts) = Lan::new(&["a", "b"], &journal, dir.path().join("log")) else { return };

@@ -226,7 +226,8 @@ fn stale_if_token_does_not_affect_next_tenure() {
     // Regression: a transfer to the current leader ignored the token.
     let transfers = [&first, &second].map(|leader| format!("transfer --to {}", leader.id));
     for args in ["resign", "evict --yes", &transfers[0], &transfers[1]] {
-        let refused = cluster.tenure(&format!("{args} {DEMO} {stale_flag}")).run().expect(4);
+        let refused = cluster.tenure(&format!("{args} {DEMO} {stale_flag}")).run();
+        let refused = refused.assert_rejected().expect(4);
         refused.assert_error(&[&first.token.to_string(), &second.token.to_string()]);
     }
     assert_eq!(cluster.leader(), second);

@@ -1,5 +1,7 @@
 //! `kill -9` of the leader of an election.
 
+use tenure_testkit::assert_safe;
+
 use crate::support::{DEMO, FailoverTimes, cluster::ClusterSpec};
 
 #[test]
@@ -32,11 +34,13 @@ fn without_proof_of_death_successor_waits_for_lease_expiry() {
     cluster.journal.wait(0, "lease of the leader", |line| line.is("lease", DEMO));
     let killed_at = cluster.kill(&before.id);
     let leases = cluster.journal.lines().into_iter().filter(|line| line.event == "lease");
+    let leases = leases
+        .filter(|line| line.number("token") == before.token && line.number("remaining_ms") > 0);
     let deadlines = leases.map(|line| line.mono_ns + line.number("remaining_ms") * 1_000_000);
     let lease_deadline = deadlines.max().expect("the leader reported its lease");
     let after = cluster.leader_after(before.token);
     let elected_at = cluster.elected(after.token).mono_ns;
-    assert!(
+    assert_safe!(
         elected_at >= lease_deadline,
         "the successor came {} ns before the lease ended",
         lease_deadline - elected_at

@@ -72,6 +72,10 @@ fn nothing_acknowledged_is_lost_when_all_nodes_die() {
         cluster.start_node(name);
     }
     cluster.raft_leader();
+    // After a write through it, a node has applied all earlier entries.
+    cluster.tenure_at("n1", "config set restarted yes").ok();
+    let status = cluster.tenure_at("n1", &format!("status {DEMO} --json")).run().json();
+    assert_safe!(status["paused"] != false || status["view"] == "unknown", "{status}");
     assert_eq!(cluster.members(), members);
     // The tenure was acknowledged, so it lasts one full lease. After that, the pause prevents a new
     // grant.
@@ -110,7 +114,7 @@ fn tokens_increase_across_full_cluster_restarts() {
         token = cluster.leader_after(token).token;
     }
     let history = cluster.history();
-    assert_eq!(history.len(), 3, "{history:?}");
     let tokens: Vec<_> = history.iter().map(|past| past["token"].as_u64().unwrap()).collect();
     assert_safe!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+    assert_eq!(history.len(), 3, "{history:?}");
 }

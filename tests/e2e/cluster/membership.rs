@@ -126,7 +126,7 @@ fn a_cluster_shrinks_to_one_and_grows_again() {
         assert_exits_as_removed(&mut cluster, name);
         let leader =
             if before.id == name { cluster.leader_after(before.token) } else { cluster.leader() };
-        assert!(leader.token >= token);
+        assert_safe!(leader.token >= token);
         token = leader.token;
         cluster.assert_all_report(&leader);
     }

@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, DEMO, Leader, cluster::ClusterSpec, journal::now};
+use crate::support::{Cluster, DEMO, Leader, POLL_INTERVAL, cluster::ClusterSpec, journal::now};
 
 /// Minimum duration of a partition, in TTLs. It outlasts any lease held when it began.
 const PARTITION_LEASES: u32 = 3;
@@ -28,7 +28,14 @@ struct Fixture {
 /// Starts `nodes` nodes with links that can be cut. `leader` leads the election, and
 /// `quorum_leader` is the Raft leader.
 fn setup(nodes: usize, leader: &str, quorum_leader: &str) -> Fixture {
-    let cluster = ClusterSpec::new(nodes).with_links().start();
+    setup_with(ClusterSpec::new(nodes), leader, quorum_leader)
+}
+
+fn setup_with(mut spec: ClusterSpec, leader: &str, quorum_leader: &str) -> Fixture {
+    // A quorum leader hands over if its disk lags by half an election timeout. That happens on a
+    // disk that a compiler shares, and these tests would blame the partition.
+    spec.parent_dir = "/dev/shm".into();
+    let cluster = spec.with_links().start();
     cluster.move_raft_leader(quorum_leader);
     let token = cluster.move_leader(leader);
     let leader = Leader { id: leader.to_owned(), token };
@@ -36,7 +43,7 @@ fn setup(nodes: usize, leader: &str, quorum_leader: &str) -> Fixture {
 }
 
 impl Fixture {
-    fn links(&self) -> &crate::support::proxy::Links {
+    fn links(&self) -> &crate::support::links::Links {
         self.cluster.links.as_ref().unwrap()
     }
 
@@ -51,6 +58,7 @@ impl Fixture {
                 // Even a rejection goes through the log.
                 self.cluster.tenure_at(node, "forget nobody").run().expect(6);
                 max = max.max(sent.elapsed());
+                std::thread::sleep(POLL_INTERVAL);
             }
         }
         max
@@ -133,7 +141,9 @@ impl Fixture {
 
 #[test]
 fn star_topology_causes_no_disruption() {
-    let fixture = setup(5, "n2", "n3");
+    // The quorum leader loses its majority until the routes change, which takes most of an election
+    // timeout. With the default of 250 ms, a busy host uses up the rest.
+    let fixture = setup_with(ClusterSpec::new(5).with_ttl(Duration::from_secs(2)), "n2", "n3");
     let journal_pos = fixture.cluster.journal.position();
     let names = fixture.cluster.names();
     for (index, a) in names.iter().enumerate() {
@@ -287,6 +297,6 @@ fn clients_that_start_at_a_node_without_a_quorum_move_to_another() {
         cluster.links.as_ref().unwrap().cut("n1", other);
     }
     let candidate = cluster.candidate("c1", &[String::from("n1")], "");
-    assert_eq!(cluster.tenure_at("n1", "config get key").ok().out.trim(), "value");
+    cluster.tenure_at("n1", "config get key").run().assert_value("value");
     candidate.wait_for("elected");
 }

@@ -70,6 +70,7 @@ fn pause_and_resume_leader(cluster: &mut Cluster) {
         let stale = cluster.tenure(&format!("{args} {DEMO} --if-token {}", old_leader.token));
         stale
             .run()
+            .assert_rejected()
             .expect(4)
             .assert_error(&[&old_leader.token.to_string(), &new_leader.token.to_string()]);
     }
@@ -109,6 +110,7 @@ fn assert_stale_requests_rejected(cluster: &Cluster, session: SessionId, token: 
     with_client(cluster, options, async |client| {
         for command in stale_commands {
             let outcome = client.write(WriteRequest::Command(command.clone())).await.unwrap();
+            assert_safe!(matches!(outcome, Outcome::Refused(_)), "{command:?}: {outcome:?}");
             let is_rejected = matches!(
                 outcome,
                 Outcome::Refused(Refusal::NoSession { .. } | Refusal::NotLeader { .. })

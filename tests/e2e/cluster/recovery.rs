@@ -9,7 +9,6 @@ use tenure_testkit::assert_safe;
 use crate::support::{
     TIMEOUT,
     cluster::ClusterSpec,
-    cluster_limit::ClusterPermit,
     command::{run_until_prompt, tenure},
     journal::Journal,
     ports::free_address,
@@ -44,7 +43,7 @@ fn recovery_from_one_node_locks_out_old_majority() {
     cluster.kill_all(&[String::from("n1"), String::from("n2")]);
 
     let recovered = tenure(&recover).ok().json();
-    assert!(recovered["tokens_above"].as_u64() > Some(1 << 40), "{recovered}");
+    assert_safe!(recovered["tokens_above"].as_u64() > Some(1 << 40), "{recovered}");
     let inspected = tenure(&format!("cluster inspect {} --json", cluster.data_dir("n3").display()));
     let inspected = inspected.ok().json();
     assert_eq!(
@@ -109,7 +108,7 @@ fn recovery_from_one_node_locks_out_old_majority() {
     let printed = tenure(&format!("{second_restore} --yes")).ok().err;
     assert!(printed.contains(&format!("tenure node --id n9 {}", data_dir_flag(&dir))), "{printed}");
     let inspected = tenure(&format!("cluster inspect {} --json", data_dir_flag(&dir))).ok().json();
-    assert!(inspected["revision"].as_u64() > restored["tokens_above"].as_u64(), "{inspected}");
+    assert_safe!(inspected["revision"].as_u64() > restored["tokens_above"].as_u64(), "{inspected}");
     let max_tokens = format!("{second_restore} --tokens-above {}", u64::MAX);
     tenure(&max_tokens).run().expect(2).assert_error(&["--tokens-above"]);
 
@@ -191,7 +190,6 @@ fn nodes_returning_during_confirmation_prompt_are_detected() {
 
 #[test]
 fn cluster_with_hostnames_is_recovered_only_once() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
     let journal = Arc::new(Journal::default());
     // `127.1` goes through name resolution like a hostname.

@@ -46,7 +46,7 @@ fn wiped_node_that_starts_before_its_peers_waits_and_then_rejoins() {
     cluster.start_node("n1");
     cluster.wait_for_log("n3", "no majority of --peers");
     // The two would be a majority, if the wiped node voted.
-    cluster.tenure("config set key value --timeout 1s").run().expect(3);
+    cluster.tenure("config set key value --timeout 1s").run().assert_rejected().expect(3);
     cluster.start_node("n2");
     cluster.wait_until_whole();
     cluster.leader_after(token);
@@ -86,7 +86,7 @@ fn twin_cluster_neither_stops_nor_adopts_a_node() {
     cluster.start_node("n3");
     cluster.wait_until_whole();
     assert_eq!(cluster.founding_id(), founding_id);
-    assert_eq!(cluster.tenure_at("n2", "config get key").ok().out.trim(), "value");
+    cluster.tenure_at("n2", "config get key").run().assert_value("value");
 }
 
 /// Regression: the relay rejected its own cluster's founding id as "wrong cluster".

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use tenure_testkit::assert_safe;
 
-use crate::support::{Cluster, DEMO, FailoverTimes, TIMEOUT, cluster::ClusterSpec, tenure};
+use crate::support::{
+    Cluster, DEMO, FailoverTimes, POLL_INTERVAL, TIMEOUT, cluster::ClusterSpec, tenure,
+};
 
 fn three_voters_two_relays(extra_args: &str) -> Cluster {
     start_with_two_relays(ClusterSpec::new(3).with_args(extra_args))
@@ -28,6 +30,7 @@ fn wait_until_replaced(cluster: &Cluster, dead: &str) {
     let deadline = Instant::now() + TIMEOUT;
     while cluster.members()[dead] == "voter" {
         assert!(Instant::now() < deadline, "{:?}", cluster.members());
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

@@ -74,7 +74,9 @@ fn new_cluster_at_known_address_is_refused_unless_named_or_restored() {
         (format!("run {DEMO} --partitions 2 -- echo leads"), 125),
         (format!("campaign {DEMO}"), 5),
     ] {
-        let refused = run_at(&url, &args).expect(code);
+        let refused = run_at(&url, &args);
+        assert_safe!(refused.out != "leads\n", "the job ran on the new cluster");
+        let refused = refused.expect(code);
         refused.assert_error(&[&first, &format!("?cluster={second}"), "--join"]);
         assert_eq!(refused.out, "");
     }
@@ -129,7 +131,7 @@ fn cluster_refounded_with_same_peers_is_detected_as_different() {
     let second = cluster.founding_id();
     assert_ne!(first, second);
     run(&url).expect(125).assert_error(&[&first, &format!("?cluster={second}")]);
-    assert_eq!(run(&format!("{}?cluster={first}", cluster.url())).out, "");
+    run(&format!("{}?cluster={first}", cluster.url())).assert_not_run();
     for url in [&format!("{url}?cluster={second}"), &url] {
         assert_eq!(run(url).expect(0).out, "leads\n");
     }

@@ -7,7 +7,7 @@ use std::{
 
 use serde_json::Value;
 
-use crate::support::{Cluster, TIMEOUT, cluster::ClusterSpec};
+use crate::support::{Cluster, POLL_INTERVAL, TIMEOUT, cluster::ClusterSpec};
 
 fn status(cluster: &Cluster) -> Value {
     let query = |name: String| {
@@ -46,6 +46,7 @@ fn wait_for_status(
             return status;
         }
         assert!(Instant::now() < deadline, "timed out waiting for {description}; {status}");
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

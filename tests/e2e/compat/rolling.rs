@@ -23,10 +23,9 @@ use tenure_testkit::servers::{Etcd, Postgres, Redis, ZooKeeper};
 
 use crate::stores::failover::assert_lost_grants_are_outlasted;
 use crate::support::{
-    DEMO, TIMEOUT,
+    DEMO, POLL_INTERVAL, TIMEOUT,
     cluster::{Cluster, ClusterSpec},
-    cluster_limit::ClusterPermit,
-    exclusivity,
+    exclusivity, finally,
     journal::Journal,
     process::{Process, program_at},
     skip_test, tenure,
@@ -40,12 +39,11 @@ const RELAXED_TIMING: &str = "--ttl 3s --stop-timeout 300ms --kill-margin 150ms"
 
 /// Returns the binary of an earlier release, built with all stores.
 fn released_binary() -> Option<PathBuf> {
-    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("../released/tenure");
-    if path.is_file() {
-        return Some(path);
+    let path = std::env::var_os("TENURE_RELEASED_PROGRAM").map(PathBuf::from);
+    if path.is_none() {
+        skip_test("TENURE_RELEASED_PROGRAM is not set (cargo xtask released)");
     }
-    skip_test("the program of an earlier release is not there (cargo xtask released)");
-    None
+    path
 }
 
 /// Instances of `tenure run`, exactly one of which runs its command at a time.
@@ -180,6 +178,7 @@ fn wait_for_version(cluster: &Cluster, nodes: &[String], expected: impl Fn() -> 
             return;
         }
         assert!(Instant::now() < deadline, "not version {expected:?}: {versions:?}");
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -249,9 +248,9 @@ fn five_nodes_upgrade_and_roll_back_under_load() {
 /// SIGKILL.
 fn alternate_versions<S>(store: impl FnOnce(&Path) -> (String, S)) {
     let Some(old) = released_binary() else { return };
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let journal = Arc::<Journal>::default();
+    let _check = finally(|| exclusivity::check(&journal));
     let (url, _server) = store(dir.path());
     let mut instances = Instances::start(dir.path(), &journal, &url, &old);
     for kill in [false, true] {
@@ -259,7 +258,6 @@ fn alternate_versions<S>(store: impl FnOnce(&Path) -> (String, S)) {
         instances.hand_over(&old, kill);
     }
     instances.finish();
-    exclusivity::check(&journal);
 }
 
 #[test]

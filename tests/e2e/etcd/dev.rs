@@ -3,9 +3,10 @@
 use std::{process::Command, time::Instant};
 
 use serde_json::json;
+use tenure_testkit::assert_safe_eq;
 
 use crate::support::{
-    DEMO, TIMEOUT,
+    DEMO, POLL_INTERVAL, TIMEOUT,
     dev::DevCluster,
     etcd::{base64, post},
     tenure,
@@ -34,6 +35,7 @@ fn etcd_clients_can_use_the_dev_cluster() {
             break urls.into_iter().map(str::to_owned).collect::<Vec<_>>();
         }
         assert!(start.elapsed() < TIMEOUT, "{listed}");
+        std::thread::sleep(POLL_INTERVAL);
     };
     listed.sort_unstable();
     assert_eq!(listed, [1, 2, 3].map(|number| format!("http://{}", address(number))));
@@ -48,14 +50,14 @@ fn etcd_clients_can_use_the_dev_cluster() {
     };
     assert_eq!(etcdctl("put plan 7"), "OK\n");
     // A key written by a client is a setting, and clients can see the native leader.
-    assert_eq!(dev.tenure("config get plan").ok().out, "7\n");
+    dev.tenure("config get plan").run().assert_value("7");
     let leader = post(&address(3), "election/leader", &json!({ "name": base64(DEMO) })).1;
     assert_eq!(leader["kv"]["key"], base64(&format!("{DEMO}/{}", dev.leader().0)), "{leader}");
 
     // Clients keep working when a node dies, and it restarts on the same port.
     dev.record_kill("n1");
     dev.tenure("dev kill n1").ok();
-    assert_eq!(etcdctl("get plan --print-value-only"), "7\n");
+    assert_safe_eq!(etcdctl("get plan --print-value-only"), "7\n");
     dev.tenure("dev restart n1").ok();
     let found = post(&address(1), "kv/range", &json!({ "key": base64("plan") })).1;
     assert_eq!(found["kvs"][0]["value"], base64("7"), "{found}");

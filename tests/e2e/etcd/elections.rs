@@ -11,13 +11,14 @@ use std::{
 
 use rustix::process::Signal;
 use serde_json::json;
-use tenure_testkit::assert_safe;
+use tenure_testkit::{assert_safe, assert_safe_eq};
 
 use crate::support::{
-    DEMO, TIMEOUT,
+    DEMO, POLL_INTERVAL, TIMEOUT,
     cluster::ClusterSpec,
-    etcd::{base64, etcd_addr, post, post_ok, post_request, read_chunk, read_head},
+    etcd::{base64, etcd_addr, post, post_ok, post_request},
     raise_nofile_limit,
+    web::{self, HttpResponse, read_chunk, read_head},
 };
 
 #[test]
@@ -46,7 +47,7 @@ fn etcd_client_and_native_candidate_exclude_each_other() {
     let set = |token: u64| format!("config set plan 8 --election {DEMO} --token {token}");
     let token: u64 = elected["rev"].as_str().unwrap().parse().unwrap();
     cluster.tenure_at(&other_nodes[0], &set(token)).ok();
-    assert_eq!(cluster.tenure_at(&other_nodes[0], "config get plan").ok().out, "8\n");
+    cluster.tenure_at(&other_nodes[0], "config get plan").run().assert_value("8");
 
     let native = cluster.candidate("native", &other_nodes, "--ttl 1s");
     native.wait_for("waiting");
@@ -68,14 +69,15 @@ fn etcd_client_and_native_candidate_exclude_each_other() {
     post_ok(&other_address, "lease/revoke", &json!({ "ID": lease }));
     let next = native.wait_for("elected").number("token");
     assert_safe!(next > token);
-    let current = post_ok(&other_address, "election/leader", &json!({ "name": base64(DEMO) }));
-    assert_eq!(current["kv"]["key"], base64(&format!("{DEMO}/native")));
-    assert_eq!(post_ok(&other_address, "kv/txn", &fenced_txn)["succeeded"].as_bool(), None);
+    assert_safe_eq!(post_ok(&other_address, "kv/txn", &fenced_txn)["succeeded"].as_bool(), None);
     cluster
         .tenure_at(&other_nodes[0], &set(token))
         .run()
+        .assert_rejected()
         .expect(4)
         .assert_error(&["is not the current token of"]);
+    let current = post_ok(&other_address, "election/leader", &json!({ "name": base64(DEMO) }));
+    assert_eq!(current["kv"]["key"], base64(&format!("{DEMO}/native")));
     let history =
         cluster.tenure_at(&other_nodes[0], &format!("history {DEMO} --json")).ok().json_lines();
     assert_eq!(history.last().unwrap()["id"], "51abcdef");
@@ -99,6 +101,7 @@ fn key_based_candidate_is_visible_and_leads_exclusively() {
     let deadline = Instant::now() + TIMEOUT;
     while status()["waiting"].as_array().is_none_or(Vec::is_empty) {
         assert!(Instant::now() < deadline, "{}", status());
+        std::thread::sleep(POLL_INTERVAL);
     }
     native.process.signal(Signal::TERM);
     assert_eq!(stdout.next().unwrap().unwrap(), format!("{DEMO}/-4d"));
@@ -136,10 +139,8 @@ fn aborted_campaign_call_does_not_cancel_its_retry() {
         let campaign = |lease| json!({ "name": base64(name), "lease": lease });
         let leader = post_ok(&addresses[0], "election/campaign", &campaign(1))["leader"].clone();
         let wait_at = |address: &str| {
-            let mut stream = TcpStream::connect(address).unwrap();
-            stream.set_read_timeout(Some(TIMEOUT)).unwrap();
             let request = post_request("election/campaign", &campaign(2));
-            stream.write_all(request.as_bytes()).unwrap();
+            let stream = web::send_raw(address, &request).unwrap();
             // Once these writes finish, the campaign has reached the quorum.
             for _ in 0..3 {
                 post_ok(address, "kv/put", &json!({ "key": base64("a") }));
@@ -153,8 +154,7 @@ fn aborted_campaign_call_does_not_cancel_its_retry() {
             post_ok(&addresses[0], "kv/put", &json!({ "key": base64("a") }));
         }
         post_ok(&addresses[0], "election/resign", &json!({ "leader": leader }));
-        let response = read_head(&mut BufReader::new(second));
-        assert_eq!(response.map(|(status, _)| status), Some(200), "{name}");
+        assert_eq!(HttpResponse::read(second).expect(name).status, 200, "{name}");
     }
 }
 
@@ -170,12 +170,10 @@ fn lock_call_is_dequeued_when_its_grpc_timeout_expires() {
     let lock = |lease| json!({ "name": base64("backup"), "lease": lease });
     let first = post_ok(&address, "lock/lock", &lock(1));
     // The connection stays open, as it would if the caller's host hung.
-    let mut stream = TcpStream::connect(&address).unwrap();
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let request =
         post_request("lock/lock", &lock(2)).replacen("Connection: close", "Grpc-Timeout: 200m", 1);
-    stream.write_all(request.as_bytes()).unwrap();
-    assert_eq!(read_head(&mut BufReader::new(&stream)).map(|(status, _)| status), Some(504));
+    let stream = web::send_raw(&address, &request).unwrap();
+    assert_eq!(HttpResponse::read(&stream).unwrap().status, 504);
     post_ok(&address, "lock/unlock", &json!({ "key": first["key"] }));
     post_ok(&address, "lock/lock", &lock(3));
 }
@@ -260,7 +258,7 @@ fn misbehaving_clients_do_not_disturb_the_quorum() {
     drop(bad_clients);
     // An incomplete request times out.
     partial.set_read_timeout(Some(TIMEOUT)).unwrap();
-    assert_eq!(read_head(&mut BufReader::new(partial)).expect("a response").0, 503);
+    assert_eq!(HttpResponse::read(partial).expect("a response").status, 503);
 }
 
 /// Regression: the two seconds by which a session outlasts its lease backed new grants.

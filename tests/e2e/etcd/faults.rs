@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    io::{BufRead, BufReader, Write},
+    io::{BufRead, BufReader},
     net::TcpStream,
     time::{Duration, Instant},
 };
@@ -11,11 +11,10 @@ use serde_json::{Value, json};
 use tenure_testkit::assert_safe;
 
 use crate::support::{
-    Cluster, TIMEOUT,
+    Cluster, POLL_INTERVAL, TIMEOUT,
     cluster::ClusterSpec,
-    etcd::{
-        base64, etcd_addr, post, post_ok, post_request, read_chunk, read_head, send_raw_request,
-    },
+    etcd::{base64, etcd_addr, post, post_ok, post_request, send_raw_request},
+    web::{read_chunk, read_head, send_raw},
 };
 
 const LEASE: u32 = 77;
@@ -49,6 +48,7 @@ impl Client {
                 "no node responded to {path} {body}: {response:?}"
             );
             self.nodes.rotate_left(1);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -58,7 +58,8 @@ impl Client {
             let key = base64(&format!("w/{:05}", self.written.len()));
             let put = self.request(cluster, "kv/put", &json!({ "key": key, "value": key }));
             let revision = put["header"]["revision"].as_str().unwrap().parse().unwrap();
-            self.written.insert(revision, key);
+            let earlier = self.written.insert(revision, key);
+            assert_safe!(earlier.is_none(), "two writes were acknowledged at revision {revision}");
             if number % 20 == 0 {
                 let renewal = self.request(cluster, "lease/keepalive", &json!({ "ID": LEASE }));
                 assert_eq!(renewal["result"]["TTL"], TTL, "the lease ended early: {renewal}");
@@ -71,10 +72,8 @@ impl Client {
 fn watch(address: &str, headers: &str) -> BufReader<TcpStream> {
     let create = json!({ "create_request": { "key": base64("w/"), "range_end": base64("w0") } });
     let request = post_request("watch", &create);
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-    stream.write_all(request.replacen("\r\n", &format!("\r\n{headers}"), 1).as_bytes()).unwrap();
-    let mut reader = BufReader::new(stream);
+    let request = request.replacen("\r\n", &format!("\r\n{headers}"), 1);
+    let mut reader = BufReader::new(send_raw(address, &request).unwrap());
     read_head(&mut reader).expect("a response");
     assert!(next_message(&mut reader)["result"]["created"].as_bool().unwrap());
     reader
@@ -133,7 +132,7 @@ fn no_acknowledged_write_is_lost_and_no_lease_ends_early() {
         for event in message["result"]["events"].as_array().expect("changes") {
             let revision: u64 = event["kv"]["mod_revision"].as_str().unwrap().parse().unwrap();
             let is_next = observed.last_key_value().is_none_or(|(before, _)| *before < revision);
-            assert!(is_next, "duplicate or out-of-order event: {event}");
+            assert_safe!(is_next, "duplicate or out-of-order event: {event}");
             observed.insert(revision, event["kv"]["key"].as_str().unwrap().to_owned());
         }
     }
@@ -175,15 +174,17 @@ fn keepalive_reports_only_confirmed_ttl() {
     post_ok(&first, "lease/grant", &json!({ "TTL": 2, "ID": LEASE }));
     while post_ok(&other, "lease/timetolive", &json!({ "ID": LEASE }))["TTL"] != "-1" {
         assert!(started.elapsed() < TIMEOUT, "the lease did not expire");
+        std::thread::sleep(POLL_INTERVAL);
     }
     // The Go client checks for lease expiry only once a second.
-    assert!(started.elapsed() > Duration::from_secs(3), "{:?}", started.elapsed());
+    assert_safe!(started.elapsed() > Duration::from_secs(3), "{:?}", started.elapsed());
     post_ok(&other, "lease/grant", &json!({ "TTL": TTL, "ID": LEASE }));
     let renewal = post_ok(&first, "lease/keepalive", &json!({ "ID": LEASE }));
     assert_eq!(renewal["result"]["TTL"], TTL, "{renewal}");
     // A successful response without a TTL would mean that the lease has expired.
     cluster.kill_all(&names[1..]);
     let (status, renewal) = post(&first, "lease/keepalive", &json!({ "ID": LEASE }));
+    assert_safe!(renewal["result"]["TTL"].is_null(), "renewed without a quorum: {renewal}");
     assert_eq!((status, renewal["code"].as_u64()), (503, Some(14)), "{renewal}");
 }
 

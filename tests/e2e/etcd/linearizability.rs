@@ -4,7 +4,6 @@
 use std::{
     collections::BTreeMap,
     env, fs,
-    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     path::{Path, PathBuf},
     process::Command,
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
@@ -21,6 +20,7 @@ use crate::support::{
     Cluster, TIMEOUT,
     cluster::ClusterSpec,
     etcd::{base64, post_request, send_raw_request},
+    finally,
     journal::now,
     ports::free_address,
     prometheus::poll_until,
@@ -217,7 +217,12 @@ fn history_under_kills_and_partitions_is_linearizable() {
     let addresses = fixture.addresses.clone();
     let history = &History::default();
     let stop = &AtomicBool::new(false);
-    let outcome = thread::scope(|scope| {
+    let _check = finally(|| {
+        let violation = history.violation("faults");
+        assert_safe!(violation.is_none(), "the history is not linearizable: see {violation:?}");
+    });
+    thread::scope(|scope| {
+        let _stop = finally(|| stop.store(true, Ordering::Relaxed));
         for (index, (name, address)) in addresses.iter().enumerate() {
             let url = fixture.cluster.url_of(std::slice::from_ref(name));
             // A separate reader keeps asking an isolated node while a write to it hangs.
@@ -225,17 +230,9 @@ fn history_under_kills_and_partitions_is_linearizable() {
             scope.spawn(move || use_key(history, 3 * index + 1, address, &["put", "cas"], stop));
             scope.spawn(move || contend(history, 3 * index + 2, &url, stop));
         }
-        // The history is also checked after a timeout, which a retry would forgive.
-        let outcome = catch_unwind(AssertUnwindSafe(|| {
-            history.wait_for_progress("before any fault");
-            (0..rounds).for_each(|_: u32| fixture.inject_faults(history));
-        }));
-        stop.store(true, Ordering::Relaxed);
-        outcome
+        history.wait_for_progress("before any fault");
+        (0..rounds).for_each(|_: u32| fixture.inject_faults(history));
     });
-    let violation = history.violation("faults");
-    assert_safe!(violation.is_none(), "the history is not linearizable: see {violation:?}");
-    outcome.unwrap_or_else(|panic| resume_unwind(panic));
 }
 
 /// A serializable read from an isolated node is recorded as if it were linearizable.

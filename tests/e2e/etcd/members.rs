@@ -5,7 +5,7 @@ use std::time::Instant;
 use serde_json::{Value, json};
 
 use crate::support::{
-    TIMEOUT,
+    POLL_INTERVAL, TIMEOUT,
     cluster::ClusterSpec,
     etcd::{etcd_addr, post_ok},
 };
@@ -42,6 +42,7 @@ fn member_list_shows_advertised_urls_only_while_etcd_port_is_enabled() {
         let started = Instant::now();
         while member_field(&endpoint, "name") != names {
             assert!(started.elapsed() < TIMEOUT, "{:?}", member_field(&endpoint, "name"));
+            std::thread::sleep(POLL_INTERVAL);
         }
     };
     wait_for_members(&["n1", "n2"]);

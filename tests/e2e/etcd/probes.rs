@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::{
     http::runs::metric_value,
     support::{
-        TIMEOUT,
+        POLL_INTERVAL, TIMEOUT,
         cluster::ClusterSpec,
         etcd::{Etcd, base64, etcd_addr, post, post_ok},
         web::HttpClient,
@@ -97,6 +97,7 @@ fn without_quorum_liveness_passes_and_readiness_fails_quickly() {
             break;
         }
         assert!(started.elapsed() < TIMEOUT, "{status}");
+        std::thread::sleep(POLL_INTERVAL);
     }
     assert_eq!(metric_value(&HttpClient::at(&addresses[0]), "etcd_server_has_leader"), Some(0.0));
 }

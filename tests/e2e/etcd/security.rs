@@ -212,6 +212,7 @@ fn invalid_requests_get_descriptive_errors() {
         let (_, printed) = bash(cluster.path(), &format!("curl -si http://{endpoint}{args}"));
         let allowed = format!("\nAllow: {methods}\r\n");
         assert!(printed.starts_with("HTTP/1.1 405") && printed.contains(&allowed), "{printed}");
+        assert!(!printed.contains("content-length"), "some clients match the case: {printed}");
     }
 }
 

@@ -4,7 +4,9 @@ use std::{io::Write, net::TcpStream, process::Command, time::Instant};
 
 use tenure_testkit::assert_safe;
 
-use crate::support::{Cluster, DEMO, TIMEOUT, cluster::ClusterSpec, web::HttpClient};
+use crate::support::{
+    Cluster, DEMO, POLL_INTERVAL, TIMEOUT, cluster::ClusterSpec, web::HttpClient,
+};
 
 fn cluster(nodes: usize) -> Cluster {
     ClusterSpec::new(nodes).with_args("--http=127.0.0.1:0").start()
@@ -26,6 +28,7 @@ fn cluster_can_be_inspected_and_controlled_over_http() {
             break election;
         }
         assert!(started.elapsed() < TIMEOUT, "{election}");
+        std::thread::sleep(POLL_INTERVAL);
     };
     assert_eq!(
         (&election["leader"]["id"], &election["view"]),

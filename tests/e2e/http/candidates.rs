@@ -3,6 +3,7 @@
 use std::{io::Read, path::Path, process::Command, sync::Arc};
 
 use serde_json::Value;
+use tenure_testkit::assert_safe;
 
 use crate::support::{
     cluster::ClusterSpec,
@@ -62,10 +63,11 @@ fn curl_leader_is_replaced_only_after_its_work_has_stopped() {
     second.kill();
     let deadline = last_reported_deadline(&journal, "b");
     let elected = wait(&journal, "c", "elected");
-    assert!(elected.mono_ns >= deadline, "{} ns too early", deadline - elected.mono_ns);
+    assert_safe!(elected.mono_ns >= deadline, "{} ns too early", deadline - elected.mono_ns);
 
     // A client can compute the deadline on its own clock, counting from when it sent the request.
     let check = |id: &str| web.post(&format!("{candidates_path}/{id}/check"), "").ok();
+    let checked_at = now();
     let lease = check("c");
     let valid_ms = lease["valid_ms"].as_u64().unwrap();
     assert!((1..5000).contains(&valid_ms) && lease["token"] == elected.body["token"], "{lease}");
@@ -83,7 +85,10 @@ fn curl_leader_is_replaced_only_after_its_work_has_stopped() {
         web.request(&format!("DELETE {candidates_path}/c?token=1"), "", "").problem(409),
         "token_changed"
     );
-    assert!(journal.lines().iter().all(|line| !(line.node == "d" && line.event == "elected")));
+    let is_successor = |line: &Entry| line.node == "d" && line.event == "elected";
+    let has_successor = journal.lines().iter().any(is_successor);
+    assert_safe!(!has_successor || now() >= checked_at + valid_ms * 1_000_000, "two leaders");
+    assert!(!has_successor);
     let token = lease["token"].as_u64().unwrap();
     web.request(&format!("DELETE {candidates_path}/c?token={token}"), "", "").ok();
     let elected = wait(&journal, "d", "elected");

@@ -14,6 +14,7 @@ use tenure_testkit::assert_safe;
 
 use crate::support::{
     cluster::ClusterSpec,
+    finally,
     journal::{Entry, Journal},
     ports::free_address,
     process::Process,
@@ -54,11 +55,22 @@ fn wait_until_queued(web: &HttpClient, name: &str, journal: &Journal) {
     });
 }
 
+/// Asserts that a worker only acted after another one if it had a higher token.
+fn assert_exclusive(journal: &Journal) {
+    let mut acts = journal.lines();
+    acts.retain(|line| line.event == "acts");
+    acts.sort_by_key(|line| line.mono_ns);
+    for (a, b) in acts.iter().zip(acts.iter().skip(1)).filter(|(a, b)| a.pid != b.pid) {
+        assert_safe!(a.number("token") < b.number("token"), "two acted at once: {a:?} {b:?}");
+    }
+}
+
 #[test]
 fn python_and_javascript_clients_never_lead_concurrently() {
     let cluster = ClusterSpec::new(1).without_candidates().with_args("--http=127.0.0.1:0").start();
     let web = HttpClient::of(&cluster, "n1");
     let journal = Arc::new(Journal::default());
+    let _check = finally(|| assert_exclusive(&journal));
     let start = |language, name| worker(language, name, &web, cluster.path(), &journal);
     let watchers = [start("python", "watcher-py"), start("node", "watcher-js")];
     let mut first = start("python", "a");
@@ -88,17 +100,12 @@ fn python_and_javascript_clients_never_lead_concurrently() {
     assert_eq!(third.exit_code(), 0, "{}", third.stderr());
     // A worker that has left no longer considers itself leader, although its lease has not expired.
     for id in ["b", "c"] {
-        assert_eq!(wait(&journal, id, "left").body["believes"], false, "{id}");
+        assert_safe!(wait(&journal, id, "left").body["believes"] == false, "{id}");
     }
 
-    let lines = journal.lines();
-    let activity_span = |id: &str| {
-        let work_events = lines.iter().filter(|line| line.node == id && line.event == "acts");
-        let times: Vec<_> = work_events.map(|line| line.mono_ns).collect();
-        (times[0], times[times.len() - 1])
-    };
-    let [a, b, c] = ["a", "b", "c"].map(activity_span);
-    assert_safe!(a.1 < b.0 && b.1 < c.0, "two acted at once: {a:?} {b:?} {c:?}");
+    for id in ["a", "b", "c"] {
+        wait(&journal, id, "acts");
+    }
     for watcher in &watchers {
         journal.wait(0, "the last leader, seen by a watcher", |line| {
             line.node == watcher.name && line.body["leader"]["id"] == "c"
@@ -112,6 +119,7 @@ fn client_campaigns_again_after_disconnect() {
     let mut cluster = ClusterSpec::new(1).without_candidates().with_args(&http).start();
     let web = HttpClient::of(&cluster, "n1");
     let journal = Arc::new(Journal::default());
+    let _check = finally(|| assert_exclusive(&journal));
     let start = |language, name| worker(language, name, &web, cluster.path(), &journal);
     let mut workers = [start("python", "a"), start("node", "b")];
     let leads_after = |token: u64| {

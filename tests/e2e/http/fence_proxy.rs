@@ -8,6 +8,7 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, kill_process};
+use tenure_testkit::{assert_safe, assert_safe_eq};
 
 use crate::support::{
     DEMO,
@@ -16,6 +17,7 @@ use crate::support::{
     process::{Process, program},
     resource::{MockUpstream, Request, begin_put, put},
     tenure,
+    web::HttpResponse,
 };
 
 struct Proxy {
@@ -52,6 +54,14 @@ fn start_fenced_resource(extra_args: &str) -> (MockUpstream, tempfile::TempDir, 
     let dir = tempfile::tempdir().unwrap();
     let proxy = Proxy::start(&resource.address, &dir.path().join("marks"), extra_args);
     (resource, dir, proxy)
+}
+
+/// Sends a write that the fence must not admit.
+#[track_caller]
+fn put_fenced(proxy: &Proxy, path: &str, token: u64) -> HttpResponse {
+    let response = put(&proxy.address, path, token, "fenced");
+    assert_safe!(response.status != 200, "token {token} was admitted");
+    response
 }
 
 /// A leader's write, which a separate process performs on demand.
@@ -99,8 +109,8 @@ fn paused_leader_is_rejected_by_proxy_but_overwrites_data_without_it() {
         let first = write.execute();
         let last = resource.bodies("/owner").pop().unwrap();
         if is_guarded {
+            assert_safe_eq!(last, "new");
             assert!(first.starts_with("HTTP/1.1 412") && first.contains("stale"), "{first}");
-            assert_eq!(last, "new");
         } else {
             assert!(first.starts_with("HTTP/1.1 200"), "{first}");
             assert_eq!(last, "old", "expected the stale write to win without the proxy");
@@ -114,9 +124,9 @@ fn high_water_mark_survives_proxy_crash() {
     assert_eq!(put(&proxy.address, "/a", 7, "x").status, 200);
     proxy.process.kill();
     let proxy = Proxy::start(&resource.address, &dir.path().join("marks"), "");
-    let stale = put(&proxy.address, "/a", 6, "x");
+    let stale = put_fenced(&proxy, "/a", 6);
     assert_eq!((stale.status, stale.code().as_str()), (412, "stale"));
-    let problem = stale.problem();
+    let problem = stale.json();
     assert_eq!((&problem["presented"], &problem["newest"]), (&6.into(), &7.into()));
     assert_eq!(problem["without_effect"], true);
     assert_eq!(put(&proxy.address, "/a", 7, "y").status, 200);
@@ -158,12 +168,14 @@ fn request_without_exactly_one_valid_token_is_rejected() {
     for (length, status) in [(65_000, 428), (65_600, 431)] {
         assert_eq!(send("PUT /a", &format!("Long: {}\r\n", "x".repeat(length))).status, status);
     }
-    assert_eq!(resource.handled(), []);
+    assert_safe_eq!(resource.handled(), []);
     // Each election has its own high-water mark, and `--open` methods need no token.
     assert_eq!(put(&proxy.address, "/a", 9, "a").status, 200);
     assert_eq!(put(&proxy.address, "/b", 1, "b").status, 200);
     assert_eq!(send("GET /a", "").status, 200);
-    assert_eq!(send("GET /a", "Tenure-Token: 8\r\n").code(), "stale");
+    let stale = send("GET /a", "Tenure-Token: 8\r\n");
+    assert_safe!(stale.status != 200, "a stale token was admitted");
+    assert_eq!(stale.code(), "stale");
 }
 
 #[test]
@@ -176,8 +188,8 @@ fn request_and_response_are_forwarded_unchanged() {
     request.send(&body);
     let response = request.response();
     assert_eq!(response.status, 200);
-    assert!(response.body == body && response.head.contains("x-mine: yes"), "{}", response.head);
-    let head = resource.handled().remove(0).head.to_ascii_lowercase();
+    assert!(response.text == body && response.head.contains("x-mine: yes"), "{}", response.head);
+    let head = resource.handled().remove(0).head;
     for expected in ["/echo?a=b%20c", "x-other: kept", "tenure-token: 5", "host: resource", "via:"]
     {
         assert!(head.contains(expected), "{expected} is not in {head}");
@@ -189,33 +201,35 @@ fn request_and_response_are_forwarded_unchanged() {
 
 #[test]
 fn newer_token_waits_for_in_flight_request_and_blocks_older_tokens() {
-    let (resource, _dir, proxy) = start_fenced_resource("--drain 1m");
+    let (resource, _dir, proxy) = start_fenced_resource("--drain 1m --patience 1h");
     let old = begin_put(&proxy.address, "/hold/old", 1, "old");
     resource.wait_for("done /hold/old");
     let new = begin_put(&proxy.address, "/new", 2, "new");
     // Old tokens are rejected once the proxy has seen the newer token. The test cannot observe that
     // moment, so it polls.
-    while put(&proxy.address, "/old", 1, "late").status == 200 {}
-    assert_eq!(resource.bodies("/new"), Vec::<String>::new());
+    while put(&proxy.address, "/old", 1, "late").status == 200 && resource.bodies("/new").is_empty()
+    {
+    }
+    assert_safe_eq!(resource.bodies("/new"), Vec::<String>::new());
     resource.release();
     assert_eq!((old.response().status, new.response().status), (200, 200));
-    assert_eq!(resource.handled().pop().unwrap().path, "/new");
+    assert_safe_eq!(resource.handled().pop().unwrap().path, "/new");
 }
 
 #[test]
 fn drain_timeout_returns_503_with_retry_after() {
-    let (resource, _dir, proxy) = start_fenced_resource("--drain 1ms");
+    let (resource, _dir, proxy) = start_fenced_resource("--drain 1ms --patience 1h");
     let old = begin_put(&proxy.address, "/hold/old", 1, "old");
     resource.wait_for("done /hold/old");
-    let busy = put(&proxy.address, "/new", 2, "new");
+    let busy = put_fenced(&proxy, "/new", 2);
     assert_eq!((busy.status, busy.code().as_str()), (503, "busy"));
     assert!(busy.head.contains("retry-after: 1"), "{busy:?}");
     // The sender has died, but its request is still in flight.
     drop(old);
-    assert_eq!(put(&proxy.address, "/new", 2, "new").code(), "busy");
+    assert_eq!(put_fenced(&proxy, "/new", 2).code(), "busy");
     resource.release();
     while put(&proxy.address, "/new", 2, "new").status != 200 {}
-    assert_eq!(put(&proxy.address, "/old", 1, "late").code(), "stale");
+    assert_eq!(put_fenced(&proxy, "/old", 1).code(), "stale");
 }
 
 #[test]
@@ -228,7 +242,7 @@ fn incomplete_request_is_aborted_by_newer_token() {
     let aborted = old.response();
     assert_eq!((aborted.status, aborted.code().as_str()), (412, "overtaken"));
     resource.wait_for("broken /old");
-    assert_eq!(resource.bodies("/old"), Vec::<String>::new());
+    assert_safe_eq!(resource.bodies("/old"), Vec::<String>::new());
 }
 
 /// Regression: the request continued alongside the newer leader's, and the rest of it was applied.
@@ -240,19 +254,19 @@ fn incomplete_request_is_aborted_even_after_early_response() {
     old.expect_prefix("HTTP/1.1 200");
     assert_eq!(put(&proxy.address, "/new", 2, "new").status, 200);
     resource.wait_for("broken /early");
-    assert_eq!(resource.bodies("/early"), Vec::<String>::new());
+    assert_safe_eq!(resource.bodies("/early"), Vec::<String>::new());
 }
 
 /// Regression: the request was aborted as incomplete, and the response claimed that it had no
 /// effect.
 #[test]
 fn request_ending_in_trailers_counts_as_complete() {
-    let (resource, _dir, proxy) = start_fenced_resource("--drain 1ms");
+    let (resource, _dir, proxy) = start_fenced_resource("--drain 1ms --patience 1h");
     let headers = "Tenure-Token: 1\r\nTransfer-Encoding: chunked\r\n";
     let mut old = Request::begin(&proxy.address, "PUT /hold/old", headers, 0);
     old.send("3\r\nold\r\n0\r\nX-Sum: 1\r\n\r\n");
     resource.wait_for("done /hold/old");
-    assert_eq!(put(&proxy.address, "/new", 2, "new").code(), "busy");
+    assert_eq!(put_fenced(&proxy, "/new", 2).code(), "busy");
     resource.release();
     while put(&proxy.address, "/new", 2, "new").status != 200 {}
     assert_eq!(resource.handled().remove(0).body, "old");
@@ -263,7 +277,7 @@ fn upstream_errors_are_distinct_from_fence_rejections() {
     let (resource, dir, proxy) = start_fenced_resource("--patience 300ms");
     let disconnected = put(&proxy.address, "/leave", 1, "x");
     assert_eq!((disconnected.status, disconnected.code().as_str()), (502, "bad_upstream"));
-    assert_eq!(disconnected.problem()["without_effect"], false);
+    assert_eq!(disconnected.json()["without_effect"], false);
     let timed_out = put(&proxy.address, "/hold", 1, "x");
     assert_eq!((timed_out.status, timed_out.code().as_str()), (504, "silent"));
     // A client that stalls in the middle of the body.
@@ -274,7 +288,7 @@ fn upstream_errors_are_distinct_from_fence_rejections() {
     let no_upstream = Proxy::start("127.0.0.1:1", &dir.path().join("other"), "");
     let unreachable = put(&no_upstream.address, "/", 1, "x");
     assert_eq!((unreachable.status, unreachable.code().as_str()), (502, "unreachable"));
-    assert_eq!(unreachable.problem()["without_effect"], true);
+    assert_eq!(unreachable.json()["without_effect"], true);
 }
 
 #[test]
@@ -292,7 +306,7 @@ fn follow_rejects_former_leader_before_successor_writes() {
     // The proxy learns of the new leader from its watch. The new leader sends no write.
     while put(&proxy.address, "/a", old.token, "late").status == 200 {}
     let stale = put(&proxy.address, "/a", old.token, "late");
-    assert_eq!(stale.problem()["newest"], new.token);
+    assert_eq!(stale.json()["newest"], new.token);
     assert!(resource.bodies("/a").starts_with(&[String::from("x")]));
 }
 
@@ -329,7 +343,9 @@ fn respelled_upstream_keeps_its_marks() {
         let mut command = Proxy::command(&resource.address.replace("127.0.0.1", host));
         command.env("XDG_STATE_HOME", dir.path());
         let mut proxy = Proxy::spawn(command, &dir.path().join("log"));
-        assert_eq!(put(&proxy.address, "/a", token, "x").status, status, "{host}");
+        let response = put(&proxy.address, "/a", token, "x");
+        assert_safe!(resource.bodies("/a").len() <= 1, "the stale write was accepted");
+        assert_eq!(response.status, status, "{host}");
         proxy.process.kill();
     }
 }
@@ -346,6 +362,8 @@ fn busy_former_leader_cannot_keep_its_successor_out() {
             resource.wait_for("done /a");
         }
         assert_eq!(put(address, "/a", 2, "new").status, 200);
+        // Check inside the scope: if the old token is still admitted, the threads never end.
+        put_fenced(&proxy, "/a", 1);
     });
-    tenure_testkit::assert_safe!(resource.bodies("/a").last().unwrap() == "new");
+    assert_safe!(resource.bodies("/a").last().unwrap() == "new");
 }

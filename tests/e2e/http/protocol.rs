@@ -13,7 +13,7 @@ use std::{
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tenure_quorum::transport::this_host;
-use tenure_testkit::{assert_safe, servers::Redis};
+use tenure_testkit::{assert_safe, assert_safe_eq, servers::Redis};
 
 use crate::support::{
     Cluster,
@@ -117,14 +117,20 @@ impl Client {
     }
 }
 
+/// The error code of an attempt that must not get the tenure or slot.
+#[track_caller]
+fn rejection(attempt: Result<Client, String>) -> String {
+    assert_safe!(attempt.is_err(), "the attempt was granted");
+    attempt.err().unwrap()
+}
+
 fn cluster(nodes: usize) -> Cluster {
     let cluster =
         ClusterSpec::new(nodes).without_candidates().with_args("--voters=3 --http=127.0.0.1:0");
     let cluster = cluster.start();
-    cluster
-        .names()
-        .iter()
-        .for_each(|name| HttpClient::of(&cluster, name).wait_for_status("/readyz", 200));
+    for name in cluster.names() {
+        HttpClient::of(&cluster, &name).wait_for_status("/readyz", 200);
+    }
     cluster
 }
 
@@ -201,7 +207,7 @@ fn killed_resumable_leader_is_replaced_before_lease_expiry() {
     let mut next = Client::contend(&web, "b", LONG_LEASE);
     first.kill();
     next.wait_until_elected();
-    assert_eq!(Client::resume(&web, "c", key.as_str().unwrap()).err().unwrap(), "tenure_over");
+    assert_eq!(rejection(Client::resume(&web, "c", key.as_str().unwrap())), "tenure_over");
 }
 
 #[test]
@@ -230,12 +236,12 @@ fn single_attempt_reports_not_elected_and_slot_is_taken_once() {
     for (id, query) in
         [("b", "wait_ms=0"), ("b", "wait_ms=50"), ("b", "slot=x"), ("a", "wait_ms=0")]
     {
-        assert_eq!(attempt(id, query).err().unwrap(), "not_elected", "{id} {query}");
+        assert_eq!(rejection(attempt(id, query)), "not_elected", "{id} {query}");
     }
     assert_eq!(web.get("/v1/elections/jobs").ok()["candidates"], 1);
     first.release(token);
     for slot in ["slot=2026-12-25T10", "slot=2026-12-25T09", "slot=2027&slot_since=2026-12-25T10"] {
-        assert_eq!(attempt("b", slot).err().unwrap(), "slot_taken", "{slot}");
+        assert_eq!(rejection(attempt("b", slot)), "slot_taken", "{slot}");
     }
     let mut second = attempt("b", "slot=2026-12-25T12&slot_since=2026-12-25T11").unwrap();
     let (token, _) = second.wait_until_elected();
@@ -257,11 +263,8 @@ fn tenure_resumes_on_voter_and_relay_and_ends_on_client_release() {
     let mut cluster = cluster(3);
     cluster.add_node("n4");
     cluster.start_node("n4");
-    let mut client = Client::contend(
-        &HttpClient::of(&cluster, "n1"),
-        "a",
-        &format!("{LONG_LEASE}&resumable=true"),
-    );
+    let query = format!("{LONG_LEASE}&resumable=true");
+    let mut client = Client::contend(&HttpClient::of(&cluster, "n1"), "a", &query);
     let tenure = client.wait_until_elected();
     // The client's node dies. The client moves to a voter and to a relay, reconnects to the same
     // port, and then leaves a port that keeps running.
@@ -279,11 +282,9 @@ fn tenure_resumes_on_voter_and_relay_and_ends_on_client_release() {
         let port = if port == 0 { &mut client } else { &mut stale[port] };
         assert_eq!(port.wait_for_event("lost")["reason"], "evicted");
     }
-    assert_eq!(
-        Client::resume(&HttpClient::of(&cluster, "n2"), "a", &tenure.1).err().unwrap(),
-        "tenure_over"
-    );
+    assert_eq!(Client::resume(&next.web, "a", &tenure.1).err().unwrap(), "tenure_over");
     drop(stale);
+    assert_safe_eq!(next.check()["leads"], false);
     assert_eq!(leader(&client.web), tenure.0);
     client.release(tenure.0);
     assert_safe!(next.wait_until_elected().0 > tenure.0);
@@ -338,8 +339,8 @@ fn previous_port_does_not_end_tenure_and_abandoned_tenure_expires() {
     assert!(!rest.contains("left"), "{rest}");
     drop(moved);
     next.wait_until_elected();
-    assert!(Instant::now() >= promised);
-    assert_eq!(Client::resume(&first_port, "a", &key).err().unwrap(), "tenure_over");
+    assert_safe!(Instant::now() >= promised);
+    assert_eq!(rejection(Client::resume(&first_port, "a", &key)), "tenure_over");
 }
 
 /// Regression: for one TTL after each restart, former standbys kept their ids reserved and could be
@@ -382,7 +383,7 @@ fn first_line_grants_a_single_attempt_and_other_ports_redirect_its_requests() {
     let valid = Duration::from_millis(first["valid_ms"].as_u64().unwrap());
     assert!(valid > Duration::from_secs(500) && valid < Duration::from_secs(600) + sent.elapsed());
     let waiting = Client::contend(&other, "b", &format!("{LONG_LEASE}&grant=true"));
-    assert_eq!(waiting.terms["valid_ms"], Value::Null);
+    assert_safe_eq!(waiting.terms["valid_ms"], Value::Null);
 
     // The other port must not apply the request to a candidate of its own either.
     let port = first["port"].as_str().unwrap();
@@ -393,7 +394,7 @@ fn first_line_grants_a_single_attempt_and_other_ports_redirect_its_requests() {
         let release = other.request(&format!("DELETE {PATH}/{id}?port={port}"), "", "");
         assert_eq!(release.problem(421), "wrong_port");
     }
-    assert_eq!(waiting.check()["leads"], false);
+    assert_safe_eq!(waiting.check()["leads"], false);
     assert_eq!(holder.post(&format!("{PATH}/a/check?port={port}"), "").ok()["token"], token);
     let release = format!("DELETE {PATH}/a?token={token}&port={port}");
     assert_eq!(
@@ -574,7 +575,7 @@ fn agent_on_redis_elects_and_rejects_unsupported_features() {
     let (later, _) = second.wait_until_elected();
     assert_safe!(later > token);
     second.release(later);
-    assert_eq!(attempt("slot=1").err().unwrap(), "slot_taken");
+    assert_eq!(rejection(attempt("slot=1")), "slot_taken");
 }
 
 #[test]

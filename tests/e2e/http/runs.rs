@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use crate::{
     etcd::security::{GENERATE_CERTS_SCRIPT, bash},
     support::{
-        TIMEOUT,
+        POLL_INTERVAL, TIMEOUT,
         cluster::ClusterSpec,
         journal::Journal,
         ports::free_address,
@@ -80,6 +80,7 @@ fn file_store_election_is_served_with_available_fields() {
     let started = Instant::now();
     while metric_value(&leader, "tenure_renewal_seconds_count") < Some(1.0) {
         assert!(started.elapsed() < TIMEOUT, "its lease is renewed");
+        std::thread::sleep(POLL_INTERVAL);
     }
     let changes = "tenure_leader_changes_total{election=\"jobs\",reason=\"unknown\"}";
     assert_eq!(metric_value(&standby, changes), Some(0.0));

@@ -137,7 +137,8 @@ fn wait_flags_bound_time_in_queue() {
     let command =
         |args: &str| cluster.tenure(&format!("run {DEMO} {FAST_TIMINGS} {args} -- echo ran")).run();
     for (args, code) in [("-w 1s", 124), ("--no-wait", 124), ("-n -E 0", 0)] {
-        let result = command(args).expect(code);
+        let result =
+            command(args).assert_excluded_by(&wrapper.wait_for("child_started")).expect(code);
         assert_eq!(result.out, "", "{args}");
     }
     wrapper.process.request_stop(Signal::TERM);

@@ -12,7 +12,6 @@ use rustix::process::Signal;
 use crate::support::{
     DEMO, TIMEOUT,
     cluster::ClusterSpec,
-    cluster_limit::ClusterPermit,
     ports::free_address,
     process::program,
     tenure,
@@ -84,7 +83,6 @@ fn campaign_waits_for_ready_check() {
 /// The two addresses differ behind port forwarding, for example.
 #[test]
 fn embedded_node_can_listen_on_other_address_than_in_peers() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
     let forwarded = TcpListener::bind("127.0.0.1:0").unwrap();
     let listen_address = free_address();

@@ -23,9 +23,11 @@ use super::records::file_url;
 use crate::support::{
     cluster::ClusterSpec,
     command::CliCommand,
+    finally,
     process::{PidFd, Process, children, program, program_at},
     prometheus::poll_until,
     skip_test, tenure,
+    wrapper::OverlapDetector,
 };
 
 const LOG_TICK: &str = "echo $TENURE_SLOT >>ticks";
@@ -60,6 +62,13 @@ impl Site {
 
     fn wait_for_next_tick(&self) {
         self.wait_for_lines("ticks", self.lines("ticks").len() + 1);
+    }
+
+    /// The ticks that have run, in seconds. Asserts that none ran twice.
+    fn checked_ticks(&self) -> Vec<i64> {
+        let ticks = Vec::from_iter(self.lines("ticks").iter().map(|tick| second(tick)));
+        assert_safe!(ticks.is_sorted_by(|a, b| a < b), "a tick ran twice: {ticks:?}");
+        ticks
     }
 
     fn start(&self, name: &str) -> Process {
@@ -101,6 +110,7 @@ fn second(time: &str) -> i64 {
 fn each_tick_runs_once_or_is_reported_through_a_deploy_a_crash_and_an_outage() {
     let mut cluster = ClusterSpec::new(1).without_candidates().start();
     let site = Site::new(Some(cluster.url()), "--ttl 5s", &format!("@every 2s {LOG_TICK}"));
+    let _check = finally(|| _ = site.checked_ticks());
     let [a, mut b] = ["a", "b"].map(|name| site.start(name));
     site.wait_for_next_tick();
     stop(a);
@@ -116,8 +126,7 @@ fn each_tick_runs_once_or_is_reported_through_a_deploy_a_crash_and_an_outage() {
     wait_for_log(&c, "missed");
     stop(c);
 
-    let ran = Vec::from_iter(site.lines("ticks").iter().map(|tick| second(tick)));
-    assert_safe!(ran.is_sorted_by(|a, b| a < b), "a tick ran twice: {ran:?}");
+    let ran = site.checked_ticks();
     let job = site.job();
     let time = |value: &Value| second(value.as_str().unwrap());
     let gaps = job["gaps"].as_array().unwrap().iter();

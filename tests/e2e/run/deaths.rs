@@ -6,9 +6,8 @@ use rustix::process::Signal;
 use tenure_testkit::assert_safe;
 
 use crate::support::{
-    Cluster, DEMO, FailoverTimes,
+    Cluster, DEMO, FailoverTimes, POLL_INTERVAL,
     cluster::ClusterSpec,
-    cluster_limit::ClusterPermit,
     ports::free_address,
     process::PidFd,
     skip_test,
@@ -67,7 +66,6 @@ fn killed_supervisor_leaves_no_process() {
 /// its ports and data directory in use and gave up.
 #[test]
 fn killed_wrapper_can_restart_while_old_supervisor_exits() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
     let journal = std::sync::Arc::default();
     let detector = OverlapDetector::new(dir.path());
@@ -89,7 +87,7 @@ fn killed_wrapper_can_restart_while_old_supervisor_exits() {
     let mut second = start();
     while !second.process.stderr().contains("is in use, waiting") {
         assert!(second.process.is_running(), "{}", second.process.stderr());
-        std::thread::sleep(std::time::Duration::from_millis(1));
+        std::thread::sleep(POLL_INTERVAL);
     }
     std::fs::write(&end, "").unwrap();
     second.wait_for_output("runs");
@@ -244,13 +242,8 @@ fn stopped_front_process_keeps_leadership_and_command() {
     first.wait_for_output("runs");
     first.process.signal(Signal::STOP);
     // The second wrapper waits for three TTLs, so it would be elected if the lease expired.
-    let second = crate::support::tenure("run demo --wait 3s --ttl 1s --stop-timeout 300ms")
-        .url(&cluster.url())
-        .arg("--kill-margin=150ms")
-        .arg("--")
-        .arg("true")
-        .run();
-    second.expect(124);
+    let second = cluster.tenure(&format!("run demo --wait 3s {FAST_TIMINGS} -- echo ran")).run();
+    second.assert_excluded_by(&first.wait_for("child_started")).expect(124);
     let response = cluster.tenure("leader demo --json").ok().json();
     assert_eq!(response["leader"]["token"], token);
     first.process.signal(Signal::CONT);

@@ -47,8 +47,11 @@ fn home_variable_does_not_change_default_store() {
     let journal = Arc::<Journal>::default();
     let home = |name: &str| dir.path().join(name).display().to_string();
     let try_run = |name: &str| {
+        let started = journal.lines().into_iter().rfind(|line| line.event == "child_started");
         let output = election.tenure(&home(name), &["-n", "--", "echo", "ran"]).output().unwrap();
-        (output.status.code(), String::from_utf8_lossy(&output.stdout).contains("ran\n"))
+        let has_run = String::from_utf8_lossy(&output.stdout).contains("ran\n");
+        assert_safe!(!has_run || !started.is_some_and(|it| it.is_child_running()), "two leaders");
+        (output.status.code(), has_run)
     };
     let log = dir.path().join("log");
     let mut first = Process::start(
@@ -57,7 +60,7 @@ fn home_variable_does_not_change_default_store() {
         &log,
         &journal,
     );
-    journal.wait(0, "the command", |line| line.text("text") == "runs");
+    journal.wait(0, "the command", |line| line.event == "child_started");
     assert_eq!(try_run("b"), (Some(124), false));
     first.request_stop(Signal::TERM);
     first.exit_code();
@@ -72,7 +75,8 @@ fn home_variable_does_not_change_default_store() {
     let from = journal.position();
     let old = election.tenure("/", &["--url", &url, "--id", "old", "--", "sh", "-c", SLEEPER]);
     let mut old = Process::start("old", old, &log, &journal);
-    let token = journal.wait(from, "its grant", |line| line.event == "elected").number("token");
+    let token =
+        journal.wait(from, "its start", |line| line.event == "child_started").number("token");
     assert_eq!(try_run("b"), (Some(124), false));
     let standby = election.tenure(&home("b"), &["--", "true"]);
     let mut standby = Process::start("w2", standby, &log, &journal);

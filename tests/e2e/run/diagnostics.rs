@@ -100,9 +100,10 @@ fn no_wait_exits_when_leader_has_same_id() {
         let args = format!("--ttl 20s --url {url}");
         let first = Wrapper::spawn(&dir, &cluster.journal, "web-0", election, &args, SLEEPER);
         first.wait_for_output("runs");
-        let args = format!("lock {election} -n --ttl 20s -- true");
+        let args = format!("lock {election} -n --ttl 20s -- echo ran");
         let duplicate = tenure(&args).url(&url).env("POD_NAME", "web-0");
-        let duplicate = duplicate.run().expect(124);
+        let duplicate =
+            duplicate.run().assert_excluded_by(&first.wait_for("child_started")).expect(124);
         assert!(duplicate.err.contains("another process with id web-0"), "{duplicate:?}");
         first.process.request_stop(Signal::TERM);
     }

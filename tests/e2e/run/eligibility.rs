@@ -14,7 +14,6 @@ use tenure_testkit::servers::Redis;
 use crate::support::{
     DEMO,
     cluster::ClusterSpec,
-    cluster_limit::ClusterPermit,
     journal::{Entry, Journal},
     tenure,
     wrapper::{SLEEPER, Wrapper, make_executable},
@@ -102,7 +101,6 @@ fn stale_standby_is_passed_over_on_nodes_redis_and_files() {
 
 #[test]
 fn check_that_hangs_after_the_grant_takes_no_slot() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let replicas = Replicas::new(dir.path(), "--once-per v1 --check-interval 1s");
     let hangs_the_second_time = "
@@ -122,7 +120,6 @@ fn check_that_hangs_after_the_grant_takes_no_slot() {
 
 #[test]
 fn returning_to_the_queue_needs_no_ready_check_and_stops_no_hook() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let replicas = Replicas::new(dir.path(), "--forever --check-interval 500ms");
     let leader = replicas.start_in_sync("a", "", "child_started");
@@ -145,7 +142,6 @@ fn returning_to_the_queue_needs_no_ready_check_and_stops_no_hook() {
 /// Regression: a primary that had come back empty was restarted, and emptied its replicas.
 #[test]
 fn command_is_restarted_only_while_eligible() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let replicas = Replicas::new(dir.path(), "--forever --check-interval 1h");
     replicas.set_in_sync("a", true);
@@ -172,7 +168,6 @@ fn command_is_restarted_only_while_eligible() {
 /// Regression: under the system's cron, one more instance waited after each tick.
 #[test]
 fn ineligible_instance_exits_once_its_slot_is_done() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let replicas = Replicas::new(dir.path(), "--once-per v1 --check-interval 1s");
     let mut stale = replicas.start("a", "", SLEEPER);
@@ -263,7 +258,6 @@ fn each_partition_runs_where_it_has_a_copy() {
 
 #[test]
 fn spare_instance_leads_a_partition_that_only_it_can() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let url = format!("file://{}/elections", dir.path().display());
     let replicas = Replicas::new(dir.path(), &format!("--forever --partitions 2 --url {url}"));
@@ -284,7 +278,6 @@ fn spare_instance_leads_a_partition_that_only_it_can() {
 
 #[test]
 fn checks_of_many_partitions_are_bounded() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let args = "--forever --partitions 40 --check-interval 30s --ttl 30s";
     let replicas = Replicas::new(dir.path(), args);

@@ -9,8 +9,7 @@ use tenure_testkit::servers::Redis;
 use crate::support::{
     Candidate, DEMO,
     cluster::ClusterSpec,
-    cluster_limit::ClusterPermit,
-    exclusivity,
+    exclusivity, finally,
     journal::{Entry, Journal},
     ports::free_address,
     tenure,
@@ -93,7 +92,6 @@ fn standby_takes_over(url: &str, failure: &Failure) {
     let stepped_down = stepped_down.unwrap_or_else(|| panic!("{}: {events:#?}", failure.name));
     assert_eq!(starts(&events[..stepped_down]), failure.max_starts, "{}", failure.name);
     assert!(broken.process.is_running(), "{}: {}", failure.name, broken.process.stderr());
-    detector.assert_no_overlap();
 }
 
 fn standby_takes_over_after_every_failure(url: &str) {
@@ -112,14 +110,12 @@ fn standby_takes_over_on_nodes() {
 
 #[test]
 fn standby_takes_over_on_files() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     standby_takes_over_after_every_failure(&file_url(dir.path()));
 }
 
 #[test]
 fn standby_takes_over_on_redis() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let redis = Redis::start(dir.path(), &["save", ""]).unwrap();
     standby_takes_over_after_every_failure(&redis.url_for(Duration::from_secs(4)));
@@ -163,7 +159,6 @@ fn three_instances_hang_in_turn_and_then_one_works_and_two_wait() {
         check.out.contains("repeated failures, last failure: health check failed on w3"),
         "{check:?}"
     );
-    detector.assert_no_overlap();
 }
 
 #[test]
@@ -291,6 +286,7 @@ fn failing_ready_check_url_gives_its_reason_once_without_the_query() {
 fn sidecar_campaigns_only_while_its_health_check_passes() {
     let dir = tempfile::tempdir().unwrap();
     let journal = Arc::<Journal>::default();
+    let _check = finally(|| exclusivity::check(&journal));
     let url = file_url(dir.path());
     let address = free_address();
     let check = format!("--check tcp://{address} --check-interval 200ms");
@@ -305,7 +301,6 @@ fn sidecar_campaigns_only_while_its_health_check_passes() {
     drop(checked_service);
     sidecar.wait_for("resigned");
     other.wait_for("elected");
-    exclusivity::check(&journal);
 }
 
 #[test]

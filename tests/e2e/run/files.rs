@@ -7,27 +7,23 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::support::{
-    DEMO,
-    cluster_limit::ClusterPermit,
-    exclusivity,
+    DEMO, exclusivity,
     journal::Journal,
     process::{PidFd, program},
     wrapper::{FAST_TIMINGS, IGNORES_TERM, OverlapDetector, SLEEPER, Wrapper},
 };
 
 struct Fixture {
-    _permit: ClusterPermit,
-    dir: TempDir,
     journal: Arc<Journal>,
     detector: OverlapDetector,
+    dir: TempDir,
 }
 
 impl Fixture {
     fn new() -> Self {
-        let permit = ClusterPermit::acquire();
         let dir = tempfile::tempdir().unwrap();
         let detector = OverlapDetector::new(dir.path());
-        Self { _permit: permit, dir, journal: Arc::default(), detector }
+        Self { dir, journal: Arc::default(), detector }
     }
 
     fn start(&self, id: &str, script: &str) -> Wrapper {
@@ -39,18 +35,19 @@ impl Fixture {
         self.dir.path()
     }
 
-    /// Returns whether another process acquires the lock within a short wait.
+    /// Returns whether another process acquires the lock within a short wait. The detector tells
+    /// whether that was a violation.
     fn can_acquire_lock(&self) -> bool {
         let mut command = program();
         command.args(["-q", "run", DEMO, "--wait", "700ms"]).args(FAST_TIMINGS.split_whitespace());
         let elections = self.path().join("state/tenure/elections");
-        command.args(["--", "true"]).env("TENURE_ELECTIONS", elections);
+        command.args(["-c", &self.detector.script("true")]).env("TENURE_ELECTIONS", elections);
         command.status().unwrap().code() != Some(124)
     }
+}
 
-    #[track_caller]
-    fn assert_exclusive(&self, starts: usize) {
-        self.detector.assert_sequential(starts);
+impl Drop for Fixture {
+    fn drop(&mut self) {
         exclusivity::check(&self.journal);
     }
 }
@@ -72,7 +69,7 @@ fn lock_is_held_after_supervisor_death_until_descendants_exit() {
     assert_eq!(first.process.exit_code(), 121);
     let second = fixture.start("w2", SLEEPER);
     second.wait_for_output("runs");
-    fixture.assert_exclusive(2);
+    fixture.detector.assert_sequential(2);
     second.process.request_stop(Signal::TERM);
 }
 
@@ -95,7 +92,7 @@ fn descendant_holds_lock_after_front_and_supervisor_die() {
     std::fs::write(fixture.path().join("enough"), "").unwrap();
     assert!(!acquired, "the lock was released while descendants were alive");
     standby.wait_for_output("runs");
-    fixture.assert_exclusive(2);
+    fixture.detector.assert_sequential(2);
     standby.process.request_stop(Signal::TERM);
 }
 
@@ -114,7 +111,7 @@ fn deleting_lock_file_does_not_allow_second_holder() {
         }
         assert_eq!(first.process.exit_code(), 120);
         second.wait_for_output("runs");
-        fixture.assert_exclusive(2);
+        fixture.detector.assert_sequential(2);
         second.process.request_stop(Signal::TERM);
     }
 }
@@ -132,6 +129,6 @@ fn stopped_front_process_does_not_keep_lock() {
     second.wait_for_output("runs");
     first.process.signal(Signal::CONT);
     assert_eq!(first.process.exit_code(), 143);
-    fixture.assert_exclusive(2);
+    fixture.detector.assert_sequential(2);
     second.process.request_stop(Signal::TERM);
 }

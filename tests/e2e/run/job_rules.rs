@@ -4,7 +4,6 @@ use std::{fs, sync::Arc, thread::sleep, time::Duration};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use tenure_testkit::assert_safe;
 
 use super::records::{file_url, job, runs};
 use crate::support::{
@@ -48,8 +47,7 @@ fn result_that_cannot_be_recorded_is_reported_when_quiet() {
         result.err.contains("could not record") && result.err.contains("succeeded"),
         "{result:?}"
     );
-    let next = job(&url, "--once-per v1 --attempts 2", PRINT_SLOT).expect(0);
-    assert_safe!(next.out.is_empty(), "a finished slot ran again");
+    job(&url, "--once-per v1 --attempts 2", PRINT_SLOT).assert_not_run().expect(0);
 }
 
 #[test]

@@ -4,7 +4,6 @@
 use std::{path::Path, sync::Arc};
 
 use rustix::process::Signal;
-use tenure_testkit::assert_safe;
 
 use crate::support::{
     DEMO,
@@ -31,16 +30,16 @@ fn later_versions_run_and_earlier_versions_report_being_skipped() {
     let slot = |slot: &str| job(dir.path(), &format!("--once-per {slot}"));
     for version in ["v1.9.0", "v1.10.0", "v1.11.0"] {
         assert_eq!(slot(version).expect(0).out, format!("{version}\n"));
-        assert_safe!(slot(version).expect(0).out.is_empty(), "the slot ran twice");
+        slot(version).assert_not_run().expect(0);
     }
-    let skipped = slot("v1.9.5").expect(119);
+    let skipped = slot("v1.9.5").assert_not_run().expect(119);
     assert!(skipped.err.contains("v1.11.0") && skipped.err.contains("--rerun"), "{skipped:?}");
     // Regression: the message said that the later slot runs again.
     let again = slot("v1.9.5 --again").expect(0);
     assert!(again.out == "v1.9.5\n" && again.err.contains("slot=v1.9.5"), "{again:?}");
     // The slot file format of the previous version.
     std::fs::write(dir.path().join("elections/job.slot"), "7 2026-12-17\n").unwrap();
-    assert_safe!(slot("2026-12-17").expect(0).out.is_empty(), "the slot ran twice");
+    slot("2026-12-17").assert_not_run().expect(0);
     assert_eq!(slot("2026-12-18").expect(0).out, "2026-12-18\n");
 }
 
@@ -57,9 +56,9 @@ fn daily_slot_uses_local_time_zone() {
         let slot = command.arg("TENURE_SLOT").run().expect(0).out;
         assert_eq!(slot.split_once('T').unwrap().0, today.trim(), "{hours} h from UTC");
     }
-    let run_with_interval = || job(dir.path(), "--at-most-every 1h").expect(0).out;
-    assert!(run_with_interval().ends_with("Z\n"));
-    assert_safe!(run_with_interval().is_empty(), "the job ran twice within its interval");
+    let run_with_interval = || job(dir.path(), "--at-most-every 1h");
+    assert!(run_with_interval().expect(0).out.ends_with("Z\n"));
+    run_with_interval().assert_not_run().expect(0);
     // An unknown zone name, as in a container without tzdata.
     let unknown_zone =
         run(dir.path(), "--once-per 1d --again").env("TZ", "Europe/Nowhere").arg("--");
@@ -91,7 +90,7 @@ fn command_that_never_started_does_not_consume_slot() {
     let args = "--once-per 2026-12-17 --on-promote false";
     run(dir.path(), args).arg("--").arg(&script).run().expect(125);
     assert_eq!(today().expect(0).out, "ran\n");
-    assert_safe!(today().expect(0).out.is_empty(), "the slot ran twice");
+    today().assert_not_run().expect(0);
 }
 
 /// Regression: after re-election, the instance found its own slot taken and exited with 0 as if the
@@ -170,5 +169,5 @@ fn exit_before_start_releases_slot_or_suggests_rerun() {
         "{unfinished:?}"
     );
     assert_eq!(job(dir.path(), &format!("{slot} --rerun")).expect(0).out, "tick-1\n");
-    assert_safe!(job(dir.path(), slot).expect(0).out.is_empty(), "the slot ran twice");
+    job(dir.path(), slot).assert_not_run().expect(0);
 }

@@ -8,13 +8,16 @@ use std::{
 
 use rustix::process::Signal;
 use tenure_test_support::wait_until;
+use tenure_testkit::assert_safe;
 
 use crate::support::{
     Cluster, DEMO,
     cluster::ClusterSpec,
+    finally,
     ports::free_address,
     process::{PidFd, Process, program},
     tenure,
+    web::{HttpClient, format_request, read_head, send_raw},
     wrapper::{FAST_TIMINGS, SLEEPER, Wrapper, make_executable},
 };
 
@@ -93,24 +96,19 @@ fn listen_serves_status_over_loopback_tcp() {
     let script = "echo $TENURE_API; exec sleep 1000";
     let mut first = Wrapper::start(&cluster, "w1", &extra_args, script);
     first.wait_for_output(&format!("http://{address}"));
-    let request = |method: &str, path: &str| {
-        let mut stream = TcpStream::connect(&address).unwrap();
-        write!(stream, "{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
-        let mut response = String::new();
-        stream.read_to_string(&mut response).unwrap();
-        response
-    };
-    let get = |path: &str| request("GET", path);
+    let client = HttpClient::at(&address);
     // Load balancers differ in the method that they use.
     for method in ["GET", "HEAD", "OPTIONS"] {
-        assert!(request(method, "/leader").starts_with("HTTP/1.1 200"), "{method}");
+        let stream = send_raw(&address, &format_request(&format!("{method} /leader"), "")).unwrap();
+        let head = read_head(&mut std::io::BufReader::new(stream)).unwrap();
+        assert!(head.starts_with("http/1.1 200"), "{method}");
     }
-    assert!(get("/standby").starts_with("HTTP/1.1 503"));
-    assert!(get("/").contains("\"name\":\"w1\""));
+    assert_eq!(client.get("/standby").status, 503);
+    assert_eq!(client.get("/").json()["name"], "w1");
     // An idle client and one that sends garbage do not block other clients.
     let _silent = TcpStream::connect(&address).unwrap();
     TcpStream::connect(&address).unwrap().write_all(b"\0\xff rubbish\r\n\r\n").unwrap();
-    assert!(get("/livez").starts_with("HTTP/1.1 200"));
+    assert_eq!(client.get("/livez").status, 200);
     first.process.request_stop(Signal::TERM);
     assert_eq!(first.process.exit_code(), 143);
 }
@@ -232,16 +230,15 @@ fn slot_runs_once_across_leaders() {
         };
         let ran = |slot: &str| run(slot).expect(0).out;
         assert_eq!(ran("2026-11-21"), "2026-11-21\n");
-        let again = run("2026-11-21").expect(0);
-        assert_eq!(again.out, "");
+        let again = run("2026-11-21").assert_not_run().expect(0);
         assert!(again.err.contains(r#""event":"slot_taken""#), "{}", again.err);
-        run("2026-11-20").expect(119);
+        run("2026-11-20").assert_not_run().expect(119);
         assert_eq!(ran("2026-11-22"), "2026-11-22\n");
         // A manual rerun after a failure. A run without `--again` still finds the slot taken.
         let rerun = run("2026-11-22 --again").expect(0);
         assert_eq!(rerun.out, "2026-11-22\n");
         assert!(rerun.err.contains(r#""event":"slot_again""#), "{}", rerun.err);
-        assert_eq!(ran("2026-11-22"), "");
+        run("2026-11-22").assert_not_run().expect(0);
     }
     for extra_args in ["--forever", "--on-exit restart", "--slots 2"] {
         let args = format!("run once {FAST_TIMINGS} --once-per 1h {extra_args} -- true");
@@ -252,6 +249,7 @@ fn slot_runs_once_across_leaders() {
 #[test]
 fn a_slot_whose_command_was_killed_is_not_run_again() {
     let cluster = cluster();
+    let _check = finally(|| assert_safe!(cluster.journal.count_output("runs") <= 1));
     let once = "--once-per tick-1";
     let mut first = Wrapper::start(&cluster, "w1", once, SLEEPER);
     first.wait_for_output("runs");
@@ -433,13 +431,13 @@ fn unresponsive_store_is_not_reported_as_another_leader() {
         let args = format!("lock {DEMO} {FAST_TIMINGS} --timeout 2s {args} -E 0 -- echo ran");
         cluster.tenure(&args).run()
     };
-    let result = lock(&cluster, "-n").expect(0);
+    let result =
+        lock(&cluster, "-n").assert_excluded_by(&leader.wait_for("child_started")).expect(0);
     assert!(result.err.contains("the leader is w1") && result.out.is_empty(), "{result:?}");
     cluster.kill("n1");
     cluster.kill("n2");
     for args in ["-n", "--wait 2s"] {
-        let result = lock(&cluster, args).expect(123);
-        assert_eq!(result.out, "");
+        let result = lock(&cluster, args).assert_not_run().expect(123);
         result.assert_error(&["is unknown", "majority"]);
     }
     assert_eq!(leader.process.exit_code(), 120);

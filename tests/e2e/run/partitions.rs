@@ -8,7 +8,7 @@ use tenure_testkit::assert_safe;
 use crate::support::{
     DEMO,
     cluster::ClusterSpec,
-    cluster_limit::ClusterPermit,
+    finally,
     journal::Journal,
     ports::free_address,
     process::{PidFd, children, program, program_at},
@@ -41,9 +41,8 @@ impl PartitionDetectors {
     #[track_caller]
     fn assert_sequential(&self, starts: usize) {
         let mut total_starts = 0;
-        for (partition, detector) in self.0.iter().enumerate() {
-            let tokens = self.1.join(format!("p{partition}/tokens"));
-            let own_starts = fs::read_to_string(tokens).unwrap_or_default().lines().count();
+        for detector in &self.0 {
+            let own_starts = detector.tokens().len();
             detector.assert_sequential(own_starts);
             total_starts += own_starts;
         }
@@ -63,7 +62,6 @@ fn wait_for_starts(journal: &Journal, wrapper: &Wrapper, commands: usize) {
 
 #[test]
 fn partitions_rebalance_as_instances_join_and_leave() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let journal = Arc::<Journal>::default();
     let detectors = PartitionDetectors::new(dir.path());
@@ -103,7 +101,6 @@ fn evicted_partition_restarts_without_forever() {
 
 #[test]
 fn max_partitions_is_respected() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let journal = Arc::<Journal>::default();
     let start = |id: &str, extra_args: &str| {
@@ -125,7 +122,6 @@ fn max_partitions_is_respected() {
 /// leader.
 #[test]
 fn an_instance_that_is_not_ready_takes_no_share() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let journal = Arc::<Journal>::default();
     let [check, ready] = ["check", "ready"].map(|name| dir.path().join(name));
@@ -158,7 +154,6 @@ fn an_instance_that_is_not_ready_takes_no_share() {
 /// Regression: the check was always asked about partition 0, so its leader took no others.
 #[test]
 fn ready_check_is_not_asked_about_a_partition_that_runs_here() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let journal = Arc::<Journal>::default();
     let lock = format!("{}/$TENURE_ID.$TENURE_PARTITION", dir.path().display());
@@ -204,7 +199,6 @@ fn check_waits_for_a_partition_that_is_moving() {
 /// Regression: the instance kept its share forever, so those partitions did no work.
 #[test]
 fn failing_instance_loses_its_share_until_needed() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let journal = Arc::<Journal>::default();
     let start = |id: &str, script: &str| {
@@ -263,12 +257,17 @@ fn spare_replaces_a_broken_instance() {
 /// The same work item may belong to partition 1 of 2 and to partition 2 of 3.
 #[test]
 fn instance_with_different_partition_count_waits_and_reports_why() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let journal = Arc::<Journal>::default();
+    let _check = finally(|| assert_safe!(journal.count_output("two counts") == 0));
     let start = |id: &str, partitions: usize| {
         let args = format!("{FAST_TIMINGS} --partitions {partitions} --settle 200ms");
-        Wrapper::spawn(dir.path(), &journal, id, DEMO, &args, SLEEPER)
+        // Commands share a lock on their own count, and take turns to test the other count's lock.
+        let (path, other) = (dir.path().display(), if partitions == 2 { 3 } else { 2 });
+        let lock = format!("cd {path}; exec 9>count{partitions}; flock -s 9");
+        let test = format!("flock turn flock -n -E 9 count{other} true");
+        let script = format!("{lock}; {test}; [ $? != 9 ] || echo two counts; {SLEEPER}");
+        Wrapper::spawn(dir.path(), &journal, id, DEMO, &args, &script)
     };
     let mut old = start("old", 2);
     wait_for_starts(&journal, &old, 2);
@@ -332,14 +331,18 @@ fn partition_does_not_start_under_another_count() {
     wait_for_starts(&cluster.journal, &old, 1);
     // The instance loses the count, and cannot tell its partition's process.
     old.process.signal(Signal::STOP);
-    let args = format!("--url {} --ttl 60s --value 2", cluster.url());
+    let args = format!("--url {} --ttl 10m --value 2", cluster.url());
     let count = format!("{DEMO}/count");
     let new = Wrapper::spawn(cluster.path(), &cluster.journal, "new", &count, &args, SLEEPER);
     new.wait_for_output("runs");
+    let token = new.wait_for("elected").number("token");
     cluster.tenure(&format!("evict {DEMO}/0 --yes")).run();
     // Wait until it has given up a later tenure.
     let history = || cluster.tenure(&format!("status {DEMO}/0 --json")).run().json();
     while history()["history"].as_array().unwrap().len() < 3 {
+        let mut starts =
+            cluster.journal.lines().into_iter().filter(|it| it.is("child_started", "demo/0"));
+        assert_safe!(starts.all(|start| start.number("token") < token), "two counts work at once");
         assert_eq!(old.events().iter().filter(|line| line.text("text") == "runs").count(), 1);
         std::thread::sleep(Duration::from_millis(100));
     }
@@ -425,7 +428,6 @@ fn partitions_of_killed_instance_move_immediately() {
 /// A service manager signals all processes of a group at once. So does `timeout`, twice.
 #[test]
 fn partition_commands_stop_gracefully_when_whole_group_is_signalled() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let journal = Arc::<Journal>::default();
     let script = "trap 'sleep 0.5; echo graceful; exit 0' TERM; echo runs\n\
@@ -447,7 +449,6 @@ fn partition_commands_stop_gracefully_when_whole_group_is_signalled() {
 /// Regression: the instance exited with 0 while commands were still being killed.
 #[test]
 fn second_signal_exits_only_after_all_commands_are_dead() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let journal = Arc::<Journal>::default();
     let detectors = PartitionDetectors::new(dir.path());

@@ -8,8 +8,8 @@ use tenure_testkit::assert_safe;
 
 use crate::support::{
     cluster::ClusterSpec,
-    cluster_limit::ClusterPermit,
     command::CliOutput,
+    finally,
     journal::Journal,
     process::PidFd,
     tenure,
@@ -34,7 +34,7 @@ pub(super) fn runs(url: &str) -> Value {
 
 fn assert_every_result_is_recorded(url: &str, dir: &Path) {
     job(url, "--once-per v1 --expect-every 1h", "true").expect(0);
-    job(url, "--once-per v1", "echo twice").expect(0);
+    job(url, "--once-per v1", "echo twice").assert_not_run().expect(0);
     job(url, "--once-per v2", "exit 3").expect(3);
     job(url, "--once-per v3 --time-limit 100ms", "sleep 1000").expect(118);
     let flags = format!("--url {url} --once-per v4 --ttl 2s");
@@ -44,7 +44,7 @@ fn assert_every_result_is_recorded(url: &str, dir: &Path) {
     assert_eq!(runs(url)[3], json!(["v4", 1, "running", null]));
     PidFd::new(killed.supervisor_pid()).signal(Signal::KILL);
     killed.process.wait();
-    job(url, "--once-per v4", "echo twice").expect(119);
+    job(url, "--once-per v4", "echo twice").assert_not_run().expect(119);
     let expected = json!([
         ["v1", 1, "succeeded", 0],
         ["v2", 1, "failed", 3],
@@ -75,10 +75,7 @@ fn lone_instance_makes_all_attempts_itself() {
         let url = file_url(dir.path());
         let flags = format!("{cadence} --attempts 3");
         assert_eq!(job(&url, &flags, script).expect(0).out, "1\n2\n", "{cadence}");
-        assert_safe!(
-            job(&url, &flags, script).expect(0).out.is_empty(),
-            "a finished slot ran again"
-        );
+        job(&url, &flags, script).assert_not_run().expect(0);
     }
 }
 
@@ -86,6 +83,7 @@ fn lone_instance_makes_all_attempts_itself() {
 fn attempts_are_bounded_over_all_instances() {
     let cluster = ClusterSpec::new(1).without_candidates().start();
     let detector = OverlapDetector::new(cluster.path());
+    let _check = finally(|| assert_safe!(detector.tokens().len() <= 3, "too many attempts"));
     let flags = format!("--url {} --once-per v1 --attempts 3", cluster.url());
     let script = detector.script("exit 7");
     let start = |id| Wrapper::spawn(cluster.path(), &cluster.journal, id, "job", &flags, &script);
@@ -103,7 +101,6 @@ fn attempts_are_bounded_over_all_instances() {
 
 #[test]
 fn unreadable_record_is_reported_and_never_blocks_the_job() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let url = file_url(dir.path());
     job(&url, "--once-per v0", "true").expect(0);
@@ -120,6 +117,7 @@ fn unreadable_record_is_reported_and_never_blocks_the_job() {
     std::fs::remove_file(&record).unwrap();
     std::fs::create_dir(&record).unwrap();
     let result = job(&url, "--once-per v9 --attempts 3", "echo ran; false").expect(1);
+    assert_safe!(result.out.lines().count() <= 1, "{result:?}");
     assert!(result.out == "ran\n" && result.err.contains("could not record"), "{result:?}");
 }
 
@@ -141,10 +139,7 @@ fn newer_record_is_left_alone_until_the_job_is_forgotten() {
         (&json!(["job"]), &json!([]))
     );
     tenure("forget job").url(&url).run().expect(6);
-    assert_safe!(
-        job(&url, "--once-per v2", "echo twice").expect(0).out.is_empty(),
-        "a finished slot ran again"
-    );
+    job(&url, "--once-per v2", "echo twice").assert_not_run().expect(0);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! `tenure run` on the default store and on embedded nodes, and the commands that observe it.
 
 use std::{
-    io::{Read, Write},
+    io::Write,
     os::unix::net::{UnixDatagram, UnixStream},
     sync::Arc,
 };
@@ -12,20 +12,20 @@ use tenure_testkit::assert_safe;
 use crate::support::{
     DEMO,
     cluster::ClusterSpec,
-    cluster_limit::ClusterPermit,
-    exclusivity,
+    exclusivity, finally,
     journal::Journal,
     ports::free_address,
     process::{PidFd, Process, program},
     tenure,
+    web::{HttpResponse, format_request},
     wrapper::{FAST_TIMINGS, IGNORES_TERM, OverlapDetector, SLEEPER, Wrapper},
 };
 
 #[test]
 fn without_url_one_local_instance_runs_at_a_time() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let journal = Arc::<Journal>::default();
+    let _check = finally(|| exclusivity::check(&journal));
     let detector = OverlapDetector::new(dir.path());
     let start = |id: &str, script: &str| {
         Wrapper::spawn(dir.path(), &journal, id, DEMO, FAST_TIMINGS, &detector.script(script))
@@ -43,12 +43,10 @@ fn without_url_one_local_instance_runs_at_a_time() {
     third.wait_for_output("runs");
     detector.assert_sequential(3);
     third.process.request_stop(Signal::TERM);
-    exclusivity::check(&journal);
 }
 
 #[test]
 fn without_url_messages_state_scope_of_election() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let journal = Arc::<Journal>::default();
     let local_tenure = |args: &str| tenure(args).elections_dir(&dir.path().join("state"));
@@ -58,7 +56,8 @@ fn without_url_messages_state_scope_of_election() {
     first.wait_for_output("runs");
     let scope_note = "(among this user's processes on this machine)";
     assert!(first.process.stderr().contains("scope=\"this user's"), "{}", first.process.stderr());
-    let second = local_tenure(&format!("lock {DEMO} -n {FAST_TIMINGS} -- true")).run().expect(124);
+    let second = local_tenure(&format!("lock {DEMO} -n {FAST_TIMINGS} -- echo ran")).run();
+    let second = second.assert_excluded_by(&first.wait_for("child_started")).expect(124);
     // The message appears once and names the leader.
     let expected = format!("the leader is w1 {scope_note} election={DEMO}\n");
     assert!(second.err.lines().count() == 1 && second.err.ends_with(&expected), "{second:?}");
@@ -85,7 +84,6 @@ fn without_url_messages_state_scope_of_election() {
 
 #[test]
 fn three_wrappers_with_peers_form_their_own_quorum() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
     let journal = Arc::<Journal>::default();
     let detector = OverlapDetector::new(dir.path());
@@ -115,7 +113,6 @@ fn three_wrappers_with_peers_form_their_own_quorum() {
 /// while the front process was still killing the command's descendants.
 #[test]
 fn killed_supervisor_with_embedded_node_keeps_its_lease_until_expiry() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
     let journal = Arc::<Journal>::default();
     let detector = OverlapDetector::new(dir.path());
@@ -158,7 +155,6 @@ fn embedded_node_that_fails_to_start_does_not_warn_of_lost_vote() {
 /// Regression: two routine handovers made two of three voters exit, which took down the third.
 #[test]
 fn quorum_of_wrappers_survives_handovers() {
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
     let journal = Arc::<Journal>::default();
     let detector = OverlapDetector::new(dir.path());
@@ -205,15 +201,11 @@ fn quorum_of_wrappers_survives_handovers() {
     detector.wait_all_exited();
 }
 
-fn http_get(socket: &std::path::Path, path: &str) -> (u32, serde_json::Value) {
+fn http_get(socket: &std::path::Path, path: &str) -> (u16, serde_json::Value) {
     let mut stream = UnixStream::connect(socket).unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).unwrap();
-    let mut response = String::new();
-    stream.read_to_string(&mut response).unwrap();
-    let code = response.split(' ').nth(1).unwrap().parse().unwrap();
-    let body = response.split_once("\r\n\r\n").unwrap().1;
-    (code, serde_json::from_str(body).unwrap())
+    stream.write_all(format_request(&format!("GET {path}"), "").as_bytes()).unwrap();
+    let response = HttpResponse::read(stream).unwrap();
+    (response.status, response.json())
 }
 
 #[test]

@@ -50,7 +50,8 @@ fn job_listens_once_it_has_to_wait() {
     let leader = start(&format!("{}&listen=no", server.url()), dir.path(), "a", "", SLEEPER);
     leader.wait_for_output("runs");
     assert!(!log(&server).contains("LISTEN"));
-    tenure("lock a --wait 3s -- true").url(&server.url()).run().expect(124);
+    let rival = tenure("lock a --wait 3s -- echo ran").url(&server.url()).run();
+    rival.assert_excluded_by(&leader.wait_for("child_started")).expect(124);
     assert!(log(&server).contains("LISTEN"));
 }
 

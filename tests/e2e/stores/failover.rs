@@ -17,6 +17,7 @@ use tenure_testkit::{
 };
 
 use crate::support::{
+    finally,
     journal::Journal,
     process::{Process, program, program_at},
     tenure,
@@ -70,6 +71,8 @@ fn assert_work_survives(is_pooled: bool) {
         Wrapper::spawn(dir, &Arc::default(), id, "web", &args, &detector.script(SLEEPER))
     });
     let starts = |name| fs::read_to_string(dir.join(name)).unwrap_or_default().lines().count();
+    let _check =
+        finally(|| assert_safe!(["long", "short", "due"].into_iter().all(|job| starts(job) <= 1)));
     let end = |name| fs::write(dir.join(format!("{name}.end")), "").unwrap();
     wait_until("all work", || ["long", "short", "tokens"].map(starts) == [1; 3]);
 
@@ -89,9 +92,7 @@ fn assert_work_survives(is_pooled: bool) {
         wait_until(&format!("the result of {name}: {}", logs()), || {
             runs()[0]["result"] == "succeeded"
         });
-        assert_safe!(starts(name) == 1, "{name} ran again: {}", runs());
     }
-    detector.assert_no_overlap();
     tenure("check --all").url(url).ok();
 }
 
@@ -117,6 +118,7 @@ pub(crate) fn assert_lost_grants_are_outlasted(holder: &Path, successor: &Path) 
     new.restart().unwrap();
     let elections = [("short", "5s"), ("long", "24s")]
         .map(|(name, ttl)| (name, ttl, tempfile::tempdir().unwrap()));
+    let detectors = elections.each_ref().map(|(_, _, dir)| OverlapDetector::new(dir.path()));
     let start = |program, id, url: String| {
         elections.each_ref().map(|(name, ttl, dir)| {
             let (dir, journal) = (dir.path(), Arc::<Journal>::default());
@@ -133,9 +135,9 @@ pub(crate) fn assert_lost_grants_are_outlasted(holder: &Path, successor: &Path) 
     let successors = start(successor, "new", new.url());
     // The grace period is about as long as the timeout of the next step.
     sleep(Duration::from_secs(10));
-    for (successor, (_, _, dir)) in successors.iter().zip(&elections) {
+    for (successor, detector) in successors.iter().zip(&detectors) {
         successor.wait_for_output("runs");
-        OverlapDetector::new(dir.path()).assert_sequential(2);
+        detector.assert_sequential(2);
     }
 }
 
@@ -174,7 +176,7 @@ fn idle_scheduler_starts_the_grace_period_and_each_election_shows_its_own() {
         assert!(output(args).contains("another 59m"), "{args}: {}", output(args));
     }
     // Its previous lease counts, although this one is short.
-    tenure("lock nightly --wait 2s -- true").url(url).run().expect(123);
+    tenure("lock nightly --wait 2s -- true").url(url).run().assert_rejected().expect(123);
 }
 
 #[test]

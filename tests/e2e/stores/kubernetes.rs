@@ -83,7 +83,8 @@ fn commands_work_as_on_every_store(server: &Kubernetes) {
     assert!(server.kubectl("get leases", "").unwrap().contains(" w1_"));
     let web = HttpClient::at(&format!("http://127.0.0.1:{port}"));
     wait_until("metrics of the election", || web.get("/metrics").text.contains("Jobs/nightly"));
-    tenure("run Jobs/nightly --no-wait -- true").url(&url).run().expect(124);
+    let rival = tenure("run Jobs/nightly --no-wait -- echo ran").url(&url).run();
+    rival.assert_excluded_by(&leader.wait_for("child_started")).expect(124);
 
     // Regression: the pause after a handover was blamed on an abandoned Lease.
     let mut alone = program();

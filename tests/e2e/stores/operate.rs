@@ -115,8 +115,8 @@ fn service_is_moved_and_paused(store: &Store<'_>) {
     store.wait_for_standbys("web", &["b"]);
     store.run("check web --standbys 1").expect(0);
     store.run("transfer web --to typo").expect(EXIT_NOT_FOUND);
-    store.run("resign web --if-token 1").expect(EXIT_CONFLICT);
-    store.run("evict web --if-token 1 --yes").expect(EXIT_CONFLICT);
+    store.run("resign web --if-token 1").assert_rejected().expect(EXIT_CONFLICT);
+    store.run("evict web --if-token 1 --yes").assert_rejected().expect(EXIT_CONFLICT);
     let moved = store.json("resign web");
     assert_eq!([&moved["before"]["id"], &moved["after"]["id"]], ["a", "b"]);
     store.wait_for_work("web", "b");
@@ -147,7 +147,6 @@ fn service_is_moved_and_paused(store: &Store<'_>) {
     store.wait_for_history("web", &ends);
     assert!(store.run("check web --changes 3").expect(1).out.contains("4 leader changes"));
     stop(c);
-    detector.assert_no_overlap();
 }
 
 fn frozen_leader_is_evicted(store: &Store<'_>) {

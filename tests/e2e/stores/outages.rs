@@ -1,8 +1,8 @@
 //! Commands against an external store that is slow or unresponsive, entirely or at one of its addresses.
 
 use std::{
-    fs, io,
-    net::{Shutdown, TcpListener, TcpStream},
+    fs,
+    net::{TcpListener, TcpStream},
     path::Path,
     process::Command,
     sync::Arc,
@@ -120,18 +120,7 @@ pub(crate) fn assert_dead_first_address_is_skipped(
     rustix::net::listen(&full_listener, 0).unwrap();
     let address = full_listener.local_addr().unwrap();
     let _queued = TcpStream::connect(address).unwrap();
-    let forwarder = TcpListener::bind(("127.0.0.2", address.port())).unwrap();
-    std::thread::spawn(move || {
-        for client in forwarder.incoming().flatten() {
-            let server = TcpStream::connect(("127.0.0.1", port)).unwrap();
-            let reverse = (server.try_clone().unwrap(), client.try_clone().unwrap());
-            for (mut from, mut to) in [(client, server), reverse] {
-                std::thread::spawn(move || {
-                    io::copy(&mut from, &mut to).and_then(|_| to.shutdown(Shutdown::Write))
-                });
-            }
-        }
-    });
+    let _proxy = Proxy::start_at(([127, 0, 0, 2], address.port()).into(), port).unwrap();
     fs::write(dir.join("hosts"), "127.0.0.1 store.test\n127.0.0.2 store.test\n").unwrap();
     let mut job = Command::new("unshare");
     job.args(["-Urm", "sh", "-c", "mount --bind \"$0\" /etc/hosts && exec \"$@\""]);

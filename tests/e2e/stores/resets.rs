@@ -4,6 +4,7 @@ use std::{fs, path::Path, process::Command, sync::Arc, thread::sleep, time::Dura
 
 use tenure_test_support::{poll, wait_until};
 use tenure_testkit::{
+    assert_safe_eq,
     proxy::Proxy,
     servers::{PgBouncer, Postgres},
 };
@@ -33,12 +34,12 @@ fn serve(dir: &Path, id: &str, url: &str) -> Wrapper {
 }
 
 fn wait_for_starts(dir: &Path, count: usize, service: &Wrapper) {
-    let starts = || fs::read_to_string(dir.join("tokens")).unwrap_or_default().lines().count();
+    let detector = OverlapDetector::new(dir);
     let found = poll(Duration::from_secs(45), Duration::from_millis(100), || {
-        (starts() >= count).then_some(())
+        (detector.tokens().len() >= count).then_some(())
     });
     assert!(found.is_some(), "{}", service.process.stderr());
-    OverlapDetector::new(dir).assert_sequential(count);
+    detector.assert_sequential(count);
 }
 
 fn shell(script: &str) {
@@ -136,6 +137,7 @@ fn repair_waits_for_a_restore() {
     let (dir, server) =
         (tempfile::tempdir().unwrap(), Postgres::start(&["max_prepared_transactions=1"]).unwrap());
     let (dir, url) = (dir.path(), &server.url());
+    let _detector = OverlapDetector::new(dir);
     let job = || {
         tenure("run job --once-per v1 -- echo ran").url(&format!("{url}&schema=tenure")).ok().out
     };
@@ -160,13 +162,14 @@ fn repair_waits_for_a_restore() {
         "pg_restore --exit-on-error --section=data --section=post-data -d '{url}' {dump}"
     ));
     wait_for_starts(dir, 2, &service);
-    assert_eq!(job(), "");
+    assert_safe_eq!(job(), "");
 }
 
 #[test]
 fn logical_subscriber_is_a_standby_until_the_cutover() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
+    let _detector = OverlapDetector::new(dir);
     let (blue, green) =
         (Postgres::start(&["wal_level=logical"]).unwrap(), Postgres::start(&[]).unwrap());
     let leader = serve(dir, "blue", &blue.url());

@@ -3,7 +3,7 @@
 use std::{path::Path, sync::Arc};
 
 use tenure_test_support::wait_until;
-use tenure_testkit::servers::Postgres;
+use tenure_testkit::{assert_safe, servers::Postgres};
 
 use super::{
     databases::database,
@@ -102,12 +102,12 @@ pub(crate) fn assert_move_keeps_one_leader(program: &Path) {
         tenure("check web --standbys 1").url(old_url).run().code == Some(0)
     });
     assert!(old_job("v2"));
-    assert_eq!(tenure("run job --once-per v2 -- echo again").url(new_url).ok().out, "");
+    tenure("run job --once-per v2 -- echo again").url(new_url).run().assert_not_run().expect(0);
     stop(old);
     new.wait_for_output("runs");
 
     server.sql(steps.next().unwrap()).unwrap();
-    assert!(!old_job("v3"));
+    assert_safe!(!old_job("v3"));
     tenure("lock web -- true").url(old_url).run().assert_error(&["has moved", "schema=tenure"]);
     detector.assert_sequential(2);
     assert!(!new.process.stderr().contains("tables too"));

@@ -302,7 +302,7 @@ fn cancelled_commit_does_not_count_when_warnings_are_off() {
 fn clock_in_the_search_path_expires_no_lease() {
     let server = Postgres::start(&[]).unwrap();
     let (dir, journal) = (tempfile::tempdir().unwrap(), Arc::<Journal>::default());
-    let args = format!("--ttl 60s --url {}", server.url());
+    let args = format!("--ttl 10m --url {}", server.url());
     let leader = Wrapper::spawn(dir.path(), &journal, "w1", "web", &args, SLEEPER);
     leader.wait_for("elected");
     let function = "CREATE FUNCTION public.clock_timestamp() RETURNS timestamptz LANGUAGE sql \

@@ -1,10 +1,13 @@
 //! Readers follow a new primary, and a store that elects nobody says why.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Instant};
 
 use rustix::process::Signal;
 use tenure_test_support::wait_until;
-use tenure_testkit::servers::{Postgres, Redis, Sentinels};
+use tenure_testkit::{
+    assert_safe,
+    servers::{Postgres, Redis, Sentinels},
+};
 
 use super::services::{start, start_agent, wait_for_store_up};
 use crate::support::{
@@ -191,11 +194,18 @@ fn cause_of_a_redis_grace_period_is_logged() {
     let log = || tenure("run job --ttl 3s -- true").url(&url).ok().err;
     assert_eq!(log().matches("is new, or has lost its data").count(), 1);
     assert!(!log().contains("waiting for the grace period"));
+    let assert_waits = |lost_at: Instant, cause: &str| {
+        let log = log();
+        assert_safe!(lost_at.elapsed().as_secs() >= 3, "a lease was not outlasted: {log}");
+        assert!(log.contains(cause), "{log}");
+    };
+    let stopped_at = Instant::now();
     redis.stop();
     redis.restart().unwrap();
-    assert!(log().contains("was restarted"));
+    assert_waits(stopped_at, "was restarted");
+    let flushed_at = Instant::now();
     redis.cli(&["FLUSHALL"]).unwrap();
-    assert!(log().contains("has lost its data"));
+    assert_waits(flushed_at, "has lost its data");
 }
 
 #[test]

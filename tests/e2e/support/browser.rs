@@ -121,7 +121,7 @@ impl Browser {
                 let page = self.eval("document.body?.innerText");
                 panic!("timed out waiting for {condition}\n{}", page.as_str().unwrap_or_default());
             }
-            self.eval("new Promise((done) => setTimeout(done, 5))");
+            self.eval("new Promise((done) => setTimeout(done, 25))");
         }
     }
 

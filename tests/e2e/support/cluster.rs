@@ -12,14 +12,13 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{
-    Candidate, DEMO, TIMEOUT,
-    cluster_limit::ClusterPermit,
+    Candidate, DEMO, POLL_INTERVAL, TIMEOUT,
     command::{CliCommand, tenure},
     exclusivity,
     journal::{Entry, Journal},
+    links::Links,
     ports::free_address,
     process::{Process, program, program_at},
-    proxy::Links,
 };
 
 /// The configuration of a test cluster.
@@ -34,6 +33,8 @@ pub(crate) struct ClusterSpec {
     extra_args: Vec<String>,
     /// The binary that nodes run, if not the one under test.
     pub(crate) program: Option<PathBuf>,
+    /// Where the cluster's directory is created.
+    pub(crate) parent_dir: PathBuf,
 }
 
 /// The leader that all live nodes agree on.
@@ -64,7 +65,6 @@ pub(crate) struct Cluster {
     pub(crate) links: Option<Links>,
     nodes: BTreeMap<String, Node>,
     dir: TempDir,
-    _permit: ClusterPermit,
 }
 
 impl ClusterSpec {
@@ -80,6 +80,7 @@ impl ClusterSpec {
             certificates: false,
             extra_args: Vec::new(),
             program: None,
+            parent_dir: std::env::temp_dir(),
         }
     }
 
@@ -116,7 +117,6 @@ impl ClusterSpec {
     /// Starts the nodes and, if they campaign, waits until all report the same leader.
     #[track_caller]
     pub(crate) fn start(self) -> Cluster {
-        let permit = ClusterPermit::acquire();
         let addrs: Vec<(String, String)> =
             (1..=self.nodes).map(|number| (format!("n{number}"), free_address())).collect();
         let peers: Vec<_> = addrs.iter().map(|(name, addr)| format!("{name}={addr}")).collect();
@@ -130,14 +130,9 @@ impl ClusterSpec {
             removed: false,
         };
         let nodes = addrs.into_iter().map(|(name, address)| (name, node(address)));
-        let mut cluster = Cluster {
-            journal: Arc::default(),
-            spec: self,
-            links,
-            nodes: nodes.collect(),
-            dir: tempfile::Builder::new().prefix("tnr").tempdir().unwrap(),
-            _permit: permit,
-        };
+        let dir = tempfile::Builder::new().prefix("tnr").tempdir_in(&self.parent_dir).unwrap();
+        let mut cluster =
+            Cluster { journal: Arc::default(), spec: self, links, nodes: nodes.collect(), dir };
         if cluster.spec.certificates {
             cluster.certs("init", "").ok();
             cluster.certs("issue", &cluster.names().join(" ")).ok();
@@ -486,6 +481,7 @@ impl Cluster {
                 return;
             }
             assert!(Instant::now() < deadline, "{name} is not found: {addresses:?}");
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -512,6 +508,7 @@ impl Cluster {
                 return;
             }
             assert!(Instant::now() < deadline, "{name} is no {role}: {members:?}");
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -527,6 +524,7 @@ impl Cluster {
                 return;
             }
             assert!(Instant::now() < deadline, "{id} does not contend: {status}");
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -570,10 +568,8 @@ impl Drop for Cluster {
         let failed = std::thread::panicking();
         if failed {
             println!("{}", self.journal.tail(120));
-            exclusivity::print_violation(&self.journal);
-        } else {
-            exclusivity::check(&self.journal);
         }
+        exclusivity::check(&self.journal);
         for (name, node) in &mut self.nodes {
             let Some(process) = node.process.take() else { continue };
             if failed {

@@ -9,8 +9,12 @@ use std::{
 };
 
 use serde_json::Value;
+use tenure_testkit::{assert_safe, assert_safe_eq};
 
-use super::process::{program, wait_timeout};
+use super::{
+    journal::Entry,
+    process::{program, wait_timeout},
+};
 
 /// On a busy host, an unoptimised restore of a full ledger takes about a minute.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(100);
@@ -163,6 +167,38 @@ impl CliOutput {
     pub(crate) fn expect(self, code: i32) -> Self {
         assert_eq!(self.code, Some(code), "{self:#?}");
         self
+    }
+
+    /// For safety: asserts that the request did not succeed. It may have timed out.
+    #[track_caller]
+    pub(crate) fn assert_rejected(self) -> Self {
+        assert_safe!(self.code != Some(0), "the request was accepted: {self:#?}");
+        self
+    }
+
+    /// For safety: asserts that a job, which would print something, did not run.
+    #[track_caller]
+    pub(crate) fn assert_not_run(self) -> Self {
+        assert_safe!(self.out.is_empty(), "the job ran: {self:#?}");
+        self
+    }
+
+    /// For safety: asserts that `echo ran` did not run beside the command of this `child_started`
+    /// event. On a stalled machine, that command may have lost its lease and exited.
+    #[track_caller]
+    pub(crate) fn assert_excluded_by(self, started: &Entry) -> Self {
+        assert_safe!(!self.out.contains("ran\n") || !started.is_child_running(), "{self:#?}");
+        self
+    }
+
+    /// Asserts that `config get` printed this acknowledged value. A timeout is not a violation.
+    #[track_caller]
+    pub(crate) fn assert_value(self, value: &str) {
+        const EXIT_NOT_FOUND: i32 = 6;
+        if matches!(self.code, Some(0 | EXIT_NOT_FOUND)) {
+            assert_safe_eq!(self.out, format!("{value}\n"), "a write is lost: {self:#?}");
+        }
+        self.expect(0);
     }
 
     /// All of standard output, as one JSON value.

@@ -10,7 +10,6 @@ use tempfile::TempDir;
 use tenure_testkit::assert_safe;
 
 use super::{
-    cluster_limit::ClusterPermit,
     command::{CliCommand, tenure},
     exclusivity,
     journal::Journal,
@@ -23,18 +22,16 @@ pub(crate) struct DevCluster {
     pub(crate) journal: Arc<Journal>,
     pub(crate) process: Process,
     root: TempDir,
-    _permit: ClusterPermit,
 }
 
 impl DevCluster {
     /// Starts a cluster with extra arguments and waits until it is ready.
     #[track_caller]
     pub(crate) fn start(extra_args: &str) -> Self {
-        let permit = ClusterPermit::acquire();
         let root = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
         let journal = Arc::new(Journal::default());
         let process = spawn(root.path(), extra_args, &journal);
-        let dev = Self { journal, process, root, _permit: permit };
+        let dev = Self { journal, process, root };
         dev.wait_until_ready(0);
         dev
     }
@@ -131,12 +128,11 @@ impl DevCluster {
 
 impl Drop for DevCluster {
     fn drop(&mut self) {
+        exclusivity::check(&self.journal);
         if std::thread::panicking() {
             println!("{}", self.journal.tail(120));
-            exclusivity::print_violation(&self.journal);
             println!("--- tenure dev: {}", self.process.stderr());
         } else {
-            exclusivity::check(&self.journal);
             // The nodes are not our children. Stop them before their directory is deleted.
             self.tenure("dev down").run();
         }

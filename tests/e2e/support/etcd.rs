@@ -1,17 +1,15 @@
 //! A minimal etcd client, and a real etcd server to compare against.
 
-use std::{
-    collections::BTreeMap,
-    io::{BufRead, BufReader, Write},
-    net::TcpStream,
-    path::Path,
-    process::{Child, Command, Stdio},
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, fs, path::Path};
 
 use serde_json::{Value, json};
+use tenure_testkit::servers;
 
-use super::{Cluster, TIMEOUT, ports::free_address};
+use super::{
+    Cluster,
+    web::{HttpResponse, format_request, send_raw},
+    wrapper::make_executable,
+};
 
 /// The address of a node's etcd-compatible listener.
 pub(crate) fn etcd_addr(cluster: &Cluster, node: &str) -> String {
@@ -25,124 +23,48 @@ pub(crate) fn etcd_addr(cluster: &Cluster, node: &str) -> String {
 
 /// A real single-member etcd. Killed on drop.
 pub(crate) struct Etcd {
-    process: Child,
+    _server: servers::Etcd,
     pub(crate) address: String,
 }
 
 impl Etcd {
     /// Starts Debian's etcd, version 3.4.
     pub(crate) fn start(dir: &Path) -> Self {
-        Self::run(Path::new("etcd"), &dir.join("etcd"), "true")
+        Self::run(Path::new("etcd"), &dir.join("etcd"))
     }
 
     /// Like `start`, on the same data directory but without the JSON gateway. Debian's etcd also
     /// disables the gateway when it is started with a config file.
     pub(crate) fn start_without_json(dir: &Path) -> Self {
-        Self::run(Path::new("etcd"), &dir.join("etcd"), "false")
+        let program = dir.join("etcd-without-json");
+        fs::write(&program, "#!/bin/sh\nexec etcd --enable-grpc-gateway=false \"$@\"\n").unwrap();
+        make_executable(&program);
+        Self::run(&program, &dir.join("etcd"))
     }
 
     /// Starts etcd 3.7, which `cargo xtask test` downloads.
     pub(crate) fn start_v3_7(dir: &Path) -> Self {
         let program = "../../target/servers/etcd-3.7.2";
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join(program);
-        Self::run(&program, &dir.join("etcd-3.7"), "true")
+        Self::run(&program, &dir.join("etcd-3.7"))
     }
 
-    fn run(program: &Path, data_dir: &Path, enable_gateway: &str) -> Self {
-        let address = free_address();
-        let peer = free_address();
-        let client = format!("http://{address}");
-        let peer = format!("http://{peer}");
-        let mut command = Command::new(program);
-        command.arg("--data-dir").arg(data_dir).args(["--name", "n1"]);
-        command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-        command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-        command.args(["--initial-cluster", &format!("n1={peer}")]);
-        command.arg(format!("--enable-grpc-gateway={enable_gateway}"));
-        let process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        let etcd = Self { process, address };
-        let deadline = Instant::now() + TIMEOUT;
-        while !get(&etcd.address, "/health").is_some_and(|health| health["health"] == "true") {
-            assert!(Instant::now() < deadline, "etcd did not start");
-            std::thread::sleep(Duration::from_millis(50));
-        }
-        etcd
-    }
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+    fn run(program: &Path, dir: &Path) -> Self {
+        fs::create_dir_all(dir).unwrap();
+        // Keep etcd's default timing, which determines its shortest lease.
+        let server = servers::Etcd::start_cluster(program, dir, 1, None).unwrap();
+        Self { address: format!("127.0.0.1:{}", server.port()), _server: server }
     }
 }
 
 /// Sends a raw request and returns the response's status and body.
 pub(crate) fn send_raw_request(address: &str, request: &str) -> Option<(u16, String)> {
-    let mut stream = TcpStream::connect(address).ok()?;
-    stream.set_read_timeout(Some(TIMEOUT)).ok()?;
-    stream.write_all(request.as_bytes()).ok()?;
-    read_response(&mut BufReader::new(stream))
-}
-
-fn read_response(reader: &mut impl BufRead) -> Option<(u16, String)> {
-    let (status, length) = read_head(reader)?;
-    let mut body = Vec::new();
-    match length {
-        Some(length) => {
-            body.resize(length, 0);
-            reader.read_exact(&mut body).ok()?;
-        }
-        None => {
-            while let Some(mut chunk) = read_chunk(reader) {
-                body.append(&mut chunk);
-            }
-        }
-    }
-    Some((status, String::from_utf8(body).ok()?))
-}
-
-/// Reads the response headers. Returns the status and the content length, if present.
-pub(crate) fn read_head(reader: &mut impl BufRead) -> Option<(u16, Option<usize>)> {
-    let mut line = String::new();
-    reader.read_line(&mut line).ok()?;
-    let status = line.split(' ').nth(1)?.parse().ok()?;
-    let mut length = None;
-    loop {
-        line.clear();
-        reader.read_line(&mut line).ok()?;
-        if line.trim().is_empty() {
-            return Some((status, length));
-        }
-        // Match case-sensitively, like clients that parse the headers themselves.
-        length = line
-            .strip_prefix("Content-Length: ")
-            .map(|value| value.trim().parse().unwrap())
-            .or(length);
-    }
-}
-
-pub(crate) fn read_chunk(reader: &mut impl BufRead) -> Option<Vec<u8>> {
-    let mut line = String::new();
-    reader.read_line(&mut line).ok()?;
-    let length = usize::from_str_radix(line.trim(), 16).ok()?;
-    let mut chunk = vec![0; length + 2];
-    reader.read_exact(&mut chunk).ok()?;
-    chunk.truncate(length);
-    (length > 0).then_some(chunk)
-}
-
-pub(crate) fn get(address: &str, path: &str) -> Option<Value> {
-    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-    serde_json::from_str(&send_raw_request(address, &request)?.1).ok()
+    let response = HttpResponse::read(send_raw(address, request).ok()?)?;
+    Some((response.status, response.text))
 }
 
 pub(crate) fn post_request(path: &str, body: &Value) -> String {
-    let body = body.to_string();
-    let length = body.len();
-    format!(
-        "POST /v3/{path} HTTP/1.1\r\nHost: x\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}"
-    )
+    format_request(&format!("POST /v3/{path}"), &body.to_string())
 }
 
 /// Calls etcd's JSON interface.

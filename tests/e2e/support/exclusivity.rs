@@ -24,28 +24,25 @@ struct Tenure {
     ended_at: u64,
 }
 
-/// Checks all elections in the journal. Returns the number of tenures checked.
+/// Checks all elections in the journal. If the test is already failing, prints a violation instead
+/// of panicking, so that a retry does not hide it.
 #[track_caller]
-pub(crate) fn check(journal: &Journal) -> usize {
+pub(crate) fn check(journal: &Journal) {
     let lines = journal.lines();
-    let mut checked = 0;
+    if std::thread::panicking() {
+        if let Some(violation) = proven_violation(&lines) {
+            println!("{VIOLATION}: {violation}");
+        }
+        return;
+    }
     for election in elections(&lines) {
         let tenures = tenures(&lines, election);
-        checked += tenures.len();
         if let Some(violation) = find_overlap(&tenures) {
             panic!("{VIOLATION}: {election}: {violation}\n{tenures:#?}\n{}", journal.tail(200));
         }
     }
     if let Some(violation) = find_view_regression(&lines) {
         panic!("{VIOLATION}: {violation}\n{}", journal.tail(200));
-    }
-    checked
-}
-
-/// For a test that is already failing: prints a violation, so that a retry does not hide it.
-pub(crate) fn print_violation(journal: &Journal) {
-    if let Some(violation) = proven_violation(&journal.lines()) {
-        println!("{VIOLATION}: {violation}");
     }
 }
 
@@ -183,7 +180,7 @@ mod tests {
         lost(&journal, 1, 20, 5);
         elected(&journal, 2, 20, 6);
         assert_eq!(find_violation(&journal), None);
-        assert_eq!(super::check(&journal), 2);
+        assert_eq!(super::tenures(&journal.lines(), "e").len(), 2);
     }
 
     #[test]

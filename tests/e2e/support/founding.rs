@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use super::{Cluster, TIMEOUT};
+use super::{Cluster, POLL_INTERVAL, TIMEOUT};
 
 impl Cluster {
     /// Waits until the cluster has a founding id, and returns it.
@@ -16,6 +16,7 @@ impl Cluster {
                 return id.to_owned();
             }
             assert!(Instant::now() < deadline, "no founding id: {status}");
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }

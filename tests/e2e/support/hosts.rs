@@ -14,12 +14,12 @@ use std::{
 };
 
 use tempfile::TempDir;
-use tenure_testkit::{assert_safe, safety::VIOLATION};
+use tenure_testkit::assert_safe;
 
 use super::{
     TIMEOUT,
-    cluster_limit::ClusterPermit,
     command::tenure,
+    finally,
     process::{children, program, wait_timeout},
 };
 
@@ -94,7 +94,6 @@ pub(crate) struct SimulatedHosts {
     delay_procs: Vec<Child>,
     switch: Namespaces,
     dir: TempDir,
-    _permit: ClusterPermit,
 }
 
 /// One line that a leader appended to the shared file.
@@ -135,7 +134,6 @@ impl SimulatedHosts {
     /// Creates `count` hosts, numbered from 1, with node certificates for `n1`, `n2` and so on.
     #[track_caller]
     pub(crate) fn new(count: usize) -> Self {
-        let permit = ClusterPermit::acquire();
         let dir = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
         let path = dir.path().display().to_string();
         let certs = |args: &str| _ = tenure(&format!("certs {args} --dir {path}/certs")).ok();
@@ -166,7 +164,7 @@ impl SimulatedHosts {
             Host { namespaces, running: BTreeMap::new() }
         };
         let hosts = (1..=count).map(host).collect();
-        let hosts = Self { hosts, delay_procs: Vec::new(), switch, dir, _permit: permit };
+        let hosts = Self { hosts, delay_procs: Vec::new(), switch, dir };
         for number in 1..=count {
             hosts.set_ip(number, &Self::ip(number));
         }
@@ -478,8 +476,7 @@ impl SimulatedHosts {
 
     #[track_caller]
     pub(crate) fn wait_until<T>(&self, description: &str, poll: impl Fn() -> Option<T>) -> T {
-        let Some(found) = tenure_test_support::poll(TIMEOUT, Duration::from_millis(20), poll)
-        else {
+        let Some(found) = super::poll(poll) else {
             panic!("no {description} within {TIMEOUT:?}\n{}", self.log_tails())
         };
         found
@@ -525,16 +522,9 @@ impl Drop for SimulatedHosts {
             }
         }
         let inversion = work_records.windows(2).find(|pair| pair[0].token > pair[1].token);
-        if std::thread::panicking() {
-            if let Some(inversion) = inversion {
-                println!("{VIOLATION}: overlapping leaders or a decreasing token: {inversion:?}");
-            }
-        } else {
-            assert_safe!(
-                inversion.is_none(),
-                "overlapping leaders or a decreasing token: {inversion:?}"
-            );
+        drop(finally(|| {
+            assert_safe!(inversion.is_none(), "two leaders, or a decreasing token: {inversion:?}");
             assert!(!work_records.is_empty(), "no leader recorded any work");
-        }
+        }));
     }
 }

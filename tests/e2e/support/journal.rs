@@ -44,6 +44,11 @@ impl Entry {
         Some((leader["id"].as_str()?.to_owned(), leader["token"].as_u64()?))
     }
 
+    /// Whether the command of a `child_started` event still runs. A zombie has no directory.
+    pub(crate) fn is_child_running(&self) -> bool {
+        fs::read_link(format!("/proc/{}/cwd", self.number("child"))).is_ok()
+    }
+
     /// One line of a failure message, with the time since `start_ns`.
     fn describe(&self, start_ns: u64) -> String {
         let secs = Duration::from_nanos(self.mono_ns.saturating_sub(start_ns)).as_secs_f64();
@@ -107,6 +112,11 @@ impl Journal {
 
     pub(crate) fn lines(&self) -> Vec<Entry> {
         self.lock().clone()
+    }
+
+    /// How often a command has printed this line.
+    pub(crate) fn count_output(&self, text: &str) -> usize {
+        self.lock().iter().filter(|line| line.text("text") == text).count()
     }
 
     /// Waits for a matching entry at or after index `from`.

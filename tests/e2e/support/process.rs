@@ -40,7 +40,7 @@ pub(crate) fn program_at(path: &Path) -> Command {
 pub(crate) struct Process {
     pub(crate) name: String,
     child: Child,
-    reader: Option<JoinHandle<()>>,
+    reader: JoinHandle<()>,
     log_path: PathBuf,
     journal: Arc<Journal>,
 }
@@ -68,7 +68,7 @@ impl Process {
         Self {
             name: name.to_owned(),
             child,
-            reader: Some(reader),
+            reader,
             log_path: log_path.to_owned(),
             journal: journal.clone(),
         }
@@ -109,10 +109,15 @@ impl Process {
     pub(crate) fn wait(&mut self) -> ExitStatus {
         let status = wait_timeout(&mut self.child, TIMEOUT)
             .unwrap_or_else(|| panic!("{} did not exit within {TIMEOUT:?}", self.name));
-        if let Some(reader) = self.reader.take() {
-            let _ = reader.join();
-        }
+        self.wait_for_eof();
         status
+    }
+
+    /// Returns whether all output has been read. A surviving descendant keeps the pipe open, and a
+    /// test that hung here would never check whether it overlaps with a successor.
+    fn wait_for_eof(&self) -> bool {
+        let is_read = || self.reader.is_finished().then_some(());
+        tenure_test_support::poll(3 * TIMEOUT, Duration::from_millis(2), is_read).is_some()
     }
 
     /// Waits for the exit code. Panics if the process was killed by a signal.
@@ -138,9 +143,8 @@ impl Drop for Process {
             self.send_kill();
         }
         let _ = self.child.wait();
-        if let Some(reader) = self.reader.take() {
-            let _ = reader.join();
-        }
+        let is_read = self.wait_for_eof();
+        assert!(is_read || std::thread::panicking(), "a descendant of {} survives", self.name);
     }
 }
 

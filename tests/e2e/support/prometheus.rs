@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::Value;
 
-use super::{TIMEOUT, journal::Journal, ports::free_address, process::Process, web::HttpClient};
+use super::{journal::Journal, ports::free_address, process::Process, web::HttpClient};
 
 pub(crate) const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../monitoring");
 /// The wall-clock time that one minute in the alert rules is scaled to.
@@ -30,9 +30,7 @@ pub(crate) fn start_server(program: &str, arguments: &[String], dir: &Path) -> P
 /// Polls until `poll` returns a value, for programs that emit no events.
 #[track_caller]
 pub(crate) fn poll_until<T>(description: &str, poll: impl FnMut() -> Option<T>) -> T {
-    let Some(found) = tenure_test_support::poll(TIMEOUT, Duration::from_millis(20), poll) else {
-        panic!("timed out waiting for: {description}")
-    };
+    let Some(found) = super::poll(poll) else { panic!("timed out waiting for: {description}") };
     found
 }
 

@@ -1,7 +1,7 @@
 //! An HTTP resource that ignores fencing tokens and executes every request, and a client for it.
 
 use std::{
-    io::{BufRead, BufReader, Read, Write},
+    io::{BufReader, Read, Write},
     net::{TcpListener, TcpStream},
     sync::{
         Arc, Condvar, Mutex,
@@ -9,7 +9,10 @@ use std::{
     },
 };
 
-use super::TIMEOUT;
+use super::{
+    TIMEOUT,
+    web::{HttpResponse, read_body, read_head, send_raw},
+};
 
 /// A request that the resource has executed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,7 +92,7 @@ impl MockUpstream {
 impl Inner {
     fn serve(&self, stream: &TcpStream, event_tx: &Sender<String>) {
         let mut reader = BufReader::new(stream);
-        let Some((head, length)) = read_head(&mut reader) else { return };
+        let Some(head) = read_head(&mut reader) else { return };
         let path = head.split(' ').nth(1).unwrap_or_default().to_owned();
         let _ = event_tx.send(format!("begun {path}"));
         let mut writer = stream;
@@ -97,11 +100,10 @@ impl Inner {
         if is_early {
             let _ = writer.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n");
         }
-        let Some(body) = read_body(&mut reader, &head, length) else {
+        let Some(body) = read_body(&mut reader, &head) else {
             let _ = event_tx.send(format!("broken {path}"));
             return;
         };
-        let body = String::from_utf8_lossy(&body).into_owned();
         self.handled.lock().unwrap().push(HandledRequest {
             path: path.clone(),
             head,
@@ -126,61 +128,12 @@ impl Inner {
     }
 }
 
-/// Reads a fixed-length or chunked body. Returns `None` if it is truncated.
-fn read_body(reader: &mut impl BufRead, head: &str, length: usize) -> Option<Vec<u8>> {
-    if !head.to_ascii_lowercase().contains("transfer-encoding: chunked") {
-        let mut body = vec![0; length];
-        return reader.read_exact(&mut body).ok().map(|()| body);
-    }
-    let mut body = Vec::new();
-    loop {
-        let mut line = String::new();
-        reader.read_line(&mut line).ok()?;
-        let size = usize::from_str_radix(line.trim(), 16).ok()?;
-        // Including the trailing CRLF.
-        let mut chunk = vec![0; size + 2];
-        reader.read_exact(&mut chunk).ok()?;
-        if size == 0 {
-            return Some(body);
-        }
-        body.extend_from_slice(&chunk[..size]);
-    }
-}
-
-/// Reads the request or response head. Returns it with the content length.
-fn read_head(reader: &mut impl BufRead) -> Option<(String, usize)> {
-    let mut head = String::new();
-    while !head.ends_with("\r\n\r\n") {
-        if reader.read_line(&mut head).ok()? == 0 {
-            return None;
-        }
-    }
-    let length = head.lines().find_map(|line| {
-        let (name, value) = line.split_once(':')?;
-        name.eq_ignore_ascii_case("content-length").then(|| value.trim().parse().ok())?
-    });
-    Some((head, length.unwrap_or(0)))
-}
-
-/// A response from the proxy.
-#[derive(Debug)]
-pub(crate) struct Response {
-    pub(crate) status: u16,
-    pub(crate) head: String,
-    pub(crate) body: String,
-}
-
-impl Response {
-    /// The body, parsed as `application/problem+json`.
-    pub(crate) fn problem(&self) -> serde_json::Value {
-        assert!(self.head.contains("application/problem+json"), "{self:?}");
-        serde_json::from_str(&self.body).unwrap()
-    }
-
-    /// The problem's code. Asserts that the `tenure-fence` header matches.
+impl HttpResponse {
+    /// The code of the proxy's problem response. Asserts that the `tenure-fence` header matches.
     #[track_caller]
     pub(crate) fn code(&self) -> String {
-        let code = self.problem()["code"].as_str().unwrap().to_owned();
+        assert!(self.head.contains("application/problem+json"), "{self:?}");
+        let code = self.json()["code"].as_str().unwrap().to_owned();
         assert!(self.head.contains(&format!("tenure-fence: {code}")), "{self:?}");
         code
     }
@@ -195,13 +148,10 @@ pub(crate) struct Request {
 impl Request {
     /// Sends the request line and headers.
     pub(crate) fn begin(address: &str, line: &str, headers: &str, length: usize) -> Self {
-        let mut stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let text = format!(
             "{line} HTTP/1.1\r\nHost: resource\r\nContent-Length: {length}\r\n{headers}\r\n"
         );
-        stream.write_all(text.as_bytes()).unwrap();
-        Self { stream }
+        Self { stream: send_raw(address, &text).unwrap() }
     }
 
     pub(crate) fn send(&mut self, body: &str) {
@@ -217,25 +167,14 @@ impl Request {
     }
 
     #[track_caller]
-    pub(crate) fn response(self) -> Response {
-        let mut reader = BufReader::new(&self.stream);
-        let (head, length) = loop {
-            let (head, length) = read_head(&mut reader).expect("a response");
-            // Skip `100 Continue`.
-            if !head.starts_with("HTTP/1.1 100") {
-                break (head, length);
-            }
-        };
-        let mut body = vec![0; length];
-        reader.read_exact(&mut body).expect("the response body");
-        let status = head.split(' ').nth(1).and_then(|code| code.parse().ok()).unwrap();
-        Response { status, head, body: String::from_utf8(body).unwrap() }
+    pub(crate) fn response(self) -> HttpResponse {
+        HttpResponse::read(self.stream).expect("a response")
     }
 }
 
 /// Sends a PUT with a fencing token and returns the response.
 #[track_caller]
-pub(crate) fn put(address: &str, path: &str, token: u64, body: &str) -> Response {
+pub(crate) fn put(address: &str, path: &str, token: u64, body: &str) -> HttpResponse {
     begin_put(address, path, token, body).response()
 }
 

@@ -1,4 +1,4 @@
-//! A minimal client for the HTTP API.
+//! A minimal HTTP client.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -8,7 +8,58 @@ use std::{
 
 use serde_json::Value;
 
-use super::{Cluster, TIMEOUT};
+use super::{Cluster, POLL_INTERVAL, TIMEOUT};
+
+/// Sends a request as it is, and returns the connection.
+pub(crate) fn send_raw(address: &str, request: &str) -> std::io::Result<TcpStream> {
+    let mut stream = TcpStream::connect(address)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.write_all(request.as_bytes())?;
+    Ok(stream)
+}
+
+/// Formats a request, after which the server closes the connection.
+pub(crate) fn format_request(method_and_path: &str, body: &str) -> String {
+    let headers = format!("Host: x\r\nContent-Length: {}\r\nConnection: close", body.len());
+    format!("{method_and_path} HTTP/1.1\r\n{headers}\r\n\r\n{body}")
+}
+
+/// Reads the head of a request or response, in lower case.
+pub(crate) fn read_head(reader: &mut impl BufRead) -> Option<String> {
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        reader.read_line(&mut head).ok().filter(|length| *length > 0)?;
+    }
+    Some(head.to_lowercase())
+}
+
+/// Reads one chunk of a body. The last one is empty.
+pub(crate) fn read_chunk(reader: &mut impl BufRead) -> Option<Vec<u8>> {
+    let mut line = String::new();
+    reader.read_line(&mut line).ok()?;
+    let length = usize::from_str_radix(line.trim(), 16).ok()?;
+    let mut chunk = vec![0; length + "\r\n".len()];
+    reader.read_exact(&mut chunk).ok()?;
+    chunk.truncate(length);
+    Some(chunk)
+}
+
+/// Reads the body that follows `head`. Returns `None` if it is truncated.
+pub(crate) fn read_body(reader: &mut impl BufRead, head: &str) -> Option<String> {
+    let mut body = Vec::new();
+    if head.contains("transfer-encoding: chunked") {
+        while let chunk @ [_, ..] = read_chunk(reader)?.as_slice() {
+            body.extend_from_slice(chunk);
+        }
+    } else if let Some(length) = head.lines().find_map(|it| it.strip_prefix("content-length:")) {
+        body.resize(length.trim().parse().ok()?, 0);
+        reader.read_exact(&mut body).ok()?;
+    } else if head.starts_with("http/") {
+        // Only a response can end with its connection.
+        reader.read_to_end(&mut body).ok()?;
+    }
+    String::from_utf8(body).ok()
+}
 
 /// A client for one HTTP address.
 #[derive(Debug, Clone)]
@@ -23,6 +74,18 @@ pub(crate) struct HttpResponse {
 }
 
 impl HttpResponse {
+    /// Returns `None` if the response is missing or truncated. Skips `100 Continue`.
+    pub(crate) fn read(stream: impl Read) -> Option<Self> {
+        let mut reader = BufReader::new(stream);
+        loop {
+            let head = read_head(&mut reader)?;
+            let status = head.split(' ').nth(1)?.parse().ok()?;
+            if status != 100 {
+                return Some(Self { status, text: read_body(&mut reader, &head)?, head });
+            }
+        }
+    }
+
     #[track_caller]
     pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.text).unwrap_or_else(|error| panic!("{error}: {self:?}"))
@@ -70,24 +133,16 @@ impl HttpClient {
     /// Sends a raw request and returns the connection.
     #[track_caller]
     pub(crate) fn send(&self, request_line: &str, headers: &str, body: &str) -> TcpStream {
-        let mut stream = TcpStream::connect(&self.0).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let length = body.len();
         // An HTTP/1.0 response is not chunked, and ends when the connection closes.
         let request =
             format!("{request_line} HTTP/1.0\r\nContent-Length: {length}\r\n{headers}\r\n{body}");
-        stream.write_all(request.as_bytes()).unwrap();
-        stream
+        send_raw(&self.0, &request).unwrap()
     }
 
     #[track_caller]
     pub(crate) fn request(&self, request_line: &str, headers: &str, body: &str) -> HttpResponse {
-        let mut raw = String::new();
-        self.send(request_line, headers, body).read_to_string(&mut raw).unwrap();
-        let (head, text) =
-            raw.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{request_line}: {raw:?}"));
-        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
-        HttpResponse { status: status.unwrap(), head: head.to_lowercase(), text: text.to_owned() }
+        HttpResponse::read(self.send(request_line, headers, body)).expect(request_line)
     }
 
     #[track_caller]
@@ -101,6 +156,7 @@ impl HttpClient {
         let start = Instant::now();
         while self.get(path).status != status {
             assert!(start.elapsed() < TIMEOUT, "{path} never returned {status}");
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 

@@ -15,6 +15,7 @@ use tenure_testkit::assert_safe;
 use super::{
     DEMO, TIMEOUT,
     cluster::Cluster,
+    finally,
     journal::{Entry, Journal},
     process::{Process, program},
 };
@@ -110,7 +111,7 @@ impl Wrapper {
 }
 
 /// Detects overlapping commands with a file lock, which the kernel only releases when a command and
-/// all its descendants have exited.
+/// all its descendants have exited. It also checks on drop, so drop it before its directory.
 #[derive(Debug)]
 pub(crate) struct OverlapDetector(PathBuf);
 
@@ -123,8 +124,10 @@ impl OverlapDetector {
     /// still running.
     pub(crate) fn script(&self, body: &str) -> String {
         let dir = self.0.display();
+        // `flock` also fails if a stop signal kills it, so a conflict gets its own exit code.
         format!(
-            "exec 9>>{dir}/held; flock -n 9 || echo $TENURE_ID >>{dir}/overlaps\n\
+            "exec 9>>{dir}/held; flock -n -E 9 9\n\
+             [ $? != 9 ] || echo $TENURE_ID >>{dir}/overlaps\n\
              echo $TENURE_TOKEN >>{dir}/tokens\n{body}"
         )
     }
@@ -140,12 +143,16 @@ impl OverlapDetector {
         std::fs::read_to_string(self.0.join(name)).unwrap_or_default()
     }
 
+    /// The token of each command that has started.
+    pub(crate) fn tokens(&self) -> Vec<u64> {
+        self.read("tokens").lines().map(|line| line.parse().unwrap()).collect()
+    }
+
     /// Asserts that `starts` commands ran, without overlap and with increasing tokens.
     #[track_caller]
     pub(crate) fn assert_sequential(&self, starts: usize) {
         self.assert_no_overlap();
-        let tokens: Vec<u64> =
-            self.read("tokens").lines().map(|line| line.parse().unwrap()).collect();
+        let tokens = self.tokens();
         assert_safe!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
         assert_eq!(tokens.len(), starts, "{tokens:?}");
     }
@@ -155,10 +162,10 @@ impl OverlapDetector {
         flock(file.as_fd(), FlockOperation::NonBlockingLockExclusive).is_ok()
     }
 
-    /// Asserts that no command or descendant is running now.
+    /// Asserts that no command or descendant is running, once its wrapper has exited.
     #[track_caller]
     pub(crate) fn assert_all_exited(&self) {
-        assert!(self.is_free(), "a descendant of a command is alive");
+        assert_safe!(self.is_free(), "a descendant of a command is alive");
     }
 
     /// Waits until no command or descendant is running.
@@ -167,8 +174,18 @@ impl OverlapDetector {
         let deadline = Instant::now() + TIMEOUT;
         while !self.is_free() {
             assert!(Instant::now() < deadline, "a descendant of a command did not exit");
-            std::thread::sleep(Duration::from_millis(1));
+            std::thread::sleep(Duration::from_millis(10));
         }
+    }
+}
+
+impl Drop for OverlapDetector {
+    fn drop(&mut self) {
+        drop(finally(|| {
+            self.assert_no_overlap();
+            // A restarted command keeps its token.
+            assert_safe!(self.tokens().is_sorted(), "a token decreased: {:?}", self.tokens());
+        }));
     }
 }
 

@@ -6,6 +6,7 @@ use rustix::process::Signal;
 use tenure_testkit::assert_safe;
 
 use crate::support::{
+    finally,
     journal::{Entry, Journal},
     lan::{Lan, SWITCH},
     process::{PidFd, Process, children},
@@ -120,6 +121,7 @@ fn no_two_hosts_hold_the_address_under_any_leader_failure() {
     };
     let _node = start_quorum(&hosts, &journal, dir.path());
     let _watch = hosts.monitor_addresses();
+    let _check = finally(|| _ = check_exclusive(&journal));
     let mac = |host: &str| {
         let link = hosts.ip(host, "-o link show eth0");
         link.split_whitespace()
@@ -205,6 +207,7 @@ fn no_two_hosts_hold_the_address_under_any_leader_failure() {
     let from = journal.position();
     hosts.ip(SWITCH, "link set to-b down");
     wait_for_move(from, "a");
+    // A stall can delay the removal, which does no harm while the host is cut off.
     assert!(hosts.ip("b", "-o address show").lines().all(|line| !line.contains(ADDRESSES[0])));
 
     for kind in ["new", "kept"] {
@@ -244,8 +247,8 @@ fn host_releases_the_address_while_its_link_is_down() {
     wait_for(&b, 0, "standby");
     hosts.ip(SWITCH, "link set to-a down");
     wait_for(&b, 0, "address_taken");
+    assert_safe!(!hosts.ip("a", "-o address show").contains(ADDRESSES[0]));
     assert!(wait_for(&a, 0, "refused").text("reason").contains("eth0 has no link"));
-    assert!(!hosts.ip("a", "-o address show").contains(ADDRESSES[0]));
     let from = journal.position();
     hosts.ip(SWITCH, "link set to-a up");
     wait_for(&a, from, "standby");
@@ -276,7 +279,7 @@ fn address_is_removed_after_its_device_is_renamed() {
     a.request_stop(Signal::TERM);
     wait_for_address(&b);
     let remaining = hosts.ip("a", "-o address show");
-    assert!(ADDRESSES.iter().all(|address| !remaining.contains(address)), "{remaining}");
+    assert_safe!(ADDRESSES.iter().all(|address| !remaining.contains(address)), "{remaining}");
     a.wait();
 }
 

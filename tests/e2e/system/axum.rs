@@ -1,19 +1,18 @@
 //! Takes three replicas of `examples/axum` through the faults that its README lists.
 
-use std::{
-    io::{Read, Write},
-    net::TcpStream,
-    path::Path,
-    process::Command,
-    sync::Arc,
-};
+use std::{path::Path, process::Command, sync::Arc};
 
 use rustix::process::Signal;
 use tempfile::TempDir;
 use tenure_test_support::{free_address, wait_until};
-use tenure_testkit::{assert_safe, servers::Postgres};
+use tenure_testkit::{assert_safe, assert_safe_eq, servers::Postgres};
 
-use crate::support::{process::Process, tenure};
+use crate::support::{
+    finally,
+    process::Process,
+    tenure,
+    web::{HttpResponse, format_request, send_raw},
+};
 
 const BUILD: &str = "cargo build --manifest-path examples/axum/Cargo.toml --target-dir target";
 
@@ -23,18 +22,14 @@ struct Replica {
 }
 
 impl Replica {
-    /// Returns the status line.
-    fn request(&self, method_and_path: &str, body: &str) -> Option<String> {
-        let mut stream = TcpStream::connect(&self.address).ok()?;
-        let headers = format!("Host: shop\r\nConnection: close\r\nContent-Length: {}", body.len());
-        write!(stream, "{method_and_path} HTTP/1.1\r\n{headers}\r\n\r\n{body}").ok()?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response).ok()?;
-        response.lines().next().map(str::to_owned)
+    /// Returns the status.
+    fn request(&self, method_and_path: &str, body: &str) -> Option<u16> {
+        let stream = send_raw(&self.address, &format_request(method_and_path, body)).ok()?;
+        Some(HttpResponse::read(stream)?.status)
     }
 
     fn is_healthy(&self) -> bool {
-        self.request("GET /health", "").is_some_and(|status| status.ends_with("200 OK"))
+        self.request("GET /health", "") == Some(200)
     }
 }
 
@@ -93,18 +88,17 @@ impl Shop {
     }
 
     fn order(&self, replica: usize, message: &str) {
-        let status = self.replicas[replica].request("POST /orders", message);
-        assert_eq!(status.as_deref(), Some("HTTP/1.1 201 Created"));
+        assert_eq!(self.replicas[replica].request("POST /orders", message), Some(201));
     }
 
     /// Waits until the outbox is empty, and the job has run again.
     #[track_caller]
     fn assert_work_runs(&self) {
+        let stale = "delivered a JOIN delivered b ON a.position < b.position AND a.token > b.token";
+        let _check = finally(|| assert_safe!(self.count(stale) == 0, "a former leader wrote"));
         let reports = self.count("reports");
         wait_until("the relay", || self.count("outbox") == 0);
         wait_until("a report", || self.count("reports") > reports);
-        let stale = "delivered a JOIN delivered b ON a.position < b.position AND a.token > b.token";
-        assert_safe!(self.count(stale) == 0, "a former leader has written");
     }
 
     fn logs(&self, text: &str) -> usize {
@@ -186,7 +180,10 @@ fn work_survives_errors_a_frozen_leader_a_deploy_and_a_restart() {
     shop.survive_a_restart_of_the_database();
     let messages =
         shop.postgres.sql("SELECT string_agg(message, ' ' ORDER BY position) FROM delivered");
-    assert_eq!(messages.unwrap(), "first failing frozen thawed new-1 new-2 new-3 restarted late");
+    assert_safe_eq!(
+        messages.unwrap(),
+        "first failing frozen thawed new-1 new-2 new-3 restarted late"
+    );
 }
 
 #[test]

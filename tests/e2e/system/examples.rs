@@ -19,8 +19,8 @@ fn paused_leader_example_shows_no_stale_writes() {
             .map(|(count, _)| count.parse().unwrap())
             .collect();
         let [etcdctl, ours] = counts[..] else { panic!("two tools in {row:?}") };
-        assert!(etcdctl > 0, "the example shows nothing: {stdout}");
         assert_safe!(ours == 0, "a former leader kept writing: {stdout}");
+        assert!(etcdctl > 0, "the example shows nothing: {stdout}");
     }
 }
 

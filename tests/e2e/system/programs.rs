@@ -240,7 +240,7 @@ fn nginx() {
 /// A fast shutdown ends the open session. What must finish is the last checkpoint.
 #[test]
 fn postgresql() {
-    let setup = r#"programs=$(printf '%s\n' /usr/lib/postgresql/*/bin | tail -1)
+    let setup = r#"programs=$(ls -dv /usr/lib/postgresql/*/bin | tail -1)
         [ "$(id -u)" = 0 ] && user='setpriv --reuid postgres --regid postgres --clear-groups'
         for name in initdb postgres pg_controldata psql; do
             printf '%s\n' '#!/bin/sh' "exec $user $programs/$name \"\$@\"" >bin/$name; chmod +x bin/$name

@@ -2,9 +2,9 @@
 // The modules below belong to the tests, and only some of their helpers are used here.
 #![allow(dead_code, unused_imports, clippy::unwrap_used, clippy::print_stdout)]
 
-#[path = "../tests/kubernetes/client_go.rs"]
+#[path = "../tests/stores/kubernetes/client_go.rs"]
 mod client_go;
-#[path = "../tests/kubernetes/support.rs"]
+#[path = "../tests/stores/kubernetes/support.rs"]
 mod support;
 
 use std::{
@@ -16,7 +16,9 @@ use std::{
 use tenure_testkit::servers::{Kubernetes, others};
 
 use client_go::{Fault, MixedElection, SECOND, longer_ttl_does_not_contend};
-use support::{TTL, assert_keeps_leading, program};
+use support::{TTL, assert_keeps_leading};
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_testkit-candidate");
 
 fn main() -> ExitCode {
     tenure_testkit::run_scenarios(&[

@@ -9,10 +9,8 @@
 #![cfg(feature = "stores")]
 
 pub mod candidate;
-pub mod proxy;
 mod scenarios;
 pub mod servers;
-pub mod stall;
 pub mod suite;
 
 pub use scenarios::run_scenarios;
@@ -20,4 +18,4 @@ pub use scenarios::run_scenarios;
 /// Upper bound on any wait. A test that reaches it has failed.
 pub const TEST_TIMEOUT: core::time::Duration = core::time::Duration::from_secs(30);
 
-pub use tenure_test_support::{assert_safe, safety};
+pub use tenure_test_support::{assert_safe, assert_safe_eq, proxy, safety};

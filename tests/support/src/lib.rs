@@ -1,6 +1,7 @@
 //! Helpers for the tests of every crate. Unlike the testkit, they depend on no part of Tenure.
 
 pub mod ports;
+pub mod proxy;
 pub mod safety;
 
 use std::{

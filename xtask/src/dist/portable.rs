@@ -1,6 +1,6 @@
 //! Checks the library on other systems: it must compile for macOS, and work for Windows under Wine.
 //!
-//! The scenario is `tests/stores/tests/portable.rs`.
+//! The scenario is `tests/stores/tests/stores/portable.rs`.
 
 use std::{
     fs,
@@ -47,7 +47,8 @@ pub(super) fn check(program: &Path, jobs: u16) -> Outcome {
     let wine = Wine::start()?;
     let mut test = install::cargo();
     // With `--workspace`, the test shares its build with the gate.
-    test.args(["test", "--quiet", &jobs, "--workspace", "--test=portable", "--", "--nocapture"]);
+    test.args(["test", "--quiet", &jobs, "--workspace", "--test=stores"]);
+    test.args(["--", "portable::", "--nocapture"]);
     test.env("TENURE_PROGRAM", with_path(program, std::path::absolute(program))?);
     test.env("TENURE_WINDOWS_PROGRAM", output_dir.join("portable.exe"));
     run_uncaptured(wine.configure(test.current_dir(install::workspace())))

@@ -6,6 +6,7 @@ mod events;
 mod runs;
 
 use core::time::Duration;
+
 use tenure::{Elector, Error, Setting, View};
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, NodeId, NodeName, RequestId, SessionId, Value,
@@ -23,7 +24,7 @@ use tenure_quorum::{
     },
 };
 use tenure_replica::WriteRequest;
-use tenure_test_support::{assert_safe, free_address, with_timeout};
+use tenure_test_support::{assert_safe, assert_safe_eq, free_address, with_timeout};
 
 fn free_addresses(count: usize) -> Vec<String> {
     (0..count).map(|_| free_address()).collect()
@@ -74,7 +75,7 @@ async fn successor_is_elected_after_resignation() {
     leadership.resign();
     let mut two = second.campaign("demo", "two").start().unwrap();
     let leadership = with_timeout(two.elected()).await.unwrap();
-    assert!(leadership.token() > token, "SAFETY VIOLATION: the token did not rise");
+    assert_safe!(leadership.token() > token);
     let history = first.election("demo").history().await.unwrap();
     assert!(history.iter().map(|past| (past.candidate.as_str(), past.token)).eq([("one", token)]));
 }
@@ -112,10 +113,7 @@ async fn electors_on_one_node_are_independent() {
     let leadership = with_timeout(one.elected()).await.unwrap();
     let mut other = second.campaign("other", "second").start().unwrap();
     let other_leadership = with_timeout(other.elected()).await.unwrap();
-    assert!(
-        other_leadership.token() > leadership.token(),
-        "SAFETY VIOLATION: the token did not rise"
-    );
+    assert_safe!(other_leadership.token() > leadership.token());
     assert!(leadership.check().is_ok() && other_leadership.check().is_ok());
 }
 
@@ -178,8 +176,8 @@ async fn evicted_leaders_deadline_passes_before_successor_starts() {
     with_timeout(leadership.lost()).await;
     // The evicted leader never reports that its work has stopped.
     let next = with_timeout(waiting.elected()).await.unwrap();
-    assert!(next.token() > leadership.token(), "SAFETY VIOLATION: the token did not rise");
-    assert_eq!(leadership.remaining(), None);
+    assert_safe!(next.token() > leadership.token());
+    assert_safe_eq!(leadership.remaining(), None);
 }
 
 /// Candidates, observers and recorders see the same change, each with only the detail it subscribed

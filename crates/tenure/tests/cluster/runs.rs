@@ -1,8 +1,10 @@
 //! `run` and `run_until` at a quorum, with a service that is killed and restarted.
 
 use core::{pin::pin, time::Duration};
+
 use tenure::{Elector, Error, Lead, Refusal, Token};
 use tenure_core::ledger::{Command, Outcome};
+use tenure_test_support::assert_safe;
 use tokio::sync::oneshot;
 
 use super::{start_nodes, with_timeout};
@@ -28,18 +30,17 @@ async fn restarted_service_waits_for_its_previous_lease() {
     // An id that is still in use after two TTLs belongs to another process.
     let duplicate = candidate(Duration::from_millis(500)).await.run(work);
     let refused = with_timeout(duplicate).await;
+    assert_safe!(refused.is_err() || leadership.check().is_err(), "two leaders");
     let is_taken = matches!(refused, Err(Error::Refused(Refusal::DuplicateCandidate { .. })));
     assert!(is_taken, "{refused:?}");
 
     let mut restarted = pin!(candidate(Duration::from_secs(10)).await.run(work));
     let waiting = tokio::time::timeout(Duration::from_millis(100), &mut restarted).await;
+    assert_safe!(!matches!(waiting, Ok(Ok(_))) || leadership.check().is_err(), "two leaders");
     assert!(waiting.is_err(), "{waiting:?}");
     let token = leadership.token();
     leadership.resign();
-    assert!(
-        with_timeout(restarted).await.unwrap() > token,
-        "SAFETY VIOLATION: the token did not rise"
-    );
+    assert_safe!(with_timeout(restarted).await.unwrap() > token);
 }
 
 /// Regression: `stop` was not polled during a handover's grace period, so work that waited for it

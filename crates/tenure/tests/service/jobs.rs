@@ -8,6 +8,7 @@ use tenure::{
     testing,
     work::RunResult,
 };
+use tenure_test_support::{assert_safe, assert_safe_eq, safety::VIOLATION};
 
 async fn job(store: &str, id: &str) -> (Elector, JobBuilder) {
     let builder = Elector::builder().ttl(Duration::from_secs(60));
@@ -29,7 +30,7 @@ async fn one_of_two_hosts_runs_the_slot() {
     let (_, a) = job("job-once", "a").await;
     let (_, b) = job("job-once", "b").await;
     let outcomes = <[_; 2]>::from(tokio::join!(a.run(slot), b.run(slot))).map(Result::unwrap);
-    assert!(outcomes.contains(&JobOutcome::AlreadyDone), "SAFETY VIOLATION: {outcomes:?}");
+    assert_safe!(outcomes.contains(&JobOutcome::AlreadyDone), "{outcomes:?}");
     assert!(outcomes.contains(&JobOutcome::Succeeded("v2".into())));
 }
 
@@ -77,10 +78,10 @@ async fn panic_is_a_failure_that_a_rerun_repairs() {
     let (elector, job) = job("job-panic", "a").await;
     assert!(tokio::spawn(job.clone().run(crash)).await.unwrap_err().is_panic());
     assert_eq!(results(&elector).await, [RunResult::Failed(None)]);
-    assert_eq!(job.clone().run(slot).await.unwrap(), JobOutcome::AlreadyFailed);
+    assert_safe_eq!(job.clone().run(slot).await.unwrap(), JobOutcome::AlreadyFailed);
     let rerun = job.once_for("v3").rerun(None);
     assert_eq!(rerun.clone().run(slot).await.unwrap(), JobOutcome::Succeeded("v2".into()));
-    assert!(matches!(rerun.run(slot).await, Err(Error::Job(_))));
+    assert!(matches!(rerun.run(slot).await.expect_err(VIOLATION), Error::Job(_)));
 }
 
 #[tokio::test]

@@ -1,9 +1,10 @@
 //! Queries from request handlers, use without Tokio timers, and error kinds.
 
+use core::{future::pending, time::Duration};
 use std::time::SystemTime;
 
-use core::{future::pending, time::Duration};
 use tenure::{Elector, Error, ErrorKind, Loss, View, blocking::wait, testing};
+use tenure_test_support::assert_safe;
 
 use super::{HOUR, become_leader, elector, with_timeout};
 
@@ -15,7 +16,7 @@ async fn lead_of_and_latest_track_leadership() {
     assert!(one.lead_of("e").is_none() && one.lead_of("no name").is_none());
     let (mut campaign, leadership) = become_leader(&one, "one").await;
     assert_eq!(one.clone().lead_of("e").map(|lead| lead.token()), Some(leadership.token()));
-    assert!(two.lead_of("e").is_none());
+    assert_safe!(two.lead_of("e").is_none());
     while observer.latest().view.leader().is_none() {
         std::thread::yield_now();
     }
@@ -27,10 +28,10 @@ async fn lead_of_and_latest_track_leadership() {
     assert_eq!(i64::try_from(leader.token).unwrap().to_string(), leadership.token().to_string());
 
     testing::lose_lease(&one).await.unwrap();
-    assert!(one.lead_of("e").is_none());
+    assert_safe!(one.lead_of("e").is_none());
     drop(leadership);
     with_timeout(campaign.elected()).await.unwrap().resign();
-    assert!(one.lead_of("e").is_none());
+    assert_safe!(one.lead_of("e").is_none());
     two.close();
     while with_timeout(observer.changed()).await.is_some() {}
     assert_eq!(observer.latest().view, View::Unknown);

@@ -88,7 +88,9 @@ async fn tick_that_passed_during_a_deploy_runs_late() {
         sleep(SECOND / 20).await;
     }
     let _new = spawn();
-    assert_eq!(second(with_timeout(slots.recv()).await.unwrap()), first + 4);
+    let next = second(with_timeout(slots.recv()).await.unwrap());
+    assert_safe!(next > first, "a tick ran twice");
+    assert_eq!(next, first + 4);
 }
 
 #[tokio::test]
@@ -117,10 +119,15 @@ async fn stop_lets_a_run_finish_and_no_tick_overlaps_it() {
         finished
     });
     let finish = with_timeout(runs.recv()).await.unwrap();
-    wait_for_job(&elector, |_| log.count(&["WARN", "skipped a tick", "in progress"]) > 0).await;
+    wait_for_job(&elector, |_| {
+        assert_safe!(runs.is_empty(), "two runs overlap");
+        log.count(&["WARN", "skipped a tick", "in progress"]) > 0
+    })
+    .await;
     let mut stop = Box::pin(task.unwrap().stop());
     assert!(timeout(SECOND, &mut stop).await.is_err());
     wait_for_job(&elector, |_| log.count(&["waiting for a run to finish"]) == 1).await;
+    assert_safe!(runs.is_empty(), "two runs overlap");
     finish.send(()).unwrap();
     with_timeout(stop).await;
     assert!(runs.recv().await.is_none());

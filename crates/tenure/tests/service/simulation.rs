@@ -1,7 +1,9 @@
 //! What tests can simulate on `mem://`, including with paused time.
 
 use core::{future::pending, time::Duration};
+
 use tenure::{Elector, Error, ErrorKind, Loss, View, testing};
+use tenure_test_support::{assert_safe, assert_safe_eq, safety::VIOLATION};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{HOUR, become_leader, elector, with_timeout};
@@ -28,7 +30,7 @@ async fn with_paused_time_elections_take_no_time() {
         let leadership = with_timeout(second.elected()).await.unwrap();
         assert_eq!(with_timeout(leadership.take("1")).await.unwrap(), tenure::SlotOutcome::Ours);
         with_timeout(testing::lose_lease(&two)).await.unwrap();
-        assert_eq!(leadership.check().unwrap_err().loss, Loss::SessionGone);
+        assert_eq!(leadership.check().expect_err(VIOLATION).loss, Loss::SessionGone);
         let last = with_timeout(first.elected()).await.unwrap();
         drop(leadership);
         drop((last, first, one));
@@ -44,7 +46,7 @@ async fn paused_time_advances_for_leader_and_standby() {
     let two = elector("passes").await;
     let (_campaign, leadership) = become_leader(&one, "one").await;
     let mut waiting = two.candidate("e", "two").start().unwrap();
-    assert!(timeout(24 * HOUR, waiting.elected()).await.is_err());
+    assert_safe!(timeout(24 * HOUR, waiting.elected()).await.is_err());
     assert!(timeout(24 * HOUR, leadership.lost()).await.is_err());
     let started = Instant::now();
     let mut closer_thread = Some(std::thread::spawn(move || {
@@ -84,7 +86,7 @@ async fn evicted_leader_that_keeps_running_is_replaced_after_its_lease() {
     assert_eq!(two.election("e").evict().await.unwrap(), evicted.token());
     assert!(evicted.check().is_err());
     let _next = with_timeout(second.elected()).await.unwrap();
-    assert_eq!(evicted.remaining(), None);
+    assert_safe_eq!(evicted.remaining(), None);
 }
 
 #[tokio::test]

@@ -1,10 +1,13 @@
 //! How work stops: with an error after a loss, on request, and when it hangs.
 
 use core::{cell::Cell, future::pending, time::Duration};
+
 use tenure::{
-    CandidateId, Elector, Error, EventKind, Lead, Loss, Lost, blocking, blocking::wait, testing,
+    CandidateId, Elector, Error, EventKind, Lead, Loss, Lost,
+    blocking::{self, wait},
+    testing,
 };
-use tenure_test_support::assert_safe;
+use tenure_test_support::{assert_safe, assert_safe_eq, safety::VIOLATION};
 use tokio::sync::{mpsc::unbounded_channel, oneshot};
 
 use super::{HOUR, become_leader, elector, events_until, with_timeout};
@@ -143,7 +146,8 @@ async fn stalled_thread_is_replaced_after_its_lease() {
         tokio::time::sleep(limit / 20).await;
     }
     let _next = become_leader(&elector("hung").await, "two").await;
-    assert_eq!((hung.check().unwrap_err().loss, hung.remaining()), (Loss::Expired, None));
+    assert_safe_eq!(hung.remaining(), None);
+    assert_eq!(hung.check().expect_err(VIOLATION).loss, Loss::Expired);
     assert!(matches!(with_timeout(first.elected()).await, Err(Error::Left)));
 }
 
@@ -155,7 +159,7 @@ async fn released_tenure_has_no_time_remaining() {
     let lead = Lead::clone(&leadership);
     assert!(lead.remaining().is_some());
     drop(leadership);
-    assert_eq!(lead.remaining(), None);
+    assert_safe_eq!(lead.remaining(), None);
 }
 
 /// Regression: 13 of 60 transfers went back to the previous leader.
@@ -197,5 +201,5 @@ async fn lead_takes_slots_only_while_leadership_exists() {
     let elector = elector("slots").await;
     let (taken, lead) = with_timeout(elector.candidate("e", "a").run(take)).await.unwrap();
     assert_eq!(taken, tenure::SlotOutcome::Ours);
-    assert!(matches!(lead.take("2").await, Err(Error::Lost(_))));
+    assert!(matches!(lead.take("2").await.expect_err(VIOLATION), Error::Lost(_)));
 }

@@ -3,7 +3,7 @@
 use core::{future::pending, time::Duration};
 
 use tenure::{Elector, Error, ErrorKind, Lead, Task, testing, work::FailureReason};
-use tenure_test_support::free_address;
+use tenure_test_support::{assert_safe, free_address};
 use tokio::{
     sync::mpsc::{UnboundedReceiver, unbounded_channel},
     time::{Instant, sleep},
@@ -123,7 +123,7 @@ async fn task_outlives_its_handle_and_a_loss() {
     let (_, mut leads) = spawn_idle(&elector, "a");
     let first = with_timeout(leads.recv()).await.unwrap();
     testing::lose_lease(&elector).await.unwrap();
-    assert!(with_timeout(leads.recv()).await.unwrap().token() > first.token());
+    assert_safe!(with_timeout(leads.recv()).await.unwrap().token() > first.token());
     elector.close();
     assert!(with_timeout(leads.recv()).await.is_none(), "the task ends with its elector");
 }

@@ -9,6 +9,7 @@ use core::{
 use std::{sync::Arc, task::Wake};
 
 use tenure::{Elector, Error, Lead, Loss, blocking, testing};
+use tenure_test_support::safety::VIOLATION;
 use tokio::sync::mpsc::unbounded_channel;
 
 use super::{become_leader, elector, events_until, with_timeout};
@@ -51,7 +52,7 @@ async fn reported_expiry_is_final() {
         }
     }
     events_until(&mut events, "lost").await;
-    assert_eq!(leadership.check().unwrap_err().loss, Loss::Expired);
+    assert_eq!(leadership.check().expect_err(VIOLATION).loss, Loss::Expired);
     drop(leadership);
     with_timeout(campaign.elected()).await.unwrap().resign();
 }

@@ -21,10 +21,15 @@ fn assert_versions_share_job(old: &Path, url: &str) {
         assert!(output.status.success(), "{url}: {arguments}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     };
+    let assert_skipped = |program: &Path, job: &str| {
+        let output = start(program, job);
+        assert_safe!(output.stdout.is_empty(), "{url}: {job}: the slot ran twice");
+        assert!(output.status.success(), "{url}: {job}: {output:?}");
+    };
     for (slot, first, second) in [("v1", new, old), ("v2", old, new), ("v3", new, old)] {
         let job = format!("run shared --once-per {slot} --ttl 3s -- echo ran");
         assert_eq!(run(first, &job), "ran\n", "{url}: {slot}");
-        assert_safe!(run(second, &job).is_empty(), "{url}: {slot} ran twice");
+        assert_skipped(second, &job);
     }
     // Each version continues the other's attempts, and a backfill reopens nothing.
     let has_attempts = run(old, "run --help").contains("--attempts");
@@ -36,7 +41,7 @@ fn assert_versions_share_job(old: &Path, url: &str) {
         run(new, &format!("{job} --rerun v0 -- true"));
         let retry = format!("{job} --attempts 3 -- printenv TENURE_ATTEMPT");
         assert_eq!(run(second, &retry), "2\n", "{url}: {slot}");
-        assert_safe!(run(first, &retry).is_empty(), "{url}: {slot} ran again");
+        assert_skipped(first, &retry);
     }
     if url.starts_with("zk:") {
         // The test server refuses the default ttl, which `ls` and `jobs` ask for.

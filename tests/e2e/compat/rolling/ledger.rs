@@ -37,8 +37,8 @@ fn old_and_new_voters_agree_on_work_records() {
     let version = poll_until("the version is raised", || {
         version_at(&cluster, "n3").filter(|version| *version > 1)
     });
-    if version != u64::from(Versions::WORK_REPORTS) {
-        return skip_test("the released program is not 0.1.3");
+    if version < u64::from(Versions::WORK_REPORTS) {
+        return skip_test("the released program is older than 0.1.3");
     }
     restart_with_binary(&mut cluster, &["n1", "n2"], current);
     let [new_node, old_node] = ["n1", "n3"].map(|node| cluster.url_of(&[node.to_owned()]));
@@ -50,8 +50,21 @@ fn old_and_new_voters_agree_on_work_records() {
     let every_minute = Deadline::Every(Duration::from_secs(60));
     let add_reason = |run: &mut Run| run.reason = Some(RunReason::LeftoversKilled);
     let backfill =
-        |url| record_runs(url, &["job"], Deadline::Unchanged, |run| run.is_backfill = true);
+        |url: &str| record_runs(url, &["job"], Deadline::Unchanged, |run| run.is_backfill = true);
+    let assert_current_records = |cluster: &Cluster, url: &str| {
+        record_runs(url, &["job"], every_minute, add_reason).unwrap();
+        backfill(url).unwrap();
+        run_old("run job --time-limit 1h -- true");
+        run_old("jobs job");
+        assert_eq!(agreed(cluster, "jobs job", "expect_every_ms"), 60_000);
+        assert!(agreed(cluster, "jobs job", "runs").is_array());
+    };
+    if version > u64::from(Versions::WORK_REPORTS) {
+        assert_current_records(&cluster, &new_node);
+        return assert_current_records(&cluster, &old_node);
+    }
 
+    // Release 0.1.3 keeps fewer fields.
     for url in [&new_node, &old_node] {
         record_runs(url, &["job"], every_minute, add_reason).unwrap();
         record_runs(url, &["job"], Deadline::Unchanged, add_reason).unwrap();
@@ -78,9 +91,5 @@ fn old_and_new_voters_agree_on_work_records() {
     restart_with_binary(&mut cluster, &["n3"], current);
     wait_for_version(&cluster, &cluster.names(), || Some(Versions::SUPPORTED.most.into()));
     assert_version_4_records(&cluster);
-    record_runs(&old_node, &["job"], every_minute, add_reason).unwrap();
-    backfill(&old_node).unwrap();
-    run_old("run job --time-limit 1h -- true");
-    run_old("jobs job");
-    assert_eq!(agreed(&cluster, "jobs job", "expect_every_ms"), 60_000);
+    assert_current_records(&cluster, &old_node);
 }

@@ -72,7 +72,6 @@ fn assert_one_leader_under_every_command(old: &Path, url: &str) {
             program_at(old).args(command.split(' ')).args(["--url", url]).output().unwrap();
         assert!(output.status.success() && !output.stdout.contains(&b'!'), "{output:?}");
     }
-    detector.assert_no_overlap();
 }
 
 #[test]

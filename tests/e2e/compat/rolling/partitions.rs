@@ -7,7 +7,6 @@ use rustix::process::Signal;
 use super::{CURRENT_BINARY, RELAXED_TIMING, released_binary};
 use crate::support::{
     DEMO,
-    cluster_limit::ClusterPermit,
     journal::Journal,
     process::program_at,
     wrapper::{OverlapDetector, SLEEPER, Wrapper},
@@ -16,11 +15,12 @@ use crate::support::{
 /// Upgrades three instances one at a time, and rolls them back.
 fn roll(partitions: u32) {
     let Some(released) = released_binary() else { return };
-    let _permit = ClusterPermit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let journal = Arc::<Journal>::default();
     let partition_dir = |partition: u32| dir.path().join(partition.to_string());
     (0..partitions).for_each(|partition| fs::create_dir(partition_dir(partition)).unwrap());
+    let _detectors =
+        Vec::from_iter((0..partitions).map(|it| OverlapDetector::new(&partition_dir(it))));
     let script = OverlapDetector::new(&dir.path().join("$TENURE_PARTITION"))
         .script(&format!("echo leads $TENURE_PARTITION; {SLEEPER}"));
     let args = format!("{RELAXED_TIMING} --forever --partitions {partitions} --settle 200ms");
@@ -48,7 +48,6 @@ fn roll(partitions: u32) {
                 let last = lines.iter().rfind(|line| line.text("text") == text)?;
                 instances.iter().any(|it| it.process.pid() == last.pid).then_some(())
             });
-            OverlapDetector::new(&partition_dir(partition)).assert_no_overlap();
         }
     }
 }

@@ -144,9 +144,9 @@ fn job_runs_now_without_a_tick_or_a_deadline() {
 
 #[test]
 fn run_by_hand_never_overlaps_a_tick() {
-    let entry =
-        format!("@every 1s mkdir held || touch overlap; {LOG_TICK}; {WAIT_FOR_GATE}; rmdir held");
-    let site = Site::new(None, "", &entry);
+    let site = Site::new(None, "", "@every 1s sh job");
+    let detector = OverlapDetector::new(site.dir.path());
+    site.write("job", &detector.script(&format!("{LOG_TICK}; {WAIT_FOR_GATE}")));
     let replica = site.start("a");
     site.wait_for_lines("ticks", 1);
     let mut command = program();
@@ -158,7 +158,6 @@ fn run_by_hand_never_overlaps_a_tick() {
     site.write("gate", "");
     assert_eq!(by_hand.exit_code(), 0);
     stop(replica);
-    assert_safe!(!site.dir.path().join("overlap").exists(), "two runs at once");
 }
 
 /// Regression: the restored entry caught up on the tick that the edited one had run.

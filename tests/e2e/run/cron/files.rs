@@ -12,6 +12,7 @@ fn applications_with_equal_lines_get_every_tick_through_a_rolling_deploy() {
     let line = format!("@every 3s {LOG_TICK}\n");
     let shop = Site::new(None, "", "");
     let blog = Site::new(Some(shop.url.clone()), "", "");
+    let _check = finally(|| _ = [&shop, &blog].map(Site::checked_ticks));
     shop.write("crontab", &format!("{line}@every 2s echo >>removed\n@daily true\n"));
     blog.write("crontab", &line);
     shop.tenure("cron crontab").run().expect(2).assert_error(&["--name"]);
@@ -27,8 +28,7 @@ fn applications_with_equal_lines_get_every_tick_through_a_rolling_deploy() {
     });
     shop.wait_for_next_tick();
     for site in [&shop, &blog] {
-        let ran = Vec::from_iter(site.lines("ticks").iter().map(|tick| second(tick)));
-        assert_safe!(ran.is_sorted_by(|a, b| a < b), "a tick ran twice: {ran:?}");
+        let ran = site.checked_ticks();
         assert!(ran.len() >= 2 && ran.is_sorted_by(|a, b| b - a == 3), "{ran:?}");
     }
     let removed =
@@ -57,13 +57,13 @@ fn reboot_entry_runs_once_on_each_replica_and_is_stopped_with_it() {
 
 #[test]
 fn job_lasts_until_its_background_processes_have_ended() {
-    let task = format!("setsid sh -c '{LOG_TICK}; {WAIT_FOR_GATE}; echo >>done'");
-    for (flags, command) in [("", format!("{task} &")), ("--wait-children", format!("({task} &)"))]
-    {
+    for (flags, command) in [("", "setsid sh job &"), ("--wait-children", "(setsid sh job &)")] {
         let site = Site::new(None, "", &format!("@every 2s {command}"));
+        let detector = OverlapDetector::new(site.dir.path());
+        site.write("job", &detector.script(&format!("{LOG_TICK}; {WAIT_FOR_GATE}; echo >>done")));
         let replica = site.start_with("a", flags);
         wait_for_log(&replica, "previous run is still");
-        assert_safe!(site.lines("ticks").len() <= 1, "runs overlap");
+        assert!(site.lines("ticks").len() <= 1);
         site.write("gate", "");
         site.wait_for_lines("done", 2);
         stop(replica);
@@ -95,8 +95,9 @@ fn background_processes_end_with_a_time_limit_a_signal_or_the_lease() {
             120 => _ = cluster.kill("n1"),
             _ => {}
         }
-        assert_eq!(run.exit_code(), code, "{}", run.stderr());
+        run.wait();
         assert_safe!(!Path::new("/proc").join(&site.lines("pid")[0]).exists(), "{flags}");
+        assert_eq!(run.exit_code(), code, "{}", run.stderr());
     }
 }
 

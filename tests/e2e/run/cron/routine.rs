@@ -277,6 +277,8 @@ fn next_slot_calls_the_hook_for_a_retry_that_never_came() {
 #[test]
 fn migration_survives_a_rollback_and_is_repeated_once() {
     let site = Site::new(None, "", "");
+    let count = |slot: &str| site.lines("runs").iter().filter(|run| *run == slot).count();
+    let _check = finally(|| assert_safe!(count("v1.10.0") <= 1 && count("v1.11.0") <= 2));
     site.write("migrate", &format!("echo $TENURE_SLOT >>runs; {FAIL_ONCE}"));
     let start =
         |args: &str| site.tenure(&format!("run migrate --once-per {args} -- sh migrate")).run();

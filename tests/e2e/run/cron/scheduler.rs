@@ -10,14 +10,17 @@ use super::*;
 fn replicas_keep_processes_only_for_the_jobs_that_they_run() {
     const JOBS: usize = 12;
     let site = Site::new(None, "", "");
-    let entry = |n| format!("# tenure: j{n}\n@every 5s echo {n} >>ran; {WAIT_FOR_GATE}\n");
+    let _check = finally(|| assert_safe!(site.lines("overlaps").is_empty(), "runs overlap"));
+    let lock = "exec 9>>$1.held; flock -n -E 9 9; [ $? != 9 ] || echo $1 >>overlaps";
+    site.write("job", &format!("{lock}; echo $1 >>ran; {WAIT_FOR_GATE}"));
+    let entry = |n| format!("# tenure: j{n}\n@every 5s sh job {n}\n");
     site.write("crontab", &(0..JOBS).map(entry).collect::<String>());
     let replicas = ["a", "b", "c"].map(|name| site.start(name));
     site.wait_for_lines("ran", JOBS);
     wait_for_log(&replicas[0], "reason=\"previous run is still");
     let starts = || replicas.iter().map(|replica| children(replica.pid()).len()).sum::<usize>();
     poll_until("the losers exit", || (starts() == JOBS).then_some(()));
-    assert_safe!(site.lines("ran").len() == JOBS, "runs overlap");
+    assert_eq!(site.lines("ran").len(), JOBS);
     site.write("gate", "");
     site.wait_for_lines("ran", 2 * JOBS);
 }

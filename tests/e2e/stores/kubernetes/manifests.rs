@@ -6,7 +6,10 @@ use std::{fs, path::Path, process::Command, sync::Arc};
 use rustix::process::Signal;
 use serde_json::Value;
 use tenure_test_support::wait_until;
-use tenure_testkit::servers::{Kubernetes, Postgres, free_port};
+use tenure_testkit::{
+    assert_safe,
+    servers::{Kubernetes, Postgres, free_port},
+};
 
 use crate::support::{process::Process, skip_test, tenure, web::HttpClient};
 
@@ -174,6 +177,7 @@ fn two_pods_of_the_cronjob_run_it_once(server: &Kubernetes) {
         assert_eq!(pod.exit_code(), 0, "{}", pod.stderr());
     }
     let output = names.map(|name| stdout(server, name)).concat();
+    assert_safe!(output.matches("is written").count() <= 1, "the job ran twice: {output}");
     assert_eq!(output.matches("is written").count(), 1, "{output}");
     let job = tenure("jobs nightly --json").url(&server.url()).ok().json();
     assert_eq!(job["runs"][0]["result"], "succeeded");
@@ -195,8 +199,5 @@ fn two_pods_share_the_crontab(server: &Kubernetes) {
     let output = || names.map(|name| stdout(server, name)).concat();
     wait_until("three ticks", || output().matches("is sent").count() >= 3);
     let output = output();
-    tenure_testkit::assert_safe!(
-        output.lines().all(|line| output.matches(line).count() == 1),
-        "{output}"
-    );
+    assert_safe!(output.lines().all(|line| output.matches(line).count() == 1), "{output}");
 }

@@ -18,7 +18,13 @@ pub(super) fn partition_is_kept_stopped(store: &Store<'_>) {
     let instances = ["a", "b", "c"].map(|id| store.start("orders", id, "--partitions 3", SLEEPER));
     // Each of these processes has its own connection.
     let holders = || instances.each_ref().map(|it| children(it.process.pid()).len());
-    wait_until("even shares", || holders() == [1; 3]);
+    // Instances that are still starting can have one process each too. An eviction while partitions
+    // move makes their plans differ, and two of them then wait for the paused partition.
+    let each_leads = || {
+        let statuses = ["orders/0", "orders/1", "orders/2"].map(|name| store.status(name));
+        ["a", "b", "c"].iter().all(|id| statuses.iter().any(|it| it["leader"]["id"] == *id))
+    };
+    wait_until("even shares", || holders() == [1; 3] && each_leads());
     wait_for_verdict(store.url, "orders", "OK", "3 of 3");
     store.run("pause orders").expect(EXIT_NOT_FOUND).assert_error(&["each of its partitions"]);
     let token = |name| store.status(name)["leader"]["token"].as_u64();
@@ -85,14 +91,16 @@ pub(super) fn application_is_paused_by_prefix(store: &Store<'_>) {
     assert_eq!(paused.out, "shop/new\nshop/orders/0\nshop/orders/1\nshop/report\n");
     assert!(paused.err.contains("still running: shop/orders/0, shop/orders/1;"), "{paused:?}");
     assert_eq!(store.json("pause shop/new")["was_paused"], true);
-    let try_run = |job| store.run(&format!("run {job} --no-wait -- echo ran")).out;
-    assert_eq!(["shop/new", "shop/report", "shopping"].map(try_run), ["", "", "ran\n"]);
+    let try_run = |job| store.run(&format!("run {job} --no-wait -- echo ran"));
+    try_run("shop/new").assert_not_run();
+    try_run("shop/report").assert_not_run();
+    assert_eq!(try_run("shopping").out, "ran\n");
 
     let all = ["shop/held", "shop/new", "shop/orders/0", "shop/orders/1", "shop/report"];
     let again = json!({ "paused": true, "changed": [], "unchanged": all });
     assert_eq!(store.json("pause --prefix shop/"), again);
     assert_eq!(store.json("resume --prefix shop/")["changed"], json!(all));
-    assert_eq!(["shop/new", "shop/report"].map(try_run), ["ran\n"; 2]);
+    assert_eq!(["shop/new", "shop/report"].map(|job| try_run(job).out), ["ran\n"; 2]);
 }
 
 /// Regression: a job without a crontab was overdue as soon as it was resumed.

@@ -6,6 +6,7 @@ use serde_json::Value;
 use tenure_testkit::assert_safe;
 
 use super::{site::Deployment, stores::Store};
+use crate::support::finally;
 
 /// The first attempt runs until its host dies. Later attempts finish immediately.
 const JOB: &str = r#"log=$(dirname "$0")/$TENURE_ELECTION
@@ -47,6 +48,11 @@ fn another_host_finishes_the_slot_only_with_attempts() {
         format!("if [ $TENURE_ELECTION = retried ]; then ({}) & fi\n", site.hosts.work_script());
     fs::write(dir.join("job"), record_work + JOB).unwrap();
     let read = |name: &str| fs::read_to_string(dir.join(name)).unwrap_or_default();
+    let after_host1 = |job| read(job).lines().skip_while(|line| *line == "host1 works").count();
+    let _check = finally(|| {
+        assert_safe!(after_host1("once") == 0, "the job ran twice");
+        assert_safe!(after_host1("retried") <= 1, "attempts overlapped, or there was a third");
+    });
     start_cron(&mut site, dir, 1);
     for job in ["retried", "once"] {
         site.hosts
@@ -72,17 +78,7 @@ fn another_host_finishes_the_slot_only_with_attempts() {
     };
     assert_eq!(exit_codes("retried"), [0, 0]);
     assert_eq!(exit_codes("once"), [119, 119]);
-    let after_host1 = |job| {
-        read(job)
-            .lines()
-            .skip_while(|line| *line == "host1 works")
-            .map(String::from)
-            .collect::<Vec<_>>()
-    };
-    assert_safe!(after_host1("once").is_empty(), "the job ran twice");
-    let second = after_host1("retried");
-    assert_safe!(second.len() <= 1, "two attempts overlapped, or there was a third: {second:?}");
-    assert!(second[0].ends_with("finishes"), "{second:?}");
+    assert!(read("retried").ends_with("finishes\n"), "{}", read("retried"));
     let results = |job| {
         let job = query(&format!("jobs {job}"));
         job["runs"].as_array().unwrap().iter().map(|run| run["result"].clone()).collect::<Vec<_>>()

@@ -105,7 +105,7 @@ fn embedded_node_recovers_from_full_disk_data_loss_and_new_address() {
     cluster.hosts.sh(host, &format!("cat /dev/zero >{disk}/rubbish 2>/dev/null || true"));
     let value = "x".repeat(20_000);
     cluster.hosts.wait_until("full disk", || {
-        cluster.tenure(other, &format!("config set big {value}"));
+        (0..8).for_each(|_| cluster.tenure(other, &format!("config set big {value}")));
         cluster.hosts.read_log(&name).contains("vote_missing").then_some(())
     });
     assert!(

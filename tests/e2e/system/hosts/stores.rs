@@ -138,7 +138,7 @@ fn zookeeper_script(number: usize, servers: &str) -> String {
     )
 }
 
-const POSTGRES: &str = "cd /mnt; bin=$(ls -d /usr/lib/postgresql/*/bin | tail -n 1)
+const POSTGRES: &str = "cd /mnt; bin=$(ls -dv /usr/lib/postgresql/*/bin | tail -n 1)
     user='setpriv --reuid=postgres --regid=postgres --init-groups'
     $user $bin/initdb -D data -U postgres -A trust --no-locale -E UTF8
     echo host all all samenet trust >>data/pg_hba.conf

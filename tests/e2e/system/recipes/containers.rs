@@ -6,6 +6,7 @@ use serde_json::Value;
 use tenure_testkit::assert_safe;
 
 use super::{page::Recipe, postgres_or_redis::START_POSTGRES, sandbox::Sandbox};
+use crate::support::finally;
 
 const PAGE: &str = include_str!("../../../../docs/containers.md");
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
@@ -66,6 +67,13 @@ fn wait_for_successor(sandbox: &Sandbox, token: u64) -> u64 {
     tokens(sandbox).into_iter().max().unwrap()
 }
 
+/// Like [`wait_for_successor`], and asserts that there was no overlap.
+#[track_caller]
+fn wait_for_sole_successor(sandbox: &Sandbox, token: u64) -> u64 {
+    let _check = finally(|| assert_safe!(tokens(sandbox).is_sorted(), "two containers worked"));
+    wait_for_successor(sandbox, token)
+}
+
 #[test]
 fn a_container_started_by_local_podman_is_dead_before_its_successor_starts() {
     let Some(mut sandbox) = sandbox_with_podman() else { return };
@@ -77,10 +85,9 @@ fn a_container_started_by_local_podman_is_dead_before_its_successor_starts() {
     sandbox.wait_until("a standby", has_standby);
 
     sandbox.ok("tenure transfer worker --to b");
-    token = wait_for_successor(&sandbox, token);
+    token = wait_for_sole_successor(&sandbox, token);
     sandbox.signal("b", "KILL");
-    wait_for_successor(&sandbox, token);
-    assert_safe!(tokens(&sandbox).is_sorted(), "two containers worked at once");
+    wait_for_sole_successor(&sandbox, token);
 }
 
 /// Demonstrates the hazard that `docs/containers.md` warns about.
@@ -111,8 +118,7 @@ fn with_tenure_inside_the_work_ends_with_the_container() {
     sandbox.start("b", &line);
     sandbox.wait_until("a standby", has_standby);
     sandbox.ok(&format!("kill -KILL $(podman inspect -f {{{{.State.Pid}}}} {})", leader.trim()));
-    wait_for_successor(&sandbox, token);
-    assert_safe!(tokens(&sandbox).is_sorted(), "two containers worked at once");
+    wait_for_sole_successor(&sandbox, token);
 }
 
 fn compose_services(sandbox: &Sandbox, name: &str) -> Value {

@@ -15,7 +15,6 @@ use tempfile::TempDir;
 
 use crate::support::{
     TIMEOUT,
-    cluster_limit::ClusterPermit,
     process::{PidFd, children},
     skip_test,
 };
@@ -45,7 +44,6 @@ pub(super) struct Machines {
     cgroup: PathBuf,
     /// Mounted at `/srv` on every host.
     dir: TempDir,
-    _permit: ClusterPermit,
 }
 
 impl Machines {
@@ -66,7 +64,6 @@ impl Machines {
             skip_test("systemd does not run here");
             return None;
         };
-        let permit = ClusterPermit::acquire();
         let dir = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
         let hosts = HOSTS.map(|(name, number)| format!("10.0.0.{number} {name}\n")).concat();
         fs::write(dir.path().join("hosts"), format!("127.0.0.1 localhost\n{hosts}")).unwrap();
@@ -81,7 +78,7 @@ impl Machines {
         let mut ready = String::new();
         let _ = switch.stdout.take().unwrap().take(6).read_to_string(&mut ready);
         assert_eq!(ready, "ready\n", "cannot create the switch");
-        let mut machines = Self { switch, running: BTreeMap::new(), cgroup, dir, _permit: permit };
+        let mut machines = Self { switch, running: BTreeMap::new(), cgroup, dir };
         for name in names {
             machines.boot(name);
         }

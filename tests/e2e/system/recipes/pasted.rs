@@ -1,5 +1,7 @@
 //! Snippets from other pages that a new user pastes into a terminal.
 
+use tenure_testkit::assert_safe;
+
 use super::{
     page::{Recipe, blocks},
     sandbox::Sandbox,
@@ -28,6 +30,8 @@ fn a_fence_refuses_the_old_leader() {
     let mut shell = std::process::Command::new("sh");
     shell.args(["-c", &script, env!("CARGO_BIN_EXE_tenure")]).current_dir(dir.path());
     let output = shell.output().unwrap();
+    assert!(output.stdout.starts_with(b"the new leader writes"), "{output:?}");
+    assert_safe!(!output.status.success(), "the stale write was accepted: {output:?}");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "the new leader writes\n");
     assert_eq!(output.status.code(), Some(4));
 }

@@ -3,7 +3,6 @@
 use std::{process::Command, time::Duration};
 
 use super::{page::Recipe, sandbox::Sandbox};
-use crate::support::cluster_limit::ClusterPermit;
 
 const HOSTS: [&str; 2] = ["10.0.0.11", "10.0.0.12"];
 /// Allows for two elections, a promotion and a base backup.
@@ -104,7 +103,7 @@ fn only_an_up_to_date_server_is_promoted_and_the_old_primary_rejoins() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let member = std::fs::read_to_string(root.join("examples/postgres-primary/member.sh")).unwrap();
     sandbox.write("member.sh", &member);
-    let programs = sandbox.ok("ls -d /usr/lib/postgresql/*/bin | tail -n 1").trim().to_owned();
+    let programs = sandbox.ok("ls -dv /usr/lib/postgresql/*/bin | tail -n 1").trim().to_owned();
     for name in ["initdb", "postgres", "pg_ctl", "pg_isready", "pg_rewind", "pg_basebackup", "psql"]
     {
         sandbox.install_script(name, &format!("exec {programs}/{name} \"$@\""));
@@ -194,7 +193,6 @@ fn only_an_up_to_date_server_is_promoted_and_the_old_primary_rejoins() {
 /// A short run of `postgres_faults.py`, which prints any safety violation itself.
 #[test]
 fn synchronous_replication_loses_no_acknowledged_commit() {
-    let _permit = ClusterPermit::acquire();
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut run = Command::new(root.join("tests/e2e/system/recipes/postgres_faults.py"));
     run.args([env!("CARGO_BIN_EXE_tenure"), "--faults"]);

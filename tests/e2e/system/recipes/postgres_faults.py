@@ -170,22 +170,25 @@ class Cluster:
     def heal_and_check(self):
         for host in self.hosts:
             host.boot()
+        logged = {str(commit[0]) for commit in list(self.commits)}
+        lost = logged - set(wait_for("the rows", lambda: self.next_commit().sql("table log")).split())
+        assert_safe(not lost, f"{len(lost)} acknowledged rows are missing")
         streaming = "select count(*) from pg_stat_replication where state = 'streaming' and replay_lsn is not null"
         wait_for("two standbys", lambda: self.next_commit().sql(streaming) == "2")
         wait_for("the end of rebuilds", lambda: not list(Path().glob("*/data.rebuild")))
-        commits = list(self.commits)
-        logged = {str(commit[0]) for commit in commits}
-        lost = logged - set(wait_for("the rows", lambda: self.next_commit().sql("table log")).split())
-        assert_safe(not lost, f"{len(lost)} acknowledged rows are missing")
+        logged = {str(commit[0]) for commit in list(self.commits)}
+        for host in self.hosts:
+            wait_for(f"all rows at {host.address}", lambda host=host: logged <= set(host.sql("table log").split()))
+        self.check_timelines()
+
+    def check_timelines(self):
         owner, first_acknowledged, last_sent = {}, {}, {}
-        for _, host, timeline, sent, acknowledged in commits:
+        for _, host, timeline, sent, acknowledged in list(self.commits):
             assert_safe(owner.setdefault(timeline, host) is host, f"two servers wrote on timeline {timeline}")
             first_acknowledged.setdefault(timeline, acknowledged)
             last_sent[timeline] = sent
         for old, new in itertools.combinations(sorted(owner), 2):
             assert_safe(last_sent[old] < first_acknowledged[new], f"timelines {old} and {new} accepted writes together")
-        for host in self.hosts:
-            wait_for(f"all rows at {host.address}", lambda host=host: logged <= set(host.sql("table log").split()))
 
     def disconnect(self, standby):
         """Returns once a commit has been acknowledged that this standby lacks."""
@@ -387,7 +390,7 @@ def set_up(args, stack):
     os.chdir(directory)
     if AS_USER:
         os.chown(directory, 65534, 65534)
-    programs = max(Path("/usr/lib/postgresql").glob("*/bin"))
+    programs = max(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: float(path.parent.name))
     node, path = f"127.0.0.1:{reserve_port(stack)}", f"{directory}:{programs}:{os.environ['PATH']}"
     os.environ.clear()
     os.environ.update(PATH=path, HOME=directory, XDG_RUNTIME_DIR=directory, TENURE_URL=f"tenure://{node}")
@@ -425,6 +428,7 @@ def main(stack):
     except BaseException:
         for log in sorted([*Path().glob("*.log"), *Path().glob("*/data.log")]):
             print(f"== {log}", *log.read_text().splitlines()[-30:], sep="\n", file=sys.stderr)
+        cluster.check_timelines()
         raise
     finally:
         cluster.stopping.set()

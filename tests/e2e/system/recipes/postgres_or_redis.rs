@@ -18,7 +18,7 @@ const OPERATE: &str = "6. Operate it";
 const FAILOVER: &str = "When the database fails over";
 const REMOVE: &str = "Remove Tenure";
 
-pub(super) const START_POSTGRES: &str = r#"sh -c 'bin=$(ls -d /usr/lib/postgresql/*/bin | tail -n 1)
+pub(super) const START_POSTGRES: &str = r#"sh -c 'bin=$(ls -dv /usr/lib/postgresql/*/bin | tail -n 1)
 install -d -o postgres data; echo secret >password
 as="setpriv --reuid=postgres --regid=postgres --init-groups"
 $as $bin/initdb -D data -N -U app --pwfile password -A scram-sha-256

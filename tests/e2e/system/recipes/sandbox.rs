@@ -12,9 +12,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use crate::support::{
-    TIMEOUT, cluster_limit::ClusterPermit, process::children, skip_test, wrapper::make_executable,
-};
+use crate::support::{TIMEOUT, process::children, skip_test, wrapper::make_executable};
 
 /// The time at which programs under faketime start: the job is due shortly after they are all
 /// running.
@@ -47,7 +45,6 @@ pub(super) struct Sandbox {
     /// Whether its commands have the client's certificate in their environment.
     has_certs: bool,
     dir: TempDir,
-    _permit: ClusterPermit,
 }
 
 impl Sandbox {
@@ -77,7 +74,6 @@ impl Sandbox {
             skip_test("only root can create the hosts of a recipe");
             return None;
         }
-        let permit = ClusterPermit::acquire();
         let dir = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
         for part in ["srv", "bin"] {
             fs::create_dir(dir.path().join(part)).unwrap();
@@ -98,14 +94,8 @@ impl Sandbox {
         let _ = unshare_process.stdout.take().unwrap().take(6).read_to_string(&mut ready);
         assert_eq!(ready, "ready\n", "cannot create the sandbox");
         let init_pid = children(unshare_process.id())[0];
-        let sandbox = Self {
-            unshare_process,
-            init_pid,
-            running: Vec::new(),
-            has_certs: false,
-            dir,
-            _permit: permit,
-        };
+        let sandbox =
+            Self { unshare_process, init_pid, running: Vec::new(), has_certs: false, dir };
         // Children inherit faketime, but `tenure` needs the real clock.
         sandbox.install_script(
             "tenure",

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use serde_json::Value;
+use tenure_testkit::{assert_safe, assert_safe_eq};
 
 use super::{page::Recipe, sandbox::Sandbox};
 
@@ -266,8 +267,8 @@ fn only_the_leader_writes_its_setting() {
     sandbox.wait_until("plan of b", |sandbox| sandbox.log("watch").contains("plan\tof b"));
     // The write that `a` would make if it resumed now.
     let stale_write = format!("TENURE_TOKEN={token} tenure config set plan 'of a, late'");
-    assert_eq!(sandbox.sh(&format!("{stale_write} --election planner")), None);
-    assert!(!sandbox.log("watch").contains("late"));
+    assert_safe_eq!(sandbox.sh(&format!("{stale_write} --election planner")), None);
+    assert_safe!(!sandbox.log("watch").contains("of a, late"));
     sandbox.ok(&format!("unset TENURE_TOKEN; {}", stale_write.split_once(' ').unwrap().1));
     sandbox.wait_until("unfenced stale write", |sandbox| sandbox.log("watch").contains("late"));
 }

@@ -10,6 +10,7 @@ use super::{
     machines::Machines,
     page::{Recipe, titles},
 };
+use crate::support::finally;
 
 const PAGE: &str = include_str!("../../../../docs/three-machines.md");
 const HOSTS: [&str; 3] = ["host1", "host2", "host3"];
@@ -67,18 +68,18 @@ fn package(machines: &Machines, version: &str) -> String {
 }
 
 /// Token and host of each line that the service has printed.
-fn service_records(machines: &Machines) -> Vec<(u64, String)> {
+fn service_records(log: &str) -> Vec<(u64, String)> {
     let read = |line: &str| {
         let (token, host) = line.strip_prefix("serves ")?.split_once(' ')?;
         Some((token.parse().ok()?, host.to_owned()))
     };
-    machines.log().lines().filter_map(read).collect()
+    log.lines().filter_map(read).collect()
 }
 
 #[track_caller]
 fn wait_for_service(machines: &Machines, token: u64) -> (u64, String) {
     machines.wait_until(&format!("service after token {token}"), || {
-        service_records(machines).pop().filter(|last| last.0 > token)
+        service_records(&machines.log()).pop().filter(|last| last.0 > token)
     })
 }
 
@@ -185,8 +186,9 @@ fn each_node_loses_its_data_and_the_service_keeps_its_token(machines: &Machines)
         wait_for_voters(machines, host);
         println!("{host} votes again after {:?}", started_at.elapsed());
     }
-    let count = service_records(machines).len();
-    let after = machines.wait_until("more work", || service_records(machines).get(count).cloned());
+    let count = service_records(&machines.log()).len();
+    let after =
+        machines.wait_until("more work", || service_records(&machines.log()).get(count).cloned());
     assert_eq!(after, before);
 }
 
@@ -270,6 +272,11 @@ fn three_machines_guide_works_as_documented() {
     assert_eq!(titles(PAGE).collect::<Vec<_>>(), all);
     assert!(!PAGE.split("\n## ").next().unwrap().contains("```"), "lines before the first step");
     let Some(mut machines) = Machines::new() else { return };
+    let log = machines.shared().join("log");
+    let _check = finally(|| {
+        let records = service_records(&String::from_utf8_lossy(&std::fs::read(&log).unwrap()));
+        assert_safe!(records.is_sorted_by_key(|record| record.0), "two served at once");
+    });
     let package = package(&machines, env!("CARGO_PKG_VERSION"));
     let desk = format!("ln -sf /usr/lib/tenure-under-test /usr/local/bin/tenure; cp {package} .");
     machines.run_lines("desk", &desk);
@@ -288,6 +295,4 @@ fn three_machines_guide_works_as_documented() {
     renewed_certificates_reach_every_host(&machines);
     an_upgrade_restarts_every_process(&machines);
     units_survive_rename_broken_binary_and_removal(&machines);
-
-    assert_safe!(service_records(&machines).is_sorted_by_key(|line| line.0), "two served at once");
 }

@@ -14,7 +14,6 @@ use tenure::Elector;
 
 use crate::support::{
     TIMEOUT,
-    cluster_limit::ClusterPermit,
     command::{CliCommand, tenure},
     exclusivity,
     journal::Journal,
@@ -39,7 +38,6 @@ pub(super) struct Fleet {
     flags: &'static str,
     has_certs: bool,
     dir: TempDir,
-    _permit: ClusterPermit,
 }
 
 impl Fleet {
@@ -58,7 +56,6 @@ impl Fleet {
     #[track_caller]
     fn create(founders: usize, flags: &'static str, has_certs: bool) -> Self {
         let mut fleet = Self {
-            _permit: ClusterPermit::acquire(),
             journal: Arc::default(),
             machines: BTreeMap::new(),
             url: String::new(),
@@ -250,8 +247,8 @@ impl Fleet {
 
 impl Drop for Fleet {
     fn drop(&mut self) {
+        exclusivity::check(&self.journal);
         if !std::thread::panicking() {
-            exclusivity::check(&self.journal);
             return;
         }
         for (name, process) in

@@ -8,10 +8,11 @@ use tenure_core::{
     timing::Ttl,
 };
 use tenure_quorum::storage::Backup;
-use tenure_testkit::assert_safe;
+use tenure_testkit::{assert_safe, assert_safe_eq};
 
 use super::fleet::Fleet;
 use crate::support::{
+    finally,
     prometheus::poll_until,
     tenure,
     wrapper::{SLEEPER, Wrapper},
@@ -58,7 +59,7 @@ fn nightly_job_on_five_hosts_is_silent_and_a_name_clash_is_reported() {
     assert_eq!(host.lines().count(), 1, "{host}");
 
     let other = fleet.tenure("run cleanup --once-per 2026-12-17 -- echo runs").ok();
-    assert_eq!(other.out, "");
+    assert_safe_eq!(other.out, "");
     let owner_text = format!("({}, user ", host.trim());
     assert!(other.err.contains(&owner_text) && other.err.contains(", sh, token"), "{other:?}");
     let _other_team = fleet.service("mailer", "");
@@ -73,6 +74,7 @@ fn nightly_job_on_five_hosts_is_silent_and_a_name_clash_is_reported() {
 #[test]
 fn waiters_get_the_migration_result_and_latecomers_get_it_without_leading() {
     let fleet = Fleet::new(1, "");
+    let _check = finally(|| assert_safe!(fleet.journal.count_output("runs") == 0, "ran twice"));
     let cases = [("v1", "exit 0", 0), ("v2", "exit 3", 119), ("v3", "kill -KILL $$", 119)];
     for (slot, end, expected) in cases {
         let args = format!("--once-per {slot}");
@@ -155,7 +157,7 @@ fn finished_migration_is_retained_when_the_election_table_is_full() {
     assert!(is_remembered());
     fleet.run_jobs(10);
     assert!(!is_remembered());
-    assert_eq!(migrate(&fleet), "");
+    assert_safe_eq!(migrate(&fleet), "");
 }
 
 /// Simulates `/var/tmp`, where users without a home directory keep their elections. Thirty days
@@ -183,7 +185,7 @@ fn file_elections_survive_tmpfiles_cleanup() {
         );
         (!stale_file.exists()).then_some(())
     });
-    assert_eq!(migrate(), "");
+    assert_safe_eq!(migrate(), "");
     let next = start("second");
     next.wait_for("standby");
     assert!(service.events().iter().all(|line| line.event != "demoting"));

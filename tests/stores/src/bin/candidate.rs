@@ -1,38 +1,65 @@
 //! A standalone candidate process that prints timestamped events as JSON lines.
 //!
-//! `testkit-candidate URL ELECTION ID TTL_MS|usual [lease-only]`. While leading, it checks its
+//! `testkit-candidate URL ELECTION ID TTL_MS|usual [OPTION...]`. While leading, it checks its
 //! leadership every few milliseconds and reports the first failed check as `lost`. It resigns on
-//! SIGTERM. With `lease-only`, its death can only be detected by lease expiry.
+//! SIGTERM. With `lease-only`, its death can only be detected by lease expiry. With `standby`, it
+//! reports `campaigning` only after the store has responded. If `TESTKIT_REPORT_CHECKS` is set, it
+//! also reports some successful checks as `checked`.
+//!
+//! The other child processes of the tests are subcommands, because each program is slow to link.
 
 #![allow(clippy::print_stdout)] // events are reported on stdout
 
-use std::time::Duration;
+mod gate;
+mod object;
+mod portable;
 
-use rustix::time::{ClockId, clock_gettime};
+use std::{error::Error, time::Duration};
+
 use tenure::{Elector, Leadership};
+use tenure_testkit::candidate::monotonic_nanos;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// How often a leader checks that it may still act.
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
+/// The minimum time between two `checked` events.
+const REPORT_INTERVAL_NS: u64 = 20_000_000;
 
-fn now() -> u128 {
-    let time = clock_gettime(ClockId::Monotonic);
-    u128::try_from(time.tv_sec).unwrap_or(0) * 1_000_000_000
-        + u128::try_from(time.tv_nsec).unwrap_or(0)
+/// The time just before a successful check, and the earliest time at which that lease expires.
+#[derive(Clone, Copy, Default)]
+struct Check {
+    acted_ns: u64,
+    expires_ns: u64,
 }
 
-fn emit(event: &str, token: u64, last_valid_ns: u128) {
-    let now = now();
+fn check(leadership: &Leadership) -> Result<Check, &'static str> {
+    let acted_ns = monotonic_nanos();
+    leadership.check().map_err(|lost| lost.loss.as_str())?;
+    let remaining = leadership.remaining().unwrap_or_default();
+    Ok(Check { acted_ns, expires_ns: acted_ns + remaining.as_nanos() as u64 })
+}
+
+fn emit(event: &str, token: u64, Check { acted_ns, expires_ns }: Check) {
+    let now = monotonic_nanos();
     println!(
-        "{{\"event\":\"{event}\",\"token\":{token},\"mono_ns\":{now},\"acted_ns\":{last_valid_ns}}}"
+        r#"{{"event":"{event}","token":{token},"mono_ns":{now},"acted_ns":{acted_ns},"expires_ns":{expires_ns}}}"#
     );
 }
 
-#[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [url, election, id, ttl, options @ ..] = arguments.as_slice() else {
-        return Err("usage: testkit-candidate URL ELECTION ID TTL_MS|usual [lease-only]".into());
+    match arguments.first().map(String::as_str) {
+        Some("gate") => gate::run(&arguments[1..]),
+        Some("object") => object::run(&arguments[1..]),
+        Some("portable") => portable::main(),
+        _ => contend(&arguments),
+    }
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn contend(arguments: &[String]) -> Result<(), Box<dyn Error>> {
+    let [url, election, id, ttl, options @ ..] = arguments else {
+        return Err("usage: testkit-candidate URL ELECTION ID TTL_MS|usual [OPTION...]".into());
     };
     let local_proof = !options.iter().any(|option| option == "lease-only");
     let mut elector = Elector::builder().local_proof(local_proof);
@@ -41,17 +68,28 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     let mut sigterm = signal(SignalKind::terminate())?;
     let elector = elector.connect(url).await?;
+    let events = options.iter().any(|option| option == "standby").then(|| elector.events());
     let mut campaign = elector.campaign(election, id).value(format!("value of {id}")).start()?;
-    emit("campaigning", 0, 0);
+    if let Some(mut events) = events {
+        while events
+            .next()
+            .await
+            .is_some_and(|it| !matches!(it.kind.as_str(), "waiting" | "elected"))
+        {}
+    }
+    emit("campaigning", 0, Check::default());
     loop {
         let leadership = tokio::select! {
             elected = campaign.elected() => elected?,
             _ = sigterm.recv() => break,
         };
         let token = leadership.token().get();
-        emit("elected", token, 0);
+        let mut last = check(&leadership).unwrap_or_default();
+        emit("elected", token, last);
         tokio::select! {
-            (lost, last_valid_ns) = check_until_lost(&leadership) => emit(&format!("lost:{lost}"), token, last_valid_ns),
+            reason = check_until_lost(&leadership, &mut last) => {
+                emit(&format!("lost:{reason}"), token, Check { expires_ns: 0, ..last });
+            }
             _ = sigterm.recv() => {
                 leadership.resign();
                 break;
@@ -59,23 +97,26 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
     }
     campaign.withdraw(Duration::from_secs(5)).await;
-    emit("left", 0, 0);
+    emit("left", 0, Check::default());
     elector.close();
     Ok(())
 }
 
-/// Checks the leadership until it ends. Returns the reason, and the time just before the last
-/// successful check.
-async fn check_until_lost(leadership: &Leadership) -> (&'static str, u128) {
-    let mut last_valid_ns = 0;
+/// Checks the leadership until it ends, and returns the reason.
+async fn check_until_lost(leadership: &Leadership, last: &mut Check) -> &'static str {
+    let reports_checks = std::env::var_os("TESTKIT_REPORT_CHECKS").is_some();
+    let mut reported_ns = last.acted_ns;
     loop {
-        let checked_at = now();
-        if let Err(lost) = leadership.check() {
-            return (lost.loss.as_str(), last_valid_ns);
+        match check(leadership) {
+            Ok(check) => *last = check,
+            Err(reason) => return reason,
         }
-        last_valid_ns = checked_at;
+        if reports_checks && last.acted_ns >= reported_ns + REPORT_INTERVAL_NS {
+            emit("checked", leadership.token().get(), *last);
+            reported_ns = last.acted_ns;
+        }
         if leadership.is_handover_asked() {
-            return ("handover", last_valid_ns);
+            return "handover";
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }

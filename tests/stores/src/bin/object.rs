@@ -1,9 +1,7 @@
-//! A leader that writes an object: `testkit-object PLACE KEY TOKEN CONTENT`.
+//! A leader that writes an object: `testkit-candidate object PLACE KEY TOKEN CONTENT`.
 //!
 //! It reads the object, prints `ready`, and waits for a line on stdin before it writes. This lets a
 //! test pause it indefinitely between its last check and the write. Exits with 0 if it wrote.
-
-#![allow(clippy::print_stdout)] // progress is reported on stdout
 
 use std::{io, sync::Once};
 
@@ -37,10 +35,9 @@ impl ObjectStore for PausingBucket {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [location, key, token, content] = arguments.as_slice() else {
-        return Err("usage: testkit-object PLACE KEY TOKEN CONTENT".into());
+pub(crate) async fn run(arguments: &[String]) -> Result<(), Box<dyn std::error::Error>> {
+    let [location, key, token, content] = arguments else {
+        return Err("usage: testkit-candidate object PLACE KEY TOKEN CONTENT".into());
     };
     let bucket = Bucket::from_location(location).ok_or("PLACE must be PORT/BUCKET")?;
     let gate = ObjectGate::new(PausingBucket(bucket, Once::new()));

@@ -1,7 +1,7 @@
 //! A candidate that uses only the crate `tenure` and `std`, so that it also builds for Windows and
-//! macOS. `tests/portable.rs` runs it.
+//! macOS. There this file is a program of its own. `tests/stores/portable.rs` runs it.
 //!
-//! `testkit-portable ELECTION ID TTL_MS` takes its store from the environment. It prints
+//! `portable ELECTION ID TTL_MS` takes its store from the environment. It prints
 //! `ID waiting` once it contends, `ID leads TOKEN` repeatedly while it leads, and `ID lost` after a
 //! loss. It hands over and exits when its stdin is closed.
 
@@ -14,10 +14,10 @@ use tenure::{Elector, blocking::wait};
 const WORK_INTERVAL: Duration = Duration::from_millis(20);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-fn main() -> Result<(), Box<dyn Error>> {
+pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let args: Vec<String> = env::args().skip(1).collect();
-    let [election, id, ttl_ms] = args.as_slice() else {
-        return Err("usage: testkit-portable ELECTION ID TTL_MS".into());
+    let [.., election, id, ttl_ms] = args.as_slice() else {
+        return Err("usage: portable ELECTION ID TTL_MS".into());
     };
     let builder = Elector::builder()
         .ttl(Duration::from_millis(ttl_ms.parse()?))

@@ -1,7 +1,10 @@
 //! PostgreSQL from Debian's packages, with its own data directory and port.
 
 use std::{
-    fs, io,
+    cell::Cell,
+    fs,
+    hash::{DefaultHasher, Hash, Hasher},
+    io,
     path::{Path, PathBuf},
     process::{Command, Output},
     time::{Duration, Instant},
@@ -13,6 +16,7 @@ use super::{Server, free_port};
 use crate::TEST_TIMEOUT;
 
 const PACKAGE: &str = "postgresql";
+const INITDB_ARGS: [&str; 5] = ["-Upostgres", "-Atrust", "-EUTF8", "--no-locale", "--no-sync"];
 
 /// A database server. Dropping it stops the server and removes its directory.
 #[derive(Debug)]
@@ -63,8 +67,42 @@ fn run_checked(command: &mut Command) -> io::Result<Output> {
     }
 }
 
+fn give_to_server(dir: &Path) -> io::Result<()> {
+    if geteuid().is_root() {
+        run_checked(Command::new("chown").args(["-R", "postgres:postgres"]).arg(dir))?;
+    }
+    Ok(())
+}
+
+/// Creates a data directory from a template, or else with `initdb`, and saves that as the template.
+///
+/// Copies share their system identifier, by which Tenure tells servers apart. So there are two
+/// templates, and a thread's servers alternate between them.
+fn create_data_dir(bin_dir: &Path, data_dir: &Path) -> io::Result<()> {
+    thread_local!(static IS_SECOND: Cell<bool> = const { Cell::new(false) });
+    let built_at = fs::metadata(bin_dir.join("postgres"))?.modified()?;
+    let mut key = DefaultHasher::new();
+    (bin_dir, built_at, INITDB_ARGS, geteuid(), IS_SECOND.replace(!IS_SECOND.get())).hash(&mut key);
+    let cache = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tmp");
+    let template = cache.join(format!("initdb-{:x}", key.finish()));
+    let copy = |from: &Path, to: &Path| run_checked(Command::new("cp").arg("-r").args([from, to]));
+    if template.is_dir() {
+        copy(&template, data_dir)?;
+        return give_to_server(data_dir);
+    }
+    run_checked(command(&bin_dir.join("initdb")).args(INITDB_ARGS).arg(data_dir))?;
+    // The rename publishes only a complete template. It does no harm if another test was faster, or
+    // if this user may not write there.
+    let _ = tempfile::tempdir_in(cache).and_then(|staging| {
+        let staged = staging.path().join("data");
+        copy(data_dir, &staged)?;
+        fs::rename(staged, template)
+    });
+    Ok(())
+}
+
 impl Postgres {
-    /// Runs `initdb` and starts the server. `settings` are `name=value` configuration parameters.
+    /// Starts an empty server. `settings` are `name=value` configuration parameters.
     ///
     /// # Errors
     /// When initialization or startup fails. If a program is missing, the error names its package.
@@ -79,18 +117,7 @@ impl Postgres {
     /// As [`Postgres::start`].
     pub fn start_program(bin_dir: &Path, settings: &[&str]) -> io::Result<Self> {
         let postgres = Self::prepare(bin_dir, settings)?;
-        run_checked(
-            command(&postgres.bin_dir.join("initdb")).arg("-D").arg(postgres.data_dir()).args([
-                "-U",
-                "postgres",
-                "-A",
-                "trust",
-                "--no-locale",
-                "-E",
-                "UTF8",
-                "-N",
-            ]),
-        )?;
+        create_data_dir(bin_dir, &postgres.data_dir())?;
         postgres.into_started()
     }
 
@@ -106,8 +133,8 @@ impl Postgres {
             let hint = "libfaketime is not installed; apt-get install libfaketime";
             io::Error::new(io::ErrorKind::NotFound, hint)
         })?;
-        let mut postgres = Self::start(&[])?;
-        postgres.stop();
+        let mut postgres = Self::prepare(&default_bin_dir()?, &[])?;
+        create_data_dir(&postgres.bin_dir, &postgres.data_dir())?;
         let file = postgres.root.path().join("clock");
         fs::write(&file, "+0s")?;
         let variables = [
@@ -144,7 +171,7 @@ impl Postgres {
             backup
                 .arg("-D")
                 .arg(standby.data_dir())
-                .args(["-R", "-X", "stream", "-c", "fast"])
+                .args(["-R", "-X", "stream", "-c", "fast", "--no-sync"])
                 .args(["-d", source.as_str()]),
         )?;
         standby.into_started()
@@ -152,9 +179,7 @@ impl Postgres {
 
     fn prepare(bin_dir: &Path, settings: &[&str]) -> io::Result<Self> {
         let root = tempfile::Builder::new().prefix("tenure-postgres-").tempdir()?;
-        if geteuid().is_root() {
-            run_checked(Command::new("chown").arg("postgres:postgres").arg(root.path()))?;
-        }
+        give_to_server(root.path())?;
         Ok(Self {
             server: None,
             bin_dir: bin_dir.to_owned(),
@@ -215,15 +240,22 @@ impl Postgres {
         format!("postgres://postgres@127.0.0.1:{}/postgres?sslmode=disable", self.port)
     }
 
+    /// A `psql` command for the superuser. It bypasses Debian's wrapper, which starts Perl.
+    #[must_use]
+    pub fn psql(&self) -> Command {
+        let mut psql = Command::new(self.bin_dir.join("psql"));
+        psql.args(["-XqAt", "-v", "ON_ERROR_STOP=1", "-h", "127.0.0.1"]);
+        psql.args(["-p", &self.port.to_string(), "-U", "postgres", "-d", "postgres"]);
+        psql.env("PGCONNECT_TIMEOUT", "10").env_remove("PGPASSWORD");
+        psql
+    }
+
     /// Runs SQL as the superuser and returns the result without column headers.
     ///
     /// # Errors
     /// When the statement fails. The error includes the server's message.
     pub fn sql(&self, statement: &str) -> io::Result<String> {
-        let mut psql = Command::new("psql");
-        psql.args(["-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-h", "127.0.0.1"]);
-        psql.args(["-p", &self.port.to_string(), "-U", "postgres", "-c", statement, "postgres"]);
-        let output = run_checked(psql.env("PGCONNECT_TIMEOUT", "10").env_remove("PGPASSWORD"))?;
+        let output = run_checked(self.psql().args(["-c", statement]))?;
         Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 

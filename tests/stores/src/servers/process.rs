@@ -58,7 +58,9 @@ impl Server {
                     format!("the server is not ready ({exit_status:?}); last lines first:\n{tail}");
                 return Err(io::Error::other(message));
             }
-            std::thread::sleep(Duration::from_millis(5));
+            // Back off: a probe may start a process, which competes with the server.
+            let delay = started.elapsed() / 8;
+            std::thread::sleep(delay.clamp(Duration::from_millis(5), Duration::from_millis(100)));
         }
         Ok(())
     }

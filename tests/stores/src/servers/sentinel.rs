@@ -62,7 +62,13 @@ impl Sentinels {
         let mut replica = Redis::start(&dir.join("r1"), &options)?;
         replica.kill();
         replica.restart_as(Some(primary.port()))?;
-        let mut sentinels = Vec::new();
+        let primary_port = primary.port();
+        let mut group = Self { servers: vec![primary, replica], sentinels: Vec::new(), password };
+        // A sentinel asks the primary for its replicas at startup, and then only every ten seconds.
+        tenure_test_support::wait_until("the replica", || {
+            let info = group.cli(primary_port, &["INFO", "replication"]);
+            info.is_ok_and(|info| info.contains("state=online"))
+        });
         for index in 0..3 {
             let port = free_port()?;
             let sentinel_dir = dir.join(format!("s{index}"));
@@ -73,20 +79,18 @@ impl Sentinels {
                 &file,
                 format!(
                     "port {port}\nbind 127.0.0.1\ndir {}\n{acl_config}\
-                     sentinel monitor {PRIMARY_NAME} 127.0.0.1 {} 2\n{auth_config}\
+                     sentinel monitor {PRIMARY_NAME} 127.0.0.1 {primary_port} 2\n{auth_config}\
                      sentinel down-after-milliseconds {PRIMARY_NAME} {DOWN_AFTER_MS}\n\
                      sentinel failover-timeout {PRIMARY_NAME} 2000\n",
-                    sentinel_dir.display(),
-                    primary.port()
+                    sentinel_dir.display()
                 ),
             )?;
             let mut command = Command::new("redis-sentinel");
             let log = sentinel_dir.join("log");
             let mut server = Server::start(command.arg(&file), "redis-sentinel", &log)?;
             server.wait_for_port(port)?;
-            sentinels.push((port, server));
+            group.sentinels.push((port, server));
         }
-        let group = Self { servers: vec![primary, replica], sentinels, password };
         group.wait_until("three sentinels and a replica", || group.is_healthy())?;
         Ok(group)
     }
@@ -179,7 +183,7 @@ impl Sentinels {
 
     fn wait_until(&self, description: &str, ready: impl Fn() -> bool) -> io::Result<()> {
         let timeout = TEST_TIMEOUT + 2 * TILT_PERIOD;
-        tenure_test_support::poll(timeout, Duration::from_millis(20), || ready().then_some(()))
+        tenure_test_support::poll(timeout, Duration::from_millis(100), || ready().then_some(()))
             .ok_or_else(|| {
                 let logs = self.sentinels.iter().map(|(_, server)| server.log_tail());
                 let logs = logs.collect::<Vec<_>>().join("\n\n");

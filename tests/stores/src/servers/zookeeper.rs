@@ -23,6 +23,8 @@ const TICK_MS: u32 = 200;
 pub struct ZooKeeper {
     dir: PathBuf,
     extra_settings: String,
+    /// The JVM's highest compiler tier. Tier 4 costs more CPU time than it saves in a test.
+    jit_tier: u8,
     ports: Vec<Ports>,
     servers: Vec<Option<Server>>,
 }
@@ -54,14 +56,26 @@ impl ZooKeeper {
     /// # Errors
     /// As [`Self::start`].
     pub fn start_with(dir: &Path, servers: usize, settings: &str) -> io::Result<Self> {
+        Self::launch(dir, servers, settings, 1)
+    }
+
+    /// Like [`Self::start`], with the JVM's optimising compiler.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub fn start_for_benchmark(dir: &Path, servers: usize) -> io::Result<Self> {
+        Self::launch(dir, servers, "", 4)
+    }
+
+    fn launch(dir: &Path, servers: usize, settings: &str, jit_tier: u8) -> io::Result<Self> {
         if !Path::new(JAR).is_file() {
             let message = format!("there is no {JAR}; apt-get install zookeeper");
             return Err(io::Error::new(io::ErrorKind::NotFound, message));
         }
         let ports = (0..servers).map(|_| Ports::free()).collect::<io::Result<_>>()?;
         let servers = (0..servers).map(|_| None).collect();
-        let mut zookeeper =
-            Self { dir: dir.to_owned(), extra_settings: settings.to_owned(), ports, servers };
+        let extra_settings = settings.to_owned();
+        let mut zookeeper = Self { dir: dir.to_owned(), extra_settings, jit_tier, ports, servers };
         zookeeper.configure_all()?;
         Ok(zookeeper)
     }
@@ -120,6 +134,7 @@ impl ZooKeeper {
         let mut command = Command::new("java");
         command
             .args(["-Xmx256m", "-XX:+UseSerialGC", "-Dzookeeper.jmx.log4j.disable=true"])
+            .arg(format!("-XX:TieredStopAtLevel={}", self.jit_tier))
             .arg(format!("-Dlog4j.configuration=file:{}/log4j.properties", home.display()))
             .args(["-cp", JAR, "org.apache.zookeeper.server.quorum.QuorumPeerMain"])
             .arg(home.join("zoo.cfg"));

@@ -7,7 +7,7 @@ use tenure::{
 };
 
 use super::StoreConfig;
-use crate::{TEST_TIMEOUT, assert_safe, safety::VIOLATION};
+use crate::{TEST_TIMEOUT, assert_safe, assert_safe_eq, safety::VIOLATION};
 
 /// Connects an elector, retrying while the store is busy.
 pub(super) async fn connect_elector(store: &StoreConfig) -> Elector {
@@ -32,6 +32,14 @@ pub(super) async fn wait_until_elected(campaign: &mut Campaign) -> Leadership {
     let elected = tokio::time::timeout(TEST_TIMEOUT, campaign.elected()).await;
     let elected = elected.unwrap_or_else(|_| panic!("{} stays vacant", campaign.election()));
     elected.unwrap_or_else(|error| panic!("{}: {error}", campaign.election()))
+}
+
+/// Asserts that `standby` is not elected for `duration`.
+async fn assert_waits(standby: &mut Campaign, leadership: &Leadership, duration: Duration) {
+    if let Ok(outcome) = tokio::time::timeout(duration, standby.elected()).await {
+        assert_safe!(outcome.is_err() || leadership.check().is_err(), "two leaders: {outcome:?}");
+        panic!("the standby stopped waiting: {outcome:?}");
+    }
 }
 
 /// Waits until the observer's view matches, and asserts that revisions never decrease.
@@ -74,11 +82,11 @@ pub async fn only_one_of_many_leads(store: &StoreConfig) {
         for campaign in first.iter_mut().chain(rest.iter_mut()) {
             if let Ok(elected) = tokio::time::timeout(store.ttl / 16, campaign.elected()).await {
                 leaders.push(elected.unwrap_or_else(|error| panic!("{error}")));
+                let valid = leaders.iter().rev().filter(|leader| leader.check().is_ok()).count();
+                assert_safe!(valid <= 1, "two leaders: {leaders:?}");
             }
         }
     }
-    let valid = leaders.iter().rev().filter(|leader| leader.check().is_ok()).count();
-    assert_safe!(valid <= 1, "two leaders: {leaders:?}");
     assert_eq!(leaders.len(), 1, "leaders after four leases: {leaders:?}");
     assert!(leaders[0].check().is_ok(), "the lease was not renewed: {:?}", leaders[0].check());
 }
@@ -117,9 +125,7 @@ pub async fn handover_by_resigning(store: &StoreConfig) {
         let mut one = campaign(&first, &election, "one");
         let leadership = wait_until_elected(&mut one).await;
         let mut two = campaign(&second, &election, "two");
-        let outcome = tokio::time::timeout(store.ttl / 2, two.elected()).await;
-        assert_safe!(outcome.is_err() || leadership.check().is_err(), "two leaders: {outcome:?}");
-        assert!(outcome.is_err(), "the leader lost its lease: {outcome:?}");
+        assert_waits(&mut two, &leadership, store.ttl / 2).await;
         let token = leadership.token();
         let started = Instant::now();
         leadership.resign();
@@ -143,13 +149,9 @@ pub async fn handover_to_named_candidate(store: &StoreConfig) {
     let leadership = wait_until_elected(&mut one).await;
     let mut others = [campaign(&second, "named", "two"), campaign(&third, "named", "three")];
     let [two, three] = &mut others;
-    let (outcome, other_outcome) = tokio::join!(
-        tokio::time::timeout(store.ttl / 4, two.elected()),
-        tokio::time::timeout(store.ttl / 4, three.elected()),
-    );
-    assert!(
-        outcome.is_err() && other_outcome.is_err(),
-        "several leaders: {outcome:?}, {other_outcome:?}"
+    tokio::join!(
+        assert_waits(two, &leadership, store.ttl / 4),
+        assert_waits(three, &leadership, store.ttl / 4)
     );
     let token = leadership.token();
     let successor = CandidateId::new("three").unwrap_or_else(|error| panic!("{error}"));
@@ -204,7 +206,7 @@ pub async fn duplicates_never_lead_together(store: &StoreConfig) {
     assert!(leadership.check().is_ok(), "{:?}", leadership.check());
     let token = leadership.token();
     leadership.resign();
-    assert!(wait_until_elected(&mut two).await.token() != token);
+    assert_safe!(wait_until_elected(&mut two).await.token() > token);
 }
 
 /// A candidate that withdraws is not elected and does not block others.
@@ -218,9 +220,7 @@ pub async fn withdrawing_leaves_the_queue(store: &StoreConfig) {
     let mut one = campaign(&first, "withdrawing", "one");
     let leadership = wait_until_elected(&mut one).await;
     let mut two = campaign(&second, "withdrawing", "two");
-    let outcome = tokio::time::timeout(store.ttl / 4, two.elected()).await;
-    assert_safe!(outcome.is_err() || leadership.check().is_err(), "two leaders: {outcome:?}");
-    assert!(outcome.is_err(), "the leader lost its lease: {outcome:?}");
+    assert_waits(&mut two, &leadership, store.ttl / 4).await;
     let mut three = campaign(&third, "withdrawing", "three");
     two.withdraw(TEST_TIMEOUT).await;
     leadership.resign();
@@ -288,18 +288,16 @@ pub async fn slots_are_taken_once(store: &StoreConfig) {
         let taken = leadership.take(slot).await;
         taken.unwrap_or_else(|error| panic!("slot {slot}: {error}"))
     };
-    // Slots outlive the scenario, so a retry after a stall needs a fresh election.
-    let election = format!("slots-{}", crate::candidate::monotonic_nanos());
     let mut last: Option<(&str, Token)> = None;
     for (id, slots) in [("one", ["05", "05"]), ("two", ["06 x", "05"]), ("three", ["06", "10"])] {
         let elector = connect_elector(store).await;
-        let mut campaign = campaign(&elector, &election, id);
+        let mut campaign = campaign(&elector, "slots", id);
         let leadership = wait_until_elected(&mut campaign).await;
         if let Some((slot, token)) = last {
             let SlotOutcome::Before(previous) = take(&leadership, slot).await else {
                 panic!("{VIOLATION}: {slot} was taken twice")
             };
-            assert_eq!((previous.name.as_str(), previous.token), (slot, token));
+            assert_safe_eq!((previous.name.as_str(), previous.token), (slot, token));
         }
         for slot in slots {
             let is_newest = last.as_ref().is_none_or(|(last, _)| slot > *last);

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use tenure::{Error, Lead, ShareAction, Shares, Token};
@@ -12,7 +12,7 @@ use tokio::{
     task::JoinHandle,
 };
 
-use super::{StoreConfig, electors::connect_elector};
+use super::{StoreConfig, assert_expired, electors::connect_elector};
 use crate::{TEST_TIMEOUT, assert_safe};
 
 const PARTITIONS: u32 = 8;
@@ -149,26 +149,26 @@ pub async fn conflicting_partition_count_waits(store: &StoreConfig) {
         family.participant(id).expect("a participant").settle(Duration::from_millis(50)).shares()
     };
     let contend_actions = |count| (0..count).map(ShareAction::Contend).collect::<Vec<_>>();
-    let waits_for = |actions: &[ShareAction], expected_id: &str, count: &str| match actions {
-        [ShareAction::Wait(id, reported)] => {
-            (id.as_str(), reported.as_str()) == (expected_id, count)
+    let started_at = Instant::now();
+    let assert_waits = |actions: &[ShareAction], expected_id: &str, count: &str| {
+        if actions.iter().any(|action| matches!(action, ShareAction::Contend(_))) {
+            assert_expired(started_at, store.ttl);
         }
-        _ => false,
+        let [ShareAction::Wait(id, reported)] = actions else { panic!("{actions:?}") };
+        assert_eq!((id.as_str(), reported.as_str()), (expected_id, count));
     };
     let mut a = join_with_count("a", 4).await;
     assert_eq!(next_actions(&mut a).await, contend_actions(4));
     let mut with_eight = join_with_count("more", 8).await;
     let mut with_two = join_with_count("fewer", 2).await;
     for other in [&mut with_eight, &mut with_two] {
-        let actions = next_actions(other).await;
-        assert!(waits_for(&actions, "a", "4"), "{actions:?}");
+        assert_waits(&next_actions(other).await, "a", "4");
     }
     drop(with_two);
     a.close().await;
     assert_eq!(next_actions(&mut with_eight).await, contend_actions(8));
     let mut late_joiner = join_with_count("late", 4).await;
-    let actions = next_actions(&mut late_joiner).await;
-    assert!(waits_for(&actions, "more", "8"), "{actions:?}");
+    assert_waits(&next_actions(&mut late_joiner).await, "more", "8");
 }
 
 async fn next_actions(shares: &mut Shares) -> Vec<ShareAction> {

@@ -36,6 +36,7 @@ impl TenureHistory {
         let Ok(token) = lead.check() else { return };
         let previous = latest.replace(lead);
         assert_safe!(previous.is_none_or(|lead| lead.check().is_err()), "two leaders at once");
+        assert_safe!(self.tokens().last() < Some(&token), "token {token} did not rise");
         self.tokens().push(token);
     }
 
@@ -92,12 +93,10 @@ pub async fn many_candidates_lead_one_at_a_time(store: &StoreConfig, candidates:
             () = tokio::time::sleep(Duration::from_millis(20)) => {}
         }
     }
+    while let Some(result) = candidate_tasks.try_join_next() {
+        result.expect("a candidate");
+    }
     candidate_tasks.shutdown().await;
-    let tokens = history.tokens().clone();
-    assert_safe!(
-        tokens.is_sorted_by(|previous, next| previous < next),
-        "tokens decreased: {tokens:?}"
-    );
     electors.iter().for_each(Elector::close);
 }
 

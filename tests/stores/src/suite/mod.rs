@@ -1,7 +1,7 @@
 //! Scenarios that every store must pass. Each is a function that panics on failure.
 //!
 //! Each scenario takes the store's URL and uses its own elections, so they can share one server.
-//! [`check_conformance`] runs all of them.
+//! [`check_conformance`] runs a group of them.
 
 mod electors;
 mod families;
@@ -12,9 +12,12 @@ mod runs;
 mod servers;
 mod views;
 
-use std::{path::Path, time::Duration};
+use std::{
+    path::Path,
+    time::{Duration, Instant},
+};
 
-use crate::stall::{retry_on_stall, retry_on_stall_async};
+use crate::{assert_safe, candidate::Candidate};
 
 pub use electors::{
     duplicates_never_lead_together, handover_by_resigning, handover_to_named_candidate,
@@ -41,73 +44,65 @@ pub struct StoreConfig {
     pub ttl: Duration,
     /// Whether a paused holder loses its lease. False for kernel locks.
     pub expires: bool,
-    /// Whether several processes can share the store's elections.
-    pub shared: bool,
+    /// The lease with fifty elections. Longer than `ttl` if each needs its own write to renew.
+    pub bulk_ttl: Duration,
+    /// The path of `testkit-candidate`.
+    pub program: &'static Path,
 }
 
-/// Runs each scenario, retrying it if the host stalls.
-macro_rules! run_with_stall_retry {
-    ($store:expr; $($scenario:ident),+) => {
-        $(retry_on_stall_async($store.ttl, |_| {
-            let store = $store.clone();
-            async move { $scenario(&store).await }
-        })
-        .await;)+
-    };
-}
-
-/// Runs the whole suite. `program` is `env!("CARGO_BIN_EXE_testkit-candidate")`.
-///
-/// # Panics
-/// When the store does not conform.
-pub async fn check_conformance(store: &StoreConfig, program: &Path) {
-    check_conformance_with_bulk_ttl(store, program, store.ttl).await;
-}
-
-/// Like [`check_conformance`], for a store that needs one write per election to renew. The scenario
-/// with many elections uses the lease `ttl`.
-///
-/// # Panics
-/// When the store does not conform.
-pub async fn check_conformance_with_bulk_ttl(store: &StoreConfig, program: &Path, ttl: Duration) {
-    let long_lease_store = StoreConfig { ttl, ..store.clone() };
-    run_with_stall_retry!(long_lease_store; many_elections);
-    run_with_stall_retry!(store;
-        only_one_of_many_leads, tokens_increase_across_tenures, handover_by_resigning,
-        handover_to_named_candidate, withdrawing_leaves_the_queue, observers_follow,
-        slots_are_taken_once, runs_are_recorded, jobs_are_listed_and_forgotten,
-        duplicates_never_lead_together, partitions_are_balanced, conflicting_partition_count_waits
-    );
-    if store.shared {
-        retry_on_stall(store.ttl, |attempt| killed_holder_is_replaced(store, program, attempt));
-        retry_on_stall(store.ttl, |attempt| {
-            proof_of_death_skips_lease_wait(store, program, attempt);
-        });
-        retry_on_stall(store.ttl, |attempt| resigns_on_sigterm(store, program, attempt));
-        retry_on_stall(store.ttl, |attempt| {
-            paused_holder_detects_loss_on_resume(store, program, attempt);
-        });
+impl StoreConfig {
+    fn candidate(&self, election: &str, id: &str, options: &[&str]) -> Candidate {
+        Candidate::start_with(self.program, &self.url, election, id, self.ttl, options)
+            .expect("a candidate")
     }
 }
 
-/// Runs the load scenario in which `candidates` candidates contend for one election. `store.ttl`
-/// must be long enough for all of them to start.
-///
-/// # Panics
-/// When the store does not conform.
-pub async fn check_many_candidates(store: &StoreConfig, candidates: usize) {
-    retry_on_stall_async(store.ttl, |_| {
-        let store = store.clone();
-        async move { many_candidates_lead_one_at_a_time(&store, candidates).await }
-    })
-    .await;
+/// The scenarios of one test. More groups would make a retry shorter, but each starts its servers.
+#[derive(Debug, Clone, Copy)]
+pub enum Group {
+    /// Electors in the test's own process.
+    Electors,
+    /// Candidate processes that are killed, stopped and paused.
+    Processes,
 }
 
-/// Like [`check_many_candidates`], with one candidate in a thousand elections. The store must grant
-/// them all well within `store.ttl`.
+/// Runs one group of scenarios.
 ///
 /// # Panics
 /// When the store does not conform.
-pub async fn check_thousand_elections(store: &StoreConfig) {
-    run_with_stall_retry!(store; a_thousand_elections_on_one_session);
+pub async fn check_conformance(store: &StoreConfig, group: Group) {
+    match group {
+        Group::Electors => {
+            many_elections(&StoreConfig { ttl: store.bulk_ttl, ..store.clone() }).await;
+            only_one_of_many_leads(store).await;
+            tokens_increase_across_tenures(store).await;
+            handover_by_resigning(store).await;
+            handover_to_named_candidate(store).await;
+            withdrawing_leaves_the_queue(store).await;
+            observers_follow(store).await;
+            slots_are_taken_once(store).await;
+            runs_are_recorded(store).await;
+            jobs_are_listed_and_forgotten(store).await;
+            duplicates_never_lead_together(store).await;
+            partitions_are_balanced(store).await;
+            conflicting_partition_count_waits(store).await;
+        }
+        Group::Processes => {
+            killed_holder_is_replaced(store);
+            proof_of_death_skips_lease_wait(store);
+            resigns_on_sigterm(store);
+            paused_holder_detects_loss_on_resume(store);
+        }
+    }
+}
+
+/// Asserts that a lease or grace period of `ttl` is over, less the 1 % that holders allow for drift.
+/// Take `since` before the request that began it, so that a stall only makes the time longer.
+///
+/// # Panics
+/// With a safety violation if it is not.
+#[track_caller]
+pub fn assert_expired(since: Instant, ttl: Duration) {
+    let elapsed = since.elapsed();
+    assert_safe!(elapsed >= ttl.mul_f64(0.99), "a lease of {ttl:?} ended after {elapsed:?}");
 }

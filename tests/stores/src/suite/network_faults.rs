@@ -1,7 +1,7 @@
 //! Safety under network faults: disconnects, truncated requests, delays, and responses lost after
 //! the request took effect.
 
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
 use super::{StoreConfig, servers::never_two_remote_leaders_during};
 use crate::proxy::Proxy;
@@ -14,13 +14,8 @@ const FAULTS_PER_KIND: u32 = 3;
 ///
 /// # Panics
 /// When the check fails, or a fault was not injected.
-pub fn network_faults_cause_no_second_leader(
-    store: &StoreConfig,
-    program: &Path,
-    election: &str,
-    proxy: &Proxy,
-) {
-    never_two_remote_leaders_during(store, program, election, || {
+pub fn network_faults_cause_no_second_leader(store: &StoreConfig, election: &str, proxy: &Proxy) {
+    never_two_remote_leaders_during(store, election, || {
         let before = proxy.faults_injected();
         for round in 0..2 {
             proxy.disconnect_all();

@@ -1,54 +1,42 @@
 //! Candidates that are killed, paused and resumed.
 
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
 use rustix::process::Signal;
 
 use super::StoreConfig;
-use crate::{assert_safe, candidate::Candidate};
+use crate::candidate::OverlapCheck;
 
-/// Starts candidates in an election that is unique to this attempt.
-struct CandidateLauncher<'a> {
-    store: &'a StoreConfig,
-    program: &'a Path,
-    election: String,
-    extra_args: &'a [&'a str],
-}
-
-impl<'a> CandidateLauncher<'a> {
-    fn new(store: &'a StoreConfig, program: &'a Path, election: &str, attempt: u32) -> Self {
-        Self { store, program, election: format!("{election}-{attempt}"), extra_args: &[] }
+/// Kills three holders, each `delay` after its standby has started. Returns the fastest failover.
+fn kill_holders(
+    store: &StoreConfig,
+    election: &str,
+    options: &[&str],
+    delay: Duration,
+) -> Duration {
+    let mut holder = store.candidate(election, "c0", options);
+    holder.wait_for("elected");
+    let mut fastest = Duration::MAX;
+    for round in 1..=3 {
+        let standby = store.candidate(election, &format!("c{round}"), options);
+        let _check = OverlapCheck::new([&holder, &standby]);
+        standby.wait_for("campaigning");
+        std::thread::sleep(delay);
+        let killed_at = holder.kill();
+        let elected = standby.wait_for("elected");
+        fastest = fastest.min(Duration::from_nanos(elected.mono_ns.saturating_sub(killed_at)));
+        holder = standby;
     }
-
-    fn start(&self, id: &str) -> Candidate {
-        let Self { store, program, election, extra_args } = self;
-        let candidate =
-            Candidate::start_with(program, &store.url, election, id, store.ttl, extra_args);
-        candidate.unwrap_or_else(|error| panic!("{error}"))
-    }
+    fastest
 }
 
 /// A killed holder is replaced under a higher token, at about the time its lease expires.
 ///
 /// # Panics
 /// When the check fails.
-pub fn killed_holder_is_replaced(store: &StoreConfig, program: &Path, attempt: u32) {
-    let candidates = CandidateLauncher::new(store, program, "killed", attempt);
+pub fn killed_holder_is_replaced(store: &StoreConfig) {
     // Simulate a remote host, whose death is only detected by lease expiry.
-    let candidates = CandidateLauncher { extra_args: &["lease-only"], ..candidates };
-    let mut holder = candidates.start("c0");
-    let mut token = holder.wait_for("elected").token;
-    let mut fastest = Duration::MAX;
-    for round in 1..=3 {
-        let standby = candidates.start(&format!("c{round}"));
-        standby.wait_for("campaigning");
-        let killed_at = holder.kill();
-        let elected = standby.wait_for("elected");
-        assert_safe!(elected.token > token, "token {} after {token}", elected.token);
-        fastest = fastest.min(Duration::from_nanos(elected.mono_ns.saturating_sub(killed_at)));
-        token = elected.token;
-        holder = standby;
-    }
+    let fastest = kill_holders(store, "killed", &["lease-only"], Duration::ZERO);
     assert!(
         fastest < store.ttl * 2,
         "the fastest successor came after {fastest:?} of {:?}",
@@ -61,23 +49,9 @@ pub fn killed_holder_is_replaced(store: &StoreConfig, program: &Path, attempt: u
 ///
 /// # Panics
 /// When the check fails.
-pub fn proof_of_death_skips_lease_wait(store: &StoreConfig, program: &Path, attempt: u32) {
-    let candidates = CandidateLauncher::new(store, program, "proved", attempt);
-    let mut holder = candidates.start("c0");
-    let mut token = holder.wait_for("elected").token;
-    let mut fastest = Duration::MAX;
-    for round in 1..=3 {
-        let standby = candidates.start(&format!("c{round}"));
-        standby.wait_for("campaigning");
-        // Give the waiter time to learn who leads and to locate that process.
-        std::thread::sleep(store.ttl / 2);
-        let killed_at = holder.kill();
-        let elected = standby.wait_for("elected");
-        assert_safe!(elected.token > token, "token {} after {token}", elected.token);
-        fastest = fastest.min(Duration::from_nanos(elected.mono_ns.saturating_sub(killed_at)));
-        token = elected.token;
-        holder = standby;
-    }
+pub fn proof_of_death_skips_lease_wait(store: &StoreConfig) {
+    // Give the waiter time to learn who leads and to locate that process.
+    let fastest = kill_holders(store, "proved", &[], store.ttl / 2);
     let limit = if kernel_has_peer_pidfd() { store.ttl / 2 } else { store.ttl * 2 };
     assert!(fastest < limit, "the fastest successor came after {fastest:?} of {:?}", store.ttl);
 }
@@ -94,17 +68,16 @@ fn kernel_has_peer_pidfd() -> bool {
 ///
 /// # Panics
 /// When the check fails.
-pub fn resigns_on_sigterm(store: &StoreConfig, program: &Path, attempt: u32) {
-    let candidates = CandidateLauncher::new(store, program, "asked", attempt);
-    let holder = candidates.start("c0");
-    let token = holder.wait_for("elected").token;
-    let standby = candidates.start("c1");
+pub fn resigns_on_sigterm(store: &StoreConfig) {
+    let holder = store.candidate("asked", "c0", &[]);
+    holder.wait_for("elected");
+    let standby = store.candidate("asked", "c1", &[]);
+    let _check = OverlapCheck::new([&holder, &standby]);
     standby.wait_for("campaigning");
     let signalled_at = holder.signal(Signal::TERM);
     let elected = standby.wait_for("elected");
     let elapsed = Duration::from_nanos(elected.mono_ns.saturating_sub(signalled_at));
     assert!(elapsed < store.ttl * 3 / 4, "the successor came after {elapsed:?} of {:?}", store.ttl);
-    assert_safe!(elected.token > token);
     holder.wait_for("left");
 }
 
@@ -114,27 +87,26 @@ pub fn resigns_on_sigterm(store: &StoreConfig, program: &Path, attempt: u32) {
 ///
 /// # Panics
 /// When the check fails.
-pub fn paused_holder_detects_loss_on_resume(store: &StoreConfig, program: &Path, attempt: u32) {
-    let candidates = CandidateLauncher::new(store, program, "paused", attempt);
-    let holder = candidates.start("c0");
-    let token = holder.wait_for("elected").token;
-    let standby = candidates.start("c1");
+pub fn paused_holder_detects_loss_on_resume(store: &StoreConfig) {
+    let holder = store.candidate("paused", "c0", &[]);
+    holder.wait_for("elected");
+    let standby = store.candidate("paused", "c1", &[]);
+    let _check = OverlapCheck::new([&holder, &standby]);
     standby.wait_for("campaigning");
     holder.signal(Signal::STOP);
     if !store.expires {
         std::thread::sleep(store.ttl * 2);
-        assert_eq!(standby.try_next(), None, "a paused holder was replaced");
+        let next = standby.try_next().inspect(|event| holder.assert_expired_by(event.mono_ns));
+        assert_eq!(next, None, "a paused holder was replaced");
         holder.signal(Signal::CONT);
-        let next = holder.next();
-        assert!(next.event.starts_with("lost:"), "{next:?}");
+        holder.wait_for("lost");
         return;
     }
     let elected = standby.wait_for("elected");
-    assert_safe!(elected.token > token);
+    holder.assert_expired_by(elected.mono_ns);
     holder.signal(Signal::CONT);
-    let next = holder.next();
-    assert!(next.event.starts_with("lost:") && next.token == token, "{next:?}");
+    holder.wait_for_loss_by(elected.mono_ns);
     // The old holder lost its lease but did not resign, so it is still a candidate.
     drop(standby);
-    assert_safe!(holder.wait_for("elected").token > elected.token);
+    holder.wait_for("elected");
 }

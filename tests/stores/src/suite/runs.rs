@@ -11,7 +11,7 @@ use super::{
     StoreConfig,
     electors::{campaign, connect_elector, wait_until_elected},
 };
-use crate::{TEST_TIMEOUT, assert_safe};
+use crate::{TEST_TIMEOUT, assert_safe, assert_safe_eq};
 
 const EXPECT_EVERY: Option<Duration> = Some(Duration::from_secs(60));
 
@@ -20,8 +20,7 @@ const EXPECT_EVERY: Option<Duration> = Some(Duration::from_secs(60));
 /// # Panics
 /// When the check fails.
 pub async fn runs_are_recorded(store: &StoreConfig) {
-    // A scenario may be repeated on the same server.
-    let name = format!("runs/{}", std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros());
+    let name = String::from("runs/job");
     let reader = connect_elector(store).await;
     assert_eq!(results(&reader, &name).await, []);
     let expected =
@@ -61,8 +60,7 @@ pub async fn jobs_are_listed_and_forgotten(store: &StoreConfig) {
 }
 
 async fn list_and_forget(store: &StoreConfig) -> Result<(), tenure::Error> {
-    let base =
-        format!("forget/{}", std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros());
+    let base = "forget/job";
     let [retired, kept, lock, other] =
         ["_a", "_a/b", "_lock", "-other"].map(|suffix| format!("{base}{suffix}"));
     let elector = connect_elector(store).await;
@@ -99,7 +97,7 @@ async fn list_and_forget(store: &StoreConfig) -> Result<(), tenure::Error> {
         assert_eq!(list().await, [(kept.clone(), Ok(1))]);
         assert_eq!(elector.forget_job(name).await?, ForgetOutcome::NotFound);
         let recorded = elector.slot(name).await?.map(|slot| slot.name.to_string());
-        assert_eq!(recorded, (!store.url.starts_with("tenure")).then(|| slot(3, '>')));
+        assert_safe_eq!(recorded, (!store.url.starts_with("tenure")).then(|| slot(3, '>')));
     }
     elector.close();
     Ok(())

@@ -7,10 +7,12 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use super::{entries, entry, model::Model, name, new_data_dir, node, snapshot, vote};
-use crate::storage::{DataDir, Storage, StorageError};
 use tenure_core::ClusterId;
 use tenure_replica::Persist;
+use tenure_test_support::{assert_safe, assert_safe_eq};
+
+use super::{entries, entry, model::Model, name, new_data_dir, node, snapshot, vote};
+use crate::storage::{DataDir, Storage, StorageError};
 
 const CHILD_PATH: &str = "TENURE_TEST_STORAGE_CHILD";
 
@@ -82,13 +84,13 @@ fn a_second_process_is_refused_and_a_killed_one_loses_nothing() {
         let directory = DataDir::open(&path, None).unwrap();
         let (_, restored) = Storage::open(&directory).unwrap();
         let count = restored.entries.len() as u64;
-        assert!(
+        assert_safe!(
             count == last_index || count == last_index + 1,
             "{count} entries, {last_index} acknowledged"
         );
         let mut model = Model::default();
         (1..=count).for_each(|number| model.persist(&batch(number)));
-        assert_eq!(restored, model.restored);
+        assert_safe_eq!(restored, model.restored);
     }
 }
 
@@ -129,11 +131,11 @@ fn a_full_disk_stops_the_node_and_loses_nothing() {
     assert!(matches!(error, StorageError::DiskFull { .. }), "{error}");
     assert!(error.to_string().contains("nothing acknowledged was lost"), "{error}");
     assert!(model.restored.entries.len() > 20);
-    assert!(matches!(storage.persist(&[vote(2, 1, 0)]), Err(StorageError::Stopped)));
+    assert_safe!(matches!(storage.persist(&[vote(2, 1, 0)]), Err(StorageError::Stopped)));
     drop(storage);
     // Opening needs no space. A snapshot does, and fails.
     let (mut storage, restored) = Storage::open(&directory).unwrap();
-    assert_eq!(restored, model.restored);
+    assert_safe_eq!(restored, model.restored);
     let last_index = model.last();
     let local = Persist { snapshot: Some(snapshot(last_index, 1, 2 << 20)), ..entries([]) };
     let compaction = Persist { compact_to: Some(last_index), ..local };
@@ -143,11 +145,11 @@ fn a_full_disk_stops_the_node_and_loses_nothing() {
     let remount = Command::new("mount").args(["-o", "remount,size=20m"]).arg(&disk.0).status();
     assert!(remount.unwrap().success());
     let (mut storage, restored) = Storage::open(&directory).unwrap();
-    assert_eq!(restored, model.restored);
+    assert_safe_eq!(restored, model.restored);
     storage.persist(std::slice::from_ref(&compaction)).unwrap();
     model.persist(&[compaction]);
     drop(storage);
-    assert_eq!(Storage::open(&directory).unwrap().1, model.restored);
+    assert_safe_eq!(Storage::open(&directory).unwrap().1, model.restored);
     drop(directory);
 }
 

@@ -1,84 +1,29 @@
 //! Links whose connections a firewall drops silently.
 
-use std::{
-    collections::BTreeMap,
-    future::pending,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU32, Ordering},
-    },
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use tenure_core::Incarnation;
-use tokio::{
-    io::copy_bidirectional,
-    net::{TcpListener, TcpStream},
-    sync::Notify,
-    time::{Instant, sleep, timeout},
-};
+use tenure_test_support::proxy::Proxy;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{TEST_TIMEOUT, TestNode, eventually, identity, node_id, number_of, numbered_frame};
 use crate::transport::{TransportConfig, TransportEvent};
 
-/// A proxy in front of a node. A dropped connection is neither forwarded nor closed.
-#[derive(Clone, Default)]
-struct Firewall {
-    address: String,
-    drop_signal: Arc<Notify>,
-    /// The number of connections accepted so far.
-    connection_count: Arc<AtomicU32>,
-    /// New connections are not forwarded either.
-    is_blocking: Arc<AtomicBool>,
-}
-
-impl Firewall {
-    async fn in_front_of(node: &TestNode) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        let firewall = Self { address, ..Self::default() };
-        let shared = firewall.clone();
-        let to = node.address;
-        tokio::spawn(async move {
-            loop {
-                let (mut client_side, _) = listener.accept().await.unwrap();
-                shared.connection_count.fetch_add(1, Ordering::Relaxed);
-                let drop_signal = shared.drop_signal.clone();
-                let is_blocking = shared.is_blocking();
-                tokio::spawn(async move {
-                    let Ok(mut node_side) = TcpStream::connect(to).await else { return };
-                    tokio::select! {
-                        _ = copy_bidirectional(&mut client_side, &mut node_side), if !is_blocking => {}
-                        () = drop_signal.notified() => pending().await,
-                    }
-                });
-            }
-        });
-        firewall
-    }
-
-    fn drop_connections(&self) {
-        self.drop_signal.notify_waiters();
-    }
-
-    fn is_blocking(&self) -> bool {
-        self.is_blocking.load(Ordering::Relaxed)
-    }
-
-    fn connection_count(&self) -> u32 {
-        self.connection_count.load(Ordering::Relaxed)
-    }
+/// The existing connections are neither forwarded nor closed. New ones work.
+fn drop_connections(firewall: &Proxy) {
+    firewall.cut_connections(0..firewall.connection_count());
 }
 
 /// Two nodes that act as if on separate hosts, and the firewall in front of each.
-async fn pair(base_timeout: Duration) -> ([TestNode; 2], [Firewall; 2]) {
+async fn pair(base_timeout: Duration) -> ([TestNode; 2], [Proxy; 2]) {
     let settings =
         TransportConfig { limit: base_timeout, local_proof: false, ..TransportConfig::default() };
     let mut one = TestNode::with_config(identity(1, 1), settings.clone(), "127.0.0.1:0");
     let mut two = TestNode::with_config(identity(2, 2), settings, "127.0.0.1:0");
-    let firewalls = [Firewall::in_front_of(&one).await, Firewall::in_front_of(&two).await];
-    one.transport.set_peers(BTreeMap::from([(node_id(2), firewalls[1].address.clone())]));
-    two.transport.set_peers(BTreeMap::from([(node_id(1), firewalls[0].address.clone())]));
+    let firewalls = [&one, &two].map(|node| Proxy::start(node.address.port()).unwrap());
+    let address = |index: usize| format!("127.0.0.1:{}", firewalls[index].port());
+    one.transport.set_peers(BTreeMap::from([(node_id(2), address(1))]));
+    two.transport.set_peers(BTreeMap::from([(node_id(1), address(0))]));
     one.assert_reaches(&mut two).await;
     two.assert_reaches(&mut one).await;
     ([one, two], firewalls)
@@ -101,7 +46,7 @@ fn has_received(node: &mut TestNode, number: u64) -> bool {
 async fn suspect_link_is_replaced_before_it_times_out() {
     // The replacement starts within a second, and the idle timeout is eight.
     let ([one, mut two], firewalls) = pair(Duration::from_secs(4)).await;
-    firewalls.iter().for_each(Firewall::drop_connections);
+    firewalls.iter().for_each(drop_connections);
     eventually("a frame on a new connection", || {
         one.transport.mark_suspect(node_id(2));
         if firewalls[1].connection_count() > 1 {
@@ -117,7 +62,7 @@ async fn suspect_link_is_replaced_before_it_times_out() {
 async fn suspect_link_is_replaced_in_both_directions_without_peer_down() {
     let base_timeout = Duration::from_millis(500);
     let ([mut one, mut two], firewalls) = pair(base_timeout).await;
-    firewalls.iter().for_each(Firewall::drop_connections);
+    firewalls.iter().for_each(drop_connections);
     let started_at = Instant::now();
     let mut forward = false;
     let mut backward = false;
@@ -172,7 +117,7 @@ fn duplicate_node(base_timeout: Duration, target: &TestNode) -> TestNode {
 async fn idle_process_is_replaced_by_a_new_one_with_its_node_id() {
     let base_timeout = Duration::from_secs(2);
     let ([mut one, two], firewalls) = pair(base_timeout).await;
-    firewalls.iter().for_each(Firewall::drop_connections);
+    firewalls.iter().for_each(drop_connections);
     drop(two);
     let started_at = Instant::now();
     let _next = duplicate_node(base_timeout, &one);
@@ -212,8 +157,8 @@ async fn active_process_is_not_replaced_by_a_duplicate() {
 #[tokio::test]
 #[ignore = "depends on real time"]
 async fn only_one_replacement_connection_is_pending_at_a_time() {
-    let ([one, _two], [_, firewall]) = pair(Duration::from_secs(2)).await;
-    firewall.is_blocking.store(true, Ordering::Relaxed);
+    let ([one, _two], [_other, firewall]) = pair(Duration::from_secs(2)).await;
+    firewall.cut_connections(firewall.connection_count()..u32::MAX);
     let suspecting = async {
         loop {
             one.transport.mark_suspect(node_id(2));

@@ -1,0 +1,139 @@
+//! Leases expire by the server's wall clock. These tests make that clock jump.
+
+use std::time::Duration;
+
+use rustix::process::Signal;
+use tenure_core::{Incarnation, backend::Connect};
+use tenure_testkit::{assert_safe, candidate::monotonic_nanos, servers::Postgres};
+
+use super::candidate;
+use crate::{connect_options, first_request};
+
+const TTL: Duration = Duration::from_secs(3);
+
+fn server() -> Postgres {
+    Postgres::start_with_clock().unwrap_or_else(|error| panic!("{error}"))
+}
+
+#[tokio::test]
+async fn forward_clock_jump_causes_no_early_grant() {
+    let server = server();
+    let holder = candidate(&server.url(), "forward", "a", TTL);
+    let token = holder.wait_for("elected").token;
+    let waiting = candidate(&server.url(), "forward", "b", TTL);
+    waiting.wait_for("campaigning");
+    // The paused holder cannot notice anything, and may rely on the rest of its lease.
+    holder.signal(Signal::STOP);
+    let paused_at = monotonic_nanos();
+    server.set_clock("+1h").expect("a clock");
+    let elected = waiting.wait_for("elected");
+    assert_safe!(elected.token > token);
+    holder.assert_expired_by(elected.mono_ns);
+    let elapsed = Duration::from_nanos(elected.mono_ns.saturating_sub(paused_at));
+    assert!(elapsed < TTL * 2, "nobody led for {elapsed:?} of {TTL:?}");
+    holder.signal(Signal::CONT);
+    holder.wait_for_loss_by(elected.mono_ns);
+}
+
+/// Regression: the next candidate led while the paused leader's lease was still valid locally.
+#[tokio::test]
+async fn withdrawal_after_forward_clock_jump_causes_no_early_grant() {
+    let server = server();
+    let holder = candidate(&server.url(), "withdrawn", "a", TTL);
+    holder.wait_for("elected");
+    let connect = connect_options(&server.url(), 1, TTL, TTL);
+    let backend = tenure_postgres::connect(&connect).await.expect("a database");
+    let request = first_request(&connect, "withdrawn");
+    backend.acquire(request.clone()).await.expect("an answer");
+    holder.signal(Signal::STOP);
+    server.set_clock("+1h").expect("a clock");
+    let grant = backend.acquire(request.clone()).await;
+    if grant.as_ref().is_ok_and(|state| state.token_of(request.session).is_some()) {
+        holder.assert_expired_by(monotonic_nanos());
+    }
+    grant.expect_err("a grant that must not be used yet");
+    backend.withdraw(request.session, request.election.clone()).await.expect("an answer");
+    let holding = backend.look(vec![request.election]).await.expect("an answer").remove(0);
+    if holding.holder.is_none() {
+        holder.assert_expired_by(monotonic_nanos());
+    }
+    assert!(holding.token_of(request.session).is_some(), "{holding:?}");
+}
+
+#[tokio::test]
+async fn backward_clock_jump_neither_ends_nor_extends_lease() {
+    let server = server();
+    let mut holder = candidate(&server.url(), "back", "a", TTL);
+    let token = holder.wait_for("elected").token;
+    let waiting = candidate(&server.url(), "back", "b", TTL);
+    waiting.wait_for("campaigning");
+    // Kill it before it can renew with the new clock, so that its row expires in an hour.
+    holder.signal(Signal::STOP);
+    server.set_clock("-1h").expect("a clock");
+    let killed = holder.kill();
+    let elected = waiting.wait_for("elected");
+    assert_safe!(elected.token > token, "tokens do not go back with the clock");
+    let elapsed = Duration::from_nanos(elected.mono_ns.saturating_sub(killed));
+    assert!(elapsed < TTL * 3, "nobody led for {elapsed:?} of {TTL:?}");
+}
+
+/// Covers a reservation for a successor, and the wait after a failover.
+#[tokio::test]
+async fn backward_clock_jump_does_not_extend_waits() {
+    let server = server();
+    let mut first = candidate(&server.url(), "waited", "a", TTL);
+    let token = first.wait_for("elected").token;
+    first.kill();
+    let reserved = "UPDATE tenure_lease SET expires_at = 'epoch', reserved_for = 'nobody', \
+                reserved_until = clock_timestamp() + ttl_ms / 2 * interval '1 millisecond'";
+    let quiet = "UPDATE tenure_lease_line \
+                 SET quiet_until = clock_timestamp() + longest_ms * interval '1 millisecond'";
+    for wait in [reserved, quiet] {
+        server.sql(wait).expect("a wait");
+    }
+    server.set_clock("-1h").expect("a clock");
+    let next = candidate(&server.url(), "waited", "b", TTL);
+    assert_safe!(next.wait_for("elected").token > token);
+}
+
+/// `tenure cron` starts a new candidate, which cannot know of the jump, when it reads a vacancy.
+#[tokio::test]
+async fn reader_sees_no_early_vacancy_after_forward_clock_jump() {
+    let server = server();
+    let (backend, released) = super::connections::acquire(&server.url(), "released").await;
+    backend.release(released.clone(), None).await.expect("a release");
+    let (process, ttl) = (Incarnation::from_random(2), released.ttl);
+    let url = server.url().into();
+    let connect = Connect { url, process, ttl, timeout: TTL, only_looks: true };
+    let reader = tenure_postgres::connect(&connect).await.expect("a database");
+    let started_at = std::time::Instant::now();
+    let (_backend, hold) = super::connections::acquire(&server.url(), "held").await;
+    server.set_clock("+1h").expect("a clock");
+    loop {
+        let elections = vec![hold.election.clone(), released.election.clone()];
+        let states = reader.look(elections).await.expect("a response");
+        assert_eq!(states[1].holder, None);
+        if states[0].holder.is_none() {
+            break;
+        }
+        assert!(started_at.elapsed() < ttl.get() * 2, "the lease never ends");
+        tokio::time::sleep(TTL / 10).await;
+    }
+    assert_safe!(started_at.elapsed() >= ttl.get(), "vacant after {:?}", started_at.elapsed());
+}
+
+/// Regression: a small step delayed every election for the longest lease that the store had seen.
+#[test]
+fn small_forward_jump_delays_a_grant_by_its_size_only() {
+    let server = server();
+    let holder = candidate(&server.url(), "web", "a", TTL);
+    holder.wait_for("elected");
+    server.sql("UPDATE tenure_lease_line SET longest_ms = 3600000").expect("a long lease");
+    let waiting = candidate(&server.url(), "web", "b", TTL);
+    waiting.wait_for("campaigning");
+    // Its first sample of the server's clock may be too slow to reveal a step of two seconds.
+    std::thread::sleep(TTL);
+    holder.signal(Signal::STOP);
+    server.set_clock("+2s").expect("a clock");
+    holder.assert_expired_by(waiting.wait_for("elected").mono_ns);
+}
