@@ -253,8 +253,7 @@ fn python_venv() -> Outcome {
 /// Builds the Go etcd client under the target directory, where the tests expect it.
 fn go_program() -> Outcome {
     let source = workspace().join("tests/e2e/clients/etcd_clients.go");
-    let dir = workspace().join("target/go");
-    let program = dir.join("etcd_clients");
+    let program = workspace().join("target/go/etcd_clients");
     if modified(&program) > modified(&source) {
         return Ok(());
     }
@@ -263,8 +262,7 @@ fn go_program() -> Outcome {
     go.args(["build", "-o"]).arg(&program).arg(&source).stdin(Stdio::null());
     // Debian installs Go libraries in GOPATH, without modules.
     go.env("GO111MODULE", "off").env("GOPATH", "/usr/share/gocode");
-    let status = go.env("GOCACHE", dir.join("cache")).status();
-    if status.is_ok_and(|status| status.success()) {
+    if go.status().is_ok_and(|status| status.success()) {
         return Ok(());
     }
     Err(Failure::new(
@@ -278,7 +276,7 @@ fn go_program() -> Outcome {
 fn porcupine() -> Outcome {
     let mut go = Command::new("go");
     go.args(["build", "-buildvcs=false", "-o"]).arg(workspace().join("target/go/porcupine"));
-    go.current_dir(workspace().join("tests/e2e/porcupine")).env("CGO_ENABLED", "0");
+    go.current_dir(workspace().join("tests/e2e/porcupine"));
     if go.stdin(Stdio::null()).status().is_ok_and(|status| status.success()) {
         return Ok(());
     }

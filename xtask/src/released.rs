@@ -1,8 +1,8 @@
 //! `cargo xtask released`: tests a rolling upgrade from an earlier release and the rollback, and
 //! compares the API of the library crates with that release.
 //!
-//! Building the old binary from git history doubles the build time, so `cargo xtask test` does not
-//! do it, and lists these tests as skipped.
+//! Building the old binary from git history doubles the build time, so `cargo xtask test` does it
+//! only with `--full`.
 
 mod semver;
 
@@ -15,16 +15,18 @@ use std::{
 use clap::{Args, ValueEnum};
 use xtask::{
     failure::{Failure, Outcome},
-    install,
+    install, violations,
 };
 
 /// The latest commit that counts as released.
-const LATEST: &str = "ee268e5a";
-/// The upgrade tests.
-const TESTS: &str = "package(tenure-cli) and test(/^compat::rolling::/)";
+const LATEST: &str = "32f4e54d";
+/// The tests that need the program of a release.
+pub(crate) const UPGRADE_TESTS: &str = "test(/^compat::rolling::/)";
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Check {
+    /// No check: build the release's program, and print its path
+    Program,
     /// The rolling upgrade and the rollback
     Upgrade,
     /// The API of the library crates
@@ -40,9 +42,9 @@ pub(crate) struct ReleasedArgs {
     /// Use this binary, built with all stores, instead of building one
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
-    /// Compare with this commit [default: the latest release; the upgrade reuses its last program]
-    #[arg(long, conflicts_with = "program")]
-    commit: Option<String>,
+    /// Compare with this commit instead of the latest release
+    #[arg(long, conflicts_with = "program", default_value = LATEST)]
+    commit: String,
     /// Number of parallel build jobs
     #[arg(long, default_value_t = 2)]
     jobs: u16,
@@ -51,38 +53,54 @@ pub(crate) struct ReleasedArgs {
 /// Runs the command.
 pub(crate) fn run(args: &ReleasedArgs) -> Outcome {
     let jobs = format!("-j{}", args.jobs);
+    let includes = |check| args.only.is_none_or(|only| only == check);
     if args.only != Some(Check::Api) {
-        test_upgrade(args, &jobs)?;
+        let program = match &args.program {
+            Some(program) => fs::canonicalize(program)
+                .map_err(|error| failure(&format!("{}: {error}", program.display())))?,
+            None => program_of(&args.commit, &jobs)?,
+        };
+        println!("{}", program.display());
+        if includes(Check::Upgrade) {
+            test_upgrade(&program, args.jobs)?;
+        }
     }
-    if args.only != Some(Check::Upgrade) {
-        semver::check(args.commit.as_deref().unwrap_or(LATEST), &jobs)?;
+    if includes(Check::Api) {
+        semver::check(&args.commit, &jobs)?;
     }
     Ok(())
 }
 
-fn test_upgrade(args: &ReleasedArgs, jobs: &str) -> Outcome {
-    // The tests look for it there.
-    let dir = install::target().join("released");
-    let binary = dir.join("tenure");
-    fs::create_dir_all(&dir).map_err(|error| failure(&error))?;
-    if let Some(program) = &args.program {
-        let temp = dir.join("draft");
-        let copied = fs::copy(program, &temp).and_then(|_| fs::rename(&temp, &binary));
-        copied.map_err(|error| failure(&error))?;
-    } else if args.commit.is_some() || !binary.is_file() {
-        build(args.commit.as_deref().unwrap_or(LATEST), &dir, &binary, jobs)?;
-    }
+fn test_upgrade(program: &Path, jobs: u16) -> Outcome {
     install::nextest()?;
     install::servers()?;
     println!("==> upgrade tests");
     // Select the whole workspace, to reuse the build of `cargo xtask test`.
     let mut tests = install::cargo();
-    tests.args(["nextest", "run", "--workspace", "--test=e2e", "-E", TESTS, jobs]);
-    run_checked(tests.current_dir(install::workspace()))
+    tests.args(["nextest", "run", "-Pupgrade", "--workspace", "--test=e2e", "-E", UPGRADE_TESTS]);
+    tests.arg(format!("--build-jobs={jobs}")).env("TENURE_RELEASED_PROGRAM", program);
+    let workspace = install::workspace();
+    violations::guard(&workspace, "upgrade", || status(tests.current_dir(&workspace)))
+        .map_err(|why| Failure::new("the upgrade tests failed", why, "see their output above"))
+}
+
+/// Builds the program of a commit, once. It is kept by the commit's hash, since a name such as
+/// `HEAD` moves on.
+fn program_of(commit: &str, jobs: &str) -> Outcome<PathBuf> {
+    let mut git = Command::new("git");
+    git.args(["rev-parse", "--verify", "--short=8", &format!("{commit}^{{commit}}")]);
+    let hash = crate::tidy::output(git.current_dir(install::workspace()))
+        .map_err(|why| failure(&format!("cannot find the commit {commit}: {why}")))?;
+    let dir = install::target().join("released").join(hash.trim());
+    let binary = dir.join("tenure");
+    if !binary.is_file() {
+        build(hash.trim(), &dir, &binary, jobs)?;
+    }
+    Ok(binary)
 }
 
 fn build(commit: &str, dir: &Path, binary: &Path, jobs: &str) -> Outcome {
-    println!("==> building commit {commit} (this takes a while, once)");
+    eprintln!("==> building commit {commit} (this takes a while, once)");
     let source = dir.join("source");
     unpack(commit, &source)?;
     let target = dir.join("target");
@@ -108,10 +126,14 @@ fn unpack(commit: &str, dir: &Path) -> Outcome {
 }
 
 fn run_checked(command: &mut Command) -> Outcome {
+    status(command).map_err(|why| failure(&why))
+}
+
+fn status(command: &mut Command) -> Result<(), String> {
     match command.status() {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(failure(&format!("{command:?} exited with {status}"))),
-        Err(error) => Err(failure(&format!("{command:?}: {error}"))),
+        Ok(status) => Err(format!("{command:?} exited with {status}")),
+        Err(error) => Err(format!("{command:?}: {error}")),
     }
 }
 

@@ -1,6 +1,7 @@
 //! `cargo xtask test`: runs one tier, or every tier that this machine supports.
 //!
-//! Tests spend most of their time waiting, so the lints run concurrently at idle priority.
+//! Tests spend most of their time waiting, so the lints and the simulator run beside them at idle
+//! priority.
 
 pub(crate) mod basic;
 mod plan;
@@ -20,7 +21,7 @@ use xtask::tier::{Selection, Tier};
 
 use self::basic::BasicTests;
 use self::plan::{Plan, Tools};
-use self::step::Step;
+use self::step::{FailedStep, Step};
 
 /// Options of `cargo xtask test`.
 #[derive(Args)]
@@ -33,7 +34,7 @@ pub(crate) struct TestArgs {
     /// Run only lint, basic and unit, without rustdoc and the feature checks
     #[arg(long, conflicts_with = "tier")]
     quick: bool,
-    /// Also run the scenarios that the gate runs on fewer stores, and check each feature alone
+    /// Also test the rolling upgrade, and repeat checks on other versions, stores and packages
     #[arg(long, conflicts_with = "quick")]
     full: bool,
     /// Run the remaining steps after one has failed
@@ -68,14 +69,18 @@ pub(crate) fn run(args: &TestArgs) -> Outcome {
     let skip_dir = install::workspace().join("target/tmp/not-done");
     let _ = fs::remove_dir_all(&skip_dir);
 
-    let build_steps = Plan::new(args, &selection.ready, tools, &basic).before;
+    let Plan { alone, builds, .. } = Plan::new(args, &selection.ready, tools, &basic);
+    let mut failed = Vec::new();
+    run_in_order(&alone, args, &mut failed);
+    if !failed.is_empty() && !args.keep_going {
+        return Err(report(&failed));
+    }
     // Download the servers while the compiler runs.
     let installer = thread::spawn(move || {
         install::servers_for(&mut selection);
         selection
     });
-    let mut failed = Vec::new();
-    run_in_order(&build_steps, args, &mut failed);
+    run_in_order(&builds, args, &mut failed);
     // Wait even after a failure, so that no package is left half installed.
     let mut selection = installer.join().unwrap_or_else(|panic| resume_unwind(panic));
     let plan = Plan::new(args, &selection.ready, tools, &basic);
@@ -83,10 +88,8 @@ pub(crate) fn run(args: &TestArgs) -> Outcome {
         if must_run_all {
             selection.deny_skips()?;
         }
-        run_in_order(&plan.alone, args, &mut failed);
-    }
-    if failed.is_empty() || args.keep_going {
-        run_concurrently(&plan, args, &mut failed);
+        run_stages(&plan, args, &mut failed);
+        run_in_order(plan.last.as_slice(), args, &mut failed);
     }
 
     for (tiers, failure) in &selection.skipped {
@@ -94,21 +97,27 @@ pub(crate) fn run(args: &TestArgs) -> Outcome {
         notes.push(format!("skipped {}: {failure}", names.join(", ")));
     }
     notes.iter().for_each(|note| println!("{note}"));
-    if failed.is_empty() {
-        // After a failure, this list would push the cause out of the end of the log.
-        print_skipped_tests(&skip_dir);
-        let stages = [&build_steps, &plan.alone, &plan.tests, &plan.background, &plan.after];
-        let count: usize = stages.iter().map(|steps| steps.len()).sum();
-        println!("all {count} steps passed in {:.1} s", started.elapsed().as_secs_f32());
-        return Ok(());
+    if !failed.is_empty() {
+        return Err(report(&failed));
     }
-    let names: Vec<&str> = failed.iter().map(|step| step.name).collect();
-    let commands: Vec<&str> = failed.iter().map(|step| step.command_line.as_str()).collect();
-    Err(Failure::new(
+    // After a failure, this list would push the cause out of the end of the log.
+    print_skipped_tests(&skip_dir);
+    println!("all steps passed in {:.1} s", started.elapsed().as_secs_f32());
+    Ok(())
+}
+
+/// Ends the log with the causes.
+fn report(failed: &[FailedStep<'_>]) -> Failure {
+    for FailedStep { step, output } in failed {
+        println!("==> {} failed:\n{output}", step.name);
+    }
+    let names: Vec<&str> = failed.iter().map(|it| it.step.name.as_str()).collect();
+    let commands: Vec<&str> = failed.iter().map(|it| it.step.command_line.as_str()).collect();
+    Failure::new(
         format!("`cargo xtask test` failed at: {}", names.join(", ")),
         "see the output of that step above",
         format!("{} failed; run it alone: {}", names.join(", "), commands.join("   |   ")),
-    ))
+    )
 }
 
 /// Installs the tools that are needed before the build. Also returns a note for each tool that a
@@ -148,33 +157,32 @@ fn install_tools(selection: &mut Selection, in_ci: bool) -> Outcome<(Tools, Vec<
     Ok((tools, notes))
 }
 
-fn run_in_order<'a>(steps: &'a [Step], args: &TestArgs, failed: &mut Vec<&'a Step>) {
+fn run_in_order<'a>(steps: &'a [Step], args: &TestArgs, failed: &mut Vec<FailedStep<'a>>) {
     for step in steps {
-        if (failed.is_empty() || args.keep_going) && !step.run() {
-            failed.push(step);
+        if failed.is_empty() || args.keep_going {
+            failed.extend(step.run(!step.is_idle).err());
         }
     }
 }
 
-/// Runs the tests and the steps after them, and the background steps at the same time.
-fn run_concurrently<'a>(plan: &'a Plan, args: &TestArgs, failed: &mut Vec<&'a Step>) {
+/// Runs the stages in order, and the background steps at the same time.
+fn run_stages<'a>(plan: &'a Plan, args: &TestArgs, failed: &mut Vec<FailedStep<'a>>) {
+    let mut failed_in_background = Vec::new();
     thread::scope(|scope| {
-        let background = scope.spawn(|| {
-            let max_failures = if args.keep_going { usize::MAX } else { 1 };
-            let steps = plan.background.iter();
-            let failures = steps.filter_map(|step| Some((step, step.run_in_background()?)));
-            failures.take(max_failures).collect::<Vec<_>>()
-        });
-        run_in_order(&plan.tests, args, failed);
-        run_in_order(&plan.after, args, failed);
-        if !plan.background.is_empty() && !background.is_finished() {
-            println!("==> waiting for the background steps");
-        }
-        for (step, output) in background.join().unwrap_or_else(|panic| resume_unwind(panic)) {
-            println!("==> {} failed in the background:\n{output}", step.name);
-            failed.push(step);
+        scope.spawn(|| run_in_order(&plan.background, args, &mut failed_in_background));
+        for stage in &plan.stages {
+            if !failed.is_empty() && !args.keep_going {
+                break;
+            }
+            let start =
+                |(index, step): (usize, &'a Step)| scope.spawn(move || step.run(index == 0));
+            let threads: Vec<_> = stage.iter().enumerate().map(start).collect();
+            for thread in threads {
+                failed.extend(thread.join().unwrap_or_else(|panic| resume_unwind(panic)).err());
+            }
         }
     });
+    failed.append(&mut failed_in_background);
 }
 
 /// Lists the tests that called `skip_test`, with their reasons.

@@ -299,7 +299,7 @@ fn purity(package: &str, tree: &str) -> Vec<String> {
         .collect()
 }
 
-fn output(command: &mut Command) -> Result<String, String> {
+pub(crate) fn output(command: &mut Command) -> Result<String, String> {
     let result = command.output().map_err(|error| error.to_string()).and_then(|output| {
         if output.status.success() {
             String::from_utf8(output.stdout).map_err(|error| error.to_string())

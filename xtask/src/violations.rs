@@ -4,18 +4,18 @@ use std::{fs, path::Path};
 
 /// Printed by `assert_safe!` of the testkit.
 const MARKER: &str = "SAFETY VIOLATION";
-/// Where `.config/nextest.toml` puts the report, relative to the workspace.
-const REPORT: &str = "target/nextest/default/junit.xml";
 
 /// Runs the tests of `workspace` with `run_tests`, and fails if any attempt violated safety.
+/// `profile` is the nextest profile that they use.
 ///
 /// # Errors
 /// The tests with a violation, the error of `run_tests`, or that there is no report.
 pub fn guard(
     workspace: &Path,
+    profile: &str,
     run_tests: impl FnOnce() -> Result<(), String>,
 ) -> Result<(), String> {
-    let path = workspace.join(REPORT);
+    let path = workspace.join(format!("target/nextest/{profile}/junit.xml"));
     // The report of an earlier run must not count for this one.
     let _ = fs::remove_file(&path);
     let result = run_tests();
@@ -30,7 +30,7 @@ pub fn guard(
     Err(format!("{MARKER} in {}; the output is in {}", tests.join(", "), path.display()))
 }
 
-/// The names of the tests with a violation. The report holds the output of every failed attempt.
+/// The names of the tests with a violation. The report holds the output of every attempt.
 fn violators(report: &str) -> Vec<&str> {
     let cases = report.split("<testcase ").skip(1).filter(|case| case.contains(MARKER));
     cases.map(|case| case.split('"').nth(1).unwrap_or("a test")).collect()
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
     use crate::install;
 
-    /// Each test fails at its first attempt and passes at its second.
+    /// Each test passes, at its second attempt at the latest.
     const PLANTED: &str = r#"
         pub mod safety;
 
@@ -60,6 +60,11 @@ mod tests {
         #[test]
         fn sees_two_leaders_once() {
             assert_safe!(is_retry(), "two leaders");
+        }
+
+        #[test]
+        fn never_hears_of_two_leaders() {
+            let _ = std::thread::spawn(|| assert_safe!(false, "two leaders")).join();
         }
     "#;
 
@@ -80,9 +85,11 @@ mod tests {
         write("src/safety.rs", include_str!("../../tests/support/src/safety.rs"));
         write("src/lib.rs", PLANTED);
         let gate = |test: &str| {
-            guard(dir.path(), || {
+            guard(dir.path(), "ignored", || {
                 let mut nextest = install::cargo();
-                nextest.args(["nextest", "run", "--retries", "1", test]).current_dir(dir.path());
+                nextest
+                    .args(["nextest", "run", "-Pignored", "--retries=1", test])
+                    .current_dir(dir.path());
                 nextest.env("CARGO_TARGET_DIR", dir.path().join("target")).stdin(Stdio::null());
                 let output = nextest.output().unwrap();
                 assert!(output.status.success(), "nextest alone passes: {output:?}");
@@ -90,9 +97,14 @@ mod tests {
             })
         };
 
-        let failure = gate("sees_two_leaders_once").unwrap_err();
-        assert!(failure.contains("VIOLATION in sees_two_leaders_once;"), "{failure}");
+        for test in ["sees_two_leaders_once", "never_hears_of_two_leaders"] {
+            let failure = gate(test).unwrap_err();
+            assert!(failure.contains(&format!("VIOLATION in {test};")), "{failure}");
+        }
         assert_eq!(gate("times_out_once"), Ok(()));
-        assert!(guard(dir.path(), || Ok(())).is_err(), "a run without a report proves nothing");
+        assert!(
+            guard(dir.path(), "ignored", || Ok(())).is_err(),
+            "a run without a report proves nothing"
+        );
     }
 }

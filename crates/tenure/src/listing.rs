@@ -42,7 +42,7 @@ impl Elector {
     /// Lists the elections with this name prefix and their current state, sorted by name. Includes
     /// vacant elections. An empty prefix lists all.
     ///
-    /// Supported by quorums and `file://`; other stores may refuse.
+    /// Every supplied store supports this. An application's own store may refuse.
     ///
     /// # Errors
     /// [`Error::List`] if the store cannot list its elections or does not respond;

@@ -55,7 +55,7 @@ pub(super) fn client_go() -> Outcome {
         "-ldflags=-s",
         "-o",
     ]);
-    go.arg(&program).current_dir(&source).env("CGO_ENABLED", "0");
+    go.arg(&program).current_dir(&source);
     if go.stdin(Stdio::null()).status().is_ok_and(|status| status.success()) {
         return Ok(());
     }

@@ -13,16 +13,35 @@ pub(crate) struct BasicTests {
     pub(super) binary_ids: Vec<String>,
     /// Their directories, with which the names of their doctests begin.
     pub(crate) dirs: Vec<String>,
+    /// Cargo's arguments that select the other tests. `--workspace` changes the features of some
+    /// dependencies, so it would compile the basic ones a second time.
+    pub(super) other_targets: Vec<String>,
 }
 
 impl BasicTests {
     pub(crate) fn new(metadata: &Value) -> Self {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let members = metadata["workspace_default_members"].as_array();
-        let is_default = |package: &&Value| members.is_some_and(|ids| ids.contains(&package["id"]));
-        let mut tests = Self::default();
-        for package in packages(metadata).filter(is_default) {
+        let is_default = |package: &Value| members.is_some_and(|ids| ids.contains(&package["id"]));
+        let other_targets = vec!["--workspace".into(), "--lib".into()];
+        let mut tests = Self { other_targets, ..Self::default() };
+        for package in packages(metadata) {
             let name = text(&package["name"]);
+            let is_other = |target: &&Value| match target["kind"][0].as_str() {
+                Some("test") => !is_default(package) || target["test"] == false,
+                Some("bin") => !is_default(package) && target["test"] == true,
+                _ => false,
+            };
+            for target in targets(package).filter(is_other) {
+                let (kind, name) = (text(&target["kind"][0]), text(&target["name"]));
+                tests.other_targets.push(format!("--{kind}={name}"));
+            }
+            if !is_default(package) {
+                continue;
+            }
+            if !targets(package).any(|target| is_other(&target)) {
+                tests.other_targets.push(format!("--exclude={name}"));
+            }
             for target in targets(package).filter(|target| target["test"] == true) {
                 tests.binary_ids.push(match text(&target["kind"][0]).as_str() {
                     "lib" => name.clone(),
@@ -59,5 +78,9 @@ mod tests {
             [false; 3]
         );
         assert!(tests.dirs.contains(&"crates/tenure/".to_owned()), "{:?}", tests.dirs);
+        let has = |arg: &str| tests.other_targets.iter().any(|other| other == arg);
+        let others = ["--test=e2e", "--test=sim", "--bin=xtask", "--exclude=tenure-core"];
+        assert_eq!(others.map(has), [true; 4]);
+        assert_eq!(["--test=api", "--bin=tenure", "--exclude=tenure"].map(has), [false; 3]);
     }
 }

@@ -1,22 +1,24 @@
 //! Decides which steps run for a set of tiers.
 
-use std::path::Path;
+use std::path::PathBuf;
 
 use xtask::install;
 use xtask::tier::Tier;
 
 use super::TestArgs;
 use super::basic::BasicTests;
-use super::step::{Action, Step};
+use super::step::{Action, Env, Step};
+use crate::released::UPGRADE_TESTS;
 
-/// Every test target. Only a name or a pattern selects those with `test = false`.
-const ALL_TESTS: [&str; 4] = ["--workspace", "--lib", "--bins", "--test=*"];
 /// The only test of the unit tier that runs `openssl`.
 pub(super) const NEEDS_OPENSSL: &str = "unsupported_key_error_names_the_curve";
-/// Left to `--full`: the conformance suite on one server, where the gate runs it on three, and the
-/// load tests, which the gate runs on the quorum, in memory and on Redis.
-const REPEATED: &str = "package(tenure-testkit) and \
-    test(/^(one_(member|server)_conforms|a_crowd_(at_(etcd|postgres|zookeeper)|in_a_directory))$/)";
+/// Left to `--full`: the conformance suite on one server, where the gate runs it on three; the load
+/// tests, which the gate runs on the quorum, in memory and on Redis; and other server versions.
+const REPEATED: &str = "package(tenure-testkit) and (test(/::one_(member|server)_conforms/) \
+    or test(/::a_crowd_(at_(etcd|postgres|zookeeper)|in_a_directory)$/) \
+    or test(/::(other_versions_and_valkey_support|newer_version_supports)_elections$/))";
+/// These run in virtual time, so they can use the processor time that the others leave.
+const SIMULATED: &str = "package(tenure-sim) or package(tenure-explore) or package(tenure-lab)";
 
 /// Selects the example application, which is a workspace of its own.
 const EXAMPLE: &str = "--manifest-path=examples/axum/Cargo.toml";
@@ -25,15 +27,9 @@ const EXAMPLE: &str = "--manifest-path=examples/axum/Cargo.toml";
 const FEATURES: [&str; 9] =
     ["client", "tls", "quorum", "cron", "redis", "etcd", "zookeeper", "postgres", "kubernetes"];
 
-/// The client packages. Each has its own linters and tests, and all run the shared cases.
-const PACKAGES: [(&str, &str); 6] = [
-    ("Python", "clients/python/check"),
-    ("TypeScript", "clients/typescript/check"),
-    ("Go", "clients/go/check"),
-    ("Java", "clients/java/check"),
-    ("the program as a package", "clients/program/check"),
-    ("shared cases", "clients/cases/check"),
-];
+/// The directories in `clients/` that have a `check`. Those of one group are tested side by side.
+/// The packages' tests have no retries, so a group must not overload two cores.
+const CLIENTS: [&[&str]; 3] = [&["python", "go"], &["typescript", "java", "program"], &["cases"]];
 
 /// Which of the optional tools are installed.
 #[derive(Clone, Copy)]
@@ -47,15 +43,16 @@ pub(super) struct Tools {
 /// The steps of a run, in order.
 #[derive(Default)]
 pub(super) struct Plan {
-    /// Steps that need no server.
-    pub(super) before: Vec<Step>,
-    /// Tests without retries, which must not compete with other steps.
+    /// Quick checks, and tests without retries, which must not compete with other steps.
     pub(super) alone: Vec<Step>,
-    pub(super) tests: Vec<Step>,
-    /// Steps that use the CPU time that `tests` and `after` leave.
+    /// These run while the servers are installed.
+    pub(super) builds: Vec<Step>,
+    /// The steps of one stage run side by side.
+    pub(super) stages: Vec<Vec<Step>>,
+    /// Steps that use the processor time that the stages leave.
     pub(super) background: Vec<Step>,
-    /// Steps that use the binary built for the tests.
-    pub(super) after: Vec<Step>,
+    /// A step that uses cargo, and so would wait for the background steps anyway.
+    pub(super) last: Option<Step>,
 }
 
 impl Plan {
@@ -65,71 +62,93 @@ impl Plan {
         if tiers.contains(&Tier::Lint) {
             plan.add_lints(args, &jobs, tools);
         }
-        // This also builds the program and the library's examples with all stores, for other tiers.
-        let build_all = || cargo("build", None, &["test", "--workspace", "--no-run", &jobs]);
-        let needs_stores = tiers.iter().any(|tier| ![Tier::Lint, Tier::Basic].contains(tier));
-        if needs_stores {
-            plan.before.push(build_all());
-        }
-        if tiers.contains(&Tier::System) {
-            plan.before.push(example(&["build", &jobs]));
-        }
         if !tools.nextest && tiers.contains(&Tier::Unit) {
-            plan.alone.push(cargo("unit tests", None, &["test", "--workspace", &jobs]));
-            plan.alone.push(cargo(
-                "unit tests",
-                None,
-                &["test", "--workspace", "--test=cluster", "--test=service", &jobs],
-            ));
+            plan.alone.push(cargo("unit tests", &[], &["test", "--workspace", &jobs]));
+            let with_leases = ["test", "--workspace", "--test=cluster", "--test=service", &jobs];
+            plan.alone.push(cargo("unit tests", &[], &with_leases));
         } else if tiers.contains(&Tier::Basic) {
-            plan.alone.push(cargo("basic tests", None, &["test", &jobs]));
-            // That replaced the program in `target/debug` by one without stores.
-            plan.alone.extend(needs_stores.then(build_all));
+            plan.alone.push(cargo("basic tests", &[], &["test", &jobs]));
         }
         if tools.nextest && tiers.iter().any(|tier| tier.filter().is_some()) {
-            let list = install::workspace().join("target/tmp/tests.json");
-            plan.before.push(build(&jobs, &list));
-            if tiers.contains(&Tier::Unit) && !args.quick {
-                plan.before.push(doctests(&jobs, basic));
-            }
-            plan.tests.push(nextest(&list, "all", &filter(args, tiers, tools, basic)));
-            if tiers.contains(&Tier::Unit) {
-                plan.tests.push(nextest(&list, "only", &basic.filter()));
-            }
+            plan.add_tests(args, tiers, tools, basic);
+        }
+        if tiers.iter().any(|tier| ![Tier::Lint, Tier::Basic].contains(tier)) {
+            // After the basic tests' build, which leaves a program without stores in `target/debug`.
+            let build = ["build", "--workspace", "--bin=tenure", "--example=own_store", &jobs];
+            plan.builds.push(cargo("program", &[], &build));
+        }
+        if tiers.contains(&Tier::System) || (tiers.contains(&Tier::Lint) && !args.quick) {
+            plan.builds.push(example(&jobs, tiers.contains(&Tier::Lint)));
         }
         if tiers.contains(&Tier::Clients) {
-            plan.after = PACKAGES.iter().map(|(name, path)| script(name, path)).collect();
+            plan.add_clients(args.full);
+        }
+        if args.full && tiers.contains(&Tier::Compat) {
+            let upgrade = ["xtask", "released", "--only=upgrade", "--jobs", &jobs[2..]];
+            plan.last = Some(cargo("rolling upgrade", &[], &upgrade));
         }
         plan
     }
 
+    fn add_tests(&mut self, args: &TestArgs, tiers: &[Tier], tools: Tools, basic: &BasicTests) {
+        let others = TestBuild { name: "workspace", targets: &basic.other_targets };
+        let filter = filter(args, tiers, tools, basic);
+        self.stages.push(vec![others.run("default", "all", &filter)]);
+        if tiers.contains(&Tier::Unit) {
+            let basic = TestBuild { name: "basic", targets: &[] };
+            self.builds.push(basic.build(args.jobs));
+            self.stages.push(vec![basic.run("ignored", "only", "all()")]);
+            self.background.push(others.run("simulated", "all", SIMULATED).at_idle_priority());
+        }
+        self.builds.push(others.build(args.jobs));
+        if tiers.contains(&Tier::Unit) && !args.quick {
+            self.builds.push(doctests(&format!("-j{}", args.jobs), basic));
+        }
+    }
+
+    /// The packages are linted and built beside the first stage, and tested after the last.
+    fn add_clients(&mut self, is_full: bool) {
+        let lint = |client: &&str| client_check(client, &["--lint"]).at_idle_priority();
+        let lints: Vec<_> = CLIENTS.concat().iter().map(lint).collect();
+        match self.stages.first_mut() {
+            Some(stage) => stage.extend(lints),
+            None => self.stages.push(lints),
+        }
+        let flags: &[&str] = if is_full { &["--test", "--full"] } else { &["--test"] };
+        // The READMEs' examples have fixed ports, so `--full` runs one package at a time.
+        let group_size = if is_full { 1 } else { usize::MAX };
+        for group in CLIENTS.iter().flat_map(|group| group.chunks(group_size)) {
+            self.stages.push(group.iter().map(|client| client_check(client, flags)).collect());
+        }
+    }
+
     fn add_lints(&mut self, args: &TestArgs, jobs: &str, tools: Tools) {
-        self.before.push(cargo("format", None, &["fmt", "--all", "--check"]));
-        self.before.push(cargo("format", None, &["fmt", EXAMPLE, "--check"]));
-        let command_line = "cargo xtask tidy".into();
-        self.before.push(Step { name: "tidy", command_line, action: Action::Tidy });
+        self.alone.push(cargo("format", &[], &["fmt", "--all", "--check"]));
+        self.alone.push(cargo("format", &[], &["fmt", EXAMPLE, "--check"]));
+        self.alone.push(Step::new("tidy", "cargo xtask tidy", Action::Tidy));
         if tools.deny {
             let deny = ["deny", "check", "bans", "licenses", "sources"];
-            self.before.push(cargo("dependencies", None, &deny));
+            self.alone.push(cargo("dependencies", &[], &deny));
         }
         if tools.shellcheck {
-            let command_line = "target/tools/shellcheck/bin/shellcheck SCRIPT...".into();
-            self.before.push(Step { name: "scripts", command_line, action: Action::Shellcheck });
+            let command_line = "target/tools/shellcheck/bin/shellcheck SCRIPT...";
+            self.alone.push(Step::new("scripts", command_line, Action::Shellcheck));
         }
         let clippy = ["clippy", "--workspace", "--all-targets", jobs, "--", "-D", "warnings"];
-        self.background.push(cargo("lint", None, &clippy));
+        let mut lints = vec![cargo("lint", &[], &clippy)];
         if !args.quick {
-            self.background.push(example(&["clippy", jobs, "--", "-D", "warnings"]));
-            self.background.extend(feature_checks(jobs, args.full));
+            lints.extend(feature_checks(jobs, args.full));
             let docs = ["doc", "--workspace", "--no-deps", jobs];
-            self.background.push(cargo("docs", Some(("RUSTDOCFLAGS", "-D warnings")), &docs));
+            lints.push(cargo("docs", &[("RUSTDOCFLAGS", "-D warnings")], &docs));
         }
+        self.background.extend(lints.into_iter().map(Step::at_idle_priority));
     }
 }
 
 /// The nextest filter for `tiers`.
 fn filter(args: &TestArgs, tiers: &[Tier], tools: Tools, basic: &BasicTests) -> String {
-    let mut conditions = vec![format!("not {}", basic.filter())];
+    let mut conditions =
+        vec![format!("not ({} or {SIMULATED} or {UPGRADE_TESTS})", basic.filter())];
     if !args.full {
         conditions.push(format!("not ({REPEATED})"));
     }
@@ -144,41 +163,60 @@ fn filter(args: &TestArgs, tiers: &[Tier], tools: Tools, basic: &BasicTests) -> 
     conditions.join(" and ")
 }
 
-fn nextest(list: &Path, run_ignored: &str, filter: &str) -> Step {
-    let ignored = format!("--run-ignored={run_ignored}");
-    let targets = ALL_TESTS.join(" ").replace('*', "'*'");
-    let command_line = format!("cargo nextest run {targets} {ignored} -E '{filter}'");
-    // Use the prebuilt binaries: cargo would wait for the build lock, which the lints hold.
-    let list = list.display().to_string();
-    let args = ["nextest", "run", "--binaries-metadata", &list, &ignored, "-E", filter];
-    let action = Action::Tests(args.iter().map(ToString::to_string).collect());
-    Step { name: "tests", command_line, action }
+/// Test programs that are built first, and run without cargo: it would wait for the build lock,
+/// which the lints hold.
+struct TestBuild<'a> {
+    name: &'static str,
+    /// Cargo's arguments that select them.
+    targets: &'a [String],
 }
 
-/// The remaining doctests. `--exclude` would change the features of dependencies, and rebuild them.
+impl TestBuild<'_> {
+    fn list(&self) -> PathBuf {
+        install::workspace().join(format!("target/tmp/{}-tests.json", self.name))
+    }
+
+    fn build(&self, jobs: u16) -> Step {
+        let mut args = strings(&["nextest", "list", &format!("--build-jobs={jobs}")]);
+        args.extend_from_slice(self.targets);
+        let command_line = format!("cargo {}", args.join(" "));
+        args.extend(strings(&["--list-type=binaries-only", "--message-format=json"]));
+        let action = Action::Build { args, list: self.list() };
+        Step::new(&format!("{} build", self.name), &command_line, action)
+    }
+
+    /// Each run has its own nextest `profile`, and so its own report.
+    fn run(&self, profile: &'static str, run_ignored: &str, filter: &str) -> Step {
+        let ignored = format!("--run-ignored={run_ignored}");
+        let command_line =
+            format!("cargo nextest run {} {ignored} -E '{filter}'", self.targets.join(" "));
+        let list = format!("--binaries-metadata={}", self.list().display());
+        let args = strings(&["nextest", "run", "-P", profile, &list, &ignored, "-E", filter]);
+        Step::new(&format!("{profile} tests"), &command_line, Action::Tests { args, profile })
+    }
+}
+
+/// The remaining doctests.
 fn doctests(jobs: &str, basic: &BasicTests) -> Step {
     let mut args = vec!["test", "--doc", "--workspace", jobs, "--"];
     args.extend(basic.dirs.iter().flat_map(|dir| ["--skip", dir]));
-    cargo("examples in docs", None, &args)
+    cargo("examples in docs", &[], &args)
 }
 
-/// The example shares the target directory, where its test looks for it.
-fn example(args: &[&str]) -> Step {
+/// Builds the example in the shared target directory, where its test looks for it. Clippy runs
+/// within that build, because `cargo clippy` would check its 200 dependencies again.
+fn example(jobs: &str, with_clippy: bool) -> Step {
+    const CLIPPY: Env =
+        &[("RUSTC_WORKSPACE_WRAPPER", "clippy-driver"), ("CLIPPY_ARGS", "-Dwarnings")];
     let target = format!("--target-dir={}", install::target().display());
-    cargo("example", None, &[&[args[0], EXAMPLE, &target], &args[1..]].concat())
+    cargo("example", if with_clippy { CLIPPY } else { &[] }, &["build", EXAMPLE, &target, jobs])
 }
 
-fn script(name: &'static str, path: &'static str) -> Step {
-    let command_line = format!("TENURE_PROGRAM=$PWD/target/debug/tenure {path}");
-    Step { name, command_line, action: Action::Script(path) }
-}
-
-fn build(jobs: &str, list: &Path) -> Step {
-    let args = [&["nextest", "list", "--build-jobs", &jobs[2..]], &ALL_TESTS[..]].concat();
-    let command_line = format!("cargo {}", args.join(" ").replace('*', "'*'"));
-    let only = ["--list-type", "binaries-only", "--message-format", "json"];
-    let args = args.iter().chain(&only).map(ToString::to_string).collect();
-    Step { name: "build", command_line, action: Action::Build { args, list: list.to_path_buf() } }
+fn client_check(client: &str, flags: &'static [&'static str]) -> Step {
+    let path = format!("clients/{client}/check");
+    let name = format!("{path} {}", flags.join(" "));
+    let command_line = format!("TENURE_PROGRAM=$PWD/target/debug/tenure {name}");
+    Step::new(&name, &command_line, Action::Script { path, flags })
 }
 
 /// Checks the library with no feature and, if `is_full`, with each feature alone; clippy covers all
@@ -186,24 +224,25 @@ fn build(jobs: &str, list: &Path) -> Step {
 /// The xtask package is included so that every check reuses the same build of the proc macros.
 fn feature_checks(jobs: &str, is_full: bool) -> Vec<Step> {
     let features: &[&str] = if is_full { &FEATURES } else { &[] };
-    let check = |feature: &str, env| {
+    let check = |feature: &str, env: Env| {
         let flag = format!("--features={feature}");
         let packages = ["check", "-q", "-p", "tenure", "-p", "xtask"];
         let args = [&packages[..], &["--no-default-features", &flag, jobs]].concat();
         cargo("features", env, &args)
     };
     // The code for macOS and Windows, as far as Linux can check it: see the library's `build.rs`.
-    let portable = check("tls", Some(("TENURE_BUILD_PORTABLE", "1")));
-    [""].iter().chain(features).map(|feature| check(feature, None)).chain([portable]).collect()
+    let portable = check("tls", &[("TENURE_BUILD_PORTABLE", "1")]);
+    [""].iter().chain(features).map(|feature| check(feature, &[])).chain([portable]).collect()
 }
 
-fn cargo(name: &'static str, env: Option<(&'static str, &'static str)>, args: &[&str]) -> Step {
-    let prefix = env.map(|(key, value)| format!("{key}='{value}' ")).unwrap_or_default();
-    Step {
-        name,
-        command_line: format!("{prefix}cargo {}", args.join(" ")),
-        action: Action::Cargo { args: args.iter().map(ToString::to_string).collect(), env },
-    }
+fn cargo(name: &str, env: Env, args: &[&str]) -> Step {
+    let mut words: Vec<_> = env.iter().map(|(key, value)| format!("{key}='{value}'")).collect();
+    words.push(format!("cargo {}", args.join(" ")));
+    Step::new(name, &words.join(" "), Action::Cargo { args: strings(args), env })
+}
+
+fn strings(words: &[&str]) -> Vec<String> {
+    words.iter().map(ToString::to_string).collect()
 }
 
 #[cfg(test)]
@@ -214,77 +253,62 @@ mod tests {
         tier: None,
         skip: Vec::new(),
         quick: false,
-        full: true,
+        full: false,
         keep_going: false,
         jobs: 2,
     };
     const TOOLS: Tools = Tools { nextest: true, openssl: true, deny: true, shellcheck: true };
 
-    fn command_lines(steps: &[Step]) -> Vec<&str> {
-        steps.iter().map(|step| step.command_line.as_str()).collect()
+    fn names<'a>(steps: impl IntoIterator<Item = &'a Step>) -> Vec<&'a str> {
+        steps.into_iter().map(|step| step.name.as_str()).collect()
     }
 
     fn plan(tiers: &[Tier], tools: Tools) -> Plan {
-        let basic = BasicTests {
-            binary_ids: vec!["a".into(), "a::b".into()],
-            dirs: vec!["crates/a/".into()],
-        };
-        Plan::new(&ARGS, tiers, tools, &basic)
+        Plan::new(&ARGS, tiers, tools, &BasicTests::default())
     }
 
     #[test]
-    fn full_run_has_every_test_once() {
-        let plan = plan(Tier::all(), TOOLS);
-        let build_example = example(&["build", "-j2"]).command_line;
-        let before = [
-            "cargo fmt --all --check",
-            "cargo fmt --manifest-path=examples/axum/Cargo.toml --check",
-            "cargo xtask tidy",
-            "cargo deny check bans licenses sources",
-            "target/tools/shellcheck/bin/shellcheck SCRIPT...",
-            "cargo test --workspace --no-run -j2",
-            &build_example,
-            "cargo nextest list --build-jobs 2 --workspace --lib --bins --test='*'",
-            "cargo test --doc --workspace -j2 -- --skip crates/a/",
-        ];
-        assert_eq!(command_lines(&plan.before), before);
-        assert_eq!(command_lines(&plan.alone), ["cargo test -j2", before[5]]);
-        assert!(
-            plan.tests[1].command_line.ends_with("only -E '(binary_id(=a) | binary_id(=a::b))'")
-        );
-        assert!(
-            plan.tests[0].command_line.ends_with(" -E 'not (binary_id(=a) | binary_id(=a::b))'")
-        );
-        assert_eq!(plan.background.len(), 14);
-        assert_eq!(plan.after.len(), PACKAGES.len());
+    fn gate_builds_the_program_last_and_checks_every_client() {
+        let gate = plan(Tier::all(), TOOLS);
+        let builds = ["basic build", "workspace build", "examples in docs", "program", "example"];
+        assert_eq!(names(&gate.builds), builds);
+        let background = ["lint", "features", "features", "docs", "simulated tests"];
+        assert_eq!(names(&gate.background), background);
+        let (first, later) = (names(&gate.stages[0]), names(gate.stages[1..].iter().flatten()));
+        assert_eq!([first[0], later[0]], ["default tests", "ignored tests"]);
+        for dir in install::workspace().join("clients").read_dir().unwrap().flatten() {
+            let check = format!("clients/{}/check", dir.file_name().display());
+            let exists = dir.path().join("check").exists();
+            assert_eq!(first.contains(&format!("{check} --lint").as_str()), exists, "{check}");
+            assert_eq!(later.contains(&format!("{check} --test").as_str()), exists, "{check}");
+        }
     }
 
     #[test]
-    fn gate_leaves_out_the_repeated_scenarios_and_checks() {
-        let args = TestArgs { full: false, ..ARGS };
-        let gate = Plan::new(&args, Tier::all(), TOOLS, &BasicTests::default());
-        assert!(gate.tests[0].command_line.ends_with(&format!(" and not ({REPEATED})'")));
-        assert_eq!(gate.background.len(), 5);
+    fn only_full_run_has_the_repeated_checks_and_the_upgrade() {
+        for full in [false, true] {
+            let args = TestArgs { full, ..ARGS };
+            let plan = Plan::new(&args, Tier::all(), TOOLS, &BasicTests::default());
+            assert_eq!(plan.stages[0][0].command_line.contains(REPEATED), !full);
+            assert_eq!(plan.stages[2][0].name.ends_with("--full"), full);
+            assert_eq!(plan.background.len() > FEATURES.len(), full);
+            assert_eq!(plan.last.is_some(), full);
+        }
     }
 
     #[test]
     fn single_tier_runs_only_its_own_steps() {
         let system = plan(&[Tier::System], TOOLS);
-        assert!(system.tests[0].command_line.ends_with("test(/^system::/)))'"));
-        assert!(system.alone.is_empty() && system.background.is_empty() && system.after.is_empty());
-        assert!(plan(&[Tier::Lint, Tier::Basic], TOOLS).tests.is_empty());
+        assert_eq!(names(system.stages.iter().flatten()), ["default tests"]);
+        assert!(system.stages[0][0].command_line.ends_with("test(/^system::/)))'"));
+        assert!(system.alone.is_empty() && system.background.is_empty());
+        assert!(plan(&[Tier::Lint, Tier::Basic], TOOLS).stages.is_empty());
     }
 
     #[test]
     fn unit_tier_falls_back_to_cargo_test() {
         let plan = plan(&[Tier::Basic, Tier::Unit], Tools { nextest: false, ..TOOLS });
-        assert_eq!(
-            command_lines(&plan.alone),
-            [
-                "cargo test --workspace -j2",
-                "cargo test --workspace --test=cluster --test=service -j2"
-            ]
-        );
-        assert!(plan.tests.is_empty());
+        assert_eq!(names(&plan.alone), ["unit tests"; 2]);
+        assert!(plan.stages.is_empty());
     }
 }

@@ -1,9 +1,9 @@
 //! One step of `cargo xtask test`, and how it is run.
 
-use std::fs;
 use std::path::PathBuf;
-use std::process::{Command, ExitStatus, Output, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Instant;
+use std::{fs, io};
 
 use xtask::{install, violations};
 
@@ -14,88 +14,115 @@ use crate::tidy;
 /// must behave the same in CI as on a developer's machine.
 const CI: &str = "CI";
 
+/// Environment variables and their values.
+pub(super) type Env = &'static [(&'static str, &'static str)];
+
 pub(super) struct Step {
-    pub(super) name: &'static str,
+    pub(super) name: String,
     /// The shell command that runs this step alone.
     pub(super) command_line: String,
-    pub(super) action: Action,
+    action: Action,
+    pub(super) is_idle: bool,
 }
 
 pub(super) enum Action {
     Cargo {
         args: Vec<String>,
-        env: Option<(&'static str, &'static str)>,
+        env: Env,
     },
     /// Runs a script with `TENURE_PROGRAM` set to the binary under test.
-    Script(&'static str),
-    /// Builds all tests and writes the paths of their binaries to `list`.
+    Script {
+        path: String,
+        flags: &'static [&'static str],
+    },
+    /// Builds tests and writes the paths of their binaries to `list`.
     Build {
         args: Vec<String>,
         list: PathBuf,
     },
-    /// Runs the tests, and fails on a safety violation in any attempt.
-    Tests(Vec<String>),
+    /// Runs tests, and fails on a safety violation in any attempt.
+    Tests {
+        args: Vec<String>,
+        profile: &'static str,
+    },
     Tidy,
     Shellcheck,
 }
 
+/// A step that has failed.
+pub(super) struct FailedStep<'a> {
+    pub(super) step: &'a Step,
+    /// The output that was not shown yet, and the reason.
+    pub(super) output: String,
+}
+
 impl Step {
-    /// Runs the step and returns whether it passed.
-    pub(super) fn run(&self) -> bool {
+    pub(super) fn new(name: &str, command_line: &str, action: Action) -> Self {
+        Self { name: name.into(), command_line: command_line.into(), action, is_idle: false }
+    }
+
+    pub(super) fn at_idle_priority(self) -> Self {
+        Self { is_idle: true, ..self }
+    }
+
+    /// Runs the step. Of several that run at once, only one can have `shows_output`.
+    pub(super) fn run(&self, shows_output: bool) -> Result<(), FailedStep<'_>> {
         println!("==> {}: {}", self.name, self.command_line);
         let started = Instant::now();
-        let result = match &self.action {
-            Action::Tidy => tidy::check(),
-            Action::Shellcheck => shell::shellcheck().and_then(|mut command| status(&mut command)),
-            Action::Cargo { args, env } => status(command(args).envs(*env)),
-            Action::Tests(args) => {
-                violations::guard(&install::workspace(), || status(&mut command(args)))
+        let mut output = String::new();
+        let result = self.action.run(|command| {
+            let mut idle = self.is_idle.then(|| at_idle_priority(command));
+            let command = idle.as_mut().unwrap_or(command);
+            command.current_dir(install::workspace()).env_remove(CI);
+            let status =
+                if shows_output { command.status() } else { capture(command, &mut output) };
+            match status {
+                Ok(status) if status.success() => Ok(()),
+                Ok(status) => Err(format!("it exited with {status}")),
+                Err(error) => Err(error.to_string()),
             }
-            Action::Script(path) => {
-                let mut script = Command::new(install::workspace().join(path));
-                script.env("TENURE_PROGRAM", install::target().join("debug/tenure"));
-                status(script.envs([install::NO_CLIENT_ENV]).env_remove(CI).stdin(Stdio::null()))
-            }
-            Action::Build { args, list } => {
-                let dir = list.parent().map_or(Ok(()), fs::create_dir_all);
-                let file = dir.and_then(|()| fs::File::create(list));
-                file.map_err(|error| format!("{}: {error}", list.display()))
-                    .and_then(|file| status(command(args).stdout(file)))
-            }
-        };
-        self.report(started, &result)
-    }
-
-    /// Runs the step at idle priority, and returns its output if it fails. The output is captured
-    /// because nextest's progress bar would overwrite it.
-    pub(super) fn run_in_background(&self) -> Option<String> {
-        let Action::Cargo { args, env } = &self.action else {
-            return (!self.run()).then(String::new);
-        };
-        let started = Instant::now();
-        let (result, output) = match at_idle_priority(command(args).envs(*env)).output() {
-            Ok(Output { status, stdout, stderr }) => {
-                (check_status(status), [stdout, stderr].concat())
-            }
-            Err(error) => (Err(format!("sh: {error}")), Vec::new()),
-        };
-        (!self.report(started, &result)).then(|| String::from_utf8_lossy(&output).into_owned())
-    }
-
-    fn report(&self, started: Instant, result: &Result<(), String>) -> bool {
+        });
         let seconds = started.elapsed().as_secs_f32();
-        match result {
+        match &result {
             Ok(()) => println!("<== {} ok, {seconds:.1} s", self.name),
             Err(why) => println!("<== {} FAILED after {seconds:.1} s: {why}", self.name),
         }
-        result.is_ok()
+        result.map_err(|why| FailedStep { step: self, output: output + &why })
     }
 }
 
-fn command(args: &[String]) -> Command {
-    let mut command: Command = install::cargo();
-    command.args(args).current_dir(install::workspace()).env_remove(CI);
-    command
+impl Action {
+    fn run(&self, execute: impl FnOnce(&mut Command) -> Result<(), String>) -> Result<(), String> {
+        let mut cargo = install::cargo();
+        match self {
+            Self::Tidy => tidy::check(),
+            Self::Shellcheck => execute(&mut shell::shellcheck()?),
+            Self::Cargo { args, env } => execute(cargo.args(args).envs(env.iter().copied())),
+            Self::Tests { args, profile } => {
+                violations::guard(&install::workspace(), profile, || execute(cargo.args(args)))
+            }
+            Self::Script { path, flags } => {
+                let mut script = Command::new(install::workspace().join(path));
+                script.args(*flags).env("TENURE_PROGRAM", install::target().join("debug/tenure"));
+                execute(script.envs([install::NO_CLIENT_ENV]).stdin(Stdio::null()))
+            }
+            Self::Build { args, list } => {
+                let dir = list.parent().map_or(Ok(()), fs::create_dir_all);
+                let file = dir.and_then(|()| fs::File::create(list));
+                let file = file.map_err(|error| format!("{}: {error}", list.display()))?;
+                execute(cargo.args(args).stdout(file))
+            }
+        }
+    }
+}
+
+/// Collects the output in a file: a pipe would wait for any process that a test leaves behind.
+fn capture(command: &mut Command, output: &mut String) -> io::Result<ExitStatus> {
+    let log = tempfile::NamedTempFile::new()?;
+    command.stdout(log.as_file().try_clone()?).stderr(log.as_file().try_clone()?);
+    let status = command.stdin(Stdio::null()).status()?;
+    output.push_str(&String::from_utf8_lossy(&fs::read(log.path())?));
+    Ok(status)
 }
 
 /// Wraps a command so that it runs under `SCHED_IDLE`. If `chrt` is missing or not permitted, the
@@ -110,14 +137,5 @@ fn at_idle_priority(command: &Command) -> Command {
             None => idle.env_remove(name),
         };
     }
-    idle.current_dir(install::workspace());
     idle
-}
-
-fn status(command: &mut Command) -> Result<(), String> {
-    command.status().map_err(|error| error.to_string()).and_then(check_status)
-}
-
-fn check_status(status: ExitStatus) -> Result<(), String> {
-    if status.success() { Ok(()) } else { Err(format!("it exited with {status}")) }
 }
