@@ -105,6 +105,7 @@ fn clients_in_five_languages_see_no_difference() {
             .map(|handle| handle.join().unwrap())
     });
     for (ours, theirs) in ours.iter().zip(etcd_3_4).chain(ours.iter().zip(etcd_3_7)) {
-        assert_eq!(*ours, theirs);
+        // The testkit numbers etcd's members from zero.
+        assert_eq!(*ours, theirs.replace("started, n0,", "started, n1,"));
     }
 }
