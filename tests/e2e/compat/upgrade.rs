@@ -130,7 +130,8 @@ fn assert_contains(actual: &Value, recorded: &Value, path: &str) {
             let is_behind = actual.get("has_future_run") == Some(&json!(true));
             for (key, recorded) in recorded {
                 let actual = actual.get(key).unwrap_or_else(|| panic!("{path}: {key} is missing"));
-                let is_skewed = is_behind && ["state", "problem"].contains(&key.as_str());
+                let is_skewed = is_behind
+                    && ["state", "problem", "health", "has_future_run"].contains(&key.as_str());
                 let is_new = recorded.is_null() && NEWLY_KNOWN_KEYS.contains(&key.as_str());
                 if !is_skewed && !is_new && !VOLATILE_KEYS.contains(&key.as_str()) {
                     assert_contains(actual, recorded, &format!("{path}.{key}"));

@@ -207,8 +207,7 @@ fn no_two_hosts_hold_the_address_under_any_leader_failure() {
     let from = journal.position();
     hosts.ip(SWITCH, "link set to-b down");
     wait_for_move(from, "a");
-    // A stall can delay the removal, which does no harm while the host is cut off.
-    assert!(hosts.ip("b", "-o address show").lines().all(|line| !line.contains(ADDRESSES[0])));
+    assert_safe!(hosts.ip("b", "-o address show").lines().all(|line| !line.contains(ADDRESSES[0])));
 
     for kind in ["new", "kept"] {
         let gap = check_responders(&journal, kind, &["a", "b", "a", "b", "a", "b", "a"]);

@@ -21,7 +21,9 @@ pub(super) fn partition_is_kept_stopped(store: &Store<'_>) {
     // Instances that are still starting can have one process each too. An eviction while partitions
     // move makes their plans differ, and two of them then wait for the paused partition.
     let each_leads = || {
-        let statuses = ["orders/0", "orders/1", "orders/2"].map(|name| store.status(name));
+        // There is no JSON for a partition that does not exist yet.
+        let outputs = [0, 1, 2].map(|index| store.run(&format!("status orders/{index} --json")));
+        let statuses = outputs.map(|it| serde_json::from_str::<Value>(&it.out).unwrap_or_default());
         ["a", "b", "c"].iter().all(|id| statuses.iter().any(|it| it["leader"]["id"] == *id))
     };
     wait_until("even shares", || holders() == [1; 3] && each_leads());

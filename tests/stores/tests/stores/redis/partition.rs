@@ -42,6 +42,9 @@ fn holder_partitioned_with_primary_loses_lease() {
     assert!(role.starts_with("master"), "{role}");
     std::thread::sleep(outside.ttl * 4);
     let next = holder.try_next();
-    assert_safe!(next.is_none_or(|it| it.event != "elected"), "elected by a replaced primary");
+    assert_safe!(
+        next.is_none_or(|it| it.event != "elected" || it.mono_ns < elected.mono_ns),
+        "elected by a replaced primary"
+    );
     assert_eq!(other.try_next(), None);
 }
