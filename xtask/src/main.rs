@@ -4,6 +4,7 @@
 mod bench;
 mod dist;
 mod explore;
+mod faults;
 mod fuzz;
 mod msrv;
 mod mutants;
@@ -37,6 +38,8 @@ enum Task {
     Released(released::ReleasedArgs),
     /// Run the simulator, with many seeds or one
     Sim(sim::SimArgs),
+    /// Run work through random, combined faults of PostgreSQL and Redis
+    Faults(faults::FaultsArgs),
     /// Explore the state machines exhaustively, with more faults than the tests do
     Explore(explore::ExploreArgs),
     /// Check with cargo-mutants that the tests notice changes to the safety rules
@@ -60,6 +63,7 @@ fn main() -> ExitCode {
         Task::Tidy(args) => tidy::run(&args),
         Task::Released(args) => released::run(&args),
         Task::Sim(args) => sim::run(&args),
+        Task::Faults(args) => faults::run(&args),
         Task::Explore(args) => explore::run(&args),
         Task::Mutants(args) => mutants::run(&args),
         Task::Fuzz(args) => fuzz::run(&args),

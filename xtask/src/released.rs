@@ -19,7 +19,7 @@ use xtask::{
 };
 
 /// The latest commit that counts as released.
-const LATEST: &str = "32f4e54d";
+pub(crate) const LATEST: &str = "32f4e54d";
 /// The tests that need the program of a release.
 pub(crate) const UPGRADE_TESTS: &str = "test(/^compat::rolling::/)";
 
@@ -62,7 +62,9 @@ pub(crate) fn run(args: &ReleasedArgs) -> Outcome {
         };
         println!("{}", program.display());
         if includes(Check::Upgrade) {
-            test_upgrade(&program, args.jobs)?;
+            let mut cargo = install::cargo();
+            cargo.env("TENURE_RELEASED_PROGRAM", program);
+            run_tests(cargo, "upgrade", UPGRADE_TESTS, args.jobs)?;
         }
     }
     if includes(Check::Api) {
@@ -71,22 +73,23 @@ pub(crate) fn run(args: &ReleasedArgs) -> Outcome {
     Ok(())
 }
 
-fn test_upgrade(program: &Path, jobs: u16) -> Outcome {
+/// Runs end-to-end tests that the gate leaves out, under their own nextest `profile`.
+pub(crate) fn run_tests(mut cargo: Command, profile: &str, filter: &str, jobs: u16) -> Outcome {
     install::nextest()?;
     install::servers()?;
-    println!("==> upgrade tests");
+    println!("==> {profile} tests");
     // Select the whole workspace, to reuse the build of `cargo xtask test`.
-    let mut tests = install::cargo();
-    tests.args(["nextest", "run", "-Pupgrade", "--workspace", "--test=e2e", "-E", UPGRADE_TESTS]);
-    tests.arg(format!("--build-jobs={jobs}")).env("TENURE_RELEASED_PROGRAM", program);
+    cargo.args(["nextest", "run", "-P", profile, "--workspace", "--test=e2e", "-E", filter]);
+    cargo.args(["--run-ignored=all", &format!("--build-jobs={jobs}")]);
     let workspace = install::workspace();
-    violations::guard(&workspace, "upgrade", || status(tests.current_dir(&workspace)))
-        .map_err(|why| Failure::new("the upgrade tests failed", why, "see their output above"))
+    violations::guard(&workspace, profile, || status(cargo.current_dir(&workspace))).map_err(
+        |why| Failure::new(format!("the {profile} tests failed"), why, "see their output above"),
+    )
 }
 
 /// Builds the program of a commit, once. It is kept by the commit's hash, since a name such as
 /// `HEAD` moves on.
-fn program_of(commit: &str, jobs: &str) -> Outcome<PathBuf> {
+pub(crate) fn program_of(commit: &str, jobs: &str) -> Outcome<PathBuf> {
     let mut git = Command::new("git");
     git.args(["rev-parse", "--verify", "--short=8", &format!("{commit}^{{commit}}")]);
     let hash = crate::tidy::output(git.current_dir(install::workspace()))

@@ -89,7 +89,7 @@ pub(crate) fn run(args: &TestArgs) -> Outcome {
             selection.deny_skips()?;
         }
         run_stages(&plan, args, &mut failed);
-        run_in_order(plan.last.as_slice(), args, &mut failed);
+        run_in_order(&plan.last, args, &mut failed);
     }
 
     for (tiers, failure) in &selection.skipped {

@@ -14,6 +14,7 @@ mod migration_tools;
 mod operate;
 pub(crate) mod outages;
 mod programs;
+mod random_faults;
 mod resets;
 pub(crate) mod schemas;
 mod sentinel;

@@ -70,6 +70,8 @@ struct LinkState {
     connection_count: AtomicU32,
     blocks: Mutex<Blocks>,
     released: Condvar,
+    /// See [`Proxy::for_client`].
+    clients: Mutex<Vec<(String, Arc<LinkState>)>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -77,6 +79,15 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl LinkState {
+    /// The link of the client that this connection's first request names, if it has one.
+    fn link_of_client(&self, client: &TcpStream) -> Option<Arc<Self>> {
+        let clients = Some(lock(&self.clients).clone()).filter(|clients| !clients.is_empty())?;
+        let mut buffer = [0; 1024];
+        let length = client.peek(&mut buffer).ok()?;
+        let request = String::from_utf8_lossy(&buffer[..length]);
+        clients.into_iter().find(|(name, _)| request.contains(name)).map(|(_, link)| link)
+    }
+
     fn wait_while_held(&self, number: u32) {
         drop(self.released.wait_while(lock(&self.blocks), |blocks| number < blocks.hold_below));
     }
@@ -146,6 +157,16 @@ impl Proxy {
     /// When no port can be bound.
     pub fn add_upstream(&self, server: u16) -> io::Result<u16> {
         listen(&self.link, (Ipv4Addr::LOCALHOST, 0).into(), server)
+    }
+
+    /// Returns a proxy on the same port for the connections whose first request contains `name`,
+    /// such as a login. They have only that proxy's faults. This tells clients apart where the
+    /// servers announce their own addresses.
+    #[must_use]
+    pub fn for_client(&self, name: &str) -> Self {
+        let link = Arc::new(LinkState::default());
+        lock(&self.link.clients).push((name.to_owned(), Arc::clone(&link)));
+        Self { port: self.port, link }
     }
 
     /// The local port that the proxy listens on.
@@ -240,6 +261,12 @@ impl Proxy {
         self.link.connection_count.load(SeqCst)
     }
 
+    /// Number of connections that are open to the server.
+    #[must_use]
+    pub fn open_connections(&self) -> usize {
+        lock(&self.link.connections).iter().filter(|it| it.strong_count() > 0).count()
+    }
+
     /// The connections accepted so far, and how often a response has followed a request on them.
     /// Pipelined requests count once.
     #[must_use]
@@ -271,7 +298,10 @@ fn listen(link: &Arc<LinkState>, address: SocketAddr, server: u16) -> io::Result
             let number = link.connection_count.fetch_add(1, SeqCst);
             let link = Arc::clone(&link);
             // If the server is down, the client sees its connection close immediately.
-            thread::spawn(move || serve(&link, number, client, server));
+            thread::spawn(move || match link.link_of_client(&client) {
+                Some(own) => serve(&own, own.connection_count.fetch_add(1, SeqCst), client, server),
+                None => serve(&link, number, client, server),
+            });
         }
     });
     Ok(port)

@@ -8,7 +8,7 @@ use xtask::tier::Tier;
 use super::TestArgs;
 use super::basic::BasicTests;
 use super::step::{Action, Env, Step};
-use crate::released::UPGRADE_TESTS;
+use crate::{faults::FAULT_TESTS, released::UPGRADE_TESTS};
 
 /// The only test of the unit tier that runs `openssl`.
 pub(super) const NEEDS_OPENSSL: &str = "unsupported_key_error_names_the_curve";
@@ -51,8 +51,8 @@ pub(super) struct Plan {
     pub(super) stages: Vec<Vec<Step>>,
     /// Steps that use the processor time that the stages leave.
     pub(super) background: Vec<Step>,
-    /// A step that uses cargo, and so would wait for the background steps anyway.
-    pub(super) last: Option<Step>,
+    /// Steps that use cargo, and so would wait for the background steps anyway.
+    pub(super) last: Vec<Step>,
 }
 
 impl Plan {
@@ -85,7 +85,10 @@ impl Plan {
         }
         if args.full && tiers.contains(&Tier::Compat) {
             let upgrade = ["xtask", "released", "--only=upgrade", "--jobs", &jobs[2..]];
-            plan.last = Some(cargo("rolling upgrade", &[], &upgrade));
+            plan.last.push(cargo("rolling upgrade", &[], &upgrade));
+        }
+        if args.full && tiers.contains(&Tier::Stores) {
+            plan.last.push(cargo("random faults", &[], &["xtask", "faults", "--jobs", &jobs[2..]]));
         }
         plan
     }
@@ -147,8 +150,10 @@ impl Plan {
 
 /// The nextest filter for `tiers`.
 fn filter(args: &TestArgs, tiers: &[Tier], tools: Tools, basic: &BasicTests) -> String {
-    let mut conditions =
-        vec![format!("not ({} or {SIMULATED} or {UPGRADE_TESTS})", basic.filter())];
+    let mut conditions = vec![format!(
+        "not ({} or {SIMULATED} or {UPGRADE_TESTS} or {FAULT_TESTS})",
+        basic.filter()
+    )];
     if !args.full {
         conditions.push(format!("not ({REPEATED})"));
     }
@@ -292,7 +297,7 @@ mod tests {
             assert_eq!(plan.stages[0][0].command_line.contains(REPEATED), !full);
             assert_eq!(plan.stages[2][0].name.ends_with("--full"), full);
             assert_eq!(plan.background.len() > FEATURES.len(), full);
-            assert_eq!(plan.last.is_some(), full);
+            assert_eq!(names(&plan.last) == ["rolling upgrade", "random faults"], full);
         }
     }
 

@@ -20,6 +20,6 @@ pub use pgbouncer::PgBouncer;
 pub use postgres::Postgres;
 pub use process::Server;
 pub use redis::{Redis, redis_cli};
-pub use sentinel::Sentinels;
+pub use sentinel::{Sentinels, start_sentinel};
 pub use tenure_test_support::{free_port, free_ports};
 pub use zookeeper::ZooKeeper;

@@ -7,8 +7,9 @@ use super::{Postgres, Server, free_port};
 /// A connection pooler. Dropping it stops the pooler and removes its directory.
 #[derive(Debug)]
 pub struct PgBouncer {
-    _server: Server,
-    _dir: tempfile::TempDir,
+    server: Server,
+    command: Command,
+    dir: tempfile::TempDir,
     port: u16,
 }
 
@@ -18,14 +19,21 @@ impl PgBouncer {
     /// # Errors
     /// When it does not start. If the program is missing, the error names its package.
     pub fn start(server: &Postgres, settings: &[&str]) -> io::Result<Self> {
+        Self::start_for_port(server.port(), settings)
+    }
+
+    /// Like [`PgBouncer::start`], for whatever listens on this local port.
+    ///
+    /// # Errors
+    /// As [`PgBouncer::start`].
+    pub fn start_for_port(server: u16, settings: &[&str]) -> io::Result<Self> {
         let (dir, port) = (tempfile::tempdir()?, free_port()?);
         let users = dir.path().join("users");
         fs::write(&users, "\"postgres\" \"secret\"\n")?;
         let config = format!(
-            "[databases]\npostgres = host=127.0.0.1 port={} user=postgres\n\
+            "[databases]\npostgres = host=127.0.0.1 port={server} user=postgres\n\
              [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n\
              auth_type = md5\nauth_file = {}\n{}\n",
-            server.port(),
             users.display(),
             settings.join("\n")
         );
@@ -42,7 +50,17 @@ impl PgBouncer {
         };
         let mut server = Server::start(command.arg(&file), "pgbouncer", &dir.path().join("log"))?;
         server.wait_for_port(port)?;
-        Ok(Self { _server: server, _dir: dir, port })
+        Ok(Self { server, command, dir, port })
+    }
+
+    /// Kills the pooler, and starts it again on the same port.
+    ///
+    /// # Errors
+    /// As [`PgBouncer::start`].
+    pub fn restart(&mut self) -> io::Result<()> {
+        self.server.kill();
+        self.server = Server::start(&mut self.command, "pgbouncer", &self.dir.path().join("log"))?;
+        self.server.wait_for_port(self.port)
     }
 
     /// The pooler's loopback port.

@@ -164,7 +164,11 @@ impl Postgres {
     /// # Errors
     /// As [`Postgres::start`].
     pub fn standby(&self) -> io::Result<Self> {
-        let standby = Self::prepare(&self.bin_dir, &[])?;
+        let standby = {
+            // A standby needs at least the primary's limit.
+            let settings = self.settings.iter().filter(|it| it.starts_with("max_connections"));
+            Self::prepare(&self.bin_dir, &Vec::from_iter(settings.map(String::as_str)))?
+        };
         let source = format!("host=127.0.0.1 port={} user=postgres", self.port);
         let mut backup = command(&self.bin_dir.join("pg_basebackup"));
         run_checked(
@@ -175,6 +179,19 @@ impl Postgres {
                 .args(["-d", source.as_str()]),
         )?;
         standby.into_started()
+    }
+
+    /// Disconnects a standby from its primary, so that its promotion loses all later writes.
+    ///
+    /// # Errors
+    /// As [`Postgres::sql`].
+    pub fn stop_replication(&self) -> io::Result<()> {
+        self.sql("ALTER SYSTEM SET primary_conninfo = ''")?;
+        self.sql("SELECT pg_reload_conf()")?;
+        while !self.sql("SELECT pid FROM pg_stat_wal_receiver")?.is_empty() {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        Ok(())
     }
 
     fn prepare(bin_dir: &Path, settings: &[&str]) -> io::Result<Self> {

@@ -16,6 +16,22 @@ const DOWN_AFTER_MS: u32 = 500;
 /// A sentinel that is not scheduled for 2 s enters TILT mode and starts no failover for this long.
 const TILT_PERIOD: Duration = Duration::from_secs(30);
 
+/// Starts one sentinel with these lines of configuration, and returns its port too.
+///
+/// # Errors
+/// When it is not installed or does not become ready.
+pub fn start_sentinel(dir: &Path, config: &str) -> io::Result<(u16, Server)> {
+    let port = free_port()?;
+    fs::create_dir_all(dir)?;
+    // Sentinel rewrites this file.
+    let file = dir.join("sentinel.conf");
+    fs::write(&file, format!("port {port}\nbind 127.0.0.1\ndir {}\n{config}", dir.display()))?;
+    let mut command = Command::new("redis-sentinel");
+    let mut server = Server::start(command.arg(&file), "redis-sentinel", &dir.join("log"))?;
+    server.wait_for_port(port)?;
+    Ok((port, server))
+}
+
 /// A primary, a replica and three sentinels, killed on drop.
 #[derive(Debug)]
 pub struct Sentinels {
@@ -69,27 +85,13 @@ impl Sentinels {
             let info = group.cli(primary_port, &["INFO", "replication"]);
             info.is_ok_and(|info| info.contains("state=online"))
         });
+        let config = format!(
+            "{acl_config}sentinel monitor {PRIMARY_NAME} 127.0.0.1 {primary_port} 2\n{auth_config}\
+             sentinel down-after-milliseconds {PRIMARY_NAME} {DOWN_AFTER_MS}\n\
+             sentinel failover-timeout {PRIMARY_NAME} 2000\n"
+        );
         for index in 0..3 {
-            let port = free_port()?;
-            let sentinel_dir = dir.join(format!("s{index}"));
-            fs::create_dir_all(&sentinel_dir)?;
-            // Sentinel rewrites this file.
-            let file = sentinel_dir.join("sentinel.conf");
-            fs::write(
-                &file,
-                format!(
-                    "port {port}\nbind 127.0.0.1\ndir {}\n{acl_config}\
-                     sentinel monitor {PRIMARY_NAME} 127.0.0.1 {primary_port} 2\n{auth_config}\
-                     sentinel down-after-milliseconds {PRIMARY_NAME} {DOWN_AFTER_MS}\n\
-                     sentinel failover-timeout {PRIMARY_NAME} 2000\n",
-                    sentinel_dir.display()
-                ),
-            )?;
-            let mut command = Command::new("redis-sentinel");
-            let log = sentinel_dir.join("log");
-            let mut server = Server::start(command.arg(&file), "redis-sentinel", &log)?;
-            server.wait_for_port(port)?;
-            group.sentinels.push((port, server));
+            group.sentinels.push(start_sentinel(&dir.join(format!("s{index}")), &config)?);
         }
         group.wait_until("three sentinels and a replica", || group.is_healthy())?;
         Ok(group)

@@ -1,0 +1,146 @@
+//! A PostgreSQL primary with two asynchronous standbys, reached directly or through PgBouncer.
+//!
+//! As the manual requires, a former primary is stopped before a promotion, and returns as a standby.
+
+use std::collections::VecDeque;
+
+use tenure_testkit::{
+    proxy::Proxy,
+    servers::{PgBouncer, Postgres, free_port},
+};
+use tenure_world::Rng;
+
+use super::{
+    Deployment, log,
+    network::{Disruption, Network, hosts, redirect},
+    sleep,
+};
+
+const POOLER_SETTINGS: [&str; 4] = [
+    "pool_mode = transaction",
+    "query_wait_timeout = 10",
+    "max_client_conn = 240",
+    "server_login_retry = 1",
+];
+
+pub(super) struct Servers {
+    servers: Vec<Postgres>,
+    primary: usize,
+    /// The standbys that can be promoted.
+    standbys: VecDeque<usize>,
+    public_ports: Vec<u16>,
+    /// The pooler, and the address of the current primary behind it.
+    pooler: Option<(PgBouncer, Proxy)>,
+}
+
+impl Servers {
+    pub(super) fn start(network: &mut Network, is_pooled: bool) -> Self {
+        let primary = Postgres::start(&["max_connections=300"]).unwrap();
+        let [second, third] = [(); 2].map(|()| primary.standby().unwrap());
+        let pooler = is_pooled.then(|| {
+            let address = Proxy::start(primary.port()).unwrap();
+            (PgBouncer::start_for_port(address.port(), &POOLER_SETTINGS).unwrap(), address)
+        });
+        let servers = vec![primary, second, third];
+        let ports = match &pooler {
+            Some((pooler, _)) => vec![pooler.port()],
+            None => servers.iter().map(Postgres::port).collect(),
+        };
+        let public_ports: Vec<_> = ports.iter().map(|_| free_port().unwrap()).collect();
+        public_ports.iter().zip(ports).for_each(|(public, port)| network.add_server(*public, port));
+        Self { servers, primary: 0, standbys: [1, 2].into(), public_ports, pooler }
+    }
+}
+
+impl Deployment for Servers {
+    fn url(&self, client: &str) -> String {
+        let hosts = hosts(&self.public_ports);
+        format!(
+            "postgres://postgres:secret@{hosts}/postgres?sslmode=disable&schema=tenure&application_name={client}"
+        )
+    }
+
+    fn max_connections(&self) -> usize {
+        40
+    }
+
+    fn primary(&mut self) -> usize {
+        if self.pooler.is_some() { 0 } else { self.primary }
+    }
+
+    fn spare(&mut self) -> Option<usize> {
+        self.pooler.is_none().then_some(usize::from(self.primary == 0))
+    }
+
+    fn stop_replication(&mut self) {
+        if let Some(next) = self.standbys.front() {
+            self.servers[*next].stop_replication().unwrap();
+        }
+    }
+
+    /// The second standby does not follow the first, so its promotion loses all writes of the first.
+    fn fail_over(&mut self, is_planned: bool, _: &mut Rng) {
+        let Some(next) = self.standbys.pop_front() else { return log("  no standby is left") };
+        let former = &mut self.servers[self.primary];
+        if is_planned {
+            former.stop()
+        } else {
+            former.crash()
+        }
+        assert_eq!(self.servers[next].sql("SELECT pg_promote()").unwrap(), "t");
+        self.primary = next;
+        log(format!("  promoted server {next}"));
+        if let Some((_, address)) = &self.pooler {
+            redirect(address, self.servers[next].port());
+        }
+    }
+
+    fn inject_own_fault(&mut self, rng: &mut Rng) -> bool {
+        let primary = &mut self.servers[self.primary];
+        let seconds = rng.pick(&[0.5, 4.0, 14.0]);
+        match (rng.below(4), &mut self.pooler) {
+            (0, Some((pooler, _))) => {
+                log("  restarting the pooler");
+                pooler.restart().unwrap();
+            }
+            (1, Some((_, address))) => {
+                let disruption =
+                    rng.pick(&[Disruption::Hang, Disruption::LoseResponses, Disruption::Reset]);
+                log(format!("  {disruption:?} behind the pooler for {seconds} s"));
+                disruption.begin(address);
+                sleep(seconds);
+                disruption.end(address);
+            }
+            (0 | 2, _) => {
+                log(format!("  crash for {seconds} s"));
+                primary.crash();
+                sleep(seconds);
+                primary.restart().unwrap();
+            }
+            _ => {
+                log(format!("  read-only for {seconds} s"));
+                for (value, seconds) in [("on", seconds), ("off", 0.0)] {
+                    primary
+                        .sql(&format!("ALTER SYSTEM SET default_transaction_read_only = {value}"))
+                        .unwrap();
+                    primary.sql("SELECT pg_reload_conf()").unwrap();
+                    sleep(seconds);
+                }
+            }
+        }
+        false
+    }
+
+    fn heal(&mut self, network: &Network) {
+        if self.standbys.len() == 2 {
+            return;
+        }
+        self.standbys = [1, 2].map(|offset| (self.primary + offset) % 3).into();
+        for &index in &self.standbys {
+            self.servers[index] = self.servers[self.primary].standby().unwrap();
+            if self.pooler.is_none() {
+                network.replace_server(index, self.servers[index].port());
+            }
+        }
+    }
+}
