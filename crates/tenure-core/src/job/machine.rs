@@ -8,7 +8,7 @@ use super::{
     SlotHolder, Start, StartError, Wait,
     follow_up::{History, RetryPolicy},
     plan::{Memory, Plan, Planner},
-    record::{EncodedRecords, MIN_SLOT, RunStatus, SlotRecord},
+    record::{EncodedRecords, MIN_SLOT, RunStatus, SlotRecord, last_taker},
     requests::{Machine, Now, Request, Requests, Response, Step},
 };
 use crate::{
@@ -336,6 +336,11 @@ impl JobMachine {
 
     fn decide(&mut self, slot: &Slot, job: Result<Option<&Job>, StoreError>, now: Now) -> Phase {
         let Some(request) = &self.spec.slot else { return Phase::Elected };
+        if let Some(token) = self.options.final_attempt.filter(|seen| last_taker(slot) < *seen) {
+            let holder =
+                SlotHolder { slot: request.name().to_owned(), token, owner: String::new() };
+            return Phase::Decided(Decision::Skip(Skip { reason: SkipReason::Unfinished, holder }));
+        }
         let records = (slot, job.as_ref().ok().copied().flatten());
         let planner = Planner::new(&self.spec, request, &self.memory, records);
         let holder = planner.holder.token;

@@ -109,6 +109,11 @@ impl<'a> SlotRecord<'a> {
     }
 }
 
+/// The last tenure that took a slot or gave one back. It falls only if the store loses writes.
+pub(super) fn last_taker(slot: &Slot) -> Token {
+    SlotRecord::parse(slot.name.as_str()).token.unwrap_or_default()
+}
+
 /// Within one tenure, a later status sorts higher.
 fn encode(legacy: &str, token: Token, status: RunStatus, owner: &str, slot: &str) -> String {
     let token = format!("{:0TOKEN_DIGITS$}", token.get());

@@ -7,6 +7,7 @@
 //! **Invariant:** a start is *in flight* from its read until its process is decided. None begins
 //! beyond [`MAX_FRESH`] or [`MAX_IN_FLIGHT`].
 //! **Invariant:** a pending tick that ends is reported, unless it is known to have been taken.
+//! **Invariant:** a tick whose last attempt was seen does not start again, even if the store loses it.
 
 mod ownership;
 mod reconcile;
@@ -16,7 +17,7 @@ mod types;
 use alloc::collections::{BTreeMap, VecDeque};
 use core::{mem, time::Duration};
 
-use crate::{ElectionName, Moment, WallTime, backend::StoreError, hash::fnv1a};
+use crate::{ElectionName, Moment, Token, WallTime, backend::StoreError, hash::fnv1a};
 pub use ownership::Ownership;
 use tick::{State, TickState};
 pub use types::{Action, Cause, CronJob, Effect, JobView, Progress};
@@ -59,8 +60,11 @@ impl Scheduler {
     pub fn insert(&mut self, job: CronJob, wall: WallTime) {
         let previous = self.ticks.get(&job.name).filter(|old| old.job.schedule == job.schedule);
         let is_catch_up = previous.is_none_or(|old| old.is_catch_up && wall < old.next);
-        self.remove(&job.name);
         let mut tick = TickState::new(job, wall, is_catch_up, self.seed);
+        if let Some(previous) = previous.filter(|old| old.at == tick.at) {
+            tick.seen = previous.seen;
+        }
+        self.remove(&tick.job.name);
         if tick.has_expired(wall) {
             tick.state = State::Done;
         }
@@ -132,6 +136,13 @@ impl Scheduler {
             }
             self.effects.extend(action.map(|action| tick.effect(action)));
         }
+    }
+
+    /// For the process of [`Action::Start`]: its [`final_attempt`](super::RunOptions::final_attempt).
+    #[must_use]
+    pub fn final_attempt(&self, name: &ElectionName) -> Option<Token> {
+        let TickState { seen, job, .. } = self.ticks.get(name)?;
+        (seen.attempts >= job.max_attempts).then_some(seen.min_token)
     }
 
     /// The tenure of [`Action::Watch`] may have ended.

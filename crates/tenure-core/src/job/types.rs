@@ -57,6 +57,9 @@ pub struct RunOptions {
     pub has_failure_hook: bool,
     /// For a run without a slot: the schedule of the crontab's entry that it belongs to.
     pub schedule: Option<Schedule>,
+    /// The slot's last permitted attempt was seen to start, in this tenure or a later one. If the
+    /// slot record is older, the store has lost that attempt, and the slot is skipped.
+    pub final_attempt: Option<Token>,
 }
 
 /// Why a job was started. A start by a person makes one run, without backoff or retries.

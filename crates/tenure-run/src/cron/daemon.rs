@@ -345,6 +345,7 @@ impl Daemon<'_> {
                     is_catch_up,
                     stays_queued,
                     has_failed_to_start: self.failed_starts.get(&name) == Some(&tick),
+                    final_attempt: self.scheduler.final_attempt(&name),
                     crontab: self.reconciler.crontab.clone(),
                     scheduler_pid: std::process::id(),
                     signal_mask: self.signals.original_mask(),

@@ -15,7 +15,7 @@ use tenure_command::{
     output::SUBJECT,
     process::die_with_parent,
 };
-use tenure_core::{ElectionName, WallTime, job::SlotRequest};
+use tenure_core::{ElectionName, Token, WallTime, job::SlotRequest};
 use tenure_quorum::clock;
 
 use super::{
@@ -57,6 +57,7 @@ pub(super) struct Tick {
     pub(super) is_catch_up: bool,
     pub(super) stays_queued: bool,
     pub(super) has_failed_to_start: bool,
+    pub(super) final_attempt: Option<Token>,
     pub(super) crontab: Option<ElectionName>,
     pub(super) scheduler_pid: u32,
     pub(super) signal_mask: u64,
@@ -137,6 +138,7 @@ impl Start {
                         .with_crontab(tick.crontab),
                     stays_queued: tick.stays_queued,
                     has_failed_to_start: tick.has_failed_to_start,
+                    final_attempt: tick.final_attempt,
                     id: tick.id,
                 });
                 tenure_tls::dns::inherit(tick.addresses);

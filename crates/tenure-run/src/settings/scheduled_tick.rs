@@ -6,7 +6,7 @@ use std::{io, os::fd::AsFd, process::Stdio};
 use rustix::fs::{OFlags, fcntl_setfl};
 use tenure_command::output::queue::{self, STDERR};
 use tenure_core::{
-    WallTime,
+    Token, WallTime,
     job::{SlotRequest, scheduler::Progress},
 };
 use tokio::net::unix::pipe::Receiver;
@@ -26,6 +26,8 @@ pub(crate) struct ScheduledTick {
     pub(crate) next: WallTime,
     /// An earlier start of this tick has failed on this replica, and has reported that.
     pub(crate) has_failed_to_start: bool,
+    /// See [`tenure_core::job::RunOptions::final_attempt`].
+    pub(crate) final_attempt: Option<Token>,
     pub(crate) id: u64,
 }
 

@@ -53,6 +53,7 @@ impl JobRunner {
         }
         let mut options = RunOptions::default();
         options.is_background = settings.options.tick.is_some();
+        options.final_attempt = settings.options.tick.as_ref().and_then(|tick| tick.final_attempt);
         options.has_failure_hook = settings.hooks.failure.is_some();
         options.schedule.clone_from(&settings.options.extra_run_of);
         let machine = JobMachine::new(spec, shm.slot_done_by()).with_options(options);

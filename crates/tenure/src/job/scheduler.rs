@@ -7,7 +7,7 @@ use std::{
 
 use core::{fmt::Display, time::Duration};
 use tenure_core::{
-    ElectionName, WallTime,
+    ElectionName, Token, WallTime,
     backend::StoreError,
     job::{
         Decision, JobMachine, JobSpec, RunOptions, SlotRequest,
@@ -146,7 +146,9 @@ where
                     }
                     Action::Start { id, is_catch_up, .. } => {
                         cancel = StopSignal::default();
-                        start.spawn(this.start(id, (tick, is_catch_up), cancel.clone(), inputs));
+                        let machine =
+                            this.machine(tick, is_catch_up, scheduler.final_attempt(name));
+                        start.spawn(this.start(id, machine, cancel.clone(), inputs));
                     }
                     Action::Cancel(_) => cancel.raise(),
                     Action::Delay(cause) => {
@@ -186,20 +188,30 @@ where
         }
     }
 
-    /// Contends for one tick, and makes at most one attempt. The scheduler starts further ones.
-    async fn start(
-        self: Arc<Self>,
-        id: u64,
-        (tick, is_catch_up): (WallTime, bool),
-        cancel: StopSignal,
-        inputs: UnboundedSender<Input>,
-    ) {
-        let CronJob { name, schedule, max_delay, .. } = self.entry.clone();
+    fn machine(
+        &self,
+        tick: WallTime,
+        is_catch_up: bool,
+        final_attempt: Option<Token>,
+    ) -> JobMachine {
+        let CronJob { schedule, max_delay, .. } = self.entry.clone();
         let request = SlotRequest::tick(schedule, tick).with_max_delay(max_delay, is_catch_up);
         let spec = JobSpec { slot: Some(request), ..self.job.spec.clone() };
         let mut options = RunOptions::default();
         options.is_background = true;
-        let machine = JobMachine::new(spec, None).with_options(options);
+        options.final_attempt = final_attempt;
+        JobMachine::new(spec, None).with_options(options)
+    }
+
+    /// Contends for one tick, and makes at most one attempt. The scheduler starts further ones.
+    async fn start(
+        self: Arc<Self>,
+        id: u64,
+        machine: JobMachine,
+        cancel: StopSignal,
+        inputs: UnboundedSender<Input>,
+    ) {
+        let name = self.entry.name.clone();
         let mut driver = JobDriver::new(self.job.candidate.elector.clone(), name, machine);
         let report = |progress| _ = inputs.send(Input::Progress(id, progress));
         let result = self.attempt(&mut driver, &cancel, report).await;

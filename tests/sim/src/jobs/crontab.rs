@@ -2,8 +2,9 @@
 //!
 //! The rest of the job series covers one job on the real lease protocol. Here the store is a plain
 //! table of leases and records, and the faults are those of a deployment: deploys, crashes, edits,
-//! outages, missing scripts, slow processors, a slow store and clock jumps.
+//! outages, missing scripts, slow processors, a slow store, lost writes and clock jumps.
 
+mod lost_writes;
 pub(super) mod monitoring;
 mod process;
 mod rules;
@@ -15,14 +16,15 @@ use tenure_core::{
     ElectionName, Moment, Token, WallTime,
     backend::StoreError,
     job::{
-        Calendar, Schedule,
+        Calendar, JobMachine, RunOptions, Schedule,
         scheduler::{Action, CronJob, Effect, JobView, Scheduler},
     },
 };
 use tenure_world::Rng;
 
 use super::wall_time;
-use crate::{Violation, trace::Trace, world::MS};
+use crate::{JobMutant, Violation, trace::Trace, world::MS};
+use lost_writes::Knowledge;
 use process::Process;
 use rules::Rules;
 
@@ -54,6 +56,7 @@ struct Replica {
     responses: Vec<(u64, u64, Result<JobView, StoreError>)>,
     watches: BTreeMap<ElectionName, Token>,
     processes: Vec<Process>,
+    knowledge: Knowledge,
 }
 
 struct Simulation<'a> {
@@ -67,11 +70,19 @@ struct Simulation<'a> {
     is_overloaded: bool,
     /// The time of a round trip to the store, if it is slow. A read takes 6, and a start 25.
     latency: u64,
+    loses_writes: bool,
+    /// The state of each election when the replication stopped.
+    standby: Option<Vec<JobView>>,
+    mutant: Option<JobMutant>,
     rules: Rules,
 }
 
 /// Runs one seed.
-pub(super) fn run(seed: u64, trace: &mut Trace) -> Result<(), Violation> {
+pub(super) fn run(
+    seed: u64,
+    mutant: Option<JobMutant>,
+    trace: &mut Trace,
+) -> Result<(), Violation> {
     let mut rng = Rng::new(seed);
     let is_overloaded = rng.percent(25);
     let latency = if !is_overloaded && rng.percent(25) { 300 * MS } else { 0 };
@@ -99,10 +110,14 @@ pub(super) fn run(seed: u64, trace: &mut Trace) -> Result<(), Violation> {
         last_token: 0,
         is_overloaded,
         latency,
+        loses_writes: seed.is_multiple_of(2),
+        standby: None,
+        mutant,
         rules,
     };
     while world.now < END {
         world.now += STEP;
+        world.lose_writes();
         world.expire_leases();
         for (index, replica) in replicas.iter_mut().enumerate() {
             world.inject_fault(index, replica);
@@ -173,7 +188,12 @@ impl Simulation<'_> {
                 *replica = Replica { down_until: until, lacks_scripts, ..Replica::default() };
             }
         }
+        // A scheduler remembers only its current tick, and an edit discards the pending reads.
+        if ["clock jump", "repair"].contains(&fault) {
+            replica.knowledge.exhausted.clear();
+        }
         if fault != "outage" {
+            replica.knowledge.in_flight.clear();
             self.rules.on_interruption(index, wall_time(self.now));
         }
     }
@@ -192,6 +212,7 @@ impl Simulation<'_> {
         });
         for (_, id, view) in replica.responses.extract_if(.., |(at, ..)| *at <= self.now) {
             scheduler.on_read(id, view, moment, wall);
+            replica.knowledge.exhausted.extend(replica.knowledge.in_flight.remove(&id));
         }
         let is_cut = self.now < replica.cut_until;
         let has_ended = |name: &ElectionName, token: &mut Token| {
@@ -208,7 +229,7 @@ impl Simulation<'_> {
         }
         while let Some(effect) = scheduler.poll(moment, wall) {
             self.trace.line(self.now, || format!("crontab on r{index}: {effect:?}"));
-            self.execute(index, replica, effect);
+            self.execute(index, replica, &scheduler, effect);
         }
         self.check_cost(replica, scheduler.timeout(moment, wall))?;
         replica.scheduler = Some(scheduler);
@@ -219,6 +240,7 @@ impl Simulation<'_> {
         &mut self,
         index: usize,
         replica: &mut Replica,
+        scheduler: &Scheduler,
         Effect { name, tick, action }: Effect,
     ) {
         match action {
@@ -228,6 +250,10 @@ impl Simulation<'_> {
             }
             Action::Read(id) => {
                 let view = self.store[&name].view.clone();
+                let tick = (name, tick);
+                if self.shows_final_attempt(&view, &tick) {
+                    replica.knowledge.in_flight.insert(id, tick);
+                }
                 replica.responses.push((
                     self.now + 6 * self.latency + self.rng.below(2 * STEP),
                     id,
@@ -242,13 +268,16 @@ impl Simulation<'_> {
                 let spec =
                     process::spec(&self.jobs[&name], tick, is_catch_up, replica.lacks_scripts);
                 self.rules.tick(&name, tick).processes += 1;
-                replica.processes.push(Process::new(
-                    id,
-                    (name, tick),
-                    spec,
-                    stays_queued,
-                    ready_at,
-                ));
+                let mut options = RunOptions::default();
+                if self.mutant != Some(JobMutant::SchedulerForgetsRuns) {
+                    options.final_attempt = scheduler.final_attempt(&name);
+                }
+                let machine = JobMachine::new(spec, None).with_options(options);
+                let tick = (name, tick);
+                let must_skip = replica.knowledge.exhausted.contains(&tick);
+                let mut process = Process::new(id, tick, machine, stays_queued, ready_at);
+                process.must_skip = must_skip;
+                replica.processes.push(process);
             }
             Action::Cancel(id) => {
                 replica.processes.iter_mut().for_each(|it| it.is_cancelled |= it.id == id);

@@ -68,8 +68,8 @@ pub fn run_jobs(seed: u64, mutant: Option<JobMutant>, keep_trace: bool) -> RunOu
     let result = catch_unwind(AssertUnwindSafe(|| {
         let recovery = simulation.run()?;
         crontab::monitoring::run(seed, mutant, simulation.world.trace())?;
-        if mutant.is_none() && seed.is_multiple_of(9) {
-            crontab::run(seed, simulation.world.trace())?;
+        if mutant.map_or(seed.is_multiple_of(9), |it| it == JobMutant::SchedulerForgetsRuns) {
+            crontab::run(seed, mutant, simulation.world.trace())?;
         }
         Ok(recovery)
     }));

@@ -71,6 +71,8 @@ mutants! {
     KilledRunUnreported = "killed-run-unreported" by "hook_once",
     /// A survivor calls the hook without waiting for a late result.
     HookBeforeLateResult = "hook-before-late-result" by "hook_once",
+    /// A scheduler believes a store that has lost a run, as in 0.1.9.
+    SchedulerForgetsRuns = "scheduler-forgets-runs" by "attempts_bounded",
     /// A job has no deadline before its first run.
     NewJobUndeclared = "new-job-undeclared" by "overdue_reported",
 }

@@ -10,9 +10,10 @@ use crate::{
     job::{
         JobMachine, JobSpec, SlotRequest, calendar,
         plan::{Memory, Plan, Planner},
-        record::SlotRecord,
+        record::{SlotRecord, last_taker},
         slot::Position,
     },
+    work::{Job, Run},
 };
 
 /// How often a tick is read while its election is paused or the store is down.
@@ -35,6 +36,14 @@ pub(super) enum State {
     Done,
 }
 
+/// What this replica has seen of a tick, and the store may lose in a failover.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Seen {
+    pub(super) attempts: u16,
+    /// A slot record that includes these attempts has at least this token.
+    pub(super) min_token: Token,
+}
+
 #[derive(Debug, Clone)]
 pub(super) struct TickState {
     pub(super) job: CronJob,
@@ -44,6 +53,7 @@ pub(super) struct TickState {
     pub(super) state: State,
     pub(super) cause: Cause,
     is_taken: bool,
+    pub(super) seen: Seen,
     /// When the latest read began.
     read_at: WallTime,
     /// The target of the job's oldest tick that had no turn, so that no job starves under overload.
@@ -66,6 +76,7 @@ impl TickState {
             state: State::Waiting(Moment::default()),
             cause: Cause::Late,
             is_taken: false,
+            seen: Seen::default(),
             read_at: at,
             owed_since: None,
             shuffle_key: shuffle_key(seed, &job.name, at),
@@ -150,10 +161,24 @@ impl TickState {
 
     fn is_taken_in(&self, view: &JobView, wall: WallTime) -> bool {
         let last = view.slot.as_ref().and_then(SlotRecord::newest);
-        let mut runs = view.job.iter().flat_map(crate::work::Job::runs);
-        self.request().position(last, wall) == Position::Same
-            || runs
-                .any(|run| run.took_slot() && calendar::parse(run.slot.as_str()) == Some(self.at))
+        self.request().position(last, wall) == Position::Same || self.last_run_in(view).is_some()
+    }
+
+    fn last_run_in<'a>(&self, view: &'a JobView) -> Option<&'a Run> {
+        let mut runs = view.job.iter().flat_map(Job::runs);
+        runs.rfind(|run| run.took_slot() && calendar::parse(run.slot.as_str()) == Some(self.at))
+    }
+
+    /// Adopts the view, unless it lacks an attempt that was seen. A failed start is no such loss: it
+    /// gives the slot back under its own token.
+    fn remember(&mut self, view: &JobView) {
+        let run = self.last_run_in(view);
+        let taker = view.slot.as_ref().map(last_taker);
+        let min_token = taker.max(run.map(|run| run.token)).unwrap_or_default();
+        if min_token >= self.seen.min_token {
+            let attempts = run.map_or(self.is_taken.into(), |run| run.attempt);
+            self.seen = Seen { attempts, min_token };
+        }
     }
 
     pub(super) fn on_read(
@@ -172,6 +197,7 @@ impl TickState {
             Err(_) => return Some(self.start(id, true)),
         };
         self.is_taken = self.is_taken_in(&view, wall);
+        self.remember(&view);
         if self.is_taken {
             self.end_turn();
         }
@@ -197,7 +223,10 @@ impl TickState {
             return Some(Action::GiveUp(self.cause.clone()));
         }
         if let Some(token) = view.holder {
-            (self.state, self.cause) = (State::Waiting(now + HELD_POLL_INTERVAL), Cause::Held);
+            // A new holder is probably about to take the tick. Read once more, to see that.
+            let is_starting = !self.is_taken && self.cause != Cause::Held;
+            let delay = if is_starting { POLL_INTERVAL } else { HELD_POLL_INTERVAL };
+            (self.state, self.cause) = (State::Waiting(now + delay), Cause::Held);
             return Some(Action::Watch(token));
         }
         if view.is_paused {
@@ -242,7 +271,13 @@ impl TickState {
         match progress {
             Progress::Waiting if self.cause == Cause::StartFailed => {}
             Progress::Waiting => self.cause = Cause::NotElected,
-            Progress::Running => self.is_taken = true,
+            Progress::Running => {
+                self.is_taken = true;
+                self.seen = Seen {
+                    attempts: self.seen.attempts.saturating_add(1),
+                    min_token: Token::new(self.seen.min_token.get().saturating_add(1)),
+                };
+            }
             Progress::Settled => self.state = State::Done,
         }
     }

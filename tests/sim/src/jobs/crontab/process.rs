@@ -22,6 +22,8 @@ pub(super) struct Process {
     stays_queued: bool,
     pub(super) is_cancelled: bool,
     pub(super) is_decided: bool,
+    /// Its scheduler had seen the tick's last attempt.
+    pub(super) must_skip: bool,
     /// The end of its startup, and then of its work.
     pub(super) busy_until: u64,
     token: Option<Token>,
@@ -49,11 +51,10 @@ impl Process {
     pub(super) fn new(
         id: u64,
         (name, tick): (ElectionName, WallTime),
-        spec: JobSpec,
+        machine: JobMachine,
         stays_queued: bool,
         busy_until: u64,
     ) -> Self {
-        let machine = JobMachine::new(spec, None);
         Self {
             id,
             name,
@@ -62,6 +63,7 @@ impl Process {
             stays_queued,
             is_cancelled: false,
             is_decided: false,
+            must_skip: false,
             busy_until,
             token: None,
         }
@@ -78,7 +80,7 @@ impl Simulation<'_> {
     pub(super) fn step_process(
         &mut self,
         process: &mut Process,
-        replica: &Replica,
+        replica: &mut Replica,
         scheduler: &mut Scheduler,
     ) -> Option<bool> {
         let (moment, wall) = self.clocks(replica);
@@ -113,7 +115,13 @@ impl Simulation<'_> {
         election.expires_at = self.now + TTL;
         process.machine.on_elected(token, Duration::from_nanos(TTL));
         let exit = match drive(&mut process.machine, &name, view, now) {
-            Decision::Start(_) => {
+            Decision::Start(start) => {
+                history.is_knowingly_repeated |= process.must_skip;
+                history.final_attempt = (!start.has_attempts_left).then_some(token);
+                // The scheduler of a queued process has read no record to compare with.
+                if self.jobs[&name].max_attempts == 1 && !process.stays_queued {
+                    replica.knowledge.exhausted.insert((name.clone(), process.tick));
+                }
                 history.attempts += 1;
                 history.is_repeated |= history.has_succeeded;
                 let is_long = name.as_str() == "job0" && history.attempts == 1;

@@ -4,7 +4,7 @@ use core::{iter, time::Duration};
 use std::collections::BTreeMap;
 
 use tenure_core::{
-    ElectionName, WallTime,
+    ElectionName, Token, WallTime,
     job::scheduler::{CronJob, MAX_FRESH, MAX_IN_FLIGHT, START_TIMEOUT},
 };
 
@@ -23,6 +23,12 @@ pub(super) struct TickHistory {
     pub(super) attempts: u16,
     pub(super) has_succeeded: bool,
     pub(super) is_repeated: bool,
+    /// The tenure of its last permitted attempt.
+    pub(super) final_attempt: Option<Token>,
+    /// It ran again under a scheduler that had seen that attempt.
+    pub(super) is_knowingly_repeated: bool,
+    /// The store may have lost its runs, so any other scheduler may repeat them.
+    may_be_lost: bool,
     /// A process has logged why it did not run the tick.
     pub(super) is_skipped: bool,
     pub(super) given_up_by: Vec<usize>,
@@ -38,6 +44,10 @@ pub(super) struct Rules {
 impl Rules {
     pub(super) fn tick(&mut self, name: &ElectionName, at: WallTime) -> &mut TickHistory {
         self.ticks.entry((name.clone(), at)).or_default()
+    }
+
+    pub(super) fn on_lost_writes(&mut self) {
+        self.ticks.values_mut().for_each(|history| history.may_be_lost |= history.attempts > 0);
     }
 
     pub(super) fn on_interruption(&mut self, replica: usize, at: WallTime) {
@@ -90,8 +100,9 @@ impl Simulation<'_> {
             }
             let is_silent = || self.rules.has_silent_witness(&history, at, job.schedule.next(at));
             let rules = [
-                ("success_is_final", history.is_repeated),
-                ("attempts_bounded", history.attempts > job.max_attempts),
+                ("success_is_final", history.is_repeated && !history.may_be_lost),
+                ("attempts_bounded", history.attempts > job.max_attempts && !history.may_be_lost),
+                ("attempts_bounded", history.is_knowingly_repeated),
                 ("missed_reported", !has_run && !history.is_skipped && is_silent()),
                 ("true_record", is_calm && has_run && !history.given_up_by.is_empty()),
                 ("due_slot_runs", is_calm && !self.is_overloaded && !is_complete),
