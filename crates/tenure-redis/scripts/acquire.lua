@@ -1,7 +1,7 @@
 -- Contends for one election.
 -- KEYS: witness, lease, record, next, longest
 -- ARGV: server, process, session, candidate, value, ttl in ms, floor of the token, channel, the
--- longest lease of any candidate, and the longest that this one has seen, in ms
+-- longest lease of any candidate, and the longest that this one has seen, in ms; 1 under Sentinel
 -- Gives {'moved', server}, {'quiet', ms}, {'shorter', ms}, {'evicts', policy}, or
 -- {'stands', now, token, lease, again in ms}. A vacancy in the grace period has 'empty' or
 -- 'restarted' in place of 'stands', and one after a holder without a copy has 'uncopied'.
@@ -20,6 +20,7 @@ local last = tonumber(record[1])
 -- The record knows of leases that versions without a bound have granted.
 local forgotten = math.max(longest, tonumber(ARGV[10]), tonumber(record[2]) or 0)
 local evicts, policy = eviction()
+if ARGV[11] == '1' then note_promotion(witness, name, now) end
 local wait, was_empty = quiet(witness, name, evicts, forgotten, now)
 
 -- A candidate that expects shorter leases than there are would lead too early once data is lost:

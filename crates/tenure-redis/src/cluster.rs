@@ -15,7 +15,7 @@ use std::{
 };
 
 use core::time::Duration;
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use redis::RedisError;
 use tokio::{sync::Mutex, time::timeout};
 
@@ -100,6 +100,15 @@ impl Cluster {
             self.is_majority(agreeing_run_ids.len()).then_some(())
         })
         .await
+    }
+
+    /// The nodes that give no vote.
+    pub(crate) async fn unreachable(&self) -> Vec<Address> {
+        let probes = self.nodes.iter().map(|node| async move {
+            let vote = timeout(self.timeout, self.request_vote(node)).await;
+            (!matches!(vote, Ok(Ok(_)))).then(|| node.address.clone())
+        });
+        join_all(probes).await.into_iter().flatten().collect()
     }
 
     fn is_majority(&self, votes: usize) -> bool {

@@ -162,6 +162,15 @@ impl Dialer {
         }
     }
 
+    /// The sentinels or Cluster nodes that do not respond.
+    pub(crate) async fn unreachable_voters(&self) -> Vec<Address> {
+        match (&self.sentinels, &self.cluster, &self.config.deployment) {
+            (Some(sentinels), ..) => sentinels.unreachable().await,
+            (_, Some(cluster), Deployment::Cluster(_)) => cluster.unreachable().await,
+            _ => Vec::new(),
+        }
+    }
+
     /// Probes the server with new TCP connections until one is accepted or refused. Returns false
     /// on timeout. A single attempt would notice a restored network seconds late, because of the
     /// kernel's retransmission backoff. Cancel safe.
@@ -251,7 +260,7 @@ impl Dialer {
             cluster.confirm(&address, server_info.run_id()).await?;
         }
         let mut hello = self.scripts.hello.prepare_invoke();
-        hello.key(self.keys.server_run()).arg(self.read_only);
+        hello.key(self.keys.server_run()).arg(self.read_only).arg(self.sentinels.is_some());
         let reply: Vec<String> =
             hello.invoke_async(&mut connection).await.map_err(classify_error)?;
         let mut reply = reply.into_iter();

@@ -54,7 +54,7 @@ enum ReconnectReason {
 /// Keeps a connection to the primary. Dropping it stops its tasks.
 #[derive(Debug)]
 pub(crate) struct ConnectionManager {
-    dialer: Arc<Dialer>,
+    pub(crate) dialer: Arc<Dialer>,
     state: watch::Receiver<ConnectionState>,
     reconnects: UnboundedSender<ReconnectReason>,
     _tasks: JoinSet<()>,

@@ -4,11 +4,10 @@ use redis::Script;
 
 /// Prepends the prelude that refuses to run on a replica.
 macro_rules! with_prelude {
-    ($file:literal) => {
+    ($($file:literal),+) => {
         Script::new(concat!(
             include_str!("../scripts/server.lua"),
-            "\n",
-            include_str!(concat!("../scripts/", $file))
+            $("\n", include_str!(concat!("../scripts/", $file))),+
         ))
     };
 }
@@ -35,8 +34,8 @@ pub(crate) struct Scripts {
 impl Scripts {
     pub(crate) fn new() -> Self {
         Self {
-            hello: with_prelude!("hello.lua"),
-            acquire: with_prelude!("acquire.lua"),
+            hello: with_prelude!("promotion.lua", "hello.lua"),
+            acquire: with_prelude!("promotion.lua", "acquire.lua"),
             renew: with_prelude!("renew.lua"),
             release: with_prelude!("release.lua"),
             release_session: with_prelude!("leave.lua"),

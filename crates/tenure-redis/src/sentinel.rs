@@ -16,9 +16,13 @@ use std::{
 };
 
 use core::time::Duration;
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use redis::RedisError;
+use tokio::{
+    sync::mpsc::{UnboundedSender, unbounded_channel},
+    task::AbortHandle,
+};
 
 use crate::{
     connector::{CommandConnection, Connector, ServerClient},
@@ -59,6 +63,8 @@ struct Membership {
     nodes: BTreeMap<String, Arc<SentinelNode>>,
     /// Majorities are counted over this number, which may exceed that of `nodes`.
     voters: usize,
+    /// The latest discovery. The next one aborts it, so that its older reports replace nothing.
+    discovery: Option<AbortHandle>,
 }
 
 impl Sentinels {
@@ -96,8 +102,11 @@ impl Sentinels {
     }
 
     /// Returns the primary that a majority of the sentinels reports.
-    pub(crate) async fn primary(&self) -> Result<Address, Failure> {
-        self.discover().await?;
+    pub(crate) async fn primary(self: &Arc<Self>) -> Result<Address, Failure> {
+        let (results_tx, mut results) = unbounded_channel();
+        let task = tokio::spawn(Arc::clone(self).discover(results_tx));
+        self.known.lock().discovery.replace(task.abort_handle()).inspect(AbortHandle::abort);
+        results.recv().await.ok_or_else(|| Failure::no_response("no sentinel responded"))??;
         self.poll_majority(None).await
     }
 
@@ -106,30 +115,51 @@ impl Sentinels {
         self.poll_majority(Some(address)).await.map(|_| ())
     }
 
-    /// Discovers all sentinels from the configured and previously known ones.
-    async fn discover(&self) -> Result<(), Failure> {
-        let mut addresses = self.configured.clone();
-        addresses.extend(self.known.lock().nodes.values().map(|node| node.address.clone()));
-        addresses.sort();
-        addresses.dedup();
+    /// The sentinels that give no response.
+    pub(crate) async fn unreachable(&self) -> Vec<Address> {
+        let probes = self.addresses().into_iter().map(|address| async move {
+            self.query_peers(address.clone()).await.is_err().then_some(address)
+        });
+        join_all(probes).await.into_iter().flatten().collect()
+    }
+
+    /// The configured and the known sentinels.
+    fn addresses(&self) -> BTreeSet<Address> {
+        let known = self.known.lock();
+        known.nodes.values().map(|node| &node.address).chain(&self.configured).cloned().collect()
+    }
+
+    /// Discovers all sentinels, and sends the first result as soon as a majority has responded. The
+    /// slower ones still count afterwards: their peers may know them by an address that we cannot use.
+    async fn discover(self: Arc<Self>, results: UnboundedSender<Result<(), Failure>>) {
         let mut pending: FuturesUnordered<_> =
-            addresses.into_iter().map(|sentinel| self.query_peers(sentinel)).collect();
+            self.addresses().into_iter().map(|sentinel| self.query_peers(sentinel)).collect();
         let mut reports = Vec::new();
-        let mut errors = Vec::new();
         while let Some(response) = pending.next().await {
             match response {
-                Ok(response) => reports.push(response),
-                Err(failure) => errors.push(failure),
+                Ok(report) => reports.push(report),
+                Err(failure) if pending.is_empty() && reports.is_empty() => {
+                    _ = results.send(Err(failure));
+                    return;
+                }
+                Err(_) => {}
+            }
+            if pending.is_empty() || self.is_majority(&reports) {
+                _ = results.send(self.update_membership(&reports));
             }
         }
-        if reports.is_empty() {
-            return Err(errors
-                .pop()
-                .unwrap_or_else(|| Failure::no_response("no sentinel responded")));
-        }
-        let discovered = merge_reports(&reports)?;
+    }
+
+    fn is_majority(&self, reports: &[PeerReport]) -> bool {
+        let Ok(discovered) = merge_reports(reports) else { return false };
+        let voters = count_voters(self.known.lock().voters, &self.configured, reports, &discovered);
+        count_responding(reports, &discovered) > voters / 2
+    }
+
+    fn update_membership(&self, reports: &[PeerReport]) -> Result<(), Failure> {
+        let discovered = merge_reports(reports)?;
         let mut known = self.known.lock();
-        known.voters = count_voters(known.voters, &self.configured, &reports, &discovered);
+        known.voters = count_voters(known.voters, &self.configured, reports, &discovered);
         known.nodes.retain(|id, node| discovered.get(id) == Some(&node.address));
         for (id, address) in discovered {
             let connection = tokio::sync::Mutex::default();
@@ -273,9 +303,16 @@ fn count_voters(
         .iter()
         .map(|address| report_of(address).and_then(|(id, ..)| id.as_ref()).ok_or(address))
         .collect();
-    let responding = discovered.values().filter_map(report_of).count();
+    let responding = count_responding(reports, discovered);
     let voters = discovered.len().max(in_url.len());
     if responding > previous / 2 { voters } else { voters.max(previous) }
+}
+
+/// The number of distinct sentinels among the reports.
+fn count_responding(reports: &[PeerReport], discovered: &Peers) -> usize {
+    let has_report =
+        |address: &&Address| reports.iter().any(|(_, sentinel, _)| sentinel == *address);
+    discovered.values().filter(has_report).count()
 }
 
 /// Merges the reports into one deduplicated set of sentinels.

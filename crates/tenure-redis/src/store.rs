@@ -114,6 +114,7 @@ impl RedisStore {
         script.arg(self.min_revision(election)).arg(self.keys.channel(election));
         let max_ttl_seen = self.local_state.lock().max_ttl_seen;
         script.arg(millis(self.max_ttl)).arg(millis(max_ttl_seen));
+        script.arg(self.manager.dialer.sentinels.is_some());
         let reply = self.manager.run_script(&conn, &script).await?;
         let cause = reply::grace_period_cause(&reply);
         let was_logged = replace(&mut self.local_state.lock().is_in_grace_period, cause.is_some());
@@ -459,6 +460,19 @@ impl Backend for RedisStore {
                 tracing::warn!(%why, "Redis is rejecting writes");
             }
             result
+        })
+    }
+
+    fn unreachable_servers(&self) -> StoreFuture<'_, Vec<String>> {
+        Box::pin(async move {
+            Ok(self
+                .manager
+                .dialer
+                .unreachable_voters()
+                .await
+                .iter()
+                .map(ToString::to_string)
+                .collect())
         })
     }
 

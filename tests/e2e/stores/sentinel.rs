@@ -1,18 +1,24 @@
 //! `tenure run` on Redis with Sentinel.
 
-use std::{fs, path::Path, process::Command, sync::Arc};
+use std::{
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use rustix::process::Signal;
 use tenure_test_support::wait_until;
 use tenure_testkit::{
     assert_safe,
-    servers::{Redis, Sentinels, Server, free_port},
+    proxy::Proxy,
+    servers::{Redis, Sentinels, Server, free_port, start_sentinel},
 };
 
 use crate::support::{
     DEMO,
     journal::Journal,
     process::program,
+    tenure,
     wrapper::{SLEEPER, Wrapper},
 };
 
@@ -48,15 +54,8 @@ fn failover_that_loses_new_lease_raises_no_alarm_and_instance_leads_again() {
 /// Starts a primary, and a sentinel that knows no other. Returns the sentinel's address too.
 fn start_lone_sentinel(dir: &Path, config: &str) -> (Redis, Server, String) {
     let redis = Redis::start(dir, &["save", ""]).unwrap();
-    let (port, primary) = (free_port().unwrap(), redis.port());
-    let file = dir.join("sentinel.conf");
-    let config =
-        format!("port {port}\nbind 127.0.0.1\nsentinel monitor m 127.0.0.1 {primary} 1\n{config}");
-    fs::write(&file, config).unwrap();
-    let log = dir.join("sentinel.log");
-    let mut sentinel =
-        Server::start(Command::new("redis-sentinel").arg(file), "redis-sentinel", &log).unwrap();
-    sentinel.wait_for_port(port).unwrap();
+    let config = format!("sentinel monitor m 127.0.0.1 {} 1\n{config}", redis.port());
+    let (port, sentinel) = start_sentinel(&dir.join("sentinel"), &config).unwrap();
     (redis, sentinel, format!("127.0.0.1:{port}"))
 }
 
@@ -88,4 +87,51 @@ fn missing_sentinel_permissions_are_named() {
     let args = format!("--forever --url {url}=no-subscribe");
     let service = Wrapper::spawn(dir.path(), &Arc::default(), "a", DEMO, &args, SLEEPER);
     wait_until("a warning", || service.process.stderr().contains("+subscribe"));
+}
+
+/// Regression: a former primary that Sentinel promoted before it had demoted it granted at once. Such
+/// a server sees nothing but the command.
+#[test]
+fn only_a_promotion_restarts_the_grace_period() {
+    const GRACE_PERIOD: Duration = Duration::from_secs(2);
+    let dir = tempfile::tempdir().unwrap();
+    let (redis, _sentinel, address) = start_lone_sentinel(dir.path(), "");
+    let cli = |command: &str| redis.cli(&Vec::from_iter(command.split(' '))).unwrap();
+    let page = include_str!("../../../docs/stores/redis.md");
+    assert_eq!(cli(page.split('`').find(|it| it.starts_with("ACL SETUSER")).unwrap()), "OK");
+    let url = format!("redis+sentinel://tenure:password@{address}/m?longest=2s");
+    let lock = || tenure("lock web --ttl 2s -- true").url(&url).ok();
+    let grace_start = || cli("HGET {tenure}:server since");
+    lock();
+    for (commands, is_promotion) in [
+        (&["SLAVEOF NO ONE"][..], true),
+        (&["PING"], false),
+        (&["CONFIG RESETSTAT"], false),
+        (&["REPLICAOF NO ONE"], true),
+        // As in the data of 0.1.9.
+        (&["HDEL {tenure}:server promotions"], false),
+        (&["CONFIG RESETSTAT", "SLAVEOF NO ONE"], true),
+    ] {
+        let (before, started) = (grace_start(), Instant::now());
+        commands.iter().for_each(|command| _ = cli(command));
+        lock();
+        assert_safe!(!is_promotion || started.elapsed() >= GRACE_PERIOD, "{commands:?}");
+        assert_eq!(grace_start() != before, is_promotion, "{commands:?}");
+    }
+}
+
+/// Regression: each connection waited for the silent sentinel's timeout, which is 45 s here.
+#[test]
+fn silent_sentinel_delays_nothing_and_doctor_names_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let redis = Sentinels::start(dir.path()).unwrap();
+    let first = redis.ports().next().unwrap();
+    let proxy = Proxy::start(first).unwrap();
+    let url = proxy.url(&redis.url(), first);
+    let doctor = || tenure("doctor").url(&url).run().out;
+    assert!(!doctor().contains("no response"));
+    proxy.blackhole();
+    assert!(doctor().contains(&format!("no response from 127.0.0.1:{}\n", proxy.port())));
+    let args = format!("--url {url}?longest=1m --ttl 1m --timeout 1m");
+    Wrapper::spawn(dir.path(), &Arc::default(), "a", DEMO, &args, SLEEPER).wait_for("standby");
 }

@@ -245,6 +245,12 @@ pub trait Backend: fmt::Debug + Send + Sync {
         &[]
     }
 
+    /// The addresses that do not respond, among the servers whose majority names the primary.
+    #[doc(hidden)]
+    fn unreachable_servers(&self) -> StoreFuture<'_, Vec<String>> {
+        Box::pin(core::future::ready(Ok(Vec::new())))
+    }
+
     /// The number of servers that the URL names and the number that it should name, if it lacks some.
     fn missing_servers(&self) -> StoreFuture<'_, Option<(usize, usize)>> {
         Box::pin(core::future::ready(Ok(None)))

@@ -25,6 +25,8 @@ use crate::reader::grace_periods;
 const LATENCY_SAMPLES: usize = 9;
 /// A majority of this many servers survives two failures.
 const ENOUGH_SERVERS: usize = 5;
+const LOST_WRITES: &str = "if a failover or a restore loses the latest writes, a job's tick can run \
+                           again, and a pause or resume can be undone";
 
 /// The results for a store.
 pub(super) struct StoreReport {
@@ -72,6 +74,9 @@ pub(super) async fn probe(
     let missing_servers =
         elector.with_backend(|store| async move { store.missing_servers().await });
     let missing_servers = missing_servers.await.unwrap_or_default();
+    let unreachable =
+        elector.with_backend(|store| async move { store.unreachable_servers().await });
+    let unreachable = unreachable.await.unwrap_or_default();
     let writes = elector.with_backend(|store| async move { store.accepts_writes().await }).await;
     let warnings = elector.with_backend(|store| async move { Ok(store.setup_warnings().to_vec()) });
     let warnings = warnings.await.unwrap_or_default();
@@ -99,6 +104,12 @@ pub(super) async fn probe(
         );
         let advice = "it ends by itself; --election NAME shows the wait of another election";
         report.checks.push(Diagnostic::warn_if(!waits.is_empty(), "grace period", finding, advice));
+        report.checks.push(Diagnostic::ok("lost writes", LOST_WRITES));
+    }
+    if !unreachable.is_empty() {
+        let finding = format!("no response from {}", unreachable.join(", "));
+        let advice = "restore or replace them: work stops unless a majority responds";
+        report.checks.push(Diagnostic::warn_if(true, "addresses", finding, advice));
     }
     for (finding, advice) in warnings {
         report.checks.push(Diagnostic::warn_if(true, "setup", finding, advice));
