@@ -1,6 +1,7 @@
 -- $1 longest wait for a lock, $2 ttl in ms, $3 election, $4 process, $5 session, $6 candidate,
--- $7 value
+-- $7 value, $8 and $9 lineage and time of the primary that this process used last, or NULL
 WITH here AS MATERIALIZED ({here}),
+     last_used AS (SELECT $8 AS lineage, $9 AS micros),
      {record_failover},
      -- No lease lasts longer than its ttl: the clock was set back since it was renewed.
      capped AS (
@@ -10,15 +11,17 @@ WITH here AS MATERIALIZED ({here}),
           WHERE lease.election = $3 AND lease.process <> $4
             AND lease.expires_at > here.now + lease.ttl_ms * interval '1.5 milliseconds'
      ),
-     -- After a failover, the election waits for any lease that the old server may have granted.
+     -- After a failover, the election waits for any lease that the old server may have granted. A lost grant
+     -- leaves no trace of its length, so nothing caps the wait for the contender's own.
      grace AS MATERIALIZED (
-         SELECT {grace_end_of_contender} AS until, line.lineage
+         SELECT greatest({grace_end}, {grace_start} + $2 * interval '1 millisecond') AS until,
+                line.lineage, lease.expires_at AS previous_expiry
            FROM {line} AS line LEFT JOIN {leases} AS lease ON lease.election = $3
      ),
      may AS (
          SELECT here.now, (extract(epoch FROM here.now) * 1000000)::bigint AS micros
            FROM here, grace
-          WHERE grace.lineage = here.lineage AND grace.until <= here.now
+          WHERE grace.lineage = here.lineage AND grace.until <= here.now AND NOT EXISTS (TABLE returned)
      ),
      paused AS (SELECT FROM {leases} WHERE election = $3 || '!paused' AND value = 'true'),
      granted AS (
@@ -62,6 +65,7 @@ WITH here AS MATERIALIZED ({here}),
      )
 SELECT {holding}, EXISTS (SELECT FROM granted WHERE granted.since = here.now) AS fresh,
        EXISTS (SELECT FROM granted) AS is_granted, NOT EXISTS (SELECT FROM may) AS in_grace_period,
-       EXISTS (SELECT FROM marked) OR grace.lineage <> here.lineage AS is_grace_outdated
+       EXISTS (SELECT FROM marked) OR grace.lineage <> here.lineage AS is_grace_outdated, here.lineage,
+       (extract(epoch FROM least(lease.since, greatest(grace.until, grace.previous_expiry))) * 1000000)::bigint AS free_micros
   FROM here CROSS JOIN {line} AS line CROSS JOIN grace LEFT JOIN stands AS lease ON true,
        LATERAL (SELECT greatest(grace.until, lease.reserved_until) AS until) AS vacancy

@@ -21,4 +21,4 @@ SELECT (extract(epoch FROM clock_timestamp()) * 1000000)::bigint AS now_micros,
        -- A view forwards to the other schema during a move.
        (SELECT other FROM (VALUES ('public', 'tenure'), ('tenure', 'public')) AS pair (this, other), pg_class
          WHERE this = '{schema}' AND relnamespace = to_regnamespace(other) AND relname = '{table}' AND relkind = 'r'
-           AND NOT EXISTS (SELECT FROM own WHERE relkind = 'v')) AS other_schema
+           AND NOT EXISTS (SELECT FROM own WHERE relkind = 'v' AND relname = '{table}')) AS other_schema

@@ -218,7 +218,10 @@ impl ConnectionSettings {
             ("dbname", &parts.path),
         ];
         let url_parameters = url_parameters.into_iter().filter(|(_, value)| !value.is_empty());
-        let query = parts.settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let mut query: Vec<_> =
+            parts.settings.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        // The last value counts, and `sslmode` overrides its aliases, such as `ssl`.
+        query.sort_by_key(|(name, _)| *name == "sslmode");
         let mut parameters: Vec<_> =
             url_parameters.chain(query).map(|(name, value)| Parameter::new(name, value)).collect();
         environment.fill_in(&mut parameters);

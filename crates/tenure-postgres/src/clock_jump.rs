@@ -4,8 +4,8 @@
 //! response carries the server's time, which, with the local send and receive times, bounds the
 //! offset between the two clocks. If the offset changes faster than drift can explain, the server's
 //! clock was stepped. A forward step shortens a lease by at most its own size. So a grant is accepted
-//! only once it is that old, and reads report an expired lease as held for that long. This lasts
-//! until the longest TTL of any candidate has passed since the step.
+//! only once the previous lease has been expired for that long, and until then reads report it as
+//! held. This lasts until the longest TTL of any candidate has passed since the step.
 
 use core::time::Duration;
 
@@ -31,6 +31,7 @@ pub(crate) struct ClockJumpDetector {
     grace_until: Moment,
     /// A forward jump whose grace period is not known yet, because no response had the longest TTL.
     pending_jump_at: Option<Moment>,
+    last_jump_at: Option<Moment>,
     /// The server's time in the last response before the current or next grace period.
     trusted_micros: i64,
     /// An upper bound on the sum of the forward steps since then.
@@ -76,6 +77,16 @@ impl ClockJumpDetector {
         Some(self.grace_remaining(now)?.min(Duration::from_micros(micros)))
     }
 
+    /// The earliest time of the server that may have come only because the clock was stepped.
+    pub(crate) fn uncertain_from(&self) -> Option<i64> {
+        (self.stepped_micros > 0).then(|| self.server_micros.saturating_sub(self.stepped_micros))
+    }
+
+    /// Whether a response since this moment has shown a forward jump.
+    pub(crate) fn has_jumped_since(&self, moment: Moment) -> bool {
+        self.last_jump_at >= Some(moment)
+    }
+
     fn update_offset(
         &mut self,
         server_micros: i64,
@@ -100,6 +111,7 @@ impl ClockJumpDetector {
             self.offset = Some(sample);
             if forward > 0 {
                 self.pending_jump_at = Some(received_at);
+                self.last_jump_at = Some(received_at);
                 let max_step = sample.max.saturating_sub(previous.min).saturating_add(drift);
                 self.stepped_micros = self.stepped_micros.saturating_add(max_step);
                 return Some(forward);

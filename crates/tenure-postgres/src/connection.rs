@@ -6,7 +6,7 @@ use std::{
     collections::BTreeMap,
     future::poll_fn,
     sync::{
-        Arc, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
@@ -92,6 +92,8 @@ pub(crate) struct Dialer {
     pub(crate) is_statement_pool: AtomicBool,
     /// When a statement first missed a table or the lineage row, since the last repair.
     pub(crate) damaged_at: Mutex<Option<Instant>>,
+    /// Whether the other of the schemas `public` and `tenure` had tables at the first connection.
+    pub(crate) had_other_schema: OnceLock<bool>,
 }
 
 /// The pending change notifications of each elector that uses a connection.

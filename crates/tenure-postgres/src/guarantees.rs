@@ -27,7 +27,7 @@ pub(crate) fn capabilities(server: &ServerInfo, notify_support: NotifySupport) -
         None => Guarantee::If(format!(
             "the server's clock is not set forward while a lease is held (a candidate that was \
              waiting already is safe even then), no rows are deleted, {lease_condition}and after a \
-             failover the old primary no longer serves clients",
+             failover the old primary never serves clients again without being rewound",
         )),
     };
     let standby_caveat = if server.has_synchronous_standbys {

@@ -24,7 +24,7 @@ mod store;
 mod tls;
 
 use std::sync::{
-    Arc,
+    Arc, OnceLock,
     atomic::{AtomicBool, AtomicUsize},
 };
 
@@ -137,7 +137,7 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
     let listen = settings.listen && mode != Mode::OneShot;
     let response_budget = connect.timeout.min(connect.ttl.get());
     // One elector's lease must not set the timeouts for all others.
-    let ttl = if is_shared { Ttl::DEFAULT } else { connect.ttl.for_intervals(true) };
+    let ttl = if is_shared { Ttl::DEFAULT } else { connect.ttl };
     // Half a lease tolerates a slow disk, and still leaves time to replace a dead connection and
     // save the lease, which is renewed every quarter.
     let idle_timeout = (ttl.get() / 2).max(Duration::from_millis(30)).min(connect.timeout);
@@ -145,7 +145,8 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
     // a renewal interval, because a full server has no spare connection for the renewal.
     let mut statement_timeout = idle_timeout * 9 / 10;
     if !connect.only_looks {
-        statement_timeout = statement_timeout.min(ttl.renew_interval().max(idle_timeout / 2));
+        let renew_interval = ttl.for_intervals(true).renew_interval();
+        statement_timeout = statement_timeout.min(renew_interval.max(idle_timeout / 2));
     }
     let lock_timeout = if is_shared { SHARED_LOCK_TIMEOUT } else { statement_timeout * 9 / 10 };
     let dialer = Arc::new(Dialer {
@@ -170,6 +171,7 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         statement_timeout,
         is_statement_pool: AtomicBool::new(false),
         damaged_at: Mutex::default(),
+        had_other_schema: OnceLock::new(),
     });
     dialer.prefetch().await?;
     let client = ReconnectingClient::new(&dialer, listen, idle_timeout);

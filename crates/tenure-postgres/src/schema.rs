@@ -40,6 +40,7 @@ impl<'a> Tables<'a> {
         let catalog = rows.map_err(|error| to_connect_error(dialer, error))?.pop();
         let catalog = catalog.ok_or_else(|| dialer.unusable_error("it has no catalogue".into()))?;
         let tables = Self { dialer, connection, mode, catalog };
+        dialer.had_other_schema.get_or_init(|| tables.other_schema().is_some());
         columns::validate(&dialer.sql, &tables.catalog)
             .map_err(|why| dialer.unusable_error(why))?;
         if tables.exist() && !tables.flag("may_use_schema") {
@@ -55,6 +56,11 @@ impl<'a> Tables<'a> {
 
     fn flag(&self, column: &str) -> bool {
         self.catalog.get(column)
+    }
+
+    /// The other of the schemas `public` and `tenure`, if it has a lease table of its own.
+    fn other_schema(&self) -> Option<&str> {
+        self.catalog.get("other_schema")
     }
 
     fn exist(&self) -> bool {
@@ -124,6 +130,9 @@ impl<'a> Tables<'a> {
             || former_ttl.is_some()
             || self.flag("has_leases")
             || self.flag("has_lineage");
+        if is_reset && !self.flag("has_leases") {
+            self.check_not_moved()?;
+        }
         let last_step =
             if is_reset { &self.reset_script(former_ttl) } else { &dialer.sql.first_use };
         self.migrate(&self.create_script(last_step)).await.map_err(|error| match error {
@@ -140,6 +149,22 @@ impl<'a> Tables<'a> {
             );
         }
         Ok(())
+    }
+
+    /// Fails if the missing tables may have moved: new ones would elect a second leader. Tables that
+    /// were in `public` from the start are only left over.
+    fn check_not_moved(&self) -> Result<(), ConnectError> {
+        let Self { dialer, .. } = self;
+        let is_leftover = |other| other == "public" && dialer.had_other_schema.get() == Some(&true);
+        let Some(other) = self.other_schema().filter(|other| !is_leftover(*other)) else {
+            return Ok(());
+        };
+        let why = format!(
+            "{} is gone, and the schema {other} has Tenure's tables, so new ones would elect a second \
+             leader. Use schema={other} in the URL, or drop those tables if nothing uses them",
+            dialer.sql.leases_table
+        );
+        Err(ConnectError::Unavailable { store: dialer.label.clone(), why })
     }
 
     /// `CREATE SCHEMA IF NOT EXISTS` needs its privilege even if the schema exists. A missing

@@ -62,6 +62,13 @@ pub(crate) const MAX_SHARED_GRACE: Duration = Ttl::OF_JOBS.get();
 /// The value of the row `!failover`, which ties it to one grace period.
 const FAILOVER_ID: &str =
     "line.lineage || ' ' || (extract(epoch FROM line.quiet_until) * 1000000)::bigint";
+/// When the last grace period began. Without the row `!failover`, only its end is known, which is the
+/// epoch if there was none.
+const GRACE_START: &str = "coalesce((SELECT since FROM {leases} \
+     WHERE election = '!failover' AND value = {failover_id}), line.quiet_until)";
+/// When the leases that the tables know of have ended, for the election in the row `lease`.
+const GRACE_END: &str = "least(line.quiet_until, {grace_start} \
+     + greatest(lease.ttl_ms, least(line.longest_ms, {max_shared_grace_ms})) * interval '1 millisecond')";
 /// `quiet_until` is never more than the longest TTL ahead; if it appears to be, the clock was set back.
 const GRACE_TOO_LONG: &str = "line.quiet_until > \
      here.now + greatest(line.longest_ms, $2) * interval '1.5 milliseconds'";
@@ -174,14 +181,14 @@ impl Statements {
                 .replace("{revoke_all}", &revoke("{leases}, {line}, {slots}"))
                 .replace("{activity}", include_str!("../sql/activity.sql").trim_end())
                 .replace("{writer_comment}", &writer_comment)
+                .replace("{record_failover}", include_str!("../sql/failover.sql").trim_end())
+                .replace("{grace_end}", GRACE_END)
+                .replace("{grace_start}", GRACE_START)
                 .replace("{max_shared_grace_ms}", &MAX_SHARED_GRACE.as_millis().to_string())
                 .replace("{may_subscribe}", MAY_SUBSCRIBE)
                 .replace("{schema}", schema)
                 .replace("{table}", table)
                 .replace("{here}", CONTEXT_CTE)
-                .replace("{record_failover}", include_str!("../sql/failover.sql").trim_end())
-                .replace("{grace_end}", &grace_end("0"))
-                .replace("{grace_end_of_contender}", &grace_end("$2"))
                 .replace("{failover_id}", FAILOVER_ID)
                 .replace("{too_quiet}", GRACE_TOO_LONG)
                 .replace("{holding}", ELECTION_STATE_COLUMNS)
@@ -252,17 +259,6 @@ impl Statements {
             slots_table,
         }
     }
-}
-
-/// An SQL expression: when the grace period ends for the election in the row `lease`, and a contender
-/// with this TTL. Until the row `!failover` is written, that is `quiet_until`.
-fn grace_end(ttl_ms: &str) -> String {
-    format!(
-        "least(line.quiet_until, \
-           (SELECT since FROM {{leases}} WHERE election = '!failover' AND value = {{failover_id}}) \
-           + greatest({ttl_ms}, lease.ttl_ms, least(line.longest_ms, {})) * interval '1 millisecond')",
-        MAX_SHARED_GRACE.as_millis()
-    )
 }
 
 /// SQL expressions for an acquire request's current time, process, session and candidate.

@@ -85,8 +85,8 @@ pub(crate) struct StoreState {
     pub(crate) elections_in_grace_period: Mutex<BTreeSet<ElectionName>>,
     /// The lease that this process asks for. `None` if it must not write by itself.
     pub(crate) writer_ttl: Option<Ttl>,
-    /// The server's lineage when this process last recorded it.
-    pub(crate) recorded_lineage: Mutex<String>,
+    /// The server's lineage when this process last recorded it, and its time then in microseconds.
+    pub(crate) recorded_lineage: Mutex<Option<(String, i64)>>,
     /// The first and the last test commit that succeeded while too few standbys were listed.
     pub(crate) test_commits: Mutex<Option<(Moment, Moment)>>,
     pub(crate) clock_jumps: Mutex<ClockJumpDetector>,
@@ -157,11 +157,21 @@ fn to_unsigned(number: i64) -> u64 {
 impl StoreState {
     /// Records a lease length, and starts the grace period if there has been a failover.
     async fn record_lineage(&self, ttl: Ttl) -> Result<(), StoreError> {
-        let params = [(&self.lock_timeout as _, Type::TEXT), (&millis(ttl) as _, Type::INT8)];
-        for row in self.client.query(&self.sql.open_session, &params).await? {
-            *self.recorded_lineage.lock() = row.get("lineage");
+        let (last_lineage, last_micros) = self.recorded_lineage.lock().clone().unzip();
+        let params: &[SqlParam<'_>] = &[
+            (&self.lock_timeout, Type::TEXT),
+            (&millis(ttl), Type::INT8),
+            (&last_lineage, Type::TEXT),
+            (&last_micros, Type::INT8),
+        ];
+        for row in self.client.query(&self.sql.open_session, params).await? {
+            self.on_lineage_recorded(&row);
         }
         Ok(())
+    }
+
+    fn on_lineage_recorded(&self, row: &Row) {
+        *self.recorded_lineage.lock() = Some((row.get("lineage"), row.get("now_micros")));
     }
 
     /// Whether the lease table exists, without which there can be no leader. If only the lineage
@@ -360,11 +370,13 @@ impl Backend for Postgres {
         }
         Box::pin(async move {
             let StoreState { sql, lock_timeout, .. } = &*self.state;
+            let uncertain_from = self.state.clock_jumps.lock().uncertain_from();
             let params: &[SqlParam<'_>] = &[
                 (lock_timeout, Type::TEXT),
                 (&process_id(session), Type::INT8),
                 (&i64::from(session.number), Type::INT8),
                 (&sql.channel, Type::TEXT),
+                (&uncertain_from, Type::INT8),
             ];
             let closed = self.state.hedge(
                 RELEASE_HEDGE_DELAY,

@@ -110,12 +110,13 @@ fn work_survives_a_promotion_behind_pgbouncer() {
 /// `long` has the lease of an earlier run, so only the successor's own lease protects its holder.
 pub(crate) fn assert_lost_grants_are_outlasted(holder: &Path, successor: &Path) {
     let old = Postgres::start(&[]).unwrap();
-    tenure("lock other --ttl 24s -- true").url(&old.url()).ok();
+    // Releases up to 0.1.9 wait no longer than for the longest lease that the tables know of.
+    if successor != Path::new(env!("CARGO_BIN_EXE_tenure")) {
+        tenure("lock other --ttl 24s -- true").url(&old.url()).ok();
+    }
     tenure("lock long --ttl 5s -- true").url(&old.url()).ok();
-    let mut new = old.standby().unwrap();
-    new.sql("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
-    new.stop();
-    new.restart().unwrap();
+    let new = old.standby().unwrap();
+    new.stop_replication().unwrap();
     let elections = [("short", "5s"), ("long", "24s")]
         .map(|(name, ttl)| (name, ttl, tempfile::tempdir().unwrap()));
     let detectors = elections.each_ref().map(|(_, _, dir)| OverlapDetector::new(dir.path()));
@@ -132,6 +133,8 @@ pub(crate) fn assert_lost_grants_are_outlasted(holder: &Path, successor: &Path) 
     old.freeze();
     new.sql("SELECT pg_promote()").unwrap();
     assert_eq!(new.sql("SELECT count(*) FROM tenure_lease WHERE candidate = 'old'").unwrap(), "0");
+    // Regression: a process with a short lease noticed the promotion, which capped every wait.
+    tenure("lock first --ttl 5s --wait 1s -- true").url(&new.url()).run();
     let successors = start(successor, "new", new.url());
     // The grace period is about as long as the timeout of the next step.
     sleep(Duration::from_secs(10));
@@ -145,6 +148,58 @@ pub(crate) fn assert_lost_grants_are_outlasted(holder: &Path, successor: &Path) 
 fn promotion_that_loses_grants_gives_no_second_leader() {
     let current = Path::new(env!("CARGO_BIN_EXE_tenure"));
     assert_lost_grants_are_outlasted(current, current);
+}
+
+/// Regression: the former primary's own row still matched it, so it granted at once.
+#[test]
+fn undone_failover_gets_a_grace_period() {
+    let (dir, mut old) = (tempfile::tempdir().unwrap(), Postgres::start(&[]).unwrap());
+    tenure("lock web --ttl 1s -- true").url(&old.url()).ok();
+    let mut new = old.standby().unwrap();
+    old.stop();
+    new.sql("SELECT pg_promote()").unwrap();
+    let detector = OverlapDetector::new(dir.path());
+    let start = |id, url: String| {
+        let args = format!("--ttl 8s --url {url}");
+        Wrapper::spawn(dir.path(), &Arc::default(), id, "web", &args, &detector.script(SLEEPER))
+    };
+    let holder = start("holder", new.url());
+    holder.wait_for_output("runs");
+    let waiter = start("waiter", url_of_both(&old, &new));
+    waiter.wait_for("standby");
+    new.stop();
+    old.restart().unwrap();
+    waiter.wait_for_output("runs");
+    detector.assert_sequential(2);
+}
+
+fn url_of_both(first: &Postgres, second: &Postgres) -> String {
+    second.url().replace('@', &format!("@127.0.0.1:{},", first.port()))
+}
+
+/// Regression: the other replica believed the new primary, and ran the tick again.
+#[test]
+fn tick_that_a_failover_loses_is_repeated_only_if_attempts_remain() {
+    let (dir, mut old) = (tempfile::tempdir().unwrap(), Postgres::start(&[]).unwrap());
+    let dir = dir.path();
+    tenure("lock setup --ttl 5s -- true").url(&old.url()).ok();
+    let new = old.standby().unwrap();
+    new.stop_replication().unwrap();
+    let entries =
+        [entry(dir, "once", "--ttl 5s", 6), entry(dir, "twice", "--ttl 5s --attempts 2", 6)];
+    fs::write(dir.join("crontab"), entries.concat()).unwrap();
+    let crons = ["cron1", "cron2"].map(|name| start_cron(dir, name, &url_of_both(&old, &new)));
+    let starts = |name| fs::read_to_string(dir.join(name)).unwrap_or_default().lines().count();
+    wait_until("both runs", || ["once", "twice"].map(starts) == [1; 2]);
+    // Nothing shows when the other scheduler has seen them.
+    sleep(Duration::from_secs(5));
+    old.crash();
+    new.sql("SELECT pg_promote()").unwrap();
+    wait_until("both decisions", || {
+        assert_safe!(starts("once") <= 1);
+        starts("twice") == 2
+            && crons.iter().any(|it| it.stderr().contains("already ran for the tick"))
+    });
 }
 
 #[test]

@@ -4,7 +4,10 @@ use std::{fs, path::Path, sync::Arc, thread::sleep, time::Duration};
 
 use rustix::process::Signal;
 use tenure_test_support::{wait_until, with_timeout};
-use tenure_testkit::servers::Postgres;
+use tenure_testkit::{
+    proxy::{Direction, Proxy},
+    servers::Postgres,
+};
 
 use crate::support::{
     tenure,
@@ -70,4 +73,21 @@ async fn closed_elector_releases_after_the_outage() {
     tokio::time::sleep(OUTAGE).await;
     server.restart().unwrap();
     tenure("lock lock --wait 20s -- true").url(&server.url()).ok();
+}
+
+/// Regression: a request was given up after 7.5 s, whatever the timeout.
+#[test]
+fn explicit_timeout_outlasts_a_slow_server() {
+    let (dir, server) = (tempfile::tempdir().unwrap(), Postgres::start(&[]).unwrap());
+    let link = Proxy::start(server.port()).unwrap();
+    let url = link.url(&server.url(), server.port()) + "&listen=no --timeout 1m";
+    let service = start(dir.path(), "a", "web", &url, SLEEPER);
+    service.wait_for_output("runs");
+    let sessions = || {
+        server.sql("SELECT pid FROM pg_stat_activity WHERE application_name = 'tenure' ORDER BY backend_start LIMIT 1").unwrap()
+    };
+    let before = sessions();
+    link.cut(Direction::Down);
+    sleep(Duration::from_secs(11));
+    assert_eq!(sessions(), before);
 }

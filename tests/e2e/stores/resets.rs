@@ -64,11 +64,34 @@ fn for_each<T: Send>(
 #[test]
 fn running_service_returns_after_a_reset() {
     for_each([DROP, TRUNCATE], |reset, dir, server| {
+        // Tables that are left over in `public` must not prevent the repair.
+        tenure("lock web -- true").url(&server.url()).ok();
         let service = serve(dir, "web", &server.url());
         wait_for_starts(dir, 1, &service);
         assert!(!service.process.stderr().contains("grace period"), "the first use is immediate");
         wait_until(reset, || server.sql(reset).is_ok());
         wait_for_starts(dir, 2, &service);
+    });
+}
+
+/// Regression: a running process created the tables again where they had been, and led there.
+#[test]
+fn repair_creates_no_second_place_to_elect() {
+    for_each([("public", "tenure"), ("tenure", "public")], |(from, to), dir, server| {
+        let args = format!("--forever --url {}&schema={from}", server.url());
+        let service = Wrapper::spawn(dir, &Arc::default(), "a", "web", &args, SLEEPER);
+        service.wait_for_output("runs");
+        let moves = ["_line", "", "_slots"]
+            .map(|it| format!("ALTER TABLE {from}.tenure_lease{it} SET SCHEMA {to};"));
+        let script = format!("CREATE SCHEMA IF NOT EXISTS {to}; {}", moves.concat());
+        wait_until("the move", || server.sql(&script).is_ok());
+        wait_until("the cause", || {
+            assert_safe_eq!(
+                server.sql(&format!("SELECT to_regclass('{from}.tenure_lease')")).unwrap(),
+                ""
+            );
+            service.process.stderr().contains(&format!("Use schema={to}"))
+        });
     });
 }
 

@@ -70,11 +70,16 @@ fn second_place_and_ignored_search_path_are_named() {
     }
 }
 
-/// Follows the manual while `program` leads under the old URL.
-pub(crate) fn assert_move_keeps_one_leader(program: &Path) {
+/// The manual's scripts for the move out of `public`.
+fn move_steps() -> impl Iterator<Item = &'static str> {
     let page = include_str!("../../../docs/stores/postgres.md");
     let section = page.split("## Move out of").nth(1).unwrap();
-    let mut steps = section.split("```sql").skip(1).map(|text| text.split("```").next().unwrap());
+    section.split("```sql").skip(1).map(|text| text.split("```").next().unwrap())
+}
+
+/// Follows the manual while `program` leads under the old URL.
+pub(crate) fn assert_move_keeps_one_leader(program: &Path) {
+    let mut steps = move_steps();
     let (dir, server) = (tempfile::tempdir().unwrap(), Postgres::start(&[]).unwrap());
     let (old_url, new_url) = (&server.url(), &format!("{}&schema=tenure", server.url()));
     let detector = OverlapDetector::new(dir.path());
@@ -140,6 +145,13 @@ fn new_tables_are_closed_to_the_public_api() {
     assert_eq!(grants(), "tenure_fence\ntenure_lease", "an upgrade keeps the owner's grants");
     server.sql(doctor().split("owner run: ").nth(1).unwrap().lines().next().unwrap()).unwrap();
     assert_eq!(grants(), "");
+
+    // Regression: the views got the default grants, and `doctor` ignored them under the new URL.
+    server.sql(move_steps().next().unwrap()).unwrap();
+    assert_eq!(grants(), "");
+    server.sql("GRANT UPDATE ON tenure_lease TO anon").unwrap();
+    let report = tenure("doctor").url(&format!("{}&schema=tenure", server.url())).run().out;
+    assert!(report.contains("REVOKE ALL ON public.tenure_lease FROM"), "{report}");
 }
 
 #[test]

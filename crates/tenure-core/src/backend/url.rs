@@ -169,6 +169,7 @@ impl From<&str> for StoreUrl {
         };
         let text = text.trim_matches(is_padding);
         let Some((scheme, rest)) = text.split_once("://") else { return Self(text.to_owned()) };
+        let is_jdbc = scheme.to_ascii_lowercase().starts_with("jdbc:");
         let scheme = without_driver(scheme.to_ascii_lowercase());
         // Accept etcdctl's endpoint syntax: http://a:2379,http://b:2379. After a path, the repeated
         // scheme is part of that path.
@@ -181,7 +182,8 @@ impl From<&str> for StoreUrl {
             rest.replace(&repeated_scheme, ",")
         };
         let rest = if is_local(&scheme) { normalize_path(&rest) } else { rest };
-        Self(format!("{scheme}://{rest}"))
+        let url = Self(format!("{scheme}://{rest}"));
+        if is_jdbc { url.with_jdbc_ssl() } else { url }
     }
 }
 
@@ -383,6 +385,17 @@ impl StoreUrl {
         let hosts = location.1.split('/').next().unwrap_or_default();
         hosts.contains(char::is_whitespace)
             || (hosts.contains(',') && hosts.split(',').any(str::is_empty))
+    }
+
+    /// Spells out JDBC's `ssl=true`, which verifies the certificate. That of libpq does not.
+    fn with_jdbc_ssl(self) -> Self {
+        let Some(index) = self.query_start() else { return self };
+        let (head, query) = self.0.split_at(index + 1);
+        let settings = query.split('&').map(|setting| match &*setting.to_ascii_lowercase() {
+            "ssl" | "ssl=" | "ssl=true" => "ssl=verify-full",
+            _ => setting,
+        });
+        Self(format!("{head}{}", Vec::from_iter(settings).join("&")))
     }
 
     /// The index of the `?` that starts the settings.

@@ -209,3 +209,23 @@ fn accepts_the_urls_of_other_clients() {
         assert!(parse_error(&format!("postgres://db/app?{name}=x")).contains(name));
     }
 }
+
+/// Regression: `ssl=true` verified nothing in a JDBC URL, and overrode an earlier `sslmode`.
+#[test]
+fn ssl_means_what_the_client_means_and_sslmode_overrides_it() {
+    for (url, verification) in [
+        ("jdbc:postgresql://db/app?user=u&ssl=true", Verification::Host),
+        ("JDBC:postgresql://db/app?ssl=TRUE&user=u", Verification::Host),
+        ("jdbc:postgresql://db/app?ssl", Verification::Host),
+        ("jdbc:postgresql://db/app?ssl=true&sslmode=", Verification::Host),
+        ("jdbc:postgresql://db/app?ssl=true&sslmode=require", Verification::Disabled),
+        ("jdbc:postgresql://db/app?sslmode=require&ssl=true", Verification::Disabled),
+        ("postgres://db/app?ssl=true", Verification::Disabled),
+        ("postgres://db/app?sslmode=verify-full&ssl=true", Verification::Host),
+        ("postgres://db/app?sslmode=verify-full&ssl=false", Verification::Host),
+        ("postgres://db/app?sslmode=verify-ca&requiressl=1", Verification::Issuer),
+    ] {
+        let ssl = parse_valid(url).ssl;
+        assert_eq!((ssl.modes, ssl.verification), (&[SslMode::Require][..], verification), "{url}");
+    }
+}

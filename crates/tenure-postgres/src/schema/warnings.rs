@@ -16,7 +16,7 @@ impl Tables<'_> {
         let Self { dialer, connection, .. } = self;
         let schema = &dialer.settings.schema;
         let mut warnings = Vec::new();
-        if let Some(other) = self.catalog.get::<_, Option<&str>>("other_schema") {
+        if let Some(other) = self.other_schema() {
             warnings.push((
                 format!("this URL elects in the schema {schema}, but {other} has Tenure's tables too, and each elects its own leaders"),
                 "give all processes the same schema=, and drop the unused tables: see docs/stores/postgres.md".into(),

@@ -86,8 +86,9 @@ impl StoreState {
             tracing::warn!("cannot repair Tenure's tables yet: {error}");
         }
         // An idle process starts the grace period too. Otherwise the next job would have to wait for all of it.
+        let (recorded_lineage, _) = self.recorded_lineage.lock().clone().unwrap_or_default();
         if let Some(ttl) = self.writer_ttl
-            && row.get::<_, Option<&str>>("lineage")? != *self.recorded_lineage.lock()
+            && row.get::<_, Option<&str>>("lineage")? != recorded_lineage
         {
             let _ = self.record_lineage(ttl).await;
         }
@@ -103,7 +104,7 @@ impl StoreState {
         let (connection, former_ttl) = (self.dialer.dial().await?, *self.longest_ttl.lock());
         let tables = schema::Tables::find(&self.dialer, &connection, Mode::Normal).await?;
         tables.prepare(Some(former_ttl)).await?;
-        self.recorded_lineage.lock().clear();
+        *self.recorded_lineage.lock() = None;
         Ok(())
     }
 

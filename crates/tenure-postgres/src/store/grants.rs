@@ -11,7 +11,7 @@ use tenure_core::{
 };
 use tokio_postgres::{Row, types::Type};
 
-use super::{StoreState, millis, parse_election_state, process_id};
+use super::{StoreState, millis, parse_election_state, process_id, to_unsigned};
 
 const GRACE_PERIOD: &str = "PostgreSQL was promoted, restored or reset, and may have lost a lease \
      whose holder still works";
@@ -25,6 +25,7 @@ impl StoreState {
     ) -> Result<ElectionState, StoreError> {
         self.is_candidate.store(true, Ordering::Relaxed);
         let sent_at = tenure_clock::now();
+        let (last_lineage, last_micros) = self.recorded_lineage.lock().clone().unzip();
         let rows = self
             .client
             .query(
@@ -37,12 +38,15 @@ impl StoreState {
                     (&i64::from(acquire.session.number), Type::INT8),
                     (&acquire.candidate.as_str(), Type::TEXT),
                     (&acquire.value.as_str(), Type::TEXT),
+                    (&last_lineage, Type::TEXT),
+                    (&last_micros, Type::INT8),
                 ],
             )
             .await?;
         let row = rows.first().ok_or_else(|| self.missing_lineage_error())?;
         let mut state = parse_election_state(row, None)?;
         self.check_clock(row, sent_at);
+        self.on_lineage_recorded(row);
         match &state.holder {
             None if row.get("is_grace_outdated") => state.again = Some(GRACE_POLL_DELAY),
             holder => {
@@ -51,7 +55,13 @@ impl StoreState {
             }
         }
         if let Some((_, leader)) = state.holder.as_ref().filter(|it| it.0 == acquire.session) {
-            self.confirm_grant(row, &acquire.election, leader.since)?;
+            // The statement's snapshot can miss a lease only if the clock was stepped while it ran.
+            let free_since = if self.clock_jumps.lock().has_jumped_since(sent_at) {
+                leader.since
+            } else {
+                WallTime::from_micros(to_unsigned(row.get("free_micros")))
+            };
+            self.confirm_grant(row, &acquire.election, free_since)?;
         } else {
             self.dialer.start_listening();
         }
@@ -67,7 +77,7 @@ impl StoreState {
         &self,
         row: &Row,
         election: &ElectionName,
-        since: WallTime,
+        free_since: WallTime,
     ) -> Result<(), StoreError> {
         if row.get("in_grace_period") {
             return Err(StoreError::Refused { why: GRACE_PERIOD.into() });
@@ -77,7 +87,7 @@ impl StoreState {
             let why = format!("{election} changed during the request");
             return Err(StoreError::Unavailable { why });
         }
-        if self.may_be_early(since) {
+        if self.may_be_early(free_since) {
             // The row keeps the grant, and a later request confirms it.
             return Err(StoreError::Refused {
                 why: format!(
@@ -89,11 +99,11 @@ impl StoreState {
         Ok(())
     }
 
-    /// Whether a step of the clock may have ended the lease before this grant, while its holder still
-    /// relies on it.
-    fn may_be_early(&self, granted_at: WallTime) -> bool {
-        let granted_at = i64::try_from(granted_at.as_micros()).unwrap_or(i64::MAX);
-        self.clock_jumps.lock().uncertain_for(granted_at, tenure_clock::now()).is_some()
+    /// Whether a step of the clock may have ended a lease at this time, while its holder still relies
+    /// on it.
+    fn may_be_early(&self, free_since: WallTime) -> bool {
+        let micros = i64::try_from(free_since.as_micros()).unwrap_or(i64::MAX);
+        self.clock_jumps.lock().uncertain_for(micros, tenure_clock::now()).is_some()
     }
 
     /// Warns once when an election begins to wait for its grace period.

@@ -107,6 +107,9 @@ async fn postgres_over_tls() {
     assert_can_lead(&url("127.0.0.1", "sslmode=require")).await;
     let untrusted = connect_error(&url("localhost", "sslmode=verify-full")).await;
     assert!(untrusted.to_lowercase().contains("certificate"), "{untrusted}");
+    let jdbc = |host| format!("jdbc:{}", url(host, &format!("ssl=true&{root}")));
+    assert_can_lead(&jdbc("localhost")).await;
+    assert!(connect_error(&jdbc("127.0.0.1")).await.contains("certificate"));
     let system = connect_error(&url("localhost", "sslrootcert=system")).await;
     assert!(system.to_lowercase().contains("certificate"), "{system}");
     assert_can_lead(&url("localhost", "ssl=true&ssl_max_protocol_version=TLSv1.2&sslsni=0")).await;

@@ -53,6 +53,7 @@ async fn withdrawal_after_forward_clock_jump_causes_no_early_grant() {
     }
     grant.expect_err("a grant that must not be used yet");
     backend.withdraw(request.session, request.election.clone()).await.expect("an answer");
+    backend.close(request.session).await.expect("an answer");
     let holding = backend.look(vec![request.election]).await.expect("an answer").remove(0);
     if holding.holder.is_none() {
         holder.assert_expired_by(monotonic_nanos());
@@ -136,4 +137,24 @@ fn small_forward_jump_delays_a_grant_by_its_size_only() {
     holder.signal(Signal::STOP);
     server.set_clock("+2s").expect("a clock");
     holder.assert_expired_by(waiting.wait_for("elected").mono_ns);
+}
+
+/// Regression: every grant waited for the step, until the store's longest lease had passed.
+#[tokio::test]
+async fn forward_jump_delays_only_an_election_whose_lease_it_may_have_ended() {
+    let server = server();
+    let (other, released) = super::connections::acquire(&server.url(), "released").await;
+    other.release(released, None).await.expect("a release");
+    let _held = super::connections::acquire(&server.url(), "held").await;
+    server.sql("UPDATE tenure_lease_line SET longest_ms = 3600000").expect("a long lease");
+    let connect = connect_options(&server.url(), 2, TTL, TTL);
+    let backend = tenure_postgres::connect(&connect).await.expect("a database");
+    server.set_clock("+10m").expect("a clock");
+    backend.look(vec![first_request(&connect, "held").election]).await.expect("the new time");
+    for (election, is_granted) in [("new", true), ("released", true), ("held", false)] {
+        let request = first_request(&connect, election);
+        let state = backend.acquire(request.clone()).await;
+        let token = state.ok().and_then(|state| state.token_of(request.session));
+        assert_eq!(token.is_some(), is_granted, "{election}");
+    }
 }

@@ -257,3 +257,22 @@ fn failover_is_noticed_without_a_timeline() {
     let elected = candidate(&new.url(), "web", "b", TTL * 2).wait_for("elected");
     holder.wait_for_loss_by(elected.mono_ns);
 }
+
+/// Only a failover that was undone may start a second grace period.
+#[tokio::test]
+async fn late_arrival_from_the_former_primary_does_not_restart_the_grace_period() {
+    let mut old = server();
+    let new = old.standby().expect("a standby");
+    let url = new.url().replace('@', &format!("@127.0.0.1:{},", old.port()));
+    let (first, hold) = super::connections::acquire(&url, "first").await;
+    let (second, _) = super::connections::acquire(&url, "second").await;
+    old.stop();
+    new.sql("SELECT pg_promote()").expect("a promotion");
+    let mut ends = Vec::new();
+    for backend in [first, second] {
+        let request = crate::acquire_request(1, "web", hold.ttl.get());
+        backend.acquire(request).await.expect("a response");
+        ends.push(new.sql("SELECT quiet_until FROM tenure_lease_line").expect("a row"));
+    }
+    assert!(ends[0] == ends[1] && !ends[0].starts_with("19"), "{ends:?}");
+}
