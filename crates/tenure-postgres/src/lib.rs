@@ -42,7 +42,7 @@ use connection::{Dialer, NotifySupport};
 use environment::Environment;
 use reconnect::ReconnectingClient;
 use sql::Statements;
-use store::{Postgres, StoreState};
+use store::{Postgres, StoreState, renewal_queue::RenewalQueue};
 
 /// A locked row holds up every elector on a shared connection.
 const SHARED_LOCK_TIMEOUT: Duration = Duration::from_millis(250);
@@ -191,6 +191,7 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         client,
         spare_client: ReconnectingClient::new(&dialer, false, idle_timeout),
         is_candidate: AtomicBool::new(false),
+        renewal_queue: (idle_timeout > Ttl::OF_JOBS.get() / 2).then(RenewalQueue::default),
         slots_lock: tokio::sync::Mutex::default(),
         lock_timeout: format!("{}ms", lock_timeout.as_millis()),
         read_grant: schema::grant_statement(&dialer, connect.only_looks, true),

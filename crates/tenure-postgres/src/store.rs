@@ -4,6 +4,7 @@ mod connections;
 mod controls;
 mod grants;
 mod records;
+pub(crate) mod renewal_queue;
 mod slots;
 
 use std::{
@@ -65,6 +66,8 @@ pub(crate) struct StoreState {
     pub(crate) spare_client: ReconnectingClient,
     /// Set at the first acquisition. Until then there is no renewal to hold up.
     pub(crate) is_candidate: AtomicBool,
+    /// Only if requests may take longer than with a job's default lease.
+    pub(crate) renewal_queue: Option<renewal_queue::RenewalQueue>,
     pub(crate) slots_lock: tokio::sync::Mutex<()>,
     pub(crate) capabilities: Capabilities,
     /// The value for the server's `lock_timeout` setting.
@@ -265,6 +268,10 @@ impl StoreState {
         ];
         let ttl = holds.first().map(|hold| hold.ttl.for_intervals(true));
         let delay = ttl.map_or(Duration::ZERO, |ttl| ttl.renew_interval() / 4);
+        let _turn = match &self.renewal_queue {
+            Some(queue) => Some(queue.wait_for_turn().await?),
+            None => None,
+        };
         let has_backlog = self.client.backlog();
         // On a shared connection, another elector's renewal may be the slow statement.
         let should_hedge = || !holds.is_empty() && (self.dialer.is_shared || has_backlog());

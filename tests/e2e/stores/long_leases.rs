@@ -1,13 +1,10 @@
 //! On PostgreSQL and Redis, a long lease delays only the takeover from a lost machine.
 
-use std::{fs, path::Path, sync::Arc, thread::sleep, time::Duration};
+use std::{fs, path::Path, process::Command, sync::Arc, thread::sleep, time::Duration};
 
 use rustix::process::Signal;
 use tenure_test_support::{wait_until, with_timeout};
-use tenure_testkit::{
-    proxy::{Direction, Proxy},
-    servers::Postgres,
-};
+use tenure_testkit::servers::{PgBouncer, Postgres};
 
 use crate::support::{
     tenure,
@@ -75,19 +72,18 @@ async fn closed_elector_releases_after_the_outage() {
     tenure("lock lock --wait 20s -- true").url(&server.url()).ok();
 }
 
-/// Regression: a request was given up after 7.5 s, whatever the timeout.
+/// Regression: a request was given up after 7.5 s, whatever the timeout. With a longer limit, the
+/// renewals queued up until each one timed out.
 #[test]
-fn explicit_timeout_outlasts_a_slow_server() {
+fn explicit_timeout_keeps_a_leader_behind_a_slow_pool() {
     let (dir, server) = (tempfile::tempdir().unwrap(), Postgres::start(&[]).unwrap());
-    let link = Proxy::start(server.port()).unwrap();
-    let url = link.url(&server.url(), server.port()) + "&listen=no --timeout 1m";
-    let service = start(dir.path(), "a", "web", &url, SLEEPER);
+    let pooler =
+        PgBouncer::start(&server, &["pool_mode = transaction", "default_pool_size = 1"]).unwrap();
+    let args = format!("--ttl 60s --timeout 30s --url {}", pooler.url());
+    let mut service = Wrapper::spawn(dir.path(), &Arc::default(), "a", "web", &args, SLEEPER);
     service.wait_for_output("runs");
-    let sessions = || {
-        server.sql("SELECT pid FROM pg_stat_activity WHERE application_name = 'tenure' ORDER BY backend_start LIMIT 1").unwrap()
-    };
-    let before = sessions();
-    link.cut(Direction::Down);
-    sleep(Duration::from_secs(11));
-    assert_eq!(sessions(), before);
+    let application =
+        Command::new("psql").arg(pooler.url()).args(["-cSELECT pg_sleep(9)"; 12]).output().unwrap();
+    assert!(application.status.success(), "{application:?}");
+    assert!(service.process.is_running(), "{}", service.process.stderr());
 }

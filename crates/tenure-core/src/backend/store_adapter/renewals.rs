@@ -2,8 +2,9 @@
 
 use alloc::collections::VecDeque;
 
-/// Maximum number of unacknowledged renewals that are tracked.
-const MAX_PENDING: usize = 8;
+/// Maximum number of unacknowledged renewals that are tracked, as in the contender. A long lease is
+/// renewed every 1.5 s, so its responses count for 48 s.
+const MAX_PENDING: usize = 32;
 
 #[derive(Debug)]
 struct PendingRenewal {
