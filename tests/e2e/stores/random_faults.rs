@@ -153,7 +153,7 @@ fn run<D: Deployment + 'static>(start_store: impl FnOnce(&Path, &mut Network) ->
     let mut store = Box::new(start_store(&dir, &mut network));
     store.heal(&network);
     let history = History::new(&dir);
-    let replicas = Replicas::start(&dir, REPLICAS.map(|name| store.url(name)));
+    let replicas = Replicas::start(&dir, &REPLICAS.map(|name| store.url(name)));
     let mut run = Run { replicas, network, store, history };
     run.wait_for_work();
 
@@ -168,25 +168,25 @@ fn run<D: Deployment + 'static>(start_store: impl FnOnce(&Path, &mut Network) ->
 }
 
 #[test]
-#[ignore = "takes minutes: cargo xtask faults"]
+#[ignore = "slow: cargo xtask faults"]
 fn postgres() {
     run(|_, network| postgres::Servers::start(network, false));
 }
 
 #[test]
-#[ignore = "takes minutes: cargo xtask faults"]
+#[ignore = "slow: cargo xtask faults"]
 fn pgbouncer() {
     run(|_, network| postgres::Servers::start(network, true));
 }
 
 #[test]
-#[ignore = "takes minutes: cargo xtask faults"]
+#[ignore = "slow: cargo xtask faults"]
 fn sentinel() {
     run(sentinel::Group::start);
 }
 
 #[test]
-#[ignore = "takes minutes: cargo xtask faults"]
+#[ignore = "slow: cargo xtask faults"]
 fn cluster() {
     run(redis_cluster::Cluster::start);
 }

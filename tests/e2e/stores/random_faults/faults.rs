@@ -127,7 +127,8 @@ impl Run {
         self.history.on_lost_writes(start);
     }
 
-    /// Loses the start of a run that every scheduler has had time to see.
+    /// Loses the start of a run that every scheduler has had time to see, and the renewals of a
+    /// replica that is then cut off.
     fn fail_over_during_run(&mut self, rng: &mut Rng) {
         let start = now();
         self.store.stop_replication();
@@ -137,6 +138,7 @@ impl Run {
         for replica in self.replicas.under_test() {
             self.history.on_run_seen(LONG_JOB, replica);
         }
+        self.network.disrupt(Hang, &[rng.pick(&REPLICAS)], None, 8.0);
         self.store.fail_over(true, rng);
         self.history.on_lost_writes(start);
     }

@@ -83,9 +83,9 @@ impl Deployment for Servers {
         let Some(next) = self.standbys.pop_front() else { return log("  no standby is left") };
         let former = &mut self.servers[self.primary];
         if is_planned {
-            former.stop()
+            former.stop();
         } else {
-            former.crash()
+            former.crash();
         }
         assert_eq!(self.servers[next].sql("SELECT pg_promote()").unwrap(), "t");
         self.primary = next;

@@ -22,8 +22,8 @@ pub(super) const LONG_JOB: &str = "long";
 
 /// The name and the shell command of each process of a replica. `$0` is its `tenure`.
 const PROCESSES: [(&str, &str); 5] = [
-    ("service", r#"exec "$0" run service --id $REPLICA --forever -- $WORK inf"#),
-    ("parts", r#"exec "$0" run parts --id $REPLICA --partitions 3 --forever -- $WORK inf"#),
+    ("service", r#"exec "$0" run service --id $REPLICA $FLAGS -- $WORK inf"#),
+    ("parts", r#"exec "$0" run parts --id $REPLICA --partitions 3 $FLAGS -- $WORK inf"#),
     ("cron", r#"exec "$0" cron crontab --name shop"#),
     ("lock", r#"while :; do "$0" lock mutex -- $WORK 3; sleep 1; done"#),
     ("program", r#"exec "$0" agent -- $WORK"#),
@@ -43,7 +43,7 @@ pub(super) struct Replicas {
 
 impl Replicas {
     /// `TENURE_FAULT_PROGRAM` replaces this build, and `TENURE_RELEASED_PROGRAM` does so on one replica.
-    pub(super) fn start(dir: &Path, urls: [String; 3]) -> Self {
+    pub(super) fn start(dir: &Path, urls: &[String; 3]) -> Self {
         // On Redis, a lease above the default would lengthen every grace period.
         let ttl = if urls[0].starts_with("postgres") { "--ttl 20s" } else { "" };
         let crontab = format!(
@@ -109,6 +109,8 @@ impl Replica {
             command.args(["-c", script]).arg(&self.program).current_dir(dir);
             command.envs(["HOME", "XDG_STATE_HOME", "XDG_RUNTIME_DIR"].map(|name| (name, &home)));
             command.env("REPLICA", self.name).env("TENURE_URL", &self.url);
+            // On a busy machine, a kill can exceed the default margin. The wrapper then exits with an alarm.
+            command.env("FLAGS", "--forever --ttl 5s --kill-margin 750ms");
             command.env("WORK", "./python -BS work.py");
             command.env(
                 "PYTHONPATH",
