@@ -120,7 +120,10 @@ impl Sentinels {
         let probes = self.addresses().into_iter().map(|address| async move {
             self.query_peers(address.clone()).await.is_err().then_some(address)
         });
-        join_all(probes).await.into_iter().flatten().collect()
+        let silent = join_all(probes).await.into_iter().flatten();
+        // A silent sentinel of the URL may also be known by the address that its peers use.
+        let (in_url, others): (Vec<_>, _) = silent.partition(|it| self.configured.contains(it));
+        if in_url.is_empty() { others } else { in_url }
     }
 
     /// The configured and the known sentinels.

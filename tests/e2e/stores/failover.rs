@@ -185,20 +185,25 @@ fn tick_that_a_failover_loses_is_repeated_only_if_attempts_remain() {
     tenure("lock setup --ttl 5s -- true").url(&old.url()).ok();
     let new = old.standby().unwrap();
     new.stop_replication().unwrap();
-    let entries =
-        [entry(dir, "once", "--ttl 5s", 6), entry(dir, "twice", "--ttl 5s --attempts 2", 6)];
+    let entries = [
+        entry(dir, "once", "--ttl 5s", 6),
+        entry(dir, "queued", "--ttl 5s --eligible-check true", 6),
+        entry(dir, "twice", "--ttl 5s --attempts 2", 6),
+    ];
     fs::write(dir.join("crontab"), entries.concat()).unwrap();
     let crons = ["cron1", "cron2"].map(|name| start_cron(dir, name, &url_of_both(&old, &new)));
     let starts = |name| fs::read_to_string(dir.join(name)).unwrap_or_default().lines().count();
-    wait_until("both runs", || ["once", "twice"].map(starts) == [1; 2]);
+    wait_until("all runs", || ["once", "queued", "twice"].map(starts) == [1; 3]);
     // Nothing shows when the other scheduler has seen them.
     sleep(Duration::from_secs(5));
     old.crash();
     new.sql("SELECT pg_promote()").unwrap();
-    wait_until("both decisions", || {
-        assert_safe!(starts("once") <= 1);
-        starts("twice") == 2
-            && crons.iter().any(|it| it.stderr().contains("already ran for the tick"))
+    wait_until("all decisions", || {
+        assert_safe!(starts("once") <= 1 && starts("queued") <= 1);
+        let logs = crons.each_ref().map(Process::stderr).concat();
+        let is_skipped =
+            |job| logs.lines().any(|it| it.contains("already ran") && it.contains(job));
+        starts("twice") == 2 && is_skipped("election=once") && is_skipped("election=queued")
     });
 }
 

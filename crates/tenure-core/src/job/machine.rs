@@ -10,6 +10,7 @@ use super::{
     plan::{Memory, Plan, Planner},
     record::{EncodedRecords, MIN_SLOT, RunStatus, SlotRecord, last_taker},
     requests::{Machine, Now, Request, Requests, Response, Step},
+    slot::Position,
 };
 use crate::{
     Moment, Token, Value, WallTime,
@@ -148,6 +149,21 @@ impl JobMachine {
         let Plan::Skip(skip) = planner.plan(now) else { return None };
         (has_ended && matches!(skip.reason, SkipReason::Done | SkipReason::Unfinished))
             .then_some(skip)
+    }
+
+    /// Handles the slot record, as read while this instance waits. If it shows a tick's only attempt,
+    /// that becomes the [`RunOptions::final_attempt`].
+    pub fn on_slot_read(&mut self, slot: &Slot, now: WallTime) {
+        let taker = last_taker(slot);
+        if let Some(request) = self.spec.slot.as_ref().filter(|it| it.as_tick().is_some())
+            && self.is_scheduled_slot()
+            && self.spec.max_attempts == 1
+            && self.options.final_attempt <= Some(taker)
+        {
+            let is_taken = request.position(SlotRecord::newest(slot), now) == Position::Same;
+            let is_unused = self.memory.unused.iter().any(|(token, _)| *token == taker);
+            self.options.final_attempt = (is_taken && !is_unused).then_some(taker);
+        }
     }
 
     /// Begins a tenure.

@@ -44,6 +44,8 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 const LOCK_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Retry delay for a partition whose count is not the published one.
 const COUNT_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// How long after a change of leader a waiting tick reads the slot once more.
+const REREAD_DELAY: Duration = Duration::from_secs(1);
 /// Retry delay after a transient refusal.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -184,7 +186,7 @@ impl Campaigner {
 
     /// Returns whether the slot has been run, and reports it if so.
     pub(super) async fn report_settled_slot(&mut self) -> bool {
-        let settled = tokio::time::timeout(READ_TIMEOUT, self.job.driver.settled()).await;
+        let settled = tokio::time::timeout(READ_TIMEOUT, self.job.driver.observe()).await;
         let Ok(Some(state)) = settled else { return false };
         self.events.send(StoreEvent::SlotUnavailable(state, false));
         true
@@ -236,8 +238,15 @@ impl Campaigner {
         let slot_finished = async {
             // An immediate grant would cancel this read, which can cost the store's connection.
             let _ = tokio::time::timeout(READ_TIMEOUT, queued.notified()).await;
-            while vacancy.changed().await.is_ok() {
-                if let Some(state) = self.job.driver.settled().await {
+            // A new leader takes its slot a moment later. Read that too, because a failover may lose it.
+            let is_tick = self.settings.options.tick.is_some();
+            let mut should_reread = is_tick;
+            loop {
+                should_reread = tokio::select! {
+                    changed = vacancy.changed() => if changed.is_ok() { is_tick } else { break },
+                    () = tokio::time::sleep(REREAD_DELAY), if should_reread => false,
+                };
+                if let Some(state) = self.job.driver.observe().await {
                     return state;
                 }
             }

@@ -39,6 +39,21 @@ impl JobDriver {
 
     /// The slot's final state, if it can be read without leading. Cancel safe.
     pub async fn settled(&self) -> Option<Skip> {
+        self.read_state(&mut None).await
+    }
+
+    /// Like [`JobDriver::settled`], and remembers a run that the store may still lose.
+    pub async fn observe(&mut self) -> Option<Skip> {
+        let mut slot = None;
+        let state = self.read_state(&mut slot).await;
+        if let Some(slot) = slot {
+            self.machine.on_slot_read(&slot, system::wall_time());
+        }
+        state
+    }
+
+    /// Leaves the slot record in `slot`, if it was read.
+    async fn read_state(&self, slot: &mut Option<Slot>) -> Option<Skip> {
         if !self.machine.is_scheduled_slot() {
             return None;
         }
@@ -49,11 +64,11 @@ impl JobDriver {
                 return Some(skip);
             }
         }
-        let slot = self.elector.slot(self.election.as_str()).await.ok()??;
-        if job::has_failed(&slot) {
+        let slot = slot.insert(self.elector.slot(self.election.as_str()).await.ok()??);
+        if job::has_failed(slot) {
             job = self.elector.job(self.election.as_str()).await.ok()?;
         }
-        self.machine.settled(&slot, job.as_ref(), system::wall_time())
+        self.machine.settled(slot, job.as_ref(), system::wall_time())
     }
 
     /// Decides whether this tenure runs the work. If it is cancelled, call [`JobDriver::finish`].
