@@ -273,8 +273,10 @@ impl StoreState {
             None => None,
         };
         let has_backlog = self.client.backlog();
-        // On a shared connection, another elector's renewal may be the slow statement.
-        let should_hedge = || !holds.is_empty() && (self.dialer.is_shared || has_backlog());
+        // On a shared connection, another elector's renewal may be the slow statement. Under a long
+        // timeout, the work may have to stop before a dead connection is replaced.
+        let always_hedges = self.dialer.is_shared || self.renewal_queue.is_some();
+        let should_hedge = || !holds.is_empty() && (always_hedges || has_backlog());
         let statement = if holds.len() > 1 { &self.sql.renew_many } else { &self.sql.renew_one };
         let rows = self
             .hedge(delay, should_hedge, |client| client.query_untracked(statement, params))

@@ -4,7 +4,10 @@ use std::{fs, path::Path, process::Command, sync::Arc, thread::sleep, time::Dura
 
 use rustix::process::Signal;
 use tenure_test_support::{wait_until, with_timeout};
-use tenure_testkit::servers::{PgBouncer, Postgres};
+use tenure_testkit::{
+    proxy::Proxy,
+    servers::{PgBouncer, Postgres},
+};
 
 use crate::support::{
     tenure,
@@ -86,4 +89,21 @@ fn explicit_timeout_keeps_a_leader_behind_a_slow_pool() {
         Command::new("psql").arg(pooler.url()).args(["-cSELECT pg_sleep(9)"; 12]).output().unwrap();
     assert!(application.status.success(), "{application:?}");
     assert!(service.process.is_running(), "{}", service.process.stderr());
+}
+
+/// The command must stop after 12 s without a renewal, which is before the connection times out.
+#[test]
+fn explicit_timeout_keeps_a_leader_whose_connection_hangs() {
+    let (dir, server) = (tempfile::tempdir().unwrap(), Postgres::start(&[]).unwrap());
+    let link = Proxy::start(server.port()).unwrap();
+    let url = link.url(&server.url(), server.port());
+    let args = format!("--ttl 40s --timeout 20s --stop-timeout 27s --url {url}");
+    let service = Wrapper::spawn(dir.path(), &Arc::default(), "a", "web", &args, SLEEPER);
+    service.wait_for_output("runs");
+    // The statements of its start must be over, because a renewal bypasses those anyway.
+    sleep(Duration::from_secs(2));
+    link.hold_requests();
+    sleep(Duration::from_secs(15));
+    let log = service.process.stderr();
+    assert!(!log.contains("stopping command"), "{log}");
 }
