@@ -42,7 +42,10 @@ use connection::{Dialer, NotifySupport};
 use environment::Environment;
 use reconnect::ReconnectingClient;
 use sql::Statements;
-use store::{Postgres, StoreState, renewal_queue::RenewalQueue};
+use store::{
+    Postgres, StoreState,
+    renewal_queue::{RenewalQueue, SLOW_RESPONSE},
+};
 
 /// A locked row holds up every elector on a shared connection.
 const SHARED_LOCK_TIMEOUT: Duration = Duration::from_millis(250);
@@ -143,10 +146,11 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
     let idle_timeout = (ttl.get() / 2).max(Duration::from_millis(30)).min(connect.timeout);
     // The server must abort a blocked statement before the client drops the connection, and within
     // a renewal interval, because a full server has no spare connection for the renewal.
-    let mut statement_timeout = idle_timeout * 9 / 10;
+    let response_limit = idle_timeout.min(SLOW_RESPONSE);
+    let mut statement_timeout = response_limit * 9 / 10;
     if !connect.only_looks {
         let renew_interval = ttl.for_intervals(true).renew_interval();
-        statement_timeout = statement_timeout.min(renew_interval.max(idle_timeout / 2));
+        statement_timeout = statement_timeout.min(renew_interval.max(response_limit / 2));
     }
     let lock_timeout = if is_shared { SHARED_LOCK_TIMEOUT } else { statement_timeout * 9 / 10 };
     let dialer = Arc::new(Dialer {
@@ -191,7 +195,7 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         client,
         spare_client: ReconnectingClient::new(&dialer, false, idle_timeout),
         is_candidate: AtomicBool::new(false),
-        renewal_queue: (idle_timeout > Ttl::OF_JOBS.get() / 2).then(RenewalQueue::default),
+        renewal_queue: (idle_timeout > SLOW_RESPONSE).then(RenewalQueue::default),
         slots_lock: tokio::sync::Mutex::default(),
         lock_timeout: format!("{}ms", lock_timeout.as_millis()),
         read_grant: schema::grant_statement(&dialer, connect.only_looks, true),

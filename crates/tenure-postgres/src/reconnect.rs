@@ -96,9 +96,20 @@ impl ReconnectingClient {
         }
     }
 
+    /// Closes a connection that has had no response for `time`. Its statements are retried.
+    pub(crate) fn disconnect_if_silent(&self, time: Duration) {
+        self.open_connection()
+            .filter(|it| it.last_response_at().elapsed() >= time)
+            .inspect(|it| it.close());
+    }
+
     pub(crate) fn has_just_responded(&self) -> bool {
-        let connection = self.state.try_lock().ok().and_then(|state| state.connection.clone());
-        connection.is_some_and(|it| it.is_open() && it.last_response_at().elapsed() < RECENT)
+        self.open_connection().is_some_and(|it| it.last_response_at().elapsed() < RECENT)
+    }
+
+    /// Does not wait for an attempt to connect.
+    pub(crate) fn open_connection(&self) -> Option<Arc<PgConnection>> {
+        self.state.try_lock().ok()?.connection.clone().filter(|it| it.is_open())
     }
 
     /// Closes the connection, so that the next statement checks the server again.

@@ -268,19 +268,18 @@ impl StoreState {
         ];
         let ttl = holds.first().map(|hold| hold.ttl.for_intervals(true));
         let delay = ttl.map_or(Duration::ZERO, |ttl| ttl.renew_interval() / 4);
-        let _turn = match &self.renewal_queue {
-            Some(queue) => Some(queue.wait_for_turn().await?),
-            None => None,
-        };
         let has_backlog = self.client.backlog();
         // On a shared connection, another elector's renewal may be the slow statement. Under a long
         // timeout, the work may have to stop before a dead connection is replaced.
         let always_hedges = self.dialer.is_shared || self.renewal_queue.is_some();
         let should_hedge = || !holds.is_empty() && (always_hedges || has_backlog());
         let statement = if holds.len() > 1 { &self.sql.renew_many } else { &self.sql.renew_one };
-        let rows = self
-            .hedge(delay, should_hedge, |client| client.query_untracked(statement, params))
-            .await?;
+        let renewal =
+            self.hedge(delay, should_hedge, |client| client.query_untracked(statement, params));
+        let rows = match &self.renewal_queue {
+            Some(queue) => queue.run(&self.client, renewal).await?,
+            None => renewal.await?,
+        };
         let renewed: BTreeMap<&str, Option<&str>> =
             rows.iter().map(|row| (row.get("election"), row.get("request"))).collect();
         let request = |name| Some(LeaderRequest::from_text(renewed.get(name)?.unwrap_or_default()));

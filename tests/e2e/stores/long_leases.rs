@@ -93,7 +93,7 @@ fn explicit_timeout_keeps_a_leader_behind_a_slow_pool() {
 
 /// The command must stop after 12 s without a renewal, which is before the connection times out.
 #[test]
-fn explicit_timeout_keeps_a_leader_whose_connection_hangs() {
+fn explicit_timeout_keeps_a_leader_whose_connections_hang() {
     let (dir, server) = (tempfile::tempdir().unwrap(), Postgres::start(&[]).unwrap());
     let link = Proxy::start(server.port()).unwrap();
     let url = link.url(&server.url(), server.port());
@@ -102,6 +102,9 @@ fn explicit_timeout_keeps_a_leader_whose_connection_hangs() {
     service.wait_for_output("runs");
     // The statements of its start must be over, because a renewal bypasses those anyway.
     sleep(Duration::from_secs(2));
+    link.hold_requests();
+    // By now the renewals use the spare connection.
+    sleep(Duration::from_secs(3));
     link.hold_requests();
     sleep(Duration::from_secs(15));
     let log = service.process.stderr();

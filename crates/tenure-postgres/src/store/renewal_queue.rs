@@ -3,26 +3,51 @@
 //! Under a long timeout, a slow pool serves renewals less often than they are requested. In a plain
 //! queue, each would be about to time out when its turn came.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::{
+    pin::pin,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
 
 use tenure_core::backend::StoreError;
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::{sync::Mutex, time::timeout};
+
+use crate::{error::QueryError, reconnect::ReconnectingClient};
+
+/// After this long, a connection is more probably dead than slow.
+pub(crate) const SLOW_RESPONSE: Duration = Duration::from_millis(7500);
 
 #[derive(Debug, Default)]
 pub(crate) struct RenewalQueue {
-    turn: Mutex<()>,
+    /// Whether the last renewal was slow. Locked while one is in flight.
+    was_slow: Mutex<bool>,
     arrivals: AtomicU64,
 }
 
 impl RenewalQueue {
-    /// Waits until no renewal is in flight. Fails if a later one has arrived meanwhile.
-    pub(super) async fn wait_for_turn(&self) -> Result<MutexGuard<'_, ()>, StoreError> {
+    /// Runs `renewal` once no other is in flight. Fails if a later one has arrived meanwhile.
+    ///
+    /// The first slow renewal replaces the connection of `client`, because the work may have to stop
+    /// before a dead one times out. If the next ones are slow too, so is the server, and they wait.
+    pub(super) async fn run<T>(
+        &self,
+        client: &ReconnectingClient,
+        renewal: impl Future<Output = Result<T, QueryError>>,
+    ) -> Result<T, QueryError> {
         let number = self.arrivals.fetch_add(1, Ordering::Relaxed) + 1;
-        let turn = self.turn.lock().await;
+        let mut was_slow = self.was_slow.lock().await;
         if self.arrivals.load(Ordering::Relaxed) > number {
             let why = String::from("a renewal took longer than the interval between renewals");
-            return Err(StoreError::Unavailable { why });
+            return Err(StoreError::Unavailable { why }.into());
         }
-        Ok(turn)
+        let mut renewal = pin!(renewal);
+        if let Ok(result) = timeout(SLOW_RESPONSE, &mut renewal).await {
+            *was_slow = false;
+            return result;
+        }
+        if !std::mem::replace(&mut *was_slow, true) {
+            client.disconnect_if_silent(SLOW_RESPONSE / 2);
+        }
+        renewal.await
     }
 }
