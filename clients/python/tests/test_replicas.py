@@ -15,6 +15,8 @@ from support import DJANGO, Harness, Line, Process, assert_no_stale_work, free_a
 
 SKIPPED = re.compile(r"skipping the runs of .* from (\S+ \S+) to (\S+ \S+):")
 SKIPPED_ONE = re.compile(r"skipping job .* due at ((\S+ \S+)):")
+# APScheduler's own line, if the previous tick still runs. Its time lacks the fraction of a second.
+STILL_RUNNING = re.compile(r"next run at: (\S+ \S+) UTC.* skipped: maximum number of running")
 
 
 def inject_faults(harness: Harness, start: Callable[[int], Process], word: str) -> list[Process]:
@@ -65,6 +67,9 @@ def assert_each_tick_ran_once_or_is_logged(replicas: list[Process], send_time: f
         [datetime.fromisoformat(text).timestamp() for text in span]
         for span in SKIPPED.findall(log) + SKIPPED_ONE.findall(log)
     ]
+    for text in STILL_RUNNING.findall(log):
+        second = datetime.fromisoformat(f"{text}+00:00").timestamp()
+        skipped.append([second, second + 1])
     missed: list[float] = []
     for earlier, later in zip(ticks, ticks[1:]):
         assert later - earlier > 0.5, f"the tick at {later} ran twice"

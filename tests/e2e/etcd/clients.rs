@@ -6,14 +6,22 @@ use std::{
     thread,
 };
 
+use tenure_test_support::assert_safe;
+
 use crate::support::{
     cluster::ClusterSpec,
     etcd::{Etcd, etcd_addr},
 };
 
+/// What the clients print if two of them have held one lock.
+const SHARED_LOCKS: [&str; 3] = [r#""lock" "both""#, "lock True True True", "rust lock False"];
+
 /// A program's stdout, with server-specific addresses and IDs masked.
 fn normalized_stdout(output: &Output, address: &str) -> String {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    // These locks have leases of at least 20 s, which no stall outlasts.
+    let has_two_holders = |line: &str| SHARED_LOCKS.iter().any(|start| line.starts_with(start));
+    assert_safe!(!text.lines().any(has_two_holders), "two held a lock: {text}");
     assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
     let mut normalized = text.replace(address, "ADDRESS");
     // Lease and member IDs are long hexadecimal strings.

@@ -196,7 +196,9 @@ fn kill_timer_is_rearmed_for_restarted_command() {
          setsid sh -c 'trap \"\" TERM; while :; do sleep 0.05; done' & sleep 0.1; exit 3",
         cluster.path().join("once").display()
     );
-    let args = "--ttl 4s --stop-timeout 300ms --on-exit restart --backoff 1ms..1ms";
+    // The front process must resume within the margin, or it reports that the lease was outlived.
+    let args =
+        "--ttl 8s --stop-timeout 300ms --kill-margin 2s --on-exit restart --backoff 1ms..1ms";
     let mut first = Wrapper::with_args(&cluster, "w1", args, &script);
     first.wait_for_output("again");
     let supervisor = PidFd::new(first.supervisor_pid());

@@ -60,6 +60,7 @@ fn on_exit_hold_keeps_leadership_after_command_exits() {
     let mut first = Wrapper::start(&cluster, "w1", "--on-exit hold", "exit 3");
     let token = first.wait_for("elected").number("token");
     assert_eq!(first.wait_for("child_exited").number("code"), 3);
+    // Not a safety check: the rival may rightly run if a stall outlasts the short lease.
     cluster.tenure(&format!("run {DEMO} {FAST_TIMINGS} -n -- true")).run().expect(124);
     let response = cluster.tenure(&format!("leader {DEMO} --json")).ok().json();
     assert_eq!(response["leader"]["token"], token);

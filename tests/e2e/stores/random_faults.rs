@@ -132,7 +132,9 @@ impl Run {
             sleep(2.0);
             verdict = self.operate("check --all").out;
             verdict.starts_with("OK")
-                || verdict.starts_with("WARNING") && verdict.contains("running, repeated failures")
+                || verdict.starts_with("WARNING")
+                    && verdict.contains("running, ")
+                    && verdict.contains("repeated failures")
         });
         assert!(has_ended, "{verdict}");
     }

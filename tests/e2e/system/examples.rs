@@ -33,5 +33,6 @@ fn patroni_works_without_etcd() {
     let output = bash.env("PORT", "19300").output().unwrap();
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
+    // Not a safety check: Patroni replicates asynchronously, so a stall can lose a row.
     assert!(stdout.contains("nothing was lost"), "{stdout}");
 }

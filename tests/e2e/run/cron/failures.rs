@@ -173,7 +173,11 @@ fn rollback_repeats_no_tick() {
         stop(replica);
     }
     let ticks = site.lines("ticks");
-    assert_eq!(BTreeSet::from_iter(&ticks).len(), ticks.len(), "{ticks:?}");
+    tenure_test_support::assert_safe_eq!(
+        BTreeSet::from_iter(&ticks).len(),
+        ticks.len(),
+        "{ticks:?}"
+    );
 }
 
 #[test]

@@ -130,6 +130,7 @@ fn one_pod_with_a_copied_entrypoint_works(server: &Kubernetes) {
     let first = start("mailer-1");
     wait_until("work in the first pod", || stdout(server, "mailer-1").contains(" works"));
     let _second = start("mailer-2");
+    // Not a safety check: the second pod rightly takes over if a stall outlasts the lease.
     assert_eq!(stdout(server, "mailer-2"), "");
     first.request_stop(Signal::TERM);
     wait_until("work in the second pod", || stdout(server, "mailer-2").contains(" works"));

@@ -148,6 +148,7 @@ fn assert_one_works_and_hands_over(sandbox: &Sandbox, [a, b]: [&str; 2]) {
     let is_working = |sandbox: &Sandbox, replica: &str| sandbox.log(replica).contains(" works");
     sandbox.wait_until("a worker", |sandbox| is_working(sandbox, a) || is_working(sandbox, b));
     let (leader, standby) = if is_working(sandbox, a) { (a, b) } else { (b, a) };
+    // Not a safety check: the standby rightly takes over if a stall outlasts the lease.
     assert!(!is_working(sandbox, standby));
     sandbox.signal(leader, "TERM");
     sandbox.wait_until("the other worker", |sandbox| is_working(sandbox, standby));

@@ -41,6 +41,14 @@ impl Servers {
         });
     }
 
+    /// A stall can cause another failover, so only two primaries at once are a safety violation.
+    fn assert_follows(&self, standby: &str, primary: &str) {
+        let is_promoted = self.is_primary(standby);
+        tenure_testkit::assert_safe!(!(is_promoted && self.is_primary(primary)), "two primaries");
+        assert!(!is_promoted, "{standby} has replaced {primary}");
+    }
+
+    /// Not a safety check: these servers replicate asynchronously, so a stall can lose a note.
     fn wait_for_notes(&self, host: &str, notes: &str) {
         self.sandbox.wait_within(FAILOVER_TIMEOUT, &format!("{notes:?} at {host}"), |_| {
             self.sql(host, "select string_agg(note, ' ' order by note) from notes").as_deref()
@@ -139,7 +147,7 @@ fn only_an_up_to_date_server_is_promoted_and_the_old_primary_rejoins() {
     servers.write(b, "2");
     servers.start(a, start_primary);
     servers.wait_for_notes(a, "1 2");
-    assert!(!servers.is_primary(a));
+    servers.assert_follows(a, b);
 
     // The primary is paused for longer than its lease. It receives no writes afterwards.
     servers.signal(b, "STOP");
@@ -147,7 +155,7 @@ fn only_an_up_to_date_server_is_promoted_and_the_old_primary_rejoins() {
     servers.write(a, "3");
     servers.signal(b, "CONT");
     servers.wait_for_notes(b, "1 2 3");
-    assert!(!servers.is_primary(b));
+    servers.assert_follows(b, a);
 
     // A server that is behind is not promoted, even if it is the only one.
     servers.kill(b);
@@ -160,7 +168,7 @@ fn only_an_up_to_date_server_is_promoted_and_the_old_primary_rejoins() {
     servers.start(a, start_primary);
     servers.wait_for_primary(a);
     servers.wait_for_notes(b, "1 2 3 4");
-    assert!(!servers.is_primary(b));
+    servers.assert_follows(b, a);
 
     // An operator promotes a lagging survivor on purpose, and gives up what it lacks.
     servers.kill(b);
