@@ -9,6 +9,7 @@
 mod checks;
 pub(crate) mod connections;
 mod probes;
+mod ready;
 mod signals;
 
 use std::{
@@ -53,8 +54,9 @@ use crate::{
     settings::Settings,
     store::{connection, preempt::AbortOnDrop, warn_if_both_forms_run},
 };
-use checks::{FailingChecks, ReadyCheck};
+use checks::FailingChecks;
 use probes::Probes;
+use ready::{ReadyCheck, Usage};
 use signals::{SignalRequest, Signals};
 
 pub(crate) use checks::CheckPermit;
@@ -186,9 +188,9 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
     let name = settings.election.clone();
     let monitoring = &settings.options.monitoring;
     let mut event_log = EventLog::start(name, id.clone(), std::process::id(), monitoring, output)?;
-    let mut ready_check = ReadyCheck::start(&settings, &id);
+    let mut ready_check = ReadyCheck::new(&settings, &id, &elector, partitions);
     tokio::select! {
-        () = ready_check.wait_until_ready(&mut event_log) => {}
+        () = ready_check.wait_until_ready(partitions, &mut event_log) => {}
         () = signals.stopped() => {
             event_log.finish();
             return Ok(Exit::Success.code());
@@ -252,11 +254,8 @@ impl Coordinator {
             if manager.should_ping() {
                 manager.on_alive();
             }
-            // A check for a free port or lock file fails while its partition runs, so it is never asked
-            // about one that runs here. A vacant one comes first: another instance may share this host.
-            let next = (self.shares.vacant().chain(0..self.partitions))
-                .find(|partition| !self.holders.contains_key(partition));
-            ready_check.set_partition(next);
+            self.shares.set_ready_for(|partition| ready_check.passes(partition));
+            let usage = self.usage();
             let watchdog = manager.time_to_ping();
             tokio::select! {
                 () = tokio::time::sleep(watchdog.unwrap_or_default()), if watchdog.is_some() => {}
@@ -283,9 +282,7 @@ impl Coordinator {
                         self.apply(&action).await;
                     }
                 }
-                Some(is_ready) = ready_check.changed(&mut self.event_log) => {
-                    self.shares.set_ready(is_ready);
-                }
+                () = ready_check.changed(&usage, &mut self.event_log) => {}
                 Some((partition, passed)) = self.check_results.recv() => {
                     failing_checks.record(partition, passed);
                 }
@@ -301,6 +298,17 @@ impl Coordinator {
             }
         }
         Ok(is_forced)
+    }
+
+    fn usage(&self) -> Vec<Usage> {
+        let mut usage = vec![Usage::Elsewhere; self.partitions as usize];
+        self.shares.vacant().for_each(|partition| usage[partition as usize] = Usage::Vacant);
+        for partition in self.holders.keys() {
+            let is_running = self.shares.is_leading(*partition);
+            usage[*partition as usize] =
+                if is_running { Usage::Running } else { Usage::Contending };
+        }
+        usage
     }
 
     async fn apply(&mut self, action: &ShareAction) {

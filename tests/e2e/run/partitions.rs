@@ -173,6 +173,34 @@ fn ready_check_is_not_asked_about_a_partition_that_runs_here() {
     wait_for_starts(&journal, &first, 3);
 }
 
+/// Regression: one vacant partition whose check failed made the whole instance unready.
+#[test]
+fn partition_needs_both_checks_and_holds_up_no_other() {
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
+    let [ready, eligible] = ["ready", "eligible"].map(|name| dir.path().join(name));
+    for (check, failing) in [(&ready, "0"), (&eligible, "1")] {
+        fs::write(check, "#!/bin/sh\ntest ! -e $0.$TENURE_PARTITION\n").unwrap();
+        fs::write(check.with_extension(failing), "").unwrap();
+        make_executable(check);
+    }
+    let checks =
+        format!("--ready-check {} --eligible-check {}", ready.display(), eligible.display());
+    let args = format!("--partitions 4 --check-interval 1s {checks}");
+    let script = format!("touch {}/ran.$TENURE_PARTITION; {SLEEPER}", dir.path().display());
+    let start = |id| Wrapper::spawn(dir.path(), &journal, id, DEMO, &args, &script);
+    let first = start("w1");
+    wait_for_starts(&journal, &first, 2);
+    assert!(first.wait_for("refused").text("reason").contains("partition 0"));
+    let second = start("w2");
+    wait_for_starts(&journal, &second, 1);
+    second.process.request_stop(Signal::TERM);
+    wait_for_starts(&journal, &first, 3);
+    assert!(!dir.path().join("ran.0").exists() && !dir.path().join("ran.1").exists());
+    fs::remove_file(ready.with_extension("0")).unwrap();
+    wait_for_starts(&journal, &first, 4);
+}
+
 /// Regression: `check` was critical during each handover.
 #[test]
 fn check_waits_for_a_partition_that_is_moving() {

@@ -34,6 +34,7 @@ pub(super) struct Partition {
     pub(super) vacancy: Option<(Option<CandidateId>, Moment)>,
     /// The participant that left it vacant, if this one has taken it over.
     pub(super) taken_from: Option<CandidateId>,
+    pub(super) is_unready: bool,
     pub(super) is_eligible: bool,
     /// If its check has failed after passing: the passes that are still needed.
     pub(super) passes_needed: u32,

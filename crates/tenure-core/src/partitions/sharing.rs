@@ -42,7 +42,6 @@ pub struct PartitionBalancer {
     pub(super) has_checks: bool,
     /// This process holds a seat. A seat with its id may also belong to an earlier incarnation.
     is_seated: bool,
-    is_ready: bool,
     is_leaving: bool,
     partition_count: PartitionCount,
     /// A pending notice for the user.
@@ -69,7 +68,6 @@ impl PartitionBalancer {
             unseated_capacity: None,
             has_checks: false,
             is_seated: false,
-            is_ready: true,
             is_leaving: false,
             partition_count: PartitionCount::new(partitions, settle_time),
             notice: None,
@@ -107,11 +105,16 @@ impl PartitionBalancer {
 
     /// A participant that is not ready keeps its partitions, but takes no others.
     pub fn set_ready(&mut self, is_ready: bool) {
-        self.is_ready = is_ready;
+        self.set_ready_for(|_| is_ready);
+    }
+
+    /// Like [`Self::set_ready`], with an answer for each partition.
+    pub fn set_ready_for(&mut self, is_ready: impl Fn(u32) -> bool) {
+        (0..).zip(&mut self.partitions).for_each(|(number, it)| it.is_unready = !is_ready(number));
     }
 
     fn may_start(&self, state: &Partition) -> bool {
-        self.is_ready && (state.is_eligible || !self.has_checks)
+        !state.is_unready && (state.is_eligible || !self.has_checks)
     }
 
     /// The partitions that the plan may assign to this participant, unless it may assign all.

@@ -1,4 +1,4 @@
-//! Runs `--ready-check` and `--eligible-check` for `--partitions`.
+//! Runs `--eligible-check` for `--partitions`.
 
 use std::{
     collections::BTreeSet,
@@ -17,20 +17,15 @@ use tenure_core::CandidateId;
 use tokio::{
     io::AsyncReadExt,
     process::{Child, Command},
-    sync::{
-        mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
-        watch,
-    },
-    task::JoinSet,
-    time::{Instant, sleep_until, timeout_at},
+    sync::mpsc::UnboundedSender,
 };
 
 use crate::{
-    checks::{CheckExit, check_error},
+    checks::CheckExit,
     children::{self, environment::HookContext},
     machine::End,
     process::signals,
-    report::{Event, EventLog},
+    report::Event,
     settings::{Settings, hooks::Hook},
 };
 
@@ -58,72 +53,6 @@ impl CheckPermit {
             Some(Err(error)) if error.kind() == io::ErrorKind::AddrInUse => None,
             socket => Some(Self { _socket: socket.and_then(Result::ok) }),
         }
-    }
-}
-
-/// Repeats `--ready-check` for the instance. Each partition's process runs the check too, but that
-/// is too late: the other instances have already left the partition to this one.
-pub(super) struct ReadyCheck {
-    /// The error of each check that has failed.
-    results: UnboundedReceiver<Option<String>>,
-    is_ready: Option<bool>,
-    partition: watch::Sender<Option<u32>>,
-    /// Dropping it kills a running check.
-    _task: JoinSet<()>,
-}
-
-impl ReadyCheck {
-    pub(super) fn start(settings: &Settings, id: &CandidateId) -> Self {
-        let (settings, id) = (settings.clone(), id.clone());
-        let (results_tx, results) = unbounded_channel();
-        let (partition, mut partition_rx) = watch::channel(Some(0));
-        let check = settings.hooks.ready_check.clone();
-        let repeat = |check: Hook| async move {
-            loop {
-                let number = partition_rx.wait_for(Option::is_some).await.ok().and_then(|it| *it);
-                let Some(Ok(settings)) = number.map(|it| settings.clone().for_partition(it)) else {
-                    return;
-                };
-                let next_check_at = Instant::now() + settings.options.health.check_interval;
-                tokio::select! {
-                    biased;
-                    _ = partition_rx.wait_for(|current| *current != number) => {}
-                    result = timeout_at(next_check_at, run_check(&settings, &id, &check)) => {
-                        let result = result.unwrap_or(Ok((End::Signal(9), String::new())));
-                        let _ = results_tx.send(check_error(result, Instant::now() >= next_check_at));
-                    }
-                }
-                sleep_until(next_check_at).await;
-            }
-        };
-        Self { results, is_ready: None, partition, _task: check.map(repeat).into_iter().collect() }
-    }
-
-    /// Sets the check's `$TENURE_PARTITION`, and cancels a check of another one. `None` suspends it.
-    pub(super) fn set_partition(&self, partition: Option<u32>) {
-        self.partition.send_replace(partition);
-    }
-
-    /// Waits until the result changes, and returns whether the check passed. `None` without a check.
-    ///
-    /// Cancel safety: safe.
-    pub(super) async fn changed(&mut self, event_log: &mut EventLog) -> Option<bool> {
-        loop {
-            let error = self.results.recv().await?;
-            match (self.is_ready.replace(error.is_none()), error) {
-                (Some(true), None) | (Some(false), Some(_)) => continue,
-                (None, None) => {}
-                (Some(false), None) => tracing::info!("--ready-check passed"),
-                (_, Some(error)) => {
-                    event_log.emit(&Event::Refused { reason: format!("--ready-check {error}") });
-                }
-            }
-            return self.is_ready;
-        }
-    }
-
-    pub(super) async fn wait_until_ready(&mut self, event_log: &mut EventLog) {
-        while self.changed(event_log).await == Some(false) {}
     }
 }
 
@@ -197,7 +126,7 @@ impl Drop for RunningCheck {
     }
 }
 
-async fn run_check(settings: &Settings, id: &CandidateId, check: &Hook) -> CheckExit {
+pub(super) async fn run_check(settings: &Settings, id: &CandidateId, check: &Hook) -> CheckExit {
     let context = HookContext::new("check", settings.election.clone());
     let setup = (None, signals::current_mask());
     let command = children::hook_command(settings, id, check, &context, setup);

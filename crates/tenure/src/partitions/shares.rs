@@ -190,6 +190,19 @@ impl Shares {
         self.membership.balancer.set_ready(is_ready);
     }
 
+    /// Like [`Shares::set_ready`], with an answer for each partition.
+    #[doc(hidden)]
+    pub fn set_ready_for(&mut self, is_ready: impl Fn(u32) -> bool) {
+        self.membership.balancer.set_ready_for(is_ready);
+    }
+
+    /// Whether this participant leads the partition, by the caller's reports.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_leading(&self, partition: u32) -> bool {
+        self.membership.balancer.is_leading(partition)
+    }
+
     /// The partitions that were last seen without a leader.
     #[doc(hidden)]
     pub fn vacant(&self) -> impl Iterator<Item = u32> {

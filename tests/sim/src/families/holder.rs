@@ -70,7 +70,7 @@ impl World {
         let Some(holder) = self.holder(index, number).filter(|it| it.campaign == campaign) else {
             return;
         };
-        if host.is_ready && host.banned & 1 << number == 0 {
+        if (host.unready | host.banned) & 1 << number == 0 {
             holder.phase = Phase::Campaigning;
             self.send(index, Event::Request(Key::Partition(number)));
         } else {

@@ -70,7 +70,7 @@ impl World {
         let copies = (0..MAX_COUNT).filter(|_| !self.config.has_checks || self.rng.percent(60));
         let eligible = copies.fold(0, |mask, number| mask | 1 << number);
         let id = self.new_id();
-        self.start(id, Host { capacity, is_ready: true, eligible, failing: 0, banned: 0 });
+        self.start(id, Host { capacity, unready: 0, eligible, failing: 0, banned: 0 });
     }
 
     fn stop(&mut self, index: usize) {
@@ -139,7 +139,11 @@ impl World {
                 self.config.count = self.rng.pick(&COUNTS);
                 self.deploy(&running);
             }
-            Kind::ReadinessChanged => host.is_ready ^= true,
+            Kind::ReadinessChanged if host.unready != 0 => host.unready = 0,
+            // Every other time, the check fails for the whole instance.
+            Kind::ReadinessChanged => {
+                host.unready = if bit & 0x5555_5555 == 0 { bit } else { u32::MAX }
+            }
             Kind::EligibilityChanged if self.config.has_checks => host.eligible ^= bit,
             Kind::InstanceBanned => {
                 host.banned ^= bit;
@@ -171,7 +175,7 @@ impl World {
             let host = &mut self.instances[index].host;
             host.banned = 0;
             if self.rng.percent(50) {
-                (host.failing, host.is_ready) = (0, true);
+                (host.failing, host.unready) = (0, 0);
             }
             let failing = self.failing(index);
             self.log(index, || format!("FAULTS END: failing {failing:x}"));

@@ -15,7 +15,7 @@ const CHECK_INTERVAL: u64 = 2 * SECOND;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Host {
     pub(super) capacity: Capacity,
-    pub(super) is_ready: bool,
+    pub(super) unready: u32,
     pub(super) eligible: u32,
     pub(super) failing: u32,
     pub(super) banned: u32,
@@ -231,7 +231,8 @@ impl World {
         let hides_readiness = self.has(FamilyMutant::HidesReadiness);
         let instance = &mut self.instances[index];
         let Some(Membership { balancer, .. }) = &mut instance.membership else { return };
-        balancer.set_ready(instance.host.is_ready || hides_readiness);
+        balancer
+            .set_ready_for(|number| instance.host.unready & 1 << number == 0 || hides_readiness);
         for number in 0..instance.count {
             if self.config.has_checks && !balancer.is_leading(number) {
                 balancer.set_eligible(number, instance.host.eligible & 1 << number != 0);

@@ -117,8 +117,9 @@ impl World {
             working |= self.healthy_work(index);
             let has_room =
                 host.capacity.max.is_none_or(|max| instance.holders.len() < max as usize);
-            if host.is_ready && host.capacity.weight > 0 && has_room {
-                able |= host.eligible & !host.banned & !self.failing(index) & ((1 << count) - 1);
+            if host.capacity.weight > 0 && has_room {
+                let unable = host.unready | host.banned | self.failing(index);
+                able |= host.eligible & !unable & ((1 << count) - 1);
             }
         }
         let is_plain = !self.rules.has_failed && self.rules.expired.is_empty();
@@ -199,7 +200,7 @@ impl World {
             self.running().map(|index| (index, self.instances[index].host)).collect();
         let is_unconstrained = !self.config.has_checks
             && hosts.iter().all(|(index, host)| {
-                host.is_ready && host.capacity.max.is_none() && self.failing(*index) == 0
+                host.unready == 0 && host.capacity.max.is_none() && self.failing(*index) == 0
             });
         let total: u32 = hosts.iter().map(|(_, host)| u32::from(host.capacity.weight)).sum();
         for (index, host) in hosts {

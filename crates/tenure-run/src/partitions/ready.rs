@@ -1,0 +1,145 @@
+//! Runs `--ready-check` for `--partitions`.
+//!
+//! An instance takes a partition only while the check passes for it, and keeps those that it runs.
+//! Each partition's process runs the check too, but that is too late: the other instances have
+//! already left the partition to this one.
+
+mod answers;
+
+use std::sync::Arc;
+
+use tenure::Elector;
+use tenure_core::CandidateId;
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep_until, timeout_at},
+};
+
+use super::checks::run_check;
+use crate::{
+    checks::check_error,
+    machine::End,
+    report::{Event, EventLog},
+    settings::{Settings, hooks::Hook},
+};
+use answers::Answers;
+pub(super) use answers::Usage;
+
+const MAX_CONCURRENT_CHECKS: usize = 8;
+
+/// Repeats the check in rounds, one in each `--check-interval` at most.
+pub(super) struct ReadyCheck {
+    checker: Option<Arc<Checker>>,
+    answers: Answers,
+    next_round_at: Instant,
+    /// Whether this round has logged a failure, and a recovery.
+    has_logged: [bool; 2],
+    /// Each returns its partition and its error. Dropping it kills the checks.
+    running: JoinSet<(u32, Option<String>)>,
+}
+
+impl ReadyCheck {
+    pub(super) fn new(
+        settings: &Settings,
+        id: &CandidateId,
+        elector: &Elector,
+        partitions: u32,
+    ) -> Self {
+        let checker = settings.hooks.ready_check.clone().map(|hook| {
+            Arc::new(Checker {
+                settings: settings.clone(),
+                id: id.clone(),
+                elector: elector.clone(),
+                hook,
+            })
+        });
+        Self {
+            checker,
+            answers: Answers::new(partitions),
+            next_round_at: Instant::now(),
+            has_logged: [false; 2],
+            running: JoinSet::new(),
+        }
+    }
+
+    pub(super) fn passes(&self, partition: u32) -> bool {
+        self.checker.is_none() || self.answers.is_ready(partition)
+    }
+
+    /// Waits until the check passes for any partition.
+    pub(super) async fn wait_until_ready(&mut self, partitions: u32, event_log: &mut EventLog) {
+        let usage = vec![Usage::Vacant; partitions as usize];
+        while !(0..partitions).any(|partition| self.passes(partition)) {
+            self.changed(&usage, event_log).await;
+        }
+    }
+
+    /// Runs checks until [`Self::passes`] changes. `usage` has an entry for each partition.
+    ///
+    /// Cancel safety: safe.
+    pub(super) async fn changed(&mut self, usage: &[Usage], event_log: &mut EventLog) {
+        let Some(checker) = &self.checker else { return std::future::pending().await };
+        loop {
+            while self.running.len() < MAX_CONCURRENT_CHECKS
+                && let Some(partition) = self.answers.next_question(usage)
+            {
+                let was_ready = self.answers.is_ready(partition);
+                self.running.spawn(Arc::clone(checker).check(partition, was_ready));
+            }
+            let Some(result) = self.running.join_next().await else {
+                sleep_until(self.next_round_at).await;
+                self.next_round_at =
+                    Instant::now() + checker.settings.options.health.check_interval;
+                self.has_logged = [false; 2];
+                self.answers.start_round(usage);
+                continue;
+            };
+            let Ok((partition, error)) = result else { continue };
+            let (passed, was_ready) = (error.is_none(), self.answers.is_ready(partition));
+            let is_news = self.answers.record(partition, passed, usage);
+            if is_news && !std::mem::replace(&mut self.has_logged[usize::from(passed)], true) {
+                match error.map(|error| format!("--ready-check {error} for partition {partition}"))
+                {
+                    Some(reason) => event_log.emit(&Event::Refused { reason }),
+                    None => tracing::info!(partition, "--ready-check passed"),
+                }
+            }
+            if self.answers.is_ready(partition) != was_ready {
+                return;
+            }
+        }
+    }
+}
+
+struct Checker {
+    settings: Settings,
+    id: CandidateId,
+    elector: Elector,
+    hook: Hook,
+}
+
+impl Checker {
+    async fn check(self: Arc<Self>, partition: u32, was_ready: bool) -> (u32, Option<String>) {
+        let settings = match self.settings.clone().for_partition(partition) {
+            Ok(settings) => settings,
+            Err(failure) => return (partition, Some(failure.message)),
+        };
+        let deadline = Instant::now() + settings.options.health.check_interval;
+        let exit = timeout_at(deadline, run_check(&settings, &self.id, &self.hook)).await;
+        let exit = exit.unwrap_or(Ok((End::Signal(9), String::new())));
+        let error = check_error(exit, Instant::now() >= deadline);
+        // A check for a free port fails as soon as the command runs here. Without notifications,
+        // this process learns of that only seconds later.
+        let runs_here = error.is_some() && was_ready && self.leads(&settings).await;
+        (partition, error.filter(|_| !runs_here))
+    }
+
+    /// Asks an external store. Tenure's nodes always notify.
+    async fn leads(&self, settings: &Settings) -> bool {
+        let names = vec![settings.election.clone()];
+        let read = self.elector.with_backend(|store| async move { store.look(names).await });
+        let states = tokio::time::timeout(settings.request_timeout, read).await;
+        let holder = states.ok().and_then(|states| states.ok()?.pop()?.holder);
+        holder.is_some_and(|(_, leader)| leader.id == self.id)
+    }
+}
