@@ -15,7 +15,7 @@ use super::{
     model::LeaseStore,
     world::{Event, MS, ProcessInput, World},
 };
-use crate::faults::Kind;
+use crate::{faults::Kind, invariants::Violation};
 
 /// The marks of one election. Announcements do not expire, because no run lasts that long.
 #[derive(Debug, Clone, Default)]
@@ -136,6 +136,39 @@ impl World {
         if *stored != Some(LeaderRequest::Evict) {
             *stored = Some(request);
         }
+    }
+
+    /// A failover drill without faults: the leader resigns, and the election is at once transferred
+    /// back and forth. Each transfer must elect the candidate that it names.
+    pub(super) fn check_transfers(&mut self) -> Result<(), Violation> {
+        let election = self.elections[0].clone();
+        let has_standby =
+            self.processes.iter().any(|it| it.contender.phase(&election) == Phase::Waiting);
+        // The margin of a reservation must cover a few round trips.
+        if !self.has_controls || !has_standby || self.ttl_ns() < 1000 * MS {
+            return Ok(());
+        }
+        let mut target = None::<usize>;
+        for _ in 0..3 {
+            let Some((leader, token)) = self.leaders().remove(&election) else { break };
+            let to = target.map(|index| self.processes[index].candidate.clone());
+            self.invariants.named_tenure.on_request(token);
+            self.write_request(&election, token, LeaderRequest::Handover(to));
+            let deadline = self.now + self.recovery_bound();
+            let successor = loop {
+                self.run_until(self.now + 20 * MS)?;
+                let next = self.leaders().remove(&election).filter(|(_, next)| *next != token);
+                if next.is_some() || self.now > deadline {
+                    break next.map(|(index, _)| index);
+                }
+            };
+            if target.is_some() && successor != target {
+                let message = format!("the transfer to {target:?} elected {successor:?}");
+                self.invariants.liveness.record(self.now, message);
+            }
+            target = Some(leader).filter(|_| successor != Some(leader));
+        }
+        Ok(())
     }
 
     pub(super) fn resume_elections(&mut self) {

@@ -93,7 +93,8 @@ impl LeaseStore {
             StoreOperation::Release { hold, successor } => {
                 let is_released = self.release(&hold, now);
                 if let Some(successor) = successor.filter(|_| is_released) {
-                    let until = now + hold.ttl.get() / 2;
+                    // As `Capabilities::reservation` for a successor that is not notified.
+                    let until = now + hold.ttl.get() * 5 / 8;
                     self.marks_mut(&hold.election).reserved = Some((successor, until));
                 }
                 Ok(StoreResponse::Released(is_released))

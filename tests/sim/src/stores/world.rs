@@ -248,6 +248,7 @@ impl World {
         }
         self.stop_faults();
         let elapsed = self.check_progress()?;
+        self.check_transfers()?;
         let backup = backups.swap_remove(self.rng.index(backups.len()));
         self.restore(backup);
         self.check_progress()?;
@@ -283,7 +284,7 @@ impl World {
         self.invariants.first_violation().map_or(Ok(elapsed), Err)
     }
 
-    fn run_until(&mut self, end: u64) -> Result<(), Violation> {
+    pub(super) fn run_until(&mut self, end: u64) -> Result<(), Violation> {
         while self.step(end)? {}
         self.invariants.first_violation().map_or(Ok(()), Err)
     }

@@ -252,8 +252,12 @@ impl StoreAdapter {
         state: ElectionState,
         now: Moment,
     ) {
-        let session = self.session_id();
+        let (session, has_controls) = (self.session_id(), self.has_controls);
         let entry = self.entry(election);
+        // On other stores, a revision also rises without a tenure.
+        if has_controls {
+            entry.end_deferral_after_unseen_tenure(&state);
+        }
         if let Some(token) = entry.held_token()
             && entry.pending_end.is_none()
             && state.revision.get() >= token.get()

@@ -170,6 +170,18 @@ impl ElectionEntry {
         holder.is_some_and(|(holder, _)| *holder != session)
     }
 
+    /// Ends the deferral if a whole tenure has passed between two polls. Its leader may have reserved
+    /// the election for this process, which must then not wait for another poll.
+    pub(super) fn end_deferral_after_unseen_tenure(&mut self, state: &ElectionState) {
+        let last_report = self.last_report.as_ref().filter(|_| !self.is_report_outdated);
+        if state.holder.is_none()
+            && last_report
+                .is_some_and(|it| it.state.holder.is_none() && it.state.revision < state.revision)
+        {
+            self.is_dirty |= self.deferred_until.take().is_some();
+        }
+    }
+
     /// Records the state reported by the store. Returns whether it changed.
     pub(super) fn record_state(&mut self, state: ElectionState, now: Moment) -> bool {
         // Ignore a response that arrived out of order.
