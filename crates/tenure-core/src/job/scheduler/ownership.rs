@@ -2,7 +2,8 @@
 //!
 //! A crontab's id is `APP/FILE`: its `--name`, and a hash of its path. 0.1.8 recorded only `APP`.
 //!
-//! **Invariant:** only the crontab that last ran a job retires it. In doubt, its alarm stays.
+//! A crontab retires the jobs that its previous version had and it lacks, also if they have failed.
+//! That version has the same `--name`, and either the same path or an entry in common.
 
 use alloc::collections::BTreeSet;
 
@@ -53,7 +54,9 @@ impl Ownership {
         let is_from_former_file = self.is_of_app(job) != Some(false)
             && job.crontab().is_none_or(|id| self.former_ids.contains(id))
             && job.last_run().is_none_or(|run| run.started.since(self.loaded_at) < MAX_DEPLOY_TIME);
+        // A record without a path may belong to any file of this `--name`, so its alarm stays.
+        let keeps_alarm = job.crontab().is_none_or(|id| *id == self.app) && job.may_alert(now);
         !job.was_run_elsewhere()
-            && (job.crontab() == Some(&self.id) || (is_from_former_file && !job.may_alert(now)))
+            && (job.crontab() == Some(&self.id) || (is_from_former_file && !keeps_alarm))
     }
 }

@@ -233,7 +233,7 @@ fn declared_job_is_due_at_its_first_tick_whatever_happens_before() {
 }
 
 #[test]
-fn file_at_a_new_path_retires_only_healthy_jobs_of_the_file_that_it_replaces() {
+fn crontab_retires_the_jobs_of_its_previous_version() {
     let job = |id: &str, result| {
         let request = tick(17).slot.unwrap().with_crontab(id.parse().ok());
         let mut store = Store::default();
@@ -247,12 +247,20 @@ fn file_at_a_new_path_retires_only_healthy_jobs_of_the_file_that_it_replaces() {
             .may_retire(missing, time("17T13:00"))
     };
     let (old, own) = (job("shop/cron-old", OK), job("shop/cron-new", FAILED));
-    assert!(may_retire(&own, &[], "17T13:00"));
-    assert!(may_retire(&old, &[&old], "17T13:00"));
-    assert!(may_retire(&job("shop", OK), &[], "17T13:00"), "0.1.8 ran it");
-    assert!(!may_retire(&job("shop/cron-old", FAILED), &[&old], "17T13:00"));
-    assert!(!may_retire(&old, &[], "17T13:00"), "the files have nothing in common");
-    assert!(!may_retire(&old, &[&old, &own], "17T13:00"), "only an entry has moved");
+    let (failed, pathless) = (job("shop/cron-old", FAILED), job("shop", OK));
+    for (situation, missing, present, is_retired) in [
+        ("the same path", &own, &[][..], true),
+        ("a new path", &old, &[&old], true),
+        ("a corrected line at a new path", &failed, &[&old], true),
+        ("0.1.8 ran it", &pathless, &[], true),
+        ("it failed under 0.1.8", &job("shop", FAILED), &[&pathless], false),
+        ("the files have nothing in common", &old, &[], false),
+        ("the other file has failed", &failed, &[], false),
+        ("only an entry has moved", &failed, &[&old, &own], false),
+        ("another --name", &job("mail/cron-old", FAILED), &[&job("mail/cron-old", OK)], false),
+    ] {
+        assert_eq!(may_retire(missing, present, "17T13:00"), is_retired, "{situation}");
+    }
     assert!(!may_retire(&old, &[&old], "17T11:00"), "the other file is still in use");
 }
 
