@@ -282,6 +282,28 @@ impl Budget {
         ))
     }
 
+    /// Advice if an explicit `--ttl` tolerates a shorter outage than the default. A slightly longer
+    /// one does, because it reserves more time for stopping the command.
+    pub(crate) fn ttl_advice(&self, timing: &TimingArgs, defaults: &Defaults) -> Option<String> {
+        timing.ttl?;
+        let (_, default) =
+            Self::choose(&TimingArgs { ttl: None, ..timing.clone() }, defaults, |_| true).ok()?;
+        let (tolerated, usual) = (self.outage_tolerance(), default.outage_tolerance());
+        (tolerated < usual).then(|| {
+            let ttl = defaults.choose_ttl(timing, |budget| budget.outage_tolerance() >= usual);
+            // A store's maximum may leave no such value.
+            let helps = Self::for_ttl(ttl, timing, defaults).outage_tolerance() >= usual;
+            let alternative = helps.then(|| format!(", or use a longer --ttl of at least {:?}", ttl.get()));
+            format!(
+                "--ttl {:?} tolerates a store outage of {:?}, but the default tolerates {:?}: remove it{}",
+                self.ttl.get(),
+                whole_millis(tolerated),
+                whole_millis(usual),
+                alternative.unwrap_or_default(),
+            )
+        })
+    }
+
     fn advice(&self, timing: &TimingArgs, defaults: &Defaults) -> Option<String> {
         let stop_timeout = timing
             .stop_timeout

@@ -37,7 +37,7 @@ use tenure_command::{
 use tenure_core::job::Schedule;
 use tenure_quorum::clock;
 
-use crate::startup;
+use crate::{settings::ttl_variable, startup};
 pub use args::CronArgs;
 use boot::Boot;
 use crontab::{Crontab, Entry};
@@ -66,6 +66,9 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
     let hook = crate::settings::hooks::find_failure_hook(&defaults).map_err(|failure| {
         Failure::usage(failure.message, failure.reason, "give a program that this user may execute")
     });
+    if let Some(notice) = ttl_variable::notice(global).filter(|_| defaults.timing.ttl.is_none()) {
+        tick_log::notice(global.output(), notice);
+    }
     if args.dry_run {
         if let Err(Failure { message, reason, .. }) = hook {
             let warning = format!("would be refused here: {message}: {reason}");

@@ -317,6 +317,8 @@ pub(crate) struct EventLog {
     pub(crate) entry: Option<String>,
     /// The current attempt, if the job may have several.
     pub(crate) attempt: Option<u16>,
+    /// What would have tolerated a longer outage, if `--ttl` is worse than the default.
+    pub(crate) ttl_advice: Option<String>,
     /// Events are logged: `--json` is not set.
     pub(crate) prints_text: bool,
 
@@ -356,6 +358,7 @@ impl EventLog {
             tick: None,
             entry: None,
             attempt: None,
+            ttl_advice: None,
             prints_text: !output.json,
             id,
             front_pid,

@@ -8,6 +8,7 @@ pub(crate) mod program;
 pub(crate) mod scheduled_tick;
 pub(crate) mod slots;
 pub(crate) mod target;
+pub(crate) mod ttl_variable;
 pub(crate) mod unused_flags;
 
 use std::time::Duration;
@@ -73,6 +74,8 @@ pub(crate) struct Settings {
     pub(crate) verbose: bool,
     /// Warnings about likely mistakes.
     pub(crate) warnings: Vec<String>,
+    /// Set if `--ttl` tolerates a shorter outage of the store than the default does.
+    pub(crate) ttl_advice: Option<String>,
     /// The CPU quota and the resulting times, if it affects them.
     pub(crate) quota_notice: Option<Result<String, String>>,
 }
@@ -95,6 +98,27 @@ fn partitions_per_core(Options { candidate, .. }: &Options) -> u32 {
     partitions.min(candidate.max_partitions.unwrap_or(u32::MAX)) / cores.unwrap_or(1u32)
 }
 
+/// Likely mistakes in the flags of a job that another scheduler starts.
+fn job_warnings(options: &Options, global: &GlobalArgs) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let has_timeout_flag = global.timeout.is_some() && std::env::var_os("TENURE_TIMEOUT").is_none();
+    if has_timeout_flag && options.job.time_limit.is_none() {
+        warnings.push(String::from(
+            "--timeout limits the wait for a response from the store; to limit how long the job \
+             runs, use --time-limit",
+        ));
+    }
+    if let Some(OncePer::Period(length, _)) = &options.candidate.once_per
+        && options.timing.wait.is_some_and(|wait| wait / 10 > *length)
+    {
+        warnings.push(String::from(
+            "--wait exceeds ten periods, so during a pause or a hung run, starts pile up with a \
+             connection each; shorten or remove it",
+        ));
+    }
+    warnings
+}
+
 impl Settings {
     /// Checks everything that can be checked without starting anything.
     pub(crate) fn new(
@@ -107,7 +131,6 @@ impl Settings {
         let timing = &mut options.timing;
         // `--wait 0` means `--no-wait`.
         timing.no_wait |= timing.wait.take_if(|wait| wait.is_zero()).is_some();
-        let timing = &options.timing;
         let has_slot =
             options.candidate.once_per.is_some() || options.candidate.at_most_every.is_some();
         let defaults = if has_slot || options.is_lock || options.is_cron {
@@ -124,6 +147,10 @@ impl Settings {
         let recovery_time = profile.and_then(|profile| profile.recovery_time);
         let defaults =
             recovery_time.map_or(defaults, |recovery| defaults.with_recovery_time(recovery));
+        if options.is_cron && options.timing.ttl.is_none() {
+            options.timing.ttl = ttl_variable::lease(&options.timing, &defaults, global);
+        }
+        let timing = &options.timing;
         let accept = |budget: &Budget| address::fits_budget(&options.address, budget);
         // The command must be stoppable within the minimum TTL.
         let (_, budget) = Budget::choose(timing, &defaults, accept).map_err(to_start_error)?;
@@ -132,19 +159,15 @@ impl Settings {
         let job = slots::spec::job_spec(&options, clock::wall_time()).map_err(to_start_error)?;
         options.monitoring.web.check().map_err(to_start_error)?;
         let mut warnings = Vec::from_iter(budget.warning(&options.timing, &defaults));
+        let ttl_advice = budget.ttl_advice(timing, &defaults);
         let quota = CpuQuota::current();
         let budget =
             quota.map_or(budget, |quota| budget.under_quota(quota, timing, &defaults, accept));
         let budget = budget.for_commands_per_core(partitions_per_core(&options), timing);
         let ttl_range = timing.ttl.unwrap_or(budget.ttl.into());
         warnings.append(&mut options.flag_warnings);
-        let has_timeout_flag =
-            global.timeout.is_some() && std::env::var_os("TENURE_TIMEOUT").is_none();
-        if has_slot && !options.is_cron && has_timeout_flag && options.job.time_limit.is_none() {
-            warnings.push(String::from(
-                "--timeout limits the wait for a response from the store; to limit how long the \
-                 job runs, use --time-limit",
-            ));
+        if has_slot && !options.is_cron {
+            warnings.extend(job_warnings(&options, global));
         }
         check_listen_exposure(&options).map_err(to_start_error)?;
         let hooks = hooks::find(&options).map_err(to_start_error);
@@ -203,6 +226,7 @@ impl Settings {
             predecessor: None,
             verbose,
             warnings,
+            ttl_advice,
             quota_notice: quota.map(|quota| budget.quota_notice(quota)),
         })
     }

@@ -143,6 +143,7 @@ impl Supervisor {
         event_log.tick =
             settings.options.tick.as_ref().map(|tick| tick.request.short_name(tick.request.name()));
         event_log.entry.clone_from(&settings.options.entry);
+        event_log.ttl_advice.clone_from(&settings.ttl_advice);
         event_log.scope = settings.store.local_scope();
         let tenure = TenureState::new(id.clone(), election.clone());
         let mut children =

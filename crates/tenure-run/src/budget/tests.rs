@@ -198,3 +198,24 @@ fn cpu_quota_widens_the_default_margin_as_far_as_the_lease_allows() {
         assert_eq!(budget.quota_notice(quota).is_err(), warns, "{flags}");
     }
 }
+
+#[test]
+fn ttl_that_tolerates_less_than_the_default_gets_a_value_that_helps() {
+    let advice = |flags: &str, defaults| {
+        let Cli { time } = Cli::parse_from(["run"].into_iter().chain(flags.split_whitespace()));
+        Budget::choose(&time, &defaults, |_| true).unwrap().1.ttl_advice(&time, &defaults)
+    };
+    for (flags, defaults) in [
+        ("--ttl 2s", Defaults::SERVICE),
+        ("--ttl 5s", Defaults::SERVICE),
+        ("--ttl 6s", Defaults::SERVICE),
+        ("--ttl 10s", Defaults::JOB),
+    ] {
+        let text = advice(flags, defaults).expect(flags);
+        let (_, value) = text.split_once("at least ").expect(&text);
+        assert_eq!(advice(&format!("--ttl {value}"), defaults), None, "{text}");
+        assert_eq!(advice("", defaults), None);
+    }
+    let capped = Defaults::SERVICE.with_max_ttl(Ttl::try_from(5000).unwrap());
+    assert!(advice("--ttl 5s", capped).unwrap().ends_with("remove it"));
+}

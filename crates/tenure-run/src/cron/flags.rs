@@ -34,8 +34,9 @@ const JOB_FLAGS: &str = "time-limit attempts backoff expect-every wait no-wait d
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct SharedFlags {
     /// Length of every job's lease, unless its entry says otherwise. A job survives a somewhat
-    /// shorter outage of the store, and waits this long after its host has died [default: 15s]
-    #[arg(long, env = "TENURE_TTL", value_name = "DUR[..DUR]", value_parser = args::lease)]
+    /// shorter outage of the store, and waits this long after its host has died. The variable can only
+    /// lengthen the default [default: 15s] [env: TENURE_TTL=]
+    #[arg(long, value_name = "DUR[..DUR]", value_parser = args::lease)]
     ttl: Option<TtlRange>,
     /// Let every job last until its background processes have ended, too
     #[arg(long)]

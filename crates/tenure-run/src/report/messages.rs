@@ -78,6 +78,7 @@ impl Event {
             }
             Self::AtRisk { remaining_ms, .. } => {
                 let hint = "a longer --ttl tolerates a longer outage of the store";
+                let hint = log.ttl_advice.as_deref().unwrap_or(hint);
                 error!(expires_in = ?Duration::from_millis(*remaining_ms), hint, "failed to renew the lease, stopping command");
             }
             Self::Lost { token, reason } => error!(token = token.get(), reason, "lost leadership"),

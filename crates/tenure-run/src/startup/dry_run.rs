@@ -64,6 +64,7 @@ pub(super) fn render(settings: &Settings, as_json: bool) -> String {
             budget.drain_timeout,
             "--drain-timeout, while renewals succeed",
         ),
+        settings.ttl_advice.as_ref().map(|advice| format!("note: {advice}")).unwrap_or_default(),
         String::from("measured from when the last acknowledged renewal was sent:"),
         if settings.ttl_range.is_fixed() {
             String::new()

@@ -1,7 +1,8 @@
 //! Ends the wait of a job's start that a later one has overtaken. Otherwise each start by the
 //! system's cron would add a process and a connection, for as long as a pause or a hung run lasts.
 //!
-//! An outage does not count: its starts have no connection, and run in order afterwards.
+//! A start with `--wait` waits for that long instead. An outage does not count: its starts have no
+//! connection, and run in order afterwards.
 
 use tenure::Elector;
 use tenure_core::{View, job::Mode};
@@ -11,7 +12,7 @@ use super::{
     channel::{EventSender, StoreEvent},
     pause::is_paused,
 };
-use crate::settings::Settings;
+use crate::settings::{Settings, slots::OncePer};
 
 /// Reports a pause or a tenure that has blocked this start for the length of its slot.
 pub(super) async fn report_overtaken(
@@ -23,14 +24,15 @@ pub(super) async fn report_overtaken(
     // `tenure cron` cancels its own ticks, and nothing replaces a start by hand.
     let is_repeated = settings.options.tick.is_none() && settings.job.mode == Mode::Scheduled;
     let Some(slot) = settings.job.slot.as_ref().filter(|_| is_repeated) else { return };
+    let has_wait = settings.options.timing.wait.is_some();
+    // A tick expires at the next one.
+    let is_tick = matches!(settings.options.candidate.once_per, Some(OncePer::Schedule(_)));
     while views.has_changed().is_ok() {
         let view = views.borrow().clone();
         let limit = match &view {
-            View::Vacant => slot.max_blocked_time(None),
-            View::Led(run) if settings.options.timing.wait.is_none() => {
-                slot.max_blocked_time(Some(run.since))
-            }
-            View::Led(_) | View::Unknown => None,
+            View::Vacant if !has_wait || is_tick => slot.max_blocked_time(None),
+            View::Led(run) if !has_wait => slot.max_blocked_time(Some(run.since)),
+            _ => None,
         };
         let changed = views.wait_for(|latest| *latest != view);
         if timeout(limit.unwrap_or(core::time::Duration::MAX), changed).await.is_ok() {

@@ -56,16 +56,33 @@ fn job_that_an_outage_stops_names_the_remedy() {
     wait_for_log(&replica, "a longer --ttl");
 }
 
-/// Regression: the variable was ignored.
+/// Regression: the variable was ignored. Then a service's short value stopped the whole crontab.
 #[test]
-fn ttl_comes_from_the_entry_then_the_flag_then_the_variable() {
-    for (entry, flag, ttl) in
-        [("", "", "60000"), ("", "--ttl 40s", "40000"), ("--ttl 20s", "--ttl 40s", "20000")]
-    {
+fn ttl_variable_only_lengthens_the_default() {
+    for (variable, entry, flag, ttl, notice) in [
+        ("60s", "", "", 60_000, "TENURE_TTL gives"),
+        ("60s", "", "--ttl 40s", 40_000, ""),
+        ("60s", "--ttl 20s", "--ttl 40s", 20_000, ""),
+        ("60s", "", "--ttl 3s", 3_000, ""),
+        ("60s", "--stop-timeout 40s", "", 60_000, ""),
+        ("3s", "", "", 15_000, ""),
+        ("3s", "--stop-timeout 10s", "", 24_700, ""),
+        ("16s", "--stop-timeout 10s", "", 24_700, ""),
+        ("2s..30s", "", "", 15_000, ""),
+        ("20s..30s", "", "", 20_000, ""),
+        ("", "", "", 15_000, "ignoring TENURE_TTL"),
+    ] {
         let site = Site::new(None, entry, "@daily echo $TENURE_TTL_MS");
-        let run = site.tenure(&format!("cron crontab --run job {flag}")).env("TENURE_TTL", "60s");
-        assert_eq!(run.ok().out.trim(), ttl);
+        let run =
+            site.tenure(&format!("cron crontab --run job {flag}")).env("TENURE_TTL", variable).ok();
+        assert_eq!(run.out.trim(), ttl.to_string(), "{variable} {entry} {flag}");
+        assert!(run.err.contains(notice), "{run:?}");
     }
+    let mut site = Site::new(None, "", "@daily echo $TENURE_TTL_MS");
+    let server = Redis::start(site.dir.path(), &[]).unwrap();
+    site.url = server.url_for(Duration::from_secs(5));
+    let run = site.tenure("cron crontab --run job").env("TENURE_TTL", "90s").ok();
+    assert!(run.out == "5000\n" && run.err.contains("longest=90000ms"), "{run:?}");
 }
 
 /// Regression: the job never ran, and only the log said so.

@@ -2,6 +2,7 @@
 
 use std::{fs, thread::sleep, time::Duration};
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tenure::{Elector, blocking::wait};
 use tenure_test_support::wait_until;
@@ -69,9 +70,19 @@ pub(super) fn overtaken_start_gives_up(store: &Store<'_>) {
     store.run("pause poll").expect(0);
     store.run("evict poll --yes --timeout 30s").expect(0);
     let mut by_hand = start("by-hand", "--once-per 1s --again", "true");
+    let mut nightly = start("nightly", "--at-most-every 1s --wait 1h", "echo runs");
     assert_gives_up("paused", "--once-per 2s", "the job is paused, and a later slot");
-    assert_eq!(patient.process.exit_code(), EXIT_OVERTAKEN);
-    assert!(by_hand.process.is_running());
+    assert_gives_up("quiet", "--at-most-every 2s -q", "the job is paused");
+    // Regression: a pause overrode `--wait`, which cost a nightly job its run.
+    assert!(patient.process.is_running() && by_hand.process.is_running());
+    assert!(patient.process.stderr().contains("pile up"), "{}", patient.process.stderr());
+    for waiter in [&mut patient, &mut by_hand] {
+        waiter.process.request_stop(Signal::TERM);
+        waiter.process.wait();
+    }
+    store.run("resume poll").expect(0);
+    nightly.wait_for_output("runs");
+    assert_eq!(nightly.process.exit_code(), 0);
 }
 
 pub(super) fn application_is_paused_by_prefix(store: &Store<'_>) {
@@ -103,6 +114,10 @@ pub(super) fn application_is_paused_by_prefix(store: &Store<'_>) {
     assert_eq!(store.json("pause --prefix shop/"), again);
     assert_eq!(store.json("resume --prefix shop/")["changed"], json!(all));
     assert_eq!(["shop/new", "shop/report"].map(|job| try_run(job).out), ["ran\n"; 2]);
+
+    assert!(!paused.err.contains("everything"), "{paused:?}");
+    assert!(store.run("pause --prefix= -q").expect(0).err.contains("pausing everything"));
+    store.run("resume --prefix=").expect(0);
 }
 
 /// Regression: a job without a crontab was overdue as soon as it was resumed.

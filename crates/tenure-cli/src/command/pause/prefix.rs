@@ -6,6 +6,7 @@ use serde_json::json;
 use tenure_command::{
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
+    log::NOTICE_TARGET,
     output::{human::count, json},
     store,
 };
@@ -33,6 +34,10 @@ pub(super) async fn set_paused(prefix: &str, paused: bool, global: &GlobalArgs) 
             reason,
             "list them with: tenure ls",
         ));
+    }
+    // An unset variable gives an empty prefix.
+    if paused && prefix.is_empty() {
+        tracing::warn!(target: NOTICE_TARGET, "the prefix is empty, pausing everything in the store; to end all pauses: tenure resume --prefix ''");
     }
     let names: BTreeSet<_> = list.iter().map(|it| it.name().clone()).collect();
     let paused_before = match &reader {
