@@ -95,6 +95,8 @@ pub(crate) struct ConnectionSettings {
     pub(crate) table: String,
     /// The URL sets a `search_path`, but no `schema`, so its author may expect the tables there.
     pub(crate) ignores_search_path: bool,
+    /// The URL has no `schema`.
+    pub(crate) has_default_schema: bool,
     /// Create missing tables.
     pub(crate) migrate: bool,
     /// Use `LISTEN` to be notified of handovers.
@@ -268,6 +270,7 @@ impl ConnectionSettings {
                 .get_options()
                 .is_some_and(|it| it.to_lowercase().replace('-', "_").contains("search_path"));
         Ok(Self {
+            has_default_schema: raw_parameters.schema.is_none(),
             ignores_search_path: has_search_path && raw_parameters.schema.is_none(),
             config,
             endpoints,

@@ -3,7 +3,10 @@
 use std::{
     collections::BTreeMap,
     io,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -19,35 +22,79 @@ const POOL_SIZE: usize = 4;
 /// How long a connection is kept after its last elector has connected, if none is left.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(60);
 
-/// A connection, and when it was last handed out. Locked while connecting. Each of its electors
-/// holds a reference, which counts as load.
-pub(crate) type Entry = Arc<tokio::sync::Mutex<Option<(Arc<StoreState>, Instant)>>>;
+/// Each elector holds a reference to its entry, which counts as load.
+pub(crate) type Entry = Arc<PooledConnection>;
+
+#[derive(Debug, Default)]
+pub(crate) struct PooledConnection {
+    /// The connection, and when it was last handed out.
+    state: Mutex<Option<(Arc<StoreState>, Instant)>>,
+    connecting: Arc<tokio::sync::Mutex<()>>,
+}
 
 static POOLS: Mutex<BTreeMap<String, [Entry; POOL_SIZE]>> = Mutex::new(BTreeMap::new());
 static RUNTIME: Mutex<Option<Handle>> = Mutex::new(None);
 
-/// Returns the first of the connections with the fewest electors, connecting if necessary.
+/// Returns the first of the connections with the fewest electors, connecting if necessary. If that
+/// fails, as on a full server, it returns one that is open.
 pub(crate) async fn get(connect: Connect) -> Result<(Arc<StoreState>, Entry), ConnectError> {
+    static IS_FULL: AtomicBool = AtomicBool::new(false);
+    let entry = least_used(&connect, |_| true).unwrap_or_default();
+    let must_connect = !is_open(&entry);
+    let result = check_out(entry, connect.clone()).await;
+    match &result {
+        Ok(_) if must_connect => IS_FULL.store(false, Ordering::Relaxed),
+        Err(error) if must_connect => {
+            if let Some(entry) = least_used(&connect, is_open)
+                && let Ok(shared) = check_out(entry, connect).await
+            {
+                if !IS_FULL.swap(true, Ordering::Relaxed) {
+                    tracing::warn!(%error, "cannot open another connection, sharing an open one");
+                }
+                return Ok(shared);
+            }
+        }
+        _ => {}
+    }
+    result
+}
+
+fn least_used(connect: &Connect, accept: impl Fn(&Entry) -> bool) -> Option<Entry> {
+    let mut pools = POOLS.lock();
+    let pool = pools.entry(connect.url.expose().to_owned()).or_default();
+    pool.iter().filter(|entry| accept(entry)).min_by_key(|entry| Arc::strong_count(entry)).cloned()
+}
+
+fn is_open(entry: &Entry) -> bool {
+    entry.state.lock().as_ref().is_some_and(|(state, _)| state.client.is_connected())
+}
+
+async fn check_out(
+    entry: Entry,
+    connect: Connect,
+) -> Result<(Arc<StoreState>, Entry), ConnectError> {
     let unavailable = |why| ConnectError::Unavailable { store: String::from("postgres"), why };
-    let entry = {
-        let mut pools = POOLS.lock();
-        let pool = &*pools.entry(connect.url.expose().to_owned()).or_default();
-        Arc::clone(pool.iter().min_by_key(|entry| Arc::strong_count(entry)).unwrap_or(&pool[0]))
-    };
-    let mut guard = Arc::clone(&entry).lock_owned().await;
-    if let Some((state, used_at)) = &mut *guard {
-        let state = Arc::clone(state);
+    let guard = Arc::clone(&entry.connecting).lock_owned().await;
+    let known = entry.state.lock().as_mut().map(|(state, used_at)| {
         *used_at = Instant::now();
+        Arc::clone(state)
+    });
+    if let Some(state) = known {
         drop(guard);
         // Connecting must fail during an outage, so that a client can try another agent.
         if !state.client.has_just_responded() {
+            // A statement would retry for seconds, although another connection works.
+            if least_used(&connect, is_open).is_some() {
+                state.client.connection().await?;
+            }
             state.sample_clock().await?;
         }
         return Ok((state, entry));
     }
     let task = runtime().map_err(|error| unavailable(error.to_string()))?.spawn(async move {
         let state = crate::open(&connect, crate::Mode::Shared).await?;
-        *guard = Some((Arc::clone(&state), Instant::now()));
+        *entry.state.lock() = Some((Arc::clone(&state), Instant::now()));
+        drop(guard);
         Ok((state, entry))
     });
     task.await.map_err(|error| unavailable(error.to_string()))?
@@ -57,9 +104,7 @@ async fn close_idle_connections() {
     loop {
         tokio::time::sleep(MAX_IDLE_TIME / 4).await;
         for entry in POOLS.lock().values().flatten().filter(|entry| Arc::strong_count(entry) == 1) {
-            if let Ok(mut guard) = entry.try_lock() {
-                guard.take_if(|(_, used_at)| used_at.elapsed() >= MAX_IDLE_TIME);
-            }
+            entry.state.lock().take_if(|(_, used_at)| used_at.elapsed() >= MAX_IDLE_TIME);
         }
     }
 }

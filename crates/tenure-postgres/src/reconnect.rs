@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering},
     },
     time::{Duration, Instant},
@@ -32,6 +32,8 @@ pub(crate) struct ReconnectingClient {
     should_listen: bool,
     idle_timeout: Duration,
     state: Arc<Mutex<State>>,
+    /// The connection of `state`, for those who must not wait for its lock.
+    latest: Arc<parking_lot::Mutex<Weak<PgConnection>>>,
     /// Held from request to response, unless the connection is known not to be pooled. PgBouncer
     /// 1.18 hands a server connection to the next client after the first of several pipelined
     /// transactions, and that client then receives the other responses. A session pool does so when
@@ -74,6 +76,7 @@ impl ReconnectingClient {
             should_listen,
             idle_timeout,
             state: Arc::default(),
+            latest: Arc::default(),
             statement_lock: Mutex::default(),
             last_queued: AtomicU64::new(0),
             last_finished: AtomicU64::new(0),
@@ -107,9 +110,12 @@ impl ReconnectingClient {
         self.open_connection().is_some_and(|it| it.last_response_at().elapsed() < RECENT)
     }
 
-    /// Does not wait for an attempt to connect.
-    pub(crate) fn open_connection(&self) -> Option<Arc<PgConnection>> {
-        self.state.try_lock().ok()?.connection.clone().filter(|it| it.is_open())
+    pub(crate) fn is_connected(&self) -> bool {
+        self.open_connection().is_some()
+    }
+
+    fn open_connection(&self) -> Option<Arc<PgConnection>> {
+        self.latest.lock().upgrade().filter(|it| it.is_open())
     }
 
     /// Closes the connection, so that the next statement checks the server again.
@@ -136,9 +142,11 @@ impl ReconnectingClient {
         // An attempt that times out has waited long enough.
         let retry_at = Instant::now() + backoff;
         let (dialer, should_listen) = (Arc::clone(&self.dialer), self.should_listen);
+        let latest = Arc::clone(&self.latest);
         let task = self.dialer.runtime.spawn(async move {
             match connect(&dialer, open, should_listen).await {
                 Ok(connection) => {
+                    *latest.lock() = Arc::downgrade(&connection);
                     *state = State { connection: Some(Arc::clone(&connection)), failure: None };
                     Ok(connection)
                 }

@@ -70,6 +70,22 @@ fn second_place_and_ignored_search_path_are_named() {
     }
 }
 
+#[test]
+fn doctor_names_the_search_path_of_a_role() {
+    let server = Postgres::start(&[]).unwrap();
+    server.sql("CREATE SCHEMA staging").unwrap();
+    for (path, parameters, is_named) in [
+        ("staging, public", "", true),
+        ("staging", "&schema=public", false),
+        // As on Supabase.
+        (r#""$user", public, staging"#, "", false),
+    ] {
+        server.sql(&format!("ALTER ROLE CURRENT_USER SET search_path = {path}")).unwrap();
+        let report = tenure("doctor").url(&format!("{}{parameters}", server.url())).run().out;
+        assert_eq!(report.contains("search_path selects the schema staging"), is_named, "{report}");
+    }
+}
+
 /// The manual's scripts for the move out of `public`.
 fn move_steps() -> impl Iterator<Item = &'static str> {
     let page = include_str!("../../../docs/stores/postgres.md");

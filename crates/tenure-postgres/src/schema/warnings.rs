@@ -10,6 +10,9 @@ use crate::Mode;
 /// An agent connects again and again.
 static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
+const SCHEMA_ADVICE: &str =
+    "give each environment its own schema= in the URL, or add schema=public";
+
 impl Tables<'_> {
     /// Returns each finding with its remedy. A dry run, which reports them itself, checks more.
     pub(crate) async fn warn(&self) -> Vec<(String, String)> {
@@ -25,7 +28,7 @@ impl Tables<'_> {
         if dialer.settings.ignores_search_path {
             warnings.push((
                 "Tenure ignores search_path, so all environments in this database share the elections in the schema public".into(),
-                "give each environment its own schema= in the URL, or add schema=public".into(),
+SCHEMA_ADVICE.into(),
             ));
         }
         if self.mode != Mode::DryRun {
@@ -34,6 +37,16 @@ impl Tables<'_> {
                 tracing::warn!("{finding}; {advice}");
             }
             return warnings;
+        }
+        if dialer.settings.has_default_schema && !dialer.settings.ignores_search_path {
+            let statement = include_str!("../../sql/role_schema.sql");
+            for row in connection.query(statement, &[], dialer.timeout).await.unwrap_or_default() {
+                let own: &str = row.get("schema");
+                warnings.push((
+                    format!("this role's search_path selects the schema {own}, but Tenure ignores it, so all roles in this database share the elections in the schema public"),
+                    SCHEMA_ADVICE.into(),
+                ));
+            }
         }
         let rows = connection.query(&dialer.sql.open_tables, &[], dialer.timeout).await;
         for row in rows.unwrap_or_default() {
