@@ -8,7 +8,7 @@ import time
 from signal import SIGKILL, SIGTERM
 
 import pytest
-from support import HERE, Harness, assert_no_stale_work, free_address, until
+from support import HERE, Harness, assert_no_stale_work, free_address, request_json, until
 
 import tenure
 
@@ -73,6 +73,24 @@ raise RuntimeError
 def test_a_crashed_program_exits_although_its_body_is_stuck(harness: Harness) -> None:
     process = harness.python("-c", CRASHES)
     assert process.exit_code() == 1 and "is still running" in process.output
+
+
+ENDS_BESIDE_BODY = """
+import threading, common, tenure
+leads = threading.Event()
+tenure.campaign(common.ELECTION, ttl=30).start(lambda it: (leads.set(), it.sleep(600)))
+leads.wait()
+raise """
+
+
+@pytest.mark.parametrize(
+    ("error", "state"),
+    [("RuntimeError", "restarting"), ("KeyboardInterrupt", "stopped"), ("SystemExit", "stopped")],
+)
+def test_an_uncaught_exception_fails_the_service(harness: Harness, error: str, state: str) -> None:
+    harness.python("-c", ENDS_BESIDE_BODY + error).exit_code()
+    url = f"{harness.url}/v1/elections/{harness.election}"
+    until(state, lambda: (request_json(url)["work"] or {}).get("state") == state)
 
 
 PID_APP = """

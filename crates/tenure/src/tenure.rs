@@ -7,7 +7,8 @@ use core::{
 use std::sync::OnceLock;
 
 use tenure_core::{
-    CandidateId, ElectionName, Moment, SessionId, Token, candidate::Loss, ledger::EndReason,
+    CandidateId, ElectionName, Moment, SessionId, Token, WallTime, candidate::Loss,
+    ledger::EndReason,
 };
 use tokio::sync::watch;
 
@@ -64,6 +65,8 @@ pub(crate) struct Tenure {
     pub(crate) session: SessionId,
     /// On an external store: the tenure before this one, if it was seen to end without an outage.
     pub(crate) predecessor: OnceLock<Token>,
+    /// When the campaign began, or its previous tenure.
+    pub(crate) joined_at: WallTime,
     state: watch::Sender<TenureState>,
     /// The stall timeout, and the time of the last check.
     stall_detection: Option<(Duration, AtomicU64)>,
@@ -79,6 +82,7 @@ impl Tenure {
         candidate: CandidateId,
         (session, token): (SessionId, Token),
         predecessor: Option<Token>,
+        joined_at: WallTime,
         stall_after: Option<Duration>,
     ) -> Self {
         let state = watch::Sender::new(TenureState {
@@ -98,6 +102,7 @@ impl Tenure {
             token,
             session,
             predecessor: predecessor.map(OnceLock::from).unwrap_or_default(),
+            joined_at,
             state,
             stall_detection,
             is_stop_observed,

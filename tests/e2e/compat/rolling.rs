@@ -152,8 +152,8 @@ fn restart_with_binary(cluster: &mut Cluster, nodes: &[&str], program: &Path) {
 
 /// A cluster cannot tell, because it raises its version only some time after its start.
 fn supports_current_cluster_version(program: &Path) -> bool {
-    const FIRST_RELEASE: [u32; 3] = [0, 1, 9];
-    assert_eq!(u64::from(Versions::SUPPORTED.most), 9, "update FIRST_RELEASE");
+    const FIRST_RELEASE: [u32; 3] = [0, 1, 10];
+    assert_eq!(u64::from(Versions::SUPPORTED.most), 10, "update FIRST_RELEASE");
     let output = program_at(program).args(["version", "--json"]).output().unwrap();
     let release = serde_json::from_slice::<Value>(&output.stdout).unwrap()["version"].clone();
     let numbers = release.as_str().unwrap().split('.').map(|number| number.parse::<u32>().unwrap());

@@ -1,5 +1,6 @@
 //! The commands on external stores.
 
+mod agents;
 mod conformance;
 mod cost;
 mod databases;

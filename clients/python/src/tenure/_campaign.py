@@ -406,15 +406,19 @@ def _close_if_main_thread_is_last() -> None:
 
 def _close_at_exit() -> None:
     """Waits only for a bounded time: the end of the process also ends its bodies."""
-    crashed = hasattr(sys, "last_value")
+    uncaught = getattr(sys, "last_value", None)
     campaigns = list(_in_background)
     _in_background.clear()
+    # Ctrl-C is no failure, and neither is an earlier error at the interactive prompt.
+    if isinstance(uncaught, Exception) and not hasattr(sys, "ps1"):
+        for runner in [runner for campaign in campaigns for runner in campaign._runners.copy()]:
+            runner.report_crash(uncaught)
     for campaign in campaigns:
         campaign.close(wait=False)
     began = clock()
     for runner in [runner for campaign in campaigns for runner in campaign._runners.copy()]:
         config = runner.config
-        timeout = config.ttl if crashed else max(config.hang, config.ttl)
+        timeout = max(config.hang, config.ttl) if uncaught is None else config.ttl
         if not runner.notifier.wait(runner.has_ended, began + timeout - clock()):
             log.warning("exiting although the body for %s is still running", config.election)
 

@@ -19,6 +19,7 @@ from ._io_thread import log, submit
 from ._leadership import Leadership, Lease
 from ._notify import Notifier, clock
 from ._ports import Ports, PortSelector
+from ._report import run_result
 
 if TYPE_CHECKING:
     from ._timer import KillTimer
@@ -90,6 +91,12 @@ class Runner:
             offer._lease.stop("application")
         if not self.is_inherited():
             self.notifier.notify()
+
+    def report_crash(self, error: Exception) -> None:
+        """Makes the release of a running service a failure."""
+        offer = self._offer
+        if self.config.is_service and offer and not (offer._lease.returned or self.stopped):
+            self.result = run_result(error)
 
     def leave(self) -> None:
         """Reports that no body runs or will run."""

@@ -98,6 +98,7 @@ async fn run_shared(mut args: AgentArgs, global: &GlobalArgs, output: Output) ->
         () = shutdown.drain(false) => {}
         _ = signals.recv() => {}
     }
+    shutdown.close(Duration::ZERO).await;
     Ok(Exit::Success)
 }
 

@@ -101,6 +101,13 @@ pub struct Election {
 }
 
 impl Election {
+    /// The revision at which the leader was queued, if a cluster of this version goes by that.
+    pub(super) fn leader_joined(&self, version: u16) -> Option<u64> {
+        let tenure =
+            self.tenure.as_ref().filter(|_| version >= super::Versions::VANISHED_SERIES)?;
+        Some(self.candidates.iter().find(|it| it.session == tenure.session)?.arrived.get())
+    }
+
     /// The revision of the last change to this election.
     #[must_use]
     pub fn revision(&self) -> Revision {

@@ -23,7 +23,7 @@ impl Versions {
     /// Assumed for a peer that advertises no range. Every new cluster starts at this version.
     pub const FIRST: Self = Self { least: 1, most: 1 };
     /// The versions that this build supports.
-    pub const SUPPORTED: Self = Self { least: 1, most: 9 };
+    pub const SUPPORTED: Self = Self { least: 1, most: 10 };
     /// From this version on, the ledger keeps the runs of jobs and the state of services.
     pub const WORK_REPORTS: u16 = 4;
     /// From this version on, runs have reasons and may be backfills, a job keeps its deadline, idle
@@ -40,6 +40,8 @@ impl Versions {
     /// From this version on, a job can exist before its first run, a lost run can be marked as
     /// reported, and a service's leader that vanishes counts as a failure. Only a run of the same slot is a retry.
     pub const DECLARED_JOBS: u16 = 9;
+    /// From this version on, leaders that vanish count only once a replacement has vanished too.
+    pub(super) const VANISHED_SERIES: u16 = 10;
     /// From this version on, a campaign key may contain a negative lease id with a sign.
     pub(super) const SIGNED_LEASE_IDS: u16 = 3;
     /// From this version on, idle elections with a claimed slot are dropped last.
@@ -67,6 +69,9 @@ impl WorkReport {
             Self::Service(_) | Self::Lock => Versions::WORK_REPORTS,
             Self::Run { run, expect_every: _ } => min_version_of(run),
             Self::JobRun { run, deadline: _ } => min_version_of(run).max(Versions::JOB_RUNS),
+            Self::ServiceFailure(failure) if failure.series_start.is_some() => {
+                Versions::VANISHED_SERIES
+            }
             Self::ServiceFailure(failure) if failure.reason == FailureReason::Vanished => {
                 Versions::DECLARED_JOBS
             }

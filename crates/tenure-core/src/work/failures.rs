@@ -41,13 +41,17 @@ pub struct ServiceFailure {
     pub reason: FailureReason,
     /// How the command exited, if it crashed.
     pub exit: Option<ExitStatus>,
+    /// Set while a deploy may explain this end: when the first leader of the series vanished. It is
+    /// a revision in the ledger, and microseconds of wall time on an external store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) series_start: Option<u64>,
 }
 
 impl ServiceFailure {
     /// A failure without an exit status. The id is cut to [`Run::MAX_TEXT_LEN`](super::Run::MAX_TEXT_LEN).
     #[must_use]
     pub fn new(token: Token, sequence: u32, id: &str, at: WallTime, reason: FailureReason) -> Self {
-        Self { token, sequence, id: truncate_text(id), at, reason, exit: None }
+        Self { token, sequence, id: truncate_text(id), at, reason, exit: None, series_start: None }
     }
 
     /// The last failure of a tenure, which its own leader cannot report.
@@ -55,6 +59,10 @@ impl ServiceFailure {
     #[must_use]
     pub fn vanished(token: Token, id: &str, at: WallTime) -> Self {
         Self::new(token, u32::MAX, id, at, FailureReason::Vanished)
+    }
+
+    fn is_counted(&self) -> bool {
+        self.series_start.is_none()
     }
 }
 
@@ -73,8 +81,41 @@ impl FailureHistory {
         let key = |failure: &ServiceFailure| (failure.token, failure.sequence);
         if let Err(index) = self.0.binary_search_by_key(&key(&failure), key) {
             self.0.insert(index, failure);
-            self.0.drain(..self.0.len().saturating_sub(Self::MAX_LEN));
+            // The ends of a deploy must not displace the failures that count.
+            let (mut later, mut later_counted) = (self.0.len(), self.counted().count());
+            self.0.retain(|failure| {
+                later -= 1;
+                later_counted -= usize::from(failure.is_counted());
+                Self::MAX_LEN > if failure.is_counted() { later_counted } else { later }
+            });
         }
+    }
+
+    /// Adds a leader that vanished. Such ends count only once a process that joined after the first
+    /// has ended that way too: a deploy kills old processes, and a crash loop also their replacements.
+    ///
+    /// `joined` and `ended` are on one scale. A leader without `joined` counts as a replacement.
+    pub(crate) fn record_vanished(
+        &mut self,
+        mut failure: ServiceFailure,
+        joined: Option<u64>,
+        ended: u64,
+    ) {
+        let previous = self.0.iter().rfind(|known| {
+            known.reason == FailureReason::Vanished
+                && known.token < failure.token
+                && failure.at.since(known.at) < Self::RECOVERED_AFTER
+        });
+        let start = previous.map_or(Some(ended), |previous| previous.series_start);
+        failure.series_start = start.filter(|start| joined.is_some_and(|it| it <= *start));
+        for known in self.0.iter_mut().filter(|known| known.series_start == start) {
+            known.series_start = failure.series_start;
+        }
+        self.record(failure);
+    }
+
+    fn counted(&self) -> impl Iterator<Item = &ServiceFailure> {
+        self.0.iter().filter(|failure| failure.is_counted())
     }
 
     /// The failures, oldest first.
@@ -83,15 +124,59 @@ impl FailureHistory {
         &self.0
     }
 
-    /// Whether the service has failed three times without recovering in between, or since.
+    /// Whether the service has failed three times without recovering in between, or since. Leaders
+    /// that vanished count only once one of their replacements has vanished too.
     #[must_use]
     pub fn is_failing(&self, now: WallTime) -> bool {
-        let times = || self.0.iter().map(|failure| failure.at).chain([now]);
-        self.0.len() >= Self::MAX_LEN
+        let times = || self.counted().map(|failure| failure.at).chain([now]);
+        self.counted().count() >= Self::MAX_LEN
             && times().zip(times().skip(1)).all(|(at, next)| next.since(at) < Self::RECOVERED_AFTER)
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One letter for each minute: an `o`ld process vanishes, a `r`eplacement does, one of `u`nknown
+    /// age does, the body `c`rashes, or nothing happens.
+    fn is_failing_after(minutes: &str) -> bool {
+        let (mut history, mut now) = (FailureHistory::default(), WallTime::default());
+        for (minute, letter) in (1..).zip(minutes.chars()) {
+            now = WallTime::from_micros(minute * 60_000_000);
+            let failure = ServiceFailure::vanished(Token::new(minute), "a", now);
+            match letter {
+                'o' => history.record_vanished(failure, Some(0), minute),
+                'r' => history.record_vanished(failure, Some(minute), minute),
+                'u' => history.record_vanished(failure, None, minute),
+                'c' => history.record(ServiceFailure { reason: FailureReason::Crashed, ..failure }),
+                _ => {}
+            }
+            assert!(history.as_slice().len() <= 2 * FailureHistory::MAX_LEN);
+        }
+        history.is_failing(now)
+    }
+
+    #[test]
+    fn vanished_leaders_count_once_a_replacement_has_vanished() {
+        for (situation, minutes, is_failing) in [
+            ("a deploy or scale-in", "oooooooooooooooo", false),
+            ("a later deploy", "ooo..........roo", false),
+            ("a deploy after two crashes", "ccooo", false),
+            ("two kills", "or", false),
+            ("a kill loop of one instance", "orr", true),
+            ("of many", "oooooooooooooooor", true),
+            ("in which old processes lead again", "oroooo", true),
+            ("of 0.1.9", "uuu", true),
+            ("that has ended", "orr..........", false),
+            ("a body that raises", "ccc", true),
+            ("also during a deploy", "coocoocooo", true),
+        ] {
+            assert_eq!(is_failing_after(minutes), is_failing, "{situation}");
+        }
     }
 }

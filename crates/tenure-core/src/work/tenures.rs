@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
-use super::{EndCause, ServiceFailure, Work, WorkReport};
+use super::{EndCause, FailureHistory, FailureReason, ServiceFailure, Work, WorkReport};
 use crate::{
     CandidateId, Leader, Token, WallTime,
     history::{EndReason, PastTenure},
@@ -33,6 +33,23 @@ pub(crate) struct TenureRecord {
     /// When a successor that saw no outage took over. Unless an end is entered, the leader has vanished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     replaced_at: Option<WallTime>,
+    /// When the leader became a candidate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    joined_at: Option<WallTime>,
+}
+
+impl TenureRecord {
+    fn record_if_vanished(&self, failures: &mut FailureHistory) {
+        let Some(at) = self.replaced_at.filter(|_| self.reason.is_none()) else { return };
+        // Its replacement may have started while the successor waited for the lease.
+        let ended = at.before(MAX_HANDOVER_GAP).max(self.started);
+        let failure = ServiceFailure::vanished(self.token, self.id.as_str(), at);
+        failures.record_vanished(
+            failure,
+            self.joined_at.map(WallTime::as_micros),
+            ended.as_micros(),
+        );
+    }
 }
 
 #[doc(hidden)]
@@ -49,14 +66,45 @@ impl Work {
             let (id, ended, reason, cause) = (id.clone(), None, None, None);
             self.tenures.insert(
                 index,
-                TenureRecord { token, id, started, ended, reason, cause, replaced_at: None },
+                TenureRecord {
+                    token,
+                    id,
+                    started,
+                    ended,
+                    reason,
+                    cause,
+                    replaced_at: None,
+                    joined_at: None,
+                },
             );
         }
         // A successor's status may have replaced this one already.
         let own = Self { service, failures: self.failures.clone(), ..Self::default() };
         let known = &mut self.tenures[index];
         known.cause = own.failure_at_end(token).or(known.cause.filter(|_| own.service.is_none()));
-        self.tenures.drain(..self.tenures.len().saturating_sub(MAX_PAST_TENURES + 1));
+        // A series of vanished leaders can be longer than this list.
+        for dropped in self.tenures.drain(..self.tenures.len().saturating_sub(MAX_PAST_TENURES + 1))
+        {
+            dropped.record_if_vanished(&mut self.failures);
+        }
+    }
+
+    /// Enters when this tenure's leader became a candidate. Call it after [`Work::record_tenure`].
+    pub fn record_joined(&mut self, token: Token, at: WallTime) {
+        if let Some(known) = self.tenures.iter_mut().find(|known| known.token == token) {
+            known.joined_at.get_or_insert(at);
+        }
+    }
+
+    /// Like [`Work::apply`], for the report of a service's leader that became a candidate at `joined_at`.
+    pub fn apply_from(&mut self, report: WorkReport, joined_at: WallTime) {
+        match report {
+            WorkReport::ServiceFailure(failure) if failure.reason == FailureReason::Vanished => {
+                let ended = failure.at.as_micros();
+                self.failures.record_vanished(failure, Some(joined_at.as_micros()), ended);
+            }
+            report => self.apply(report, 0),
+        }
     }
 
     /// Enters that this tenure ended while the store worked. Call it before its successor's first report is applied.
@@ -68,17 +116,12 @@ impl Work {
         }
     }
 
-    /// Adds the leaders that vanished to the failures. This is never stored, because an end may still be entered.
+    /// Adds the leaders that vanished to the failures. This is not stored, because an end may still be entered.
     #[must_use]
     pub fn with_vanished_leaders(mut self, now: WallTime) -> Self {
-        for tenure in self.tenures.iter().filter(|tenure| tenure.reason.is_none()) {
-            if let Some(at) = tenure.replaced_at.filter(|at| now.since(*at) >= MAX_END_DELAY) {
-                self.failures.record(ServiceFailure::vanished(
-                    tenure.token,
-                    tenure.id.as_str(),
-                    at,
-                ));
-            }
+        let is_settled = |at| now.since(at) >= MAX_END_DELAY;
+        for tenure in self.tenures.iter().filter(|it| it.replaced_at.is_some_and(is_settled)) {
+            tenure.record_if_vanished(&mut self.failures);
         }
         self
     }
@@ -187,6 +230,21 @@ mod tests {
                 work.record_end(Token::new(1), reason, None);
             }
             assert_eq!(failures(&work, 22), count, "{state:?} {end:?}");
+        }
+    }
+
+    #[test]
+    fn series_of_vanished_leaders_outlasts_the_list_of_tenures() {
+        // The first leader vanishes before second 20, and the last one joined at this second.
+        for (joined, is_failing) in [(1, false), (18, true)] {
+            let mut work = Work::default();
+            for token in 1..=30 {
+                report(&mut work, token, 1, ServiceState::Running);
+                work.record_joined(Token::new(token), second(if token == 30 { joined } else { 1 }));
+                work.record_takeover(Token::new(token), second(10 * token + 10));
+            }
+            let now = second(320);
+            assert_eq!(work.with_vanished_leaders(now).failures.is_failing(now), is_failing);
         }
     }
 

@@ -284,6 +284,7 @@ impl CandidateTask {
                 end_reason => break end_reason,
             }
         };
+        let ended_at = clock::wall_time();
         if let Wakeup::Lost(loss) = end_reason {
             let reason = loss.as_str();
             self.lines.send(&json!({ "event": "lost", "token": token, "reason": reason }));
@@ -301,12 +302,12 @@ impl CandidateTask {
         if !matches!(next_step, NextStep::Abandon) {
             let has_vanished = self.has_vanished(&end_reason);
             let result = self.registration.lock().result.take();
-            recorder.finish(result.filter(|_| !is_service), elector).await;
+            let pending = &self.id_guard.state.candidates.pending_results;
+            recorder.finish(result.filter(|_| !is_service), elector, pending).await;
             service.finish(result.map_or(ServiceEnd::Stopped, ReportedResult::service_end)).await;
             // Without a valid lease, the client may have left because the store was down.
             if is_service && has_vanished && leadership.check().is_ok() {
-                let failure =
-                    ServiceFailure::vanished(token, self.request.id.as_str(), clock::wall_time());
+                let failure = ServiceFailure::vanished(token, self.request.id.as_str(), ended_at);
                 let report = leadership.report(WorkReport::ServiceFailure(failure));
                 let _ = tokio::time::timeout(WITHDRAW_TIMEOUT, report).await;
             }

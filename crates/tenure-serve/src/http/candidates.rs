@@ -27,8 +27,8 @@ use tenure_quorum::{clock, transport::this_host};
 use tokio::sync::{Notify, watch};
 
 use super::{
-    body::Body, leads::OwnTenure, problem::Problem, process::Process, runs::ReportedResult,
-    target::RequestTarget,
+    body::Body, leads::OwnTenure, problem::Problem, process::Process, run_recorder::PendingResults,
+    runs::ReportedResult, target::RequestTarget,
 };
 use crate::json::millis;
 
@@ -151,6 +151,7 @@ pub(super) struct Candidates {
     registrations: Mutex<BTreeMap<(ElectionName, CandidateId), Arc<Registration>>>,
     /// This process is about to end.
     is_closed: AtomicBool,
+    pub(super) pending_results: PendingResults,
 }
 
 impl Registration {

@@ -4,12 +4,12 @@
 //! A run that starts and gets no result counts as lost. So the start is recorded only for a client
 //! that has promised a result (`run=true`). A failure to record never affects the tenure.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use tenure::{Elector, Lead, StoreError, job::driver};
+use tenure::{ElectionName, Elector, Lead, StoreError, Token, job::driver};
 use tenure_core::work::{Run, WorkReport};
 use tenure_quorum::clock;
-use tokio::time::timeout;
+use tokio::{sync::watch, time::timeout};
 
 use super::{
     candidate_request::CandidateRequest,
@@ -18,6 +18,47 @@ use super::{
 
 /// Timeout for reading a job's record.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The results that clients have reported, and the store has not confirmed yet.
+#[derive(Debug, Clone, Default)]
+pub(super) struct PendingResults(watch::Sender<BTreeSet<(ElectionName, Token)>>);
+
+impl PendingResults {
+    /// Waits for their delivery, and warns of each one that is left after `limit`.
+    pub(super) async fn flush(&self, limit: Duration) {
+        let count = self.0.borrow().len();
+        if count > 0 && !limit.is_zero() {
+            // A container or a systemd unit kills this process with its command.
+            tracing::warn!(
+                count,
+                ?limit,
+                "waiting to record the results of runs, which are lost if the agent is killed"
+            );
+        }
+        drop(timeout(limit, self.0.subscribe().wait_for(BTreeSet::is_empty)).await);
+        for (election, token) in self.0.borrow().iter() {
+            tracing::warn!(%election, token = token.get(), "exiting without recording the result, so the run counts as lost");
+        }
+    }
+
+    fn add(&self, lead: &Lead) -> PendingResult {
+        let key = (lead.election().clone(), lead.token());
+        self.0.send_modify(|results| _ = results.insert(key.clone()));
+        PendingResult { results: self.clone(), key }
+    }
+}
+
+/// Lists a result as pending until it is dropped.
+struct PendingResult {
+    results: PendingResults,
+    key: (ElectionName, Token),
+}
+
+impl Drop for PendingResult {
+    fn drop(&mut self) {
+        self.results.0.send_modify(|results| _ = results.remove(&self.key));
+    }
+}
 
 /// Records the run of one tenure.
 pub(super) struct RunRecorder {
@@ -43,9 +84,15 @@ impl RunRecorder {
 
     /// Records the end of the run. Call this before the tenure is released. A run whose tenure ends
     /// without a result counts as lost.
-    pub(super) async fn finish(self, result: Option<ReportedResult>, elector: &Elector) {
+    pub(super) async fn finish(
+        self,
+        result: Option<ReportedResult>,
+        elector: &Elector,
+        results: &PendingResults,
+    ) {
         let Self { lead, mut run, options, is_resumed } = self;
         let Some(result) = result else { return };
+        let pending = results.add(&lead);
         let ended_at = clock::wall_time();
         if is_resumed || !options.creates_job {
             match timeout(READ_TIMEOUT, elector.job(lead.election().as_str())).await {
@@ -61,6 +108,7 @@ impl RunRecorder {
         tracing::warn!(election = %lead.election(), %error, is_retried, "could not record the result of a run");
         if is_retried {
             tokio::spawn(async move {
+                let _pending = pending;
                 match driver::record_late(&elector, &lead, report).await {
                     Ok(()) => tracing::info!(election = %lead.election(), "recorded the result"),
                     Err(error) => {

@@ -12,7 +12,7 @@ use tenure_quorum::client::is_loopback;
 use tenure_quorum::transport::descriptors;
 use tokio::{
     net::TcpListener,
-    sync::{Semaphore, oneshot},
+    sync::{Notify, Semaphore, oneshot},
 };
 
 use super::{
@@ -92,7 +92,10 @@ pub struct BoundServer {
 
 /// Withdraws a port's waiting candidates before the process exits.
 #[derive(Debug, Clone, Default)]
-pub struct ShutdownHandle(Arc<OnceLock<Arc<ServerState>>>);
+pub struct ShutdownHandle {
+    state: Arc<OnceLock<Arc<ServerState>>>,
+    close: Arc<Notify>,
+}
 
 impl ShutdownHandle {
     /// The check of `/readyz`.
@@ -100,7 +103,7 @@ impl ShutdownHandle {
     /// # Errors
     /// If the store is unavailable, with the reason if it is known.
     pub async fn check_store(&self) -> Result<(), Option<String>> {
-        let (is_ready, reason) = super::routes::readiness(self.0.get().ok_or(None)?).await;
+        let (is_ready, reason) = super::routes::readiness(self.state.get().ok_or(None)?).await;
         if is_ready { Ok(()) } else { Err(reason) }
     }
 
@@ -108,7 +111,7 @@ impl ShutdownHandle {
     /// expires, and could be elected with no client left to do the work. Leaders stay, because
     /// their work continues. The caller must apply a timeout.
     pub async fn withdraw_waiting(&self) {
-        if let Some(state) = self.0.get() {
+        if let Some(state) = self.state.get() {
             state.candidates.withdraw_waiting().await;
         }
     }
@@ -116,8 +119,17 @@ impl ShutdownHandle {
     /// Also asks the leaders to stop, and serves their releases for one lease at most. A tenure that
     /// can resume at another port is left alone, unless `stops_resumable`.
     pub async fn drain(&self, stops_resumable: bool) {
-        if let Some(state) = self.0.get() {
+        if let Some(state) = self.state.get() {
             state.candidates.drain(stops_resumable).await;
+        }
+    }
+
+    /// Stops listening, and waits for up to `limit` until the results of finished runs have reached
+    /// the store. Warns of those that have not.
+    pub async fn close(&self, limit: std::time::Duration) {
+        self.close.notify_one();
+        if let Some(state) = self.state.get() {
+            state.candidates.pending_results.flush(limit).await;
         }
     }
 }
@@ -211,7 +223,7 @@ impl BoundServer {
             return Ok(());
         }
         PORT_ID.get_or_init(|| new_port_id(self.address));
-        let state = Arc::clone(&self.shutdown.0);
+        let ShutdownHandle { state, close } = self.shutdown.clone();
         let listener_state = |certificates, only_probes| {
             let token = self.token.clone();
             let state = Arc::clone(&state);
@@ -226,7 +238,7 @@ impl BoundServer {
         self.setup_tx = Some(setup_tx);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let thread = std::thread::Builder::new().name(String::from("tenure-http"));
-        thread.spawn(move || runtime.block_on(run(listeners, setup_rx, &state)))?;
+        thread.spawn(move || runtime.block_on(run(listeners, setup_rx, &state, &close)))?;
         Ok(())
     }
 
@@ -248,6 +260,7 @@ async fn run(
     listeners: [(Option<Listener>, Arc<ListenerState>); 2],
     setup_rx: oneshot::Receiver<ServerSetup>,
     state: &OnceLock<Arc<ServerState>>,
+    close: &Notify,
 ) {
     let init_state = async {
         if let Ok(setup) = setup_rx.await {
@@ -264,7 +277,14 @@ async fn run(
         }
     };
     let [main_listener, probe_listener] = listeners;
-    tokio::join!(init_state, serve_listener(main_listener), serve_listener(probe_listener));
+    let serve = async {
+        tokio::join!(init_state, serve_listener(main_listener), serve_listener(probe_listener))
+    };
+    tokio::select! {
+        _ = serve => {}
+        // The listeners are dropped, but this runtime's tasks go on.
+        () = close.notified() => std::future::pending().await,
+    }
 }
 
 fn listen(address: &str) -> Result<Listener, BindError> {

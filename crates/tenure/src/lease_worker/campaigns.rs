@@ -14,7 +14,7 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::{CampaignRequest, CampaignUpdate, ElectorState};
 use crate::{
-    Event, EventKind,
+    Event, EventKind, WallTime, system,
     tenure::{Tenure, TenureState, TenureStatus},
 };
 
@@ -23,6 +23,8 @@ struct CampaignState {
     id: u64,
     candidate: CandidateId,
     stall_after: Option<Duration>,
+    /// Each grant resets it, so that a process which is cut off again and again counts as failing.
+    joined_at: WallTime,
     updates: UnboundedSender<Box<CampaignUpdate>>,
     tenure: Option<Arc<Tenure>>,
     /// The time of this campaign's entry in [`CampaignTable::stall_checks`].
@@ -77,6 +79,7 @@ impl CampaignTable {
             id,
             candidate,
             stall_after,
+            joined_at: system::wall_time(),
             updates,
             tenure,
             next_stall_check,
@@ -277,6 +280,7 @@ impl CampaignTable {
             candidate,
             session_and_token,
             predecessor,
+            core::mem::replace(&mut campaign.joined_at, system::wall_time()),
             campaign.stall_after,
         ));
         let stalls_at = tenure.stalls_at();

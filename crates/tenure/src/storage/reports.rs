@@ -37,9 +37,10 @@ pub(crate) async fn send_report(
                     if let Some(&token) = tenure.predecessor.get() {
                         work.record_takeover(token, system::wall_time());
                     }
-                    work.apply(report.clone(), 0);
+                    work.apply_from(report.clone(), tenure.joined_at);
                     if keeps_history {
                         work.record_tenure(&tenure.candidate, &report);
+                        work.record_joined(token, tenure.joined_at);
                     }
                 };
                 runs::with_timeout(services::write(&*backend, election, update)).await

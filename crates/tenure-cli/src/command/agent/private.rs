@@ -52,6 +52,8 @@ const URL_CHECK_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long to wait for a port that is in use. An agent drains for up to one lease, by default 5 s.
 const BIND_TIMEOUT: Duration = Duration::from_secs(7);
 const BIND_RETRY_DELAY: Duration = Duration::from_millis(20);
+/// How long the agent outlives its command to deliver a result, as `tenure run` does.
+const RESULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts the agent and execs the command. Returns only if that fails.
 pub(super) fn exec(mut args: AgentArgs, global: &GlobalArgs, output: Output) -> CliResult<u8> {
@@ -171,6 +173,9 @@ pub(super) async fn run_helper(role: &str, args: &AgentArgs, global: &GlobalArgs
     }
     // The command may have been a launcher such as `npm start`, whose program still runs.
     shutdown.drain(true).await;
+    // The command's next start may need the port meanwhile.
+    let _ = std::fs::File::open("/dev/null").map(rustix::stdio::dup2_stdin);
+    shutdown.close(RESULT_TIMEOUT).await;
     Ok(Exit::Success)
 }
 

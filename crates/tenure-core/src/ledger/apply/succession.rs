@@ -27,7 +27,7 @@ pub(super) struct ElectionMut<'a> {
     revision: &'a mut Revision,
     now: WallTime,
     rules: MergeRules,
-    counts_vanished: bool,
+    version: u16,
     /// The cluster's outages. `None` if its version records no causes.
     outages: Option<&'a [Outage]>,
     events: &'a mut Vec<Event>,
@@ -41,7 +41,7 @@ impl Applier<'_> {
     ) -> Option<ElectionMut<'a>> {
         let Self { ledger, events } = self;
         let rules = ledger.merge_rules();
-        let counts_vanished = ledger.version() >= Versions::DECLARED_JOBS;
+        let version = ledger.version();
         let outages = (ledger.version() >= Versions::END_CAUSES).then_some(&*ledger.outages);
         let election = ledger.elections.get_mut(name)?;
         let sessions = &mut ledger.sessions;
@@ -56,7 +56,7 @@ impl Applier<'_> {
             revision,
             now,
             rules,
-            counts_vanished,
+            version,
             outages,
             events,
         })
@@ -128,6 +128,7 @@ impl ElectionMut<'_> {
         last_alive_at: WallTime,
     ) -> Option<Option<CandidateId>> {
         let election = &mut *self.election;
+        let joined = election.leader_joined(self.version);
         let tenure = election.tenure.take_if(|tenure| tenure.session == session)?;
         election.was_lease = tenure.session.is_lease();
         if let Some(work) = election.work.as_mut().filter(|work| work.was_lock) {
@@ -144,18 +145,15 @@ impl ElectionMut<'_> {
             gap: tenure.gap,
         };
         let vacant_since = self.record_cause(&past, last_alive_at);
-        if self.counts_vanished
+        if self.version >= Versions::DECLARED_JOBS
             && matches!(reason, EndReason::Died | EndReason::Expired)
             && tenure.revoked.is_none()
             && let Some(work) = &mut self.election.work
             && work.was_serving(past.token)
             && work.downtime.cause_of(past.token) != Some(EndCause::QuorumOutage)
         {
-            work.failures.record(ServiceFailure::vanished(
-                past.token,
-                past.candidate.as_str(),
-                self.now,
-            ));
+            let failure = ServiceFailure::vanished(past.token, past.candidate.as_str(), self.now);
+            work.failures.record_vanished(failure, joined, self.revision.get());
         }
         self.election.vacant_since = Some(vacant_since.max(tenure.since));
         self.election.push_history(past);

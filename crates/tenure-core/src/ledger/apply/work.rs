@@ -4,7 +4,7 @@ use super::{Applier, CommandResult, limit_refusal};
 use crate::{
     ElectionName, Token,
     ledger::{Ledger, MAX_RUNS, Outcome, Refusal, Versions},
-    work::{Job, JobUpdate, MergeRules, Run, Work, WorkReport},
+    work::{FailureReason, Job, JobUpdate, MergeRules, Run, Work, WorkReport},
 };
 
 impl Applier<'_> {
@@ -24,6 +24,7 @@ impl Applier<'_> {
             self.ledger.elections.get_or_default(name).revision = self.ledger.forgotten;
             self.update_idle(name);
         }
+        let version = self.ledger.version();
         let election = self.election(name)?;
         if let WorkReport::Update(_) = report {
             self.ledger.update_work(name, |work| work.apply(report, Job::MAX_RUNS));
@@ -45,9 +46,18 @@ impl Applier<'_> {
                 Run::MAX_TEXT_LEN,
             ));
         }
+        if let WorkReport::ServiceFailure(failure) = &report
+            && failure.reason == FailureReason::Vanished
+            && current_token == Some(token)
+        {
+            let (joined, ended) = (election.leader_joined(version), self.ledger.revision.get());
+            self.ledger.update_work(name, |work| {
+                work.failures.record_vanished(failure.clone(), joined, ended)
+            });
+            return Ok(Outcome::Done);
+        }
         let rules = self.ledger.merge_rules();
-        let (now, records_causes) =
-            (self.ledger.now, self.ledger.version() >= Versions::END_CAUSES);
+        let (now, records_causes) = (self.ledger.now, version >= Versions::END_CAUSES);
         self.ledger.update_work(name, |work| {
             if records_causes && let WorkReport::Service(status) = &report {
                 work.track_restarts(status, now);
@@ -344,6 +354,22 @@ mod tests {
             expire(&mut ledger, session);
             let work = ledger.election(&name("job")).and_then(|it| it.work()).expect("a service");
             assert_eq!(work.failures.as_slice().len(), count, "{version} {event}");
+        }
+    }
+
+    #[test]
+    fn vanished_leader_waits_for_a_replacement_from_version_10() {
+        for (version, expected) in [(9, [false; 3]), (10, [true, false, false])] {
+            let mut ledger = ledger_at(version);
+            for (count, is_excused) in (1..).zip(expected) {
+                let (session, Run { token, .. }) = elect(&mut ledger, "job");
+                send(&mut ledger, "job", token, service(token));
+                expire(&mut ledger, session);
+                let work =
+                    ledger.election(&name("job")).and_then(|it| it.work()).expect("a service");
+                assert_eq!(work.failures.as_slice()[0].series_start.is_some(), is_excused);
+                assert_eq!(work.failures.is_failing(ledger.now), count == 3);
+            }
         }
     }
 
