@@ -19,6 +19,10 @@ use crate::store::StoreState;
 /// Main connections for each URL. A connection commits one statement at a time.
 const POOL_SIZE: usize = 4;
 
+/// A connection stands in for another only up to this many electors. Renewals queue behind their
+/// statements, and a full server has no spare connection for them.
+const MAX_FALLBACK_LOAD: usize = 12;
+
 /// How long a connection is kept after its last elector has connected, if none is left.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(60);
 
@@ -45,7 +49,8 @@ pub(crate) async fn get(connect: Connect) -> Result<(Arc<StoreState>, Entry), Co
     match &result {
         Ok(_) if must_connect => IS_FULL.store(false, Ordering::Relaxed),
         Err(error) if must_connect => {
-            if let Some(entry) = least_used(&connect, is_open)
+            let has_room = |entry: &Entry| Arc::strong_count(entry) <= MAX_FALLBACK_LOAD;
+            if let Some(entry) = least_used(&connect, |entry| is_open(entry) && has_room(entry))
                 && let Ok(shared) = check_out(entry, connect).await
             {
                 if !IS_FULL.swap(true, Ordering::Relaxed) {

@@ -254,8 +254,8 @@ impl Coordinator {
             if manager.should_ping() {
                 manager.on_alive();
             }
-            self.shares.set_ready_for(|partition| ready_check.passes(partition));
             let usage = self.usage();
+            self.shares.set_ready_for(|partition| ready_check.passes(partition, &usage));
             let watchdog = manager.time_to_ping();
             tokio::select! {
                 () = tokio::time::sleep(watchdog.unwrap_or_default()), if watchdog.is_some() => {}
@@ -282,7 +282,7 @@ impl Coordinator {
                         self.apply(&action).await;
                     }
                 }
-                () = ready_check.changed(&usage, &mut self.event_log) => {}
+                () = ready_check.check_next(&usage, &mut self.event_log) => {}
                 Some((partition, passed)) = self.check_results.recv() => {
                     failing_checks.record(partition, passed);
                 }

@@ -96,6 +96,28 @@ fn deploy_and_kill_loop_on_nodes() {
     assert_deploy_is_quiet_and_kill_loop_is_not(cluster.url());
 }
 
+/// Regression: the former leader was refused, because it was not listed as a standby yet.
+#[test]
+fn program_is_transferred_straight_back_without_notifications() {
+    let server = Postgres::start(&[]).unwrap();
+    let site = Site::new(format!("{}&listen=no", server.url()));
+    let _replicas = ["a", "b"].map(|id| {
+        let replica = site.start(
+            id,
+            "127.0.0.1:0",
+            &format!("tenure.campaign('web', id='{id}').lead(serve)"),
+        );
+        wait_until("a leader", || tenure("check web").url(&site.url).run().out.starts_with("OK"));
+        replica
+    });
+    wait_until("a standby", || {
+        tenure("check web --standbys 1").url(&site.url).run().out.starts_with("OK")
+    });
+    for id in ["b", "a"].repeat(4) {
+        tenure("transfer web --to").arg(id).url(&site.url).ok();
+    }
+}
+
 /// Regression: the agent insisted on another connection.
 #[test]
 fn full_server_leaves_the_agent_its_connection() {

@@ -28,7 +28,7 @@ impl Tables<'_> {
         if dialer.settings.ignores_search_path {
             warnings.push((
                 "Tenure ignores search_path, so all environments in this database share the elections in the schema public".into(),
-SCHEMA_ADVICE.into(),
+                SCHEMA_ADVICE.into(),
             ));
         }
         if self.mode != Mode::DryRun {

@@ -385,6 +385,9 @@ impl<'a> Parser<'a> {
             }
             self.warn(&problem);
         }
+        if let Some(advice) = settings.ttl_advice.as_ref().filter(|_| self.source.is_dry_run) {
+            self.warn(advice);
+        }
         self.crontab.quota_notices.extend(settings.quota_notice.clone());
         self.crontab.entries.push(Entry {
             job: CronJob {

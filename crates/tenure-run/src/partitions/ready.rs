@@ -25,8 +25,6 @@ use crate::{
 use answers::Answers;
 pub(super) use answers::Usage;
 
-const MAX_CONCURRENT_CHECKS: usize = 8;
-
 /// Repeats the check in rounds, one in each `--check-interval` at most.
 pub(super) struct ReadyCheck {
     checker: Option<Arc<Checker>>,
@@ -34,7 +32,8 @@ pub(super) struct ReadyCheck {
     next_round_at: Instant,
     /// Whether this round has logged a failure, and a recovery.
     has_logged: [bool; 2],
-    /// Each returns its partition and its error. Dropping it kills the checks.
+    /// One check at most, because several would slow each other down until all time out. It returns
+    /// its partition and its error, and is killed if this is dropped.
     running: JoinSet<(u32, Option<String>)>,
 }
 
@@ -56,56 +55,50 @@ impl ReadyCheck {
         Self {
             checker,
             answers: Answers::new(partitions),
-            next_round_at: Instant::now(),
+            next_round_at: Instant::now() + settings.options.health.check_interval,
             has_logged: [false; 2],
             running: JoinSet::new(),
         }
     }
 
-    pub(super) fn passes(&self, partition: u32) -> bool {
-        self.checker.is_none() || self.answers.is_ready(partition)
+    /// `usage` has an entry for each partition.
+    pub(super) fn passes(&self, partition: u32, usage: &[Usage]) -> bool {
+        self.checker.is_none() || self.answers.is_ready(partition, usage)
     }
 
     /// Waits until the check passes for any partition.
     pub(super) async fn wait_until_ready(&mut self, partitions: u32, event_log: &mut EventLog) {
         let usage = vec![Usage::Vacant; partitions as usize];
-        while !(0..partitions).any(|partition| self.passes(partition)) {
-            self.changed(&usage, event_log).await;
+        while !(0..partitions).any(|partition| self.passes(partition, &usage)) {
+            self.check_next(&usage, event_log).await;
         }
     }
 
-    /// Runs checks until [`Self::passes`] changes. `usage` has an entry for each partition.
+    /// Runs the next check when it is due. Never returns without a `--ready-check`.
     ///
     /// Cancel safety: safe.
-    pub(super) async fn changed(&mut self, usage: &[Usage], event_log: &mut EventLog) {
+    pub(super) async fn check_next(&mut self, usage: &[Usage], event_log: &mut EventLog) {
         let Some(checker) = &self.checker else { return std::future::pending().await };
-        loop {
-            while self.running.len() < MAX_CONCURRENT_CHECKS
-                && let Some(partition) = self.answers.next_question(usage)
-            {
-                let was_ready = self.answers.is_ready(partition);
-                self.running.spawn(Arc::clone(checker).check(partition, was_ready));
-            }
-            let Some(result) = self.running.join_next().await else {
+        while self.running.is_empty() {
+            if let Some(partition) = self.answers.next_question(usage) {
+                let may_run = self.answers.is_ready(partition, usage);
+                self.running.spawn(Arc::clone(checker).check(partition, may_run));
+            } else {
                 sleep_until(self.next_round_at).await;
                 self.next_round_at =
                     Instant::now() + checker.settings.options.health.check_interval;
                 self.has_logged = [false; 2];
                 self.answers.start_round(usage);
-                continue;
-            };
-            let Ok((partition, error)) = result else { continue };
-            let (passed, was_ready) = (error.is_none(), self.answers.is_ready(partition));
-            let is_news = self.answers.record(partition, passed, usage);
-            if is_news && !std::mem::replace(&mut self.has_logged[usize::from(passed)], true) {
-                match error.map(|error| format!("--ready-check {error} for partition {partition}"))
-                {
-                    Some(reason) => event_log.emit(&Event::Refused { reason }),
-                    None => tracing::info!(partition, "--ready-check passed"),
-                }
             }
-            if self.answers.is_ready(partition) != was_ready {
-                return;
+        }
+        let Some(Ok((partition, error))) = self.running.join_next().await else { return };
+        let error = error.filter(|_| usage[partition as usize] != Usage::Running);
+        if self.answers.record(partition, error.is_none())
+            && !std::mem::replace(&mut self.has_logged[usize::from(error.is_none())], true)
+        {
+            match error.map(|error| format!("--ready-check {error} for partition {partition}")) {
+                Some(reason) => event_log.emit(&Event::Refused { reason }),
+                None => tracing::info!(partition, "--ready-check passed"),
             }
         }
     }
@@ -119,7 +112,7 @@ struct Checker {
 }
 
 impl Checker {
-    async fn check(self: Arc<Self>, partition: u32, was_ready: bool) -> (u32, Option<String>) {
+    async fn check(self: Arc<Self>, partition: u32, may_run: bool) -> (u32, Option<String>) {
         let settings = match self.settings.clone().for_partition(partition) {
             Ok(settings) => settings,
             Err(failure) => return (partition, Some(failure.message)),
@@ -130,7 +123,7 @@ impl Checker {
         let error = check_error(exit, Instant::now() >= deadline);
         // A check for a free port fails as soon as the command runs here. Without notifications,
         // this process learns of that only seconds later.
-        let runs_here = error.is_some() && was_ready && self.leads(&settings).await;
+        let runs_here = error.is_some() && may_run && self.leads(&settings).await;
         (partition, error.filter(|_| !runs_here))
     }
 

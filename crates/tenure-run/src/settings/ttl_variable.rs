@@ -1,8 +1,13 @@
 //! `TENURE_TTL` for a crontab. The variable is often meant for a service with the same environment, so
 //! it can lengthen a job's default lease, but never shortens it or prevents a start.
 
+use std::time::Duration;
+
 use tenure_command::{args, global::GlobalArgs, targets};
-use tenure_core::{backend::StoreProfile, timing::adaptive::TtlRange};
+use tenure_core::{
+    backend::StoreProfile,
+    timing::{Ttl, adaptive::TtlRange},
+};
 
 use crate::budget::{Budget, Defaults, TimingArgs};
 
@@ -20,7 +25,12 @@ pub(super) fn lease(
 
 /// What the scheduler says about the variable when it starts. An error is a warning.
 pub(crate) fn notice(global: &GlobalArgs) -> Option<Result<String, String>> {
+    let max_ttl = targets::store_url(global).and_then(|url| StoreProfile::of(url).max_ttl);
+    let default = Ttl::OF_JOBS.get().min(max_ttl.unwrap_or(Duration::MAX));
     Some(match read(global)? {
+        Ok(lease) if lease.min_ttl().get() < default => Ok(format!(
+            "ignoring TENURE_TTL, which is below the default of {default:?}; for a shorter lease, use --ttl"
+        )),
         Ok(lease) => Ok(format!(
             "TENURE_TTL gives jobs without --ttl a lease of at least {}",
             lease.min_ttl()

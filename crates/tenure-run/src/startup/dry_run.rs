@@ -40,6 +40,7 @@ pub(super) fn render(settings: &Settings, as_json: bool) -> String {
             "deadline_ms": millis(validity),
             "next_holder_ms": millis(failover_time),
             "smallest_ttl_ms": millis(min_ttl),
+            "ttl_advice": settings.ttl_advice,
         })
         .to_string();
     }

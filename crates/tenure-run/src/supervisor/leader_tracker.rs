@@ -25,6 +25,8 @@ pub(crate) struct LeaderTracker {
     /// A slot has lost its leader during this campaign.
     has_slot_changed: bool,
     is_queued: bool,
+    /// The election was found paused during its current vacancy.
+    pub(crate) is_paused: bool,
     observation: Option<Observation>,
     refusal_reason: Option<String>,
     /// Why the store denies campaigns from here, such as missing permission or a full disk.
@@ -46,6 +48,7 @@ impl LeaderTracker {
             slot_leaders: vec![None; observed_slots],
             has_slot_changed: false,
             is_queued: false,
+            is_paused: false,
             observation: None,
             refusal_reason: None,
             denial_reason: None,
@@ -215,6 +218,14 @@ impl LeaderTracker {
                     |reason| format!("{store} is slow, or {reason}"),
                 ),
                 "allow more time with --timeout or --wait",
+            );
+        } else if is_vacant && self.is_paused {
+            let advice = "end the pause with tenure resume, and start this again";
+            return Failure::new(
+                Exit::Unavailable,
+                "not elected in time: nothing ran",
+                "the election is paused",
+                advice,
             );
         } else if is_vacant {
             return Failure::new(

@@ -199,6 +199,7 @@ impl Supervisor {
     fn on_paused(&mut self, will_wait: bool) {
         let election = &self.settings.election;
         if will_wait {
+            self.candidacy.leader_tracker.is_paused = true;
             let reason = format!("the election is paused; run tenure resume {election}");
             self.event_log.emit(&Event::Refused { reason });
         // The slots are elections of their own, which may be free.
@@ -217,6 +218,7 @@ impl Supervisor {
         let knew_leader = self.candidacy.knows_leader;
         self.event_log.emit_all(self.candidacy.on_observation(observation));
         let token = observation.view.leader().map(|leader| leader.token);
+        self.candidacy.leader_tracker.is_paused &= token.is_none();
         if (self.candidacy.knows_leader && !knew_leader) || token > self.candidacy.last_leader {
             outage::end();
         }

@@ -17,6 +17,10 @@ use super::{
 };
 use crate::{Error, system};
 
+/// An agent's client that has just handed over needs a moment to be listed as a standby again.
+const LISTING_RETRIES: u32 = 3;
+const LISTING_RETRY_DELAY: core::time::Duration = core::time::Duration::from_millis(300);
+
 /// Returns `None` if the store does not support the command.
 pub(crate) async fn operate(
     backend: Arc<dyn Backend>,
@@ -35,12 +39,18 @@ async fn mark(
     command: Command,
 ) -> Result<Option<Outcome>, StoreError> {
     let Some(election) = Marks::election_of(&command) else { return Ok(None) };
+    let mut retries = LISTING_RETRIES;
     loop {
         let mut marks = controls.marks(vec![election.clone()]).await?.pop().unwrap_or_default();
         // A crontab's job has a record before its first tenure.
         marks.exists = marks.exists
             || backend.read_record(RecordKind::Runs, election.clone()).await?.is_some();
         let (token, request) = match marks.plan(&command) {
+            Err(Refusal::NoSuchCandidate { .. }) if retries > 0 => {
+                retries -= 1;
+                tokio::time::sleep(LISTING_RETRY_DELAY).await;
+                continue;
+            }
             Err(refusal) => return Ok(Some(Outcome::Refused(refusal))),
             Ok(MarkWrite::Nothing) => return Ok(Some(Outcome::Done)),
             Ok(MarkWrite::Paused(is_paused)) => {

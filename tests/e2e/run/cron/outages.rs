@@ -65,7 +65,7 @@ fn ttl_variable_only_lengthens_the_default() {
         ("60s", "--ttl 20s", "--ttl 40s", 20_000, ""),
         ("60s", "", "--ttl 3s", 3_000, ""),
         ("60s", "--stop-timeout 40s", "", 60_000, ""),
-        ("3s", "", "", 15_000, ""),
+        ("3s", "", "", 15_000, "below the default"),
         ("3s", "--stop-timeout 10s", "", 24_700, ""),
         ("16s", "--stop-timeout 10s", "", 24_700, ""),
         ("2s..30s", "", "", 15_000, ""),
@@ -83,6 +83,21 @@ fn ttl_variable_only_lengthens_the_default() {
     site.url = server.url_for(Duration::from_secs(5));
     let run = site.tenure("cron crontab --run job").env("TENURE_TTL", "90s").ok();
     assert!(run.out == "5000\n" && run.err.contains("longest=90000ms"), "{run:?}");
+}
+
+#[test]
+fn dry_run_points_out_a_ttl_that_tolerates_less_than_the_default() {
+    let site = Site::new(None, "", "@daily true");
+    for command in ["cron crontab", "run web", "run web --json"] {
+        for (ttl, is_named) in [("5s", true), ("30s", false)] {
+            let run = site.tenure(&format!("{command} --ttl {ttl} --dry-run")).ok();
+            assert_eq!(
+                (run.out + &run.err).contains("the default tolerates"),
+                is_named,
+                "{command}"
+            );
+        }
+    }
 }
 
 /// Regression: the job never ran, and only the log said so.

@@ -71,8 +71,11 @@ pub(super) fn overtaken_start_gives_up(store: &Store<'_>) {
     store.run("evict poll --yes --timeout 30s").expect(0);
     let mut by_hand = start("by-hand", "--once-per 1s --again", "true");
     let mut nightly = start("nightly", "--at-most-every 1s --wait 1h", "echo runs");
+    let mut impatient = start("impatient", "--once-per 1s --wait 6s", "true");
     assert_gives_up("paused", "--once-per 2s", "the job is paused, and a later slot");
     assert_gives_up("quiet", "--at-most-every 2s -q", "the job is paused");
+    assert_eq!(impatient.process.exit_code(), 123);
+    assert!(impatient.process.stderr().contains("end the pause"), "{}", impatient.process.stderr());
     // Regression: a pause overrode `--wait`, which cost a nightly job its run.
     assert!(patient.process.is_running() && by_hand.process.is_running());
     assert!(patient.process.stderr().contains("pile up"), "{}", patient.process.stderr());

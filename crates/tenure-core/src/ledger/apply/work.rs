@@ -52,7 +52,7 @@ impl Applier<'_> {
         {
             let (joined, ended) = (election.leader_joined(version), self.ledger.revision.get());
             self.ledger.update_work(name, |work| {
-                work.failures.record_vanished(failure.clone(), joined, ended)
+                work.failures.record_vanished(failure.clone(), joined, ended);
             });
             return Ok(Outcome::Done);
         }

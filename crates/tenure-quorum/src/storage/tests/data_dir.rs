@@ -105,7 +105,7 @@ fn corrupt_identity_file_is_rejected() {
     }
     fs::write(&file, r#"{"format": 99, "unheard": "of"}"#).unwrap();
     let error = DataDir::open(&path, None).unwrap_err().to_string();
-    assert!(error.contains("has format 99") && error.contains("reads up to 9"), "{error}");
+    assert!(error.contains("has format 99") && error.contains("reads up to 10"), "{error}");
 }
 
 #[test]

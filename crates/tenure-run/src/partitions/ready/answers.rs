@@ -1,12 +1,10 @@
 //! Decides which partitions the ready check is asked about.
 //!
 //! There may be hundreds, so a round asks about a sample: some vacant partitions, one that passed
-//! and one that failed. If an answer has changed, the round goes on to ask about all others.
-
-use std::collections::VecDeque;
+//! and one that failed. If an answer has changed, all others are stale, and the round asks for them too.
 
 /// The most vacant partitions in one sample.
-const MAX_VACANT: usize = 8;
+const MAX_VACANT: usize = 4;
 
 /// What a partition is to this instance, in the order in which it needs answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,9 +20,9 @@ pub(crate) enum Usage {
 #[derive(Debug, Clone, Copy, Default)]
 struct Answer {
     has_failed: bool,
-    /// False before the first answer, and while a pass is in doubt.
-    is_ready: bool,
-    /// The last round that asked.
+    is_stale: bool,
+    is_sampled: bool,
+    /// The round in which it was given.
     round: u64,
 }
 
@@ -32,74 +30,66 @@ struct Answer {
 pub(super) struct Answers {
     answers: Vec<Answer>,
     round: u64,
-    /// What this round still has to ask about.
-    questions: VecDeque<u32>,
+    last_passed: bool,
 }
 
 impl Answers {
     pub(super) fn new(partitions: u32) -> Self {
-        let answers = vec![Answer::default(); partitions as usize];
-        Self { answers, round: 0, questions: VecDeque::new() }
+        let answers = vec![Answer { is_stale: true, ..Answer::default() }; partitions as usize];
+        Self { answers, round: 0, last_passed: false }
     }
 
-    pub(super) fn is_ready(&self, partition: u32) -> bool {
-        self.answers[partition as usize].is_ready
+    pub(super) fn is_ready(&self, partition: u32, usage: &[Usage]) -> bool {
+        let answer = self.answers[partition as usize];
+        match usage[partition as usize] {
+            Usage::Running => true,
+            // Slow checks must not delay a failover, and the partition's process runs the check too.
+            Usage::Vacant if answer.is_stale => self.last_passed,
+            // Running work does not move on a guess.
+            Usage::Elsewhere if answer.is_stale => false,
+            _ => answer.is_stale || !answer.has_failed,
+        }
     }
 
+    /// Chooses a sample from the oldest answers.
     pub(super) fn start_round(&mut self, usage: &[Usage]) {
         self.round += 1;
-        let mut sample = self.unasked(usage);
-        let (mut vacant, mut is_sampled) = (0, [false; 2]);
-        sample.retain(|partition| match usage[*partition as usize] {
-            _ if self.round == 1 => true,
-            Usage::Elsewhere => {
-                !std::mem::replace(&mut is_sampled[usize::from(self.is_ready(*partition))], true)
-            }
-            _ => {
-                vacant += 1;
-                vacant <= MAX_VACANT
-            }
-        });
-        self.ask(sample, usage);
+        let mut answers: Vec<_> = self.answers.iter_mut().zip(usage).collect();
+        answers.sort_by_key(|(answer, _)| answer.round);
+        let (mut vacant, mut has_sample) = (0, [false; 2]);
+        for (answer, usage) in answers {
+            answer.is_sampled = match usage {
+                Usage::Contending | Usage::Vacant => {
+                    vacant += 1;
+                    vacant <= MAX_VACANT
+                }
+                Usage::Elsewhere => {
+                    !std::mem::replace(&mut has_sample[usize::from(answer.has_failed)], true)
+                }
+                Usage::Running => false,
+            };
+        }
     }
 
-    pub(super) fn next_question(&mut self, usage: &[Usage]) -> Option<u32> {
-        std::iter::from_fn(|| self.questions.pop_front())
-            .find(|it| usage[*it as usize] != Usage::Running)
+    /// `None` at the end of the round.
+    pub(super) fn next_question(&self, usage: &[Usage]) -> Option<u32> {
+        (0..)
+            .zip(self.answers.iter().zip(usage))
+            .filter(|(_, (it, usage))| (it.is_stale || it.is_sampled) && **usage != Usage::Running)
+            .min_by_key(|(_, (_, usage))| **usage)
+            .map(|(partition, _)| partition)
     }
 
     /// Returns whether the check has begun or ceased to fail for this partition.
-    pub(super) fn record(&mut self, partition: u32, passed: bool, usage: &[Usage]) -> bool {
-        let passed = passed || usage[partition as usize] == Usage::Running;
+    pub(super) fn record(&mut self, partition: u32, passed: bool) -> bool {
+        self.last_passed = passed;
         let answer = &mut self.answers[partition as usize];
-        answer.is_ready = passed;
-        if std::mem::replace(&mut answer.has_failed, !passed) != passed {
-            return false;
+        let has_changed = answer.has_failed == passed;
+        *answer = Answer { has_failed: !passed, round: self.round, ..Answer::default() };
+        for other in self.answers.iter_mut().filter(|it| has_changed && it.round < self.round) {
+            other.is_stale = true;
         }
-        let others = self.unasked(usage);
-        // The whole instance may be unready, and checks that hang take long to show it. A process
-        // that has started is spared, because its command may be running already.
-        for other in others.iter().filter(|it| usage[**it as usize] != Usage::Contending) {
-            self.answers[*other as usize].is_ready &= passed;
-        }
-        self.ask(others, usage);
-        true
-    }
-
-    /// The partitions that this round could still ask about, the oldest answer first.
-    fn unasked(&self, usage: &[Usage]) -> Vec<u32> {
-        let round_of = |partition: &u32| self.answers[*partition as usize].round;
-        let idle = (0..).zip(usage).filter(|(_, usage)| **usage != Usage::Running);
-        let mut partitions: Vec<_> =
-            idle.map(|(it, _)| it).filter(|it| round_of(it) < self.round).collect();
-        partitions.sort_by_key(round_of);
-        partitions
-    }
-
-    fn ask(&mut self, mut partitions: Vec<u32>, usage: &[Usage]) {
-        partitions.sort_by_key(|it| usage[*it as usize]);
-        partitions.iter().for_each(|it| self.answers[*it as usize].round = self.round);
-        self.questions.extend(partitions);
+        has_changed
     }
 }
 
@@ -118,14 +108,18 @@ mod tests {
         answers.start_round(&usage);
         while let Some(partition) = answers.next_question(&usage) {
             assert_ne!(usage[partition as usize], Usage::Running);
-            answers.record(partition, check.as_bytes()[partition as usize] == b'+', &usage);
+            answers.record(partition, check.as_bytes()[partition as usize] == b'+');
             count += 1;
         }
         count
     }
 
-    fn readiness(answers: &Answers) -> String {
-        answers.answers.iter().map(|it| if it.is_ready { '+' } else { '-' }).collect()
+    fn readiness(answers: &Answers, letters: &str) -> String {
+        let usage = usage(letters);
+        (0..)
+            .take(usage.len())
+            .map(|it| if answers.is_ready(it, &usage) { '+' } else { '-' })
+            .collect()
     }
 
     #[test]
@@ -142,9 +136,9 @@ mod tests {
         ] {
             let mut answers = Answers::new(4);
             round(&mut answers, "vvvv", before);
-            assert_eq!(readiness(&answers), before, "{situation}");
+            assert_eq!(readiness(&answers, "vvvv"), before, "{situation}");
             round(&mut answers, letters, check);
-            assert_eq!(readiness(&answers), expected, "{situation}");
+            assert_eq!(readiness(&answers, letters), expected, "{situation}");
         }
     }
 
@@ -156,16 +150,18 @@ mod tests {
             let check = "+".repeat(399) + "-";
             (1..400 / size).for_each(|_| assert_eq!(round(&mut answers, &letters, &check), size));
             assert_eq!(round(&mut answers, &letters, &check), 400);
-            assert_eq!(readiness(&answers), check);
+            assert_eq!(readiness(&answers, &letters), check);
         }
     }
 
     #[test]
-    fn new_failure_suspends_the_passes_of_partitions_without_a_process() {
-        let (mut answers, usage) = (Answers::new(4), usage("eecr"));
-        round(&mut answers, "vvvv", "++++");
-        answers.start_round(&usage);
-        assert!(answers.record(0, false, &usage));
-        assert_eq!(readiness(&answers), "--++");
+    fn only_vacant_partitions_follow_the_latest_answer_until_they_have_their_own() {
+        for (before, passed, expected) in [("+++++", false, "---++"), ("-----", true, "+-+++")] {
+            let mut answers = Answers::new(5);
+            round(&mut answers, "vvvvv", before);
+            answers.start_round(&usage("eevcr"));
+            assert!(answers.record(0, passed));
+            assert_eq!(readiness(&answers, "eevcr"), expected);
+        }
     }
 }
