@@ -168,8 +168,9 @@ impl World {
         let calm_for = self.now.saturating_sub(self.rules.calm_at);
         // With maxima, healthy work may have to make room for a retry: again and again if there are
         // few copies, and otherwise once on each instance.
-        let must_make_room = self.config.failing_everywhere != 0
-            && self.running().any(|index| self.instances[index].host.capacity.max.is_some());
+        let has_maxima =
+            self.running().any(|index| self.instances[index].host.capacity.max.is_some());
+        let must_make_room = self.config.failing_everywhere != 0 && has_maxima;
         let displaced = if must_make_room { self.running().count() as u64 } else { 0 };
         let broken = if must_make_room && self.config.has_checks {
             displaced
@@ -183,12 +184,15 @@ impl World {
         } else {
             QUIET_AFTER_FAILURES + displaced * FIRST_QUARANTINE
         };
+        // After its quarantine, a full instance with the only copy of the failing partition takes
+        // healthy work, and gives that up again for the next retry.
+        let moves_per_quarantine = if has_maxima && self.config.has_checks { 2 } else { 1 };
         let late = &mut self.rules.late_interruptions;
         if broken == 0 && calm_for > quiet_after {
             self.violate("stays_quiet", message);
         } else if calm_for > RARE_AFTER && late.last().is_none_or(|at| self.now > at + 8 * MINUTE) {
             late.push(self.now);
-            if late.len() as u64 > 2 * broken {
+            if late.len() as u64 > 2 * broken * moves_per_quarantine {
                 self.violate("interrupts_rarely", message);
             }
         }

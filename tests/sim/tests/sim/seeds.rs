@@ -83,6 +83,8 @@ const STORE_REGRESSION_SEEDS: &[(Store, u64)] = &[
 /// Regression seeds of the job series.
 #[rustfmt::skip]
 const JOB_REGRESSION_SEEDS: &[u64] = &[
+    // A known limit: a replica whose clock was behind hid a lost tick from another scheduler.
+    71_001_036,
     // A scheduler gave a tick up on a view from before its deadline, and another replica ran it.
     688_000_437,
     // Simulator bug: it expected a hook for a failed retry of a success whose result was late.
@@ -111,6 +113,8 @@ const JOB_REGRESSION_SEEDS: &[u64] = &[
 /// Regression seeds of the partition series.
 #[rustfmt::skip]
 const PARTITION_REGRESSION_SEEDS: &[u64] = &[
+    // Simulator bug: it allowed a full instance with the only copy one move for each quarantine.
+    71_002_105,
     // An instance at its maximum gave up healthy work for a partition that still failed everywhere.
     182, 689, 884, 1034, 1487,
     // An instance stayed above its maximum, because nobody else could take a partition.

@@ -114,9 +114,14 @@ impl Simulation<'_> {
         let token = *view.holder.insert(Token::new(self.last_token));
         election.expires_at = self.now + TTL;
         process.machine.on_elected(token, Duration::from_nanos(TTL));
+        // A scheduler recognises a loss by the record's token. A replica whose clock is behind can
+        // raise that again, by running an earlier tick.
+        let is_loss_hidden = view.job.as_ref().and_then(|job| job.last_run()).is_some_and(|run| {
+            run.took_slot() && run.started < process.tick && Some(run.token) > history.final_attempt
+        });
         let exit = match drive(&mut process.machine, &name, view, now) {
             Decision::Start(start) => {
-                history.is_knowingly_repeated |= process.must_skip;
+                history.is_knowingly_repeated |= process.must_skip && !is_loss_hidden;
                 history.final_attempt = (!start.has_attempts_left).then_some(token);
                 // The scheduler of a queued process has read no record to compare with.
                 if self.jobs[&name].max_attempts == 1 && !process.stays_queued {
