@@ -25,7 +25,7 @@ use crate::{
 use answers::Answers;
 pub(super) use answers::Usage;
 
-/// Repeats the check in rounds, one in each `--check-interval` at most.
+/// Repeats the check in rounds, one in each `--check-interval`.
 pub(super) struct ReadyCheck {
     checker: Option<Arc<Checker>>,
     answers: Answers,
@@ -55,7 +55,7 @@ impl ReadyCheck {
         Self {
             checker,
             answers: Answers::new(partitions),
-            next_round_at: Instant::now() + settings.options.health.check_interval,
+            next_round_at: Instant::now(),
             has_logged: [false; 2],
             running: JoinSet::new(),
         }
@@ -80,15 +80,17 @@ impl ReadyCheck {
     pub(super) async fn check_next(&mut self, usage: &[Usage], event_log: &mut EventLog) {
         let Some(checker) = &self.checker else { return std::future::pending().await };
         while self.running.is_empty() {
+            if self.next_round_at <= Instant::now() {
+                self.next_round_at =
+                    Instant::now() + checker.settings.options.health.check_interval;
+                self.has_logged = [false; 2];
+                self.answers.start_round(usage);
+            }
             if let Some(partition) = self.answers.next_question(usage) {
                 let may_run = self.answers.is_ready(partition, usage);
                 self.running.spawn(Arc::clone(checker).check(partition, may_run));
             } else {
                 sleep_until(self.next_round_at).await;
-                self.next_round_at =
-                    Instant::now() + checker.settings.options.health.check_interval;
-                self.has_logged = [false; 2];
-                self.answers.start_round(usage);
             }
         }
         let Some(Ok((partition, error))) = self.running.join_next().await else { return };

@@ -1,7 +1,13 @@
-//! Decides which partitions the ready check is asked about.
+//! Decides which partition the ready check is asked about next, and what holds for the others meanwhile.
 //!
 //! There may be hundreds, so a round asks about a sample: some vacant partitions, one that passed
-//! and one that failed. If an answer has changed, all others are stale, and the round asks for them too.
+//! and one that failed. If an answer has changed, those like it are stale, and are asked for too.
+//!
+//! With a slow check that takes long, and most checks give one answer for all partitions. So a new
+//! failure is compared with a partition that should pass. If that fails too, the whole instance is
+//! unready until any check passes.
+
+use std::cmp::Reverse;
 
 /// The most vacant partitions in one sample.
 const MAX_VACANT: usize = 4;
@@ -22,40 +28,60 @@ struct Answer {
     has_failed: bool,
     is_stale: bool,
     is_sampled: bool,
-    /// The round in which it was given.
-    round: u64,
+    /// The number of the check that gave it, if any has.
+    check: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Instance {
+    Ready,
+    /// The last check has failed unexpectedly.
+    Suspect,
+    Unready,
 }
 
 #[derive(Debug)]
 pub(super) struct Answers {
     answers: Vec<Answer>,
-    round: u64,
-    last_passed: bool,
+    instance: Instance,
+    /// Some partition is known to fail, so one answer says little about another.
+    has_failures: bool,
+    check_count: u64,
+    /// The number of this round's first check.
+    round_start: u64,
 }
 
 impl Answers {
     pub(super) fn new(partitions: u32) -> Self {
-        let answers = vec![Answer { is_stale: true, ..Answer::default() }; partitions as usize];
-        Self { answers, round: 0, last_passed: false }
+        Self {
+            answers: vec![Answer { is_stale: true, ..Answer::default() }; partitions as usize],
+            instance: Instance::Unready,
+            has_failures: false,
+            check_count: 0,
+            round_start: 0,
+        }
     }
 
     pub(super) fn is_ready(&self, partition: u32, usage: &[Usage]) -> bool {
         let answer = self.answers[partition as usize];
         match usage[partition as usize] {
             Usage::Running => true,
-            // Slow checks must not delay a failover, and the partition's process runs the check too.
-            Usage::Vacant if answer.is_stale => self.last_passed,
-            // Running work does not move on a guess.
-            Usage::Elsewhere if answer.is_stale => false,
-            _ => answer.is_stale || !answer.has_failed,
+            _ if self.instance == Instance::Unready => false,
+            // A wrong guess would interrupt running work.
+            Usage::Elsewhere => {
+                !answer.has_failed && (answer.check.is_some() || !self.has_failures)
+            }
+            // Here it costs little, because the partition's process runs the check too.
+            Usage::Contending | Usage::Vacant => !answer.has_failed || answer.is_stale,
         }
     }
 
     /// Chooses a sample from the oldest answers.
     pub(super) fn start_round(&mut self, usage: &[Usage]) {
-        self.round += 1;
-        let mut answers: Vec<_> = self.answers.iter_mut().zip(usage).collect();
-        answers.sort_by_key(|(answer, _)| answer.round);
+        self.round_start = self.check_count;
+        let mut answers: Vec<_> =
+            self.answers.iter_mut().zip(usage).filter(|(it, _)| !it.is_stale).collect();
+        answers.sort_by_key(|(answer, _)| answer.check);
         let (mut vacant, mut has_sample) = (0, [false; 2]);
         for (answer, usage) in answers {
             answer.is_sampled = match usage {
@@ -71,24 +97,46 @@ impl Answers {
         }
     }
 
-    /// `None` at the end of the round.
+    /// `None` until the next round.
     pub(super) fn next_question(&self, usage: &[Usage]) -> Option<u32> {
-        (0..)
-            .zip(self.answers.iter().zip(usage))
-            .filter(|(_, (it, usage))| (it.is_stale || it.is_sampled) && **usage != Usage::Running)
-            .min_by_key(|(_, (_, usage))| **usage)
-            .map(|(partition, _)| partition)
+        let all =
+            (0..).zip(&self.answers).zip(usage).map(|((it, answer), usage)| (it, answer, *usage));
+        let idle = all.filter(|(.., usage)| *usage != Usage::Running);
+        // The one that is likeliest to pass. The last partition is least like the first.
+        let comparison = (idle.clone())
+            .filter(|(_, answer, _)| self.instance == Instance::Suspect && !answer.has_failed)
+            .max_by_key(|(_, answer, usage)| {
+                (answer.check.is_some(), Reverse(*usage), answer.check)
+            });
+        // Every third check goes by age alone, so that a vacant partition whose check hangs starves no other.
+        let is_by_usage = self.check_count % 3 != 2;
+        let due = idle
+            .filter(|(_, answer, _)| answer.is_stale || answer.is_sampled)
+            .min_by_key(|(_, answer, usage)| (is_by_usage.then_some(*usage), answer.check));
+        comparison.or(due).map(|(partition, ..)| partition)
     }
 
     /// Returns whether the check has begun or ceased to fail for this partition.
     pub(super) fn record(&mut self, partition: u32, passed: bool) -> bool {
-        self.last_passed = passed;
-        let answer = &mut self.answers[partition as usize];
-        let has_changed = answer.has_failed == passed;
-        *answer = Answer { has_failed: !passed, round: self.round, ..Answer::default() };
-        for other in self.answers.iter_mut().filter(|it| has_changed && it.round < self.round) {
-            other.is_stale = true;
+        let previous = self.answers[partition as usize];
+        let has_changed = previous.has_failed == passed;
+        let has_recovered = passed && self.instance == Instance::Unready;
+        for other in &mut self.answers {
+            let was_alike =
+                other.has_failed == previous.has_failed && other.check < Some(self.round_start);
+            other.is_stale |= has_changed && !previous.is_stale && was_alike;
+            other.is_stale |= has_recovered && other.has_failed;
         }
+        self.answers[partition as usize] =
+            Answer { has_failed: !passed, check: Some(self.check_count), ..Answer::default() };
+        self.check_count += 1;
+        self.has_failures = self.answers.iter().any(|it| it.has_failed && !it.is_stale);
+        self.instance = match self.instance {
+            _ if passed => Instance::Ready,
+            unchanged if !has_changed => unchanged,
+            Instance::Ready => Instance::Suspect,
+            Instance::Suspect | Instance::Unready => Instance::Unready,
+        };
         has_changed
     }
 }
@@ -149,19 +197,30 @@ mod tests {
             assert_eq!(round(&mut answers, &letters, &"+".repeat(400)), 400);
             let check = "+".repeat(399) + "-";
             (1..400 / size).for_each(|_| assert_eq!(round(&mut answers, &letters, &check), size));
-            assert_eq!(round(&mut answers, &letters, &check), 400);
+            assert!((400..=401).contains(&round(&mut answers, &letters, &check)));
             assert_eq!(readiness(&answers, &letters), check);
         }
     }
 
     #[test]
-    fn only_vacant_partitions_follow_the_latest_answer_until_they_have_their_own() {
-        for (before, passed, expected) in [("+++++", false, "---++"), ("-----", true, "+-+++")] {
-            let mut answers = Answers::new(5);
-            round(&mut answers, "vvvvv", before);
-            answers.start_round(&usage("eevcr"));
-            assert!(answers.record(0, passed));
-            assert_eq!(readiness(&answers, "eevcr"), expected);
+    fn slow_checks_give_a_useful_answer_early() {
+        for (situation, before, letters, check, count, expected) in [
+            ("a start", "", "eeevvv", "++++++", 1, "++++++"),
+            ("some backends hang", "", "vvvvvv", "+--+++", 5, "+--+++"),
+            ("running work then waits", "", "eeeeee", "+--+++", 3, "+-----"),
+            ("every check hangs", "++++++", "rcccve", "------", 2, "+-----"),
+            ("the backend is back", "------", "vvvvee", "++++++", 1, "++++--"),
+        ] {
+            let (mut answers, usage) = (Answers::new(6), usage(letters));
+            if !before.is_empty() {
+                round(&mut answers, "vvvvvv", before);
+            }
+            for _ in 0..count {
+                answers.start_round(&usage);
+                let partition = answers.next_question(&usage).unwrap();
+                answers.record(partition, check.as_bytes()[partition as usize] == b'+');
+            }
+            assert_eq!(readiness(&answers, letters), expected, "{situation}");
         }
     }
 }
