@@ -184,15 +184,18 @@ impl World {
         } else {
             QUIET_AFTER_FAILURES + displaced * FIRST_QUARANTINE
         };
-        // After its quarantine, a full instance with the only copy of the failing partition takes
-        // healthy work, and gives that up again for the next retry.
-        let moves_per_quarantine = if has_maxima && self.config.has_checks { 2 } else { 1 };
+        // A broken instance with a maximum takes healthy work after its quarantine. If there are few
+        // copies, it gives that up again for the next retry, which is a second move.
+        let hosts = self.running().map(|index| self.instances[index].host);
+        let limited = hosts
+            .filter(|it| self.config.has_checks && it.capacity.max.is_some() && it.failing != 0);
+        let moves_per_quarantine = broken + limited.count() as u64;
         let late = &mut self.rules.late_interruptions;
         if broken == 0 && calm_for > quiet_after {
             self.violate("stays_quiet", message);
         } else if calm_for > RARE_AFTER && late.last().is_none_or(|at| self.now > at + 8 * MINUTE) {
             late.push(self.now);
-            if late.len() as u64 > 2 * broken * moves_per_quarantine {
+            if late.len() as u64 > 2 * moves_per_quarantine {
                 self.violate("interrupts_rarely", message);
             }
         }

@@ -26,6 +26,8 @@ pub(crate) enum Usage {
 #[derive(Debug, Clone, Copy, Default)]
 struct Answer {
     has_failed: bool,
+    /// It has failed while the instance was ready, so only a pass of its own counts.
+    fails_alone: bool,
     is_stale: bool,
     is_sampled: bool,
     /// The number of the check that gave it, if any has.
@@ -71,8 +73,10 @@ impl Answers {
             Usage::Elsewhere => {
                 !answer.has_failed && (answer.check.is_some() || !self.has_failures)
             }
-            // Here it costs little, because the partition's process runs the check too.
-            Usage::Contending | Usage::Vacant => !answer.has_failed || answer.is_stale,
+            // After a wrong guess, the check of the partition's process keeps the command from starting.
+            Usage::Contending | Usage::Vacant => {
+                !answer.has_failed || answer.is_stale && !answer.fails_alone
+            }
         }
     }
 
@@ -127,8 +131,12 @@ impl Answers {
             other.is_stale |= has_changed && !previous.is_stale && was_alike;
             other.is_stale |= has_recovered && other.has_failed;
         }
-        self.answers[partition as usize] =
-            Answer { has_failed: !passed, check: Some(self.check_count), ..Answer::default() };
+        self.answers[partition as usize] = Answer {
+            has_failed: !passed,
+            fails_alone: !passed && (previous.fails_alone || self.instance == Instance::Ready),
+            check: Some(self.check_count),
+            ..Answer::default()
+        };
         self.check_count += 1;
         self.has_failures = self.answers.iter().any(|it| it.has_failed && !it.is_stale);
         self.instance = match self.instance {
@@ -200,6 +208,17 @@ mod tests {
             assert!((400..=401).contains(&round(&mut answers, &letters, &check)));
             assert_eq!(readiness(&answers, &letters), check);
         }
+    }
+
+    /// Otherwise the plan would move this instance's healthy work to make room for them.
+    #[test]
+    fn recovery_does_not_offer_partitions_that_failed_before() {
+        let mut answers = Answers::new(6);
+        for check in ["++++--", "------"] {
+            round(&mut answers, "rreevv", check);
+        }
+        answers.record(2, true);
+        assert_eq!(readiness(&answers, "rreevv"), "+++---");
     }
 
     #[test]

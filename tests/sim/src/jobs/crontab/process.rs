@@ -117,7 +117,9 @@ impl Simulation<'_> {
         // A scheduler recognises a loss by the record's token. A replica whose clock is behind can
         // raise that again, by running an earlier tick.
         let is_loss_hidden = view.job.as_ref().and_then(|job| job.last_run()).is_some_and(|run| {
-            run.took_slot() && run.started < process.tick && Some(run.token) > history.final_attempt
+            run.took_slot()
+                && run.started < process.tick
+                && history.final_attempt.is_some_and(|token| run.token > token)
         });
         let exit = match drive(&mut process.machine, &name, view, now) {
             Decision::Start(start) => {
