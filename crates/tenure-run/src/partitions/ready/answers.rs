@@ -26,7 +26,7 @@ pub(crate) enum Usage {
 #[derive(Debug, Clone, Copy, Default)]
 struct Answer {
     has_failed: bool,
-    /// It has failed while the instance was ready, so only a pass of its own counts.
+    /// It has failed while the instance was ready, so the instance's recovery says nothing about it.
     fails_alone: bool,
     is_stale: bool,
     is_sampled: bool,
@@ -48,6 +48,8 @@ pub(super) struct Answers {
     instance: Instance,
     /// Some partition is known to fail, so one answer says little about another.
     has_failures: bool,
+    /// The last partition to be asked, of those that failed alone, has passed.
+    has_one_returned: bool,
     check_count: u64,
     /// The number of this round's first check.
     round_start: u64,
@@ -59,6 +61,7 @@ impl Answers {
             answers: vec![Answer { is_stale: true, ..Answer::default() }; partitions as usize],
             instance: Instance::Unready,
             has_failures: false,
+            has_one_returned: false,
             check_count: 0,
             round_start: 0,
         }
@@ -125,7 +128,11 @@ impl Answers {
         let previous = self.answers[partition as usize];
         let has_changed = previous.has_failed == passed;
         let has_recovered = passed && self.instance == Instance::Unready;
+        // Two in a row probably share a backend with the others.
+        let have_two_returned =
+            previous.fails_alone && std::mem::replace(&mut self.has_one_returned, passed) && passed;
         for other in &mut self.answers {
+            other.fails_alone &= !have_two_returned;
             let was_alike =
                 other.has_failed == previous.has_failed && other.check < Some(self.round_start);
             other.is_stale |= has_changed && !previous.is_stale && was_alike;
@@ -228,6 +235,8 @@ mod tests {
             ("some backends hang", "", "vvvvvv", "+--+++", 5, "+--+++"),
             ("running work then waits", "", "eeeeee", "+--+++", 3, "+-----"),
             ("every check hangs", "++++++", "rcccve", "------", 2, "+-----"),
+            ("one partition is back", "+-----", "rvvvvv", "++----", 1, "++----"),
+            ("so is a second", "+-----", "rvvvvv", "++++++", 2, "++++++"),
             ("the backend is back", "------", "vvvvee", "++++++", 1, "++++--"),
         ] {
             let (mut answers, usage) = (Answers::new(6), usage(letters));
