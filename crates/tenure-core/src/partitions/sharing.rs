@@ -16,6 +16,10 @@ use super::{
 };
 use crate::{CandidateId, Moment, Value};
 
+/// When a vacant partition becomes ready here, the others get this long to find that out too. Until then
+/// the plan gives this participant too much, and would move its healthy work.
+const PEER_RECOVERY_TIME: Duration = Duration::from_secs(8);
+
 /// An action that the caller must perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
@@ -52,6 +56,8 @@ pub struct PartitionBalancer {
     /// Applies to the participants whose partitions this one had to take over.
     peer_quarantine: Quarantine,
     next_takeover_at: Option<Moment>,
+    /// The settle time begins no earlier: see [`PEER_RECOVERY_TIME`].
+    peers_ready_at: Moment,
     /// The latest time that the caller has passed.
     pub(super) now: Moment,
 }
@@ -76,6 +82,7 @@ impl PartitionBalancer {
             quarantine: Quarantine::default(),
             peer_quarantine: Quarantine::default(),
             next_takeover_at: None,
+            peers_ready_at: Moment::default(),
             now: Moment::default(),
         }
     }
@@ -110,7 +117,12 @@ impl PartitionBalancer {
 
     /// Like [`Self::set_ready`], with an answer for each partition.
     pub fn set_ready_for(&mut self, is_ready: impl Fn(u32) -> bool) {
-        (0..).zip(&mut self.partitions).for_each(|(number, it)| it.is_unready = !is_ready(number));
+        for (number, state) in (0..).zip(&mut self.partitions) {
+            let was_unready = core::mem::replace(&mut state.is_unready, !is_ready(number));
+            if was_unready && !state.is_unready && state.leader == Some(None) {
+                self.peers_ready_at = self.now + PEER_RECOVERY_TIME;
+            }
+        }
     }
 
     fn may_start(&self, state: &Partition) -> bool {
@@ -316,7 +328,7 @@ impl PartitionBalancer {
             let keeps = is_mine || (state.is_stale && !must_release);
             state.phase = match state.phase {
                 Phase::Backoff(retry_at) if retry_at <= now => Phase::Idle,
-                Phase::Leading if !keeps => Phase::Surplus(now),
+                Phase::Leading if !keeps => Phase::Surplus(now.max(self.peers_ready_at)),
                 Phase::Surplus(_) if keeps => Phase::Leading,
                 unchanged => unchanged,
             };

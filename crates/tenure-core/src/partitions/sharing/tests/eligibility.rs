@@ -169,3 +169,21 @@ proptest! {
         prop_assert!(world.leads_all_eligible(), "{:?}", world.leaders);
     }
 }
+
+#[test]
+fn first_to_see_a_backend_return_keeps_its_work_while_the_others_catch_up() {
+    let mut world = World::new();
+    for number in 0..2 {
+        world.join(number);
+        world.participants.get_mut(&number).expect("it has joined").set_ready_for(|it| it < 12);
+        world.settle(&[]);
+    }
+    assert_eq!(world.shares(), [6, 6]);
+    let first = world.participants.get_mut(&0).expect("it has joined");
+    first.decide(world.now);
+    first.set_ready(true);
+    for (seconds, hands_over) in [(0, false), (5, false), (10, true)] {
+        let actions = first.decide(world.now + Duration::from_secs(seconds));
+        assert_eq!(actions.iter().any(|it| matches!(it, Action::HandOver(..))), hands_over);
+    }
+}
