@@ -3,6 +3,7 @@
 import { inspect } from 'node:util';
 import { Candidacy } from './candidacy.js';
 import { CandidateRequest } from './candidate-request.js';
+import { releaseOnCrash } from './crash.js';
 import { hasCode, messageOf, Refused, Unavailable } from './errors.js';
 import { type Leadership, LeadershipMonitor } from './leadership.js';
 import type { LeadOptions, TryOptions } from './options.js';
@@ -209,6 +210,9 @@ class Campaign<T> {
         );
       });
     });
+    const cancelCrashReport = releaseOnCrash((error) =>
+      this.#signal?.aborted ? undefined : candidacy.prepareRelease(failedRun(error)),
+    );
     let settled: { value: T } | { error: unknown };
     try {
       settled = { value: await this.#body(monitor.leadership) };
@@ -217,6 +221,7 @@ class Campaign<T> {
     }
     cancel();
     cancelWarning();
+    cancelCrashReport();
     const stopSeen = monitor.end();
     if (stopSeen) this.#result = failedRun(`stopped: ${monitor.latest.reason}`);
     else this.#result = 'error' in settled ? failedRun(settled.error) : { result: 'ok' };

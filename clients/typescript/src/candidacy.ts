@@ -2,7 +2,7 @@
 
 import type { CandidateRequest } from './candidate-request.js';
 import { hasCode, messageOf, Refused } from './errors.js';
-import type { Port, PortMessage, Query } from './port.js';
+import type { Port, PortMessage, PreparedRequest, Query } from './port.js';
 import type { PortSelector } from './port-selector.js';
 import { deliver } from './report.js';
 import { abortAfter, after, Notifier, now, onAbort, sleep, withTimeout } from './time.js';
@@ -131,6 +131,15 @@ export class Candidacy {
       );
     }
     controller.abort();
+  }
+
+  /** The release of a service whose process is about to end. There is none if its work can outlive the process. */
+  prepareRelease(result: Query): PreparedRequest | undefined {
+    const { isService, options } = this.#request;
+    if (!isService || options.pid === false || this.end || !this.#connection?.features.includes('service'))
+      return undefined;
+    const { port, portId } = this.#connection;
+    return port.prepareRelease?.(this.#request, { token: this.token, port: portId, ...result });
   }
 
   /** Retries until a load balancer picks the port that holds the `PUT`. `sent` is just before the last request. */

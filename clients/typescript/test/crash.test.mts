@@ -1,0 +1,109 @@
+/** An uncaught exception beside a body. */
+
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { existsSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import { describe, it, type TestContext } from 'node:test';
+import { buildSync } from 'esbuild';
+import { lead, leader } from 'tenure';
+import { MemoryStore } from 'tenure/testing';
+import { Child, LONG_TTL_MS, node, PACKAGE, scratch, until } from './support.mjs';
+
+const THROW = `throw new Error('boom');`;
+
+/** Runs `action` outside the body, once it leads. */
+const program = (action: string, options = '') => `
+  import { writeFileSync } from 'node:fs';
+  import { Worker } from 'node:worker_threads';
+  import { start } from 'tenure';
+  const body = () => new Promise(() => setImmediate(() => { ${action} }));
+  const campaign = start('e', body, { ttlMs: ${LONG_TTL_MS}, ${options} });`;
+
+/** A port that elects everybody, and never responds to a release. */
+async function stalledPort(t: TestContext, onRelease: () => void): Promise<Record<string, string>> {
+  const grant = { event: 'contends', leads: true, token: 1, valid_ms: LONG_TTL_MS };
+  const server = createServer(({ method }, response) => {
+    if (method === 'DELETE') onRelease();
+    else if (method === 'PUT') response.write(`${JSON.stringify(grant)}\n`);
+    else response.end(JSON.stringify({ ...grant, can: ['grant', 'service'] }));
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => server.close().closeAllConnections());
+  return { TENURE_HTTP: `127.0.0.1:${(server.address() as AddressInfo).port}` };
+}
+
+// A busy machine may not send a report within its timeout, so tests that expect one crash until it arrives.
+describe('a crash', { concurrency: 2 }, () => {
+  for (const [cause, action, code] of [
+    ['an exception', THROW, 1],
+    ['a rejection', `Promise.reject(new Error('boom'));`, 1],
+    [
+      'a handler that exits',
+      `process.on('uncaughtException', (e) => { console.error(e); process.exit(3); }); ${THROW}`,
+      3,
+    ],
+  ] as const) {
+    it(`by ${cause} is a failure of the service, also in a bundle`, async (t) => {
+      const outfile = join(scratch(t), 'app.mjs');
+      const stdin = { contents: program(action), resolveDir: PACKAGE };
+      buildSync({ stdin, outfile, bundle: true, minify: true, platform: 'node', format: 'esm' });
+      await until('a failure', async () => {
+        // A new node each time: repeated crashes count even without a report.
+        const { url } = await node(t);
+        const child = new Child(t, [outfile], { TENURE_HTTP: url });
+        await child.expectExit(code);
+        assert.match(child.errors, /Error: boom\n +at /);
+        await until('the release', async () => (await leader('e', { url })) === null);
+        return /"restarting"/.test(await (await fetch(`${url}/v1/services`)).text());
+      });
+    });
+  }
+
+  it('releases after all exit hooks, preloads nothing, and exits without a response', async (t) => {
+    let marker = '';
+    const hookHadRun: boolean[] = [];
+    const env = await stalledPort(t, () => hookHadRun.push(existsSync(marker)));
+    await until('a release', async () => {
+      marker = join(scratch(t), 'marker');
+      writeFileSync(`${marker}.cjs`, `require('fs').writeSync(1, 'preloaded\\n');`);
+      const hook = `
+        const { emit } = process;
+        process.emit = (event, ...args) => {
+          const result = emit.call(process, event, ...args);
+          if (event === 'exit') writeFileSync('${marker}', '');
+          return result;
+        };`;
+      const child = Child.of(t, program(hook + THROW), { ...env, NODE_OPTIONS: `--require ${marker}.cjs` });
+      await child.expectExit(1);
+      assert.deepEqual(child.lines, ['preloaded']);
+      return hookHadRun.length;
+    });
+    assert(hookHadRun.every(Boolean));
+  });
+
+  for (const [situation, source] of Object.entries({
+    'the application survives it': program(
+      `process.on('uncaughtException', () => process.nextTick(process.exit, 1)); ${THROW}`,
+    ),
+    'a worker thread may still act': program(`new Worker('setInterval(() => {}, 1000)', { eval: true }); ${THROW}`),
+    'child processes may still act': program(THROW, 'pid: false'),
+    'the campaign is no service': program(THROW, 'service: false'),
+    'the campaign is closing': program(`campaign.close(); ${THROW}`),
+  })) {
+    it(`releases nothing if ${situation}`, async (t) => {
+      let releases = 0;
+      await Child.of(t, source, await stalledPort(t, () => releases++)).expectExit(1);
+      assert.equal(releases, 0);
+    });
+  }
+
+  it('is watched by one listener, and only while bodies run', async () => {
+    const count = () => process.listenerCount('uncaughtExceptionMonitor');
+    const [before, store] = [count(), new MemoryStore()];
+    assert.equal(await lead('a', () => lead('b', count, { store }), { store }), before + 1);
+    assert.equal(count(), before);
+  });
+});
