@@ -256,6 +256,8 @@ impl Coordinator {
             }
             let usage = self.usage();
             self.shares.set_ready_for(|partition| ready_check.passes(partition, &usage));
+            // Running work must not move to make room for a guess.
+            self.shares.hold_handovers(ready_check.is_guessing(&usage));
             let watchdog = manager.time_to_ping();
             tokio::select! {
                 () = tokio::time::sleep(watchdog.unwrap_or_default()), if watchdog.is_some() => {}

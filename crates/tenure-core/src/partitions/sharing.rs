@@ -58,6 +58,7 @@ pub struct PartitionBalancer {
     next_takeover_at: Option<Moment>,
     /// The settle time begins no earlier: see [`PEER_RECOVERY_TIME`].
     peers_ready_at: Moment,
+    holds_handovers: bool,
     /// The latest time that the caller has passed.
     pub(super) now: Moment,
 }
@@ -83,6 +84,7 @@ impl PartitionBalancer {
             peer_quarantine: Quarantine::default(),
             next_takeover_at: None,
             peers_ready_at: Moment::default(),
+            holds_handovers: false,
             now: Moment::default(),
         }
     }
@@ -123,6 +125,11 @@ impl PartitionBalancer {
                 self.peers_ready_at = self.now + PEER_RECOVERY_TIME;
             }
         }
+    }
+
+    /// While this is set, the participant begins no handover for the sake of balance.
+    pub fn hold_handovers(&mut self, holds: bool) {
+        self.holds_handovers = holds;
     }
 
     fn may_start(&self, state: &Partition) -> bool {
@@ -328,6 +335,7 @@ impl PartitionBalancer {
             let keeps = is_mine || (state.is_stale && !must_release);
             state.phase = match state.phase {
                 Phase::Backoff(retry_at) if retry_at <= now => Phase::Idle,
+                Phase::Leading if self.holds_handovers && !must_release => Phase::Leading,
                 Phase::Leading if !keeps => Phase::Surplus(now.max(self.peers_ready_at)),
                 Phase::Surplus(_) if keeps => Phase::Leading,
                 unchanged => unchanged,

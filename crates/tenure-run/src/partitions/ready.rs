@@ -66,6 +66,11 @@ impl ReadyCheck {
         self.checker.is_none() || self.answers.is_ready(partition, usage)
     }
 
+    /// Whether [`Self::passes`] is true for a partition that may well fail again.
+    pub(super) fn is_guessing(&self, usage: &[Usage]) -> bool {
+        self.answers.is_guessing(usage)
+    }
+
     /// Waits until the check passes for any partition.
     pub(super) async fn wait_until_ready(&mut self, partitions: u32, event_log: &mut EventLog) {
         let usage = vec![Usage::Vacant; partitions as usize];

@@ -196,6 +196,12 @@ impl Shares {
         self.membership.balancer.set_ready_for(is_ready);
     }
 
+    /// While this is set, the participant begins no handover for the sake of balance.
+    #[doc(hidden)]
+    pub fn hold_handovers(&mut self, holds: bool) {
+        self.membership.balancer.hold_handovers(holds);
+    }
+
     /// Whether this participant leads the partition, by the caller's reports.
     #[doc(hidden)]
     #[must_use]

@@ -1,11 +1,13 @@
 //! Decides which partition the ready check is asked about next, and what holds for the others meanwhile.
 //!
-//! There may be hundreds, so a round asks about a sample: some vacant partitions, one that passed
-//! and one that failed. If an answer has changed, those like it are stale, and are asked for too.
+//! Checks run one at a time, and asking about hundreds of partitions can take minutes. Three rules avoid that wait:
 //!
-//! With a slow check that takes long, and most checks give one answer for all partitions. So a new
-//! failure is compared with a partition that should pass. If that fails too, the whole instance is
-//! unready until any check passes.
+//! 1. A round asks about a sample: some vacant partitions, one that passed and one that failed. If
+//!    an answer has changed, those like it are stale, and are asked for too.
+//! 2. A vacant partition with a stale answer counts as ready. That guess is cheap, because the
+//!    partition's process repeats the check before it starts the command.
+//! 3. A new failure is compared with a partition that should pass. If that fails too, the whole
+//!    instance is unready until any check passes.
 
 use std::cmp::Reverse;
 
@@ -26,8 +28,6 @@ pub(crate) enum Usage {
 #[derive(Debug, Clone, Copy, Default)]
 struct Answer {
     has_failed: bool,
-    /// It has failed while the instance was ready, so the instance's recovery says nothing about it.
-    fails_alone: bool,
     is_stale: bool,
     is_sampled: bool,
     /// The number of the check that gave it, if any has.
@@ -48,8 +48,6 @@ pub(super) struct Answers {
     instance: Instance,
     /// Some partition is known to fail, so one answer says little about another.
     has_failures: bool,
-    /// The last partition to be asked, of those that failed alone, has passed.
-    has_one_returned: bool,
     check_count: u64,
     /// The number of this round's first check.
     round_start: u64,
@@ -61,7 +59,6 @@ impl Answers {
             answers: vec![Answer { is_stale: true, ..Answer::default() }; partitions as usize],
             instance: Instance::Unready,
             has_failures: false,
-            has_one_returned: false,
             check_count: 0,
             round_start: 0,
         }
@@ -76,11 +73,15 @@ impl Answers {
             Usage::Elsewhere => {
                 !answer.has_failed && (answer.check.is_some() || !self.has_failures)
             }
-            // After a wrong guess, the check of the partition's process keeps the command from starting.
-            Usage::Contending | Usage::Vacant => {
-                !answer.has_failed || answer.is_stale && !answer.fails_alone
-            }
+            Usage::Contending | Usage::Vacant => !answer.has_failed || answer.is_stale,
         }
+    }
+
+    /// Whether a partition counts as ready although its last check has failed.
+    pub(super) fn is_guessing(&self, usage: &[Usage]) -> bool {
+        (0..).zip(&self.answers).zip(usage).any(|((partition, answer), own_usage)| {
+            answer.has_failed && *own_usage != Usage::Running && self.is_ready(partition, usage)
+        })
     }
 
     /// Chooses a sample from the oldest answers.
@@ -128,22 +129,14 @@ impl Answers {
         let previous = self.answers[partition as usize];
         let has_changed = previous.has_failed == passed;
         let has_recovered = passed && self.instance == Instance::Unready;
-        // Two in a row probably share a backend with the others.
-        let have_two_returned =
-            previous.fails_alone && std::mem::replace(&mut self.has_one_returned, passed) && passed;
         for other in &mut self.answers {
-            other.fails_alone &= !have_two_returned;
             let was_alike =
                 other.has_failed == previous.has_failed && other.check < Some(self.round_start);
             other.is_stale |= has_changed && !previous.is_stale && was_alike;
             other.is_stale |= has_recovered && other.has_failed;
         }
-        self.answers[partition as usize] = Answer {
-            has_failed: !passed,
-            fails_alone: !passed && (previous.fails_alone || self.instance == Instance::Ready),
-            check: Some(self.check_count),
-            ..Answer::default()
-        };
+        self.answers[partition as usize] =
+            Answer { has_failed: !passed, check: Some(self.check_count), ..Answer::default() };
         self.check_count += 1;
         self.has_failures = self.answers.iter().any(|it| it.has_failed && !it.is_stale);
         self.instance = match self.instance {
@@ -217,15 +210,17 @@ mod tests {
         }
     }
 
-    /// Otherwise the plan would move this instance's healthy work to make room for them.
     #[test]
-    fn recovery_does_not_offer_partitions_that_failed_before() {
+    fn recovery_is_a_guess_for_vacant_partitions_until_they_run_or_fail() {
         let mut answers = Answers::new(6);
         for check in ["++++--", "------"] {
             round(&mut answers, "rreevv", check);
         }
         answers.record(2, true);
-        assert_eq!(readiness(&answers, "rreevv"), "+++---");
+        assert_eq!(readiness(&answers, "rreevv"), "+++-++");
+        assert!(answers.is_guessing(&usage("rreecv")) && !answers.is_guessing(&usage("rreere")));
+        round(&mut answers, "rreecv", "++++--");
+        assert!(!answers.is_guessing(&usage("rreecv")));
     }
 
     #[test]
@@ -235,8 +230,7 @@ mod tests {
             ("some backends hang", "", "vvvvvv", "+--+++", 5, "+--+++"),
             ("running work then waits", "", "eeeeee", "+--+++", 3, "+-----"),
             ("every check hangs", "++++++", "rcccve", "------", 2, "+-----"),
-            ("one partition is back", "+-----", "rvvvvv", "++----", 1, "++----"),
-            ("so is a second", "+-----", "rvvvvv", "++++++", 2, "++++++"),
+            ("one of two backends is back", "+-----", "rvvvvv", "++++++", 1, "++++++"),
             ("the backend is back", "------", "vvvvee", "++++++", 1, "++++--"),
         ] {
             let (mut answers, usage) = (Answers::new(6), usage(letters));

@@ -170,8 +170,8 @@ proptest! {
     }
 }
 
-#[test]
-fn first_to_see_a_backend_return_keeps_its_work_while_the_others_catch_up() {
+/// Returns the first of two participants to see that the backend of half the partitions is back.
+fn first_to_see_a_backend_return() -> (PartitionBalancer, Moment) {
     let mut world = World::new();
     for number in 0..2 {
         world.join(number);
@@ -179,11 +179,34 @@ fn first_to_see_a_backend_return_keeps_its_work_while_the_others_catch_up() {
         world.settle(&[]);
     }
     assert_eq!(world.shares(), [6, 6]);
-    let first = world.participants.get_mut(&0).expect("it has joined");
+    let mut first = world.participants.remove(&0).expect("it has joined");
     first.decide(world.now);
     first.set_ready(true);
-    for (seconds, hands_over) in [(0, false), (5, false), (10, true)] {
-        let actions = first.decide(world.now + Duration::from_secs(seconds));
-        assert_eq!(actions.iter().any(|it| matches!(it, Action::HandOver(..))), hands_over);
+    (first, world.now)
+}
+
+fn hands_over(balancer: &mut PartitionBalancer, now: Moment) -> bool {
+    balancer.decide(now).iter().any(|it| matches!(it, Action::HandOver(..)))
+}
+
+#[test]
+fn first_to_see_a_backend_return_keeps_its_work_while_the_others_catch_up() {
+    let (mut first, start) = first_to_see_a_backend_return();
+    for (seconds, expected) in [(0, false), (5, false), (10, true)] {
+        assert_eq!(hands_over(&mut first, start + Duration::from_secs(seconds)), expected);
+    }
+}
+
+#[test]
+fn held_handovers_wait_until_the_hold_ends_or_the_participant_leaves() {
+    let ends: [fn(&mut PartitionBalancer); 2] =
+        [|it| it.hold_handovers(false), PartitionBalancer::leave];
+    for end in ends {
+        let (mut first, start) = first_to_see_a_backend_return();
+        let minute = |count: u64| start + Duration::from_secs(60 * count);
+        first.hold_handovers(true);
+        assert!(!(0..2).any(|count| hands_over(&mut first, minute(count))));
+        end(&mut first);
+        assert!((2..4).any(|count| hands_over(&mut first, minute(count))));
     }
 }
