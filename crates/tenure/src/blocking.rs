@@ -245,7 +245,8 @@ impl Candidate {
     /// The candidate contends again, and calls the work again in its next tenure, if the work
     /// returns `Ok` after [`Lead::is_stop_asked`] was true, or an error after a loss or a handover
     /// request. Such an error is passed to [`Candidate::on_lost`], or dropped with a logged
-    /// warning. Any other result is returned.
+    /// warning. A [service](Candidate::service) also contends again after a failed check. Any other
+    /// result is returned.
     ///
     /// # Errors
     /// The work's error, and as for [`crate::Candidate::run`].
@@ -337,4 +338,10 @@ impl Iterator for Observer {
 #[must_use]
 pub fn lost_within(lead: &Lead, limit: Duration) -> Option<Lost> {
     wait_within(limit, lead.lost())
+}
+
+/// Sleeps for `limit`, or until [`Lead::is_stop_asked`] is true, and returns whether it is.
+#[must_use]
+pub fn stop_asked_within(lead: &Lead, limit: Duration) -> bool {
+    wait_within(limit, lead.stop_asked()).is_some()
 }

@@ -1,6 +1,7 @@
 //! This process's campaign for one election.
 
 mod candidate;
+mod lock;
 mod run;
 mod service;
 
@@ -12,6 +13,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::{
     Elector, Error, Lead, Leadership, Lost,
+    leadership::Role,
     lease_worker::{CampaignUpdate, ElectorState, WorkerCommand},
     system,
 };
@@ -79,7 +81,8 @@ impl Campaign {
             let update = self.updates.recv().await;
             match *update.ok_or_else(|| self.closed_error())? {
                 CampaignUpdate::Elected(tenure) => {
-                    let lead = Lead { tenure, shared: Arc::clone(self.elector.shared()) };
+                    let shared = Arc::clone(self.elector.shared());
+                    let lead = Lead { tenure, shared, role: Role::Holder };
                     let Some(leadership) = Leadership::claim(lead) else { continue };
                     self.elector.shared().register(Arc::clone(&leadership.tenure));
                     return Ok(leadership);

@@ -4,6 +4,7 @@ mod background;
 mod builder;
 #[cfg(has = "client")]
 mod clusters;
+mod lock_queues;
 #[cfg(has = "quorum")]
 mod on_node;
 #[cfg(has = "etcd")]
@@ -31,12 +32,14 @@ use tokio::{
 
 use crate::{
     Error, Events, Lead, Observer,
+    leadership::Role,
     lease_worker::{ElectorState, WorkerCommand},
     storage::StoreHandle,
     system,
 };
 pub use background::BackgroundElector;
 pub use builder::ElectorBuilder;
+use lock_queues::LockQueues;
 
 /// A process's connection to a store. Cheap to clone; all clones share one session. A dedicated
 /// thread renews the session, so a blocked application does not lose its lease. A process that
@@ -56,6 +59,8 @@ pub struct Elector {
     max_ttl: Duration,
     /// Source of unique campaign ids.
     campaign_counter: Arc<AtomicU64>,
+    /// The callers of [`Candidate::lock`](crate::Candidate::lock).
+    pub(crate) lock_queues: Arc<LockQueues>,
 }
 
 impl Elector {
@@ -138,13 +143,14 @@ impl Elector {
     /// grant. Does not contact the store, so a handler can call it for each request.
     ///
     /// The result can become stale immediately: guard the side effect itself with [`Lead::protect`]
-    /// or [`Lead::check`].
+    /// or [`Lead::check`]. A handler's checks do not count as the work's progress for
+    /// [`stall_after`](crate::Candidate::stall_after).
     #[must_use]
     #[doc(alias = "is_leader")]
     pub fn lead_of(&self, election: &str) -> Option<Lead> {
         let tenure = self.shared.tenure_of(&election.parse().ok()?)?;
-        Some(Lead { tenure, shared: Arc::clone(&self.shared) })
-            .filter(|lead| lead.validate().is_ok())
+        Some(Lead { role: Role::of_caller(&tenure), tenure, shared: Arc::clone(&self.shared) })
+            .filter(|lead| lead.validate().inspect_err(|_| lead.on_stop_seen()).is_ok())
     }
 
     /// Subscribes to this elector's campaign events, for example for metrics. They are the events

@@ -50,7 +50,9 @@
 #[doc(hidden)]
 pub mod driver;
 mod run;
+mod scheduled;
 mod scheduler;
+mod spawn;
 
 use core::{ops::RangeInclusive, time::Duration};
 use jiff::tz::TimeZone;
@@ -70,6 +72,9 @@ pub struct JobBuilder<C = Elector> {
     time_zone: Option<String>,
     rerun_slot: Option<String>,
     time_limit: Option<Duration>,
+    drain_timeout: Option<Duration>,
+    /// The work's future only waits for a thread.
+    is_blocking: bool,
     spec: JobSpec,
 }
 
@@ -107,7 +112,7 @@ pub enum JobOutcome<T, E> {
     Failed(E),
     /// The work was stopped at its time limit.
     TimedOut,
-    /// The work was stopped for a handover.
+    /// The work was stopped for a handover or a shutdown.
     Interrupted,
     /// The lease was lost while the work ran.
     Lost,
@@ -128,6 +133,8 @@ impl<C> Candidate<C> {
             time_zone: None,
             rerun_slot: None,
             time_limit: None,
+            drain_timeout: None,
+            is_blocking: false,
             spec,
         }
     }
@@ -184,6 +191,15 @@ impl<C> JobBuilder<C> {
         Self { time_limit: Some(limit), ..self }
     }
 
+    /// Limits how long [`Task::stop`](crate::Task::stop) lets a run go on, so that it ends before your
+    /// supervisor kills the process. By default there is no limit.
+    ///
+    /// The work is then [asked to stop](Lead::stop_asked), and has [`Candidate::grace`] for that. Its run
+    /// is recorded as interrupted, and another instance repeats it if [`attempts`](Self::attempts) allows.
+    pub fn drain_timeout(self, timeout: Duration) -> Self {
+        Self { drain_timeout: Some(timeout), ..self }
+    }
+
     /// Reports the job as overdue after this long without a success. `None` removes the deadline;
     /// without this call, it stays as it is.
     pub fn expect_every(mut self, interval: impl Into<Option<Duration>>) -> Self {
@@ -196,6 +212,19 @@ impl<C> JobBuilder<C> {
     pub fn rerun(mut self, slot: Option<&str>) -> Self {
         self.spec.mode = if slot.is_some() { Mode::Rerun } else { Mode::RerunFailed };
         Self { rerun_slot: slot.map(str::to_owned), ..self }
+    }
+
+    fn with_elector(self, elector: Elector) -> JobBuilder {
+        JobBuilder {
+            candidate: self.candidate.with_elector(elector),
+            cadence: self.cadence,
+            time_zone: self.time_zone,
+            rerun_slot: self.rerun_slot,
+            time_limit: self.time_limit,
+            drain_timeout: self.drain_timeout,
+            is_blocking: self.is_blocking,
+            spec: self.spec,
+        }
     }
 
     fn calendar(&self) -> Result<Calendar, String> {

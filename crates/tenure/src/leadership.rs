@@ -1,5 +1,8 @@
 //! Handles for a tenure: [`Leadership`] owns it, and [`Lead`] inspects it.
 
+mod role;
+mod thread;
+
 use std::sync::Arc;
 
 use core::{
@@ -23,8 +26,9 @@ use crate::{
     events::{Event, EventKind},
     lease_worker::{ElectorState, SettingWrite, WorkerCommand},
     system,
-    tenure::{Tenure, TenureState, TenureStatus},
+    tenure::{Ownership, Tenure, TenureState, TenureStatus},
 };
+pub(crate) use role::Role;
 
 /// The result of trying to take a slot: a name or period for which a job runs at most once.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,6 +46,7 @@ pub enum SlotOutcome {
 pub struct Lead {
     pub(crate) tenure: Arc<Tenure>,
     pub(crate) shared: Arc<ElectorState>,
+    pub(crate) role: Role,
 }
 
 impl Lead {
@@ -69,20 +74,25 @@ impl Lead {
     /// A check can be followed by a pause of any length: only a resource that checks the token
     /// closes that gap.
     ///
+    /// A [service](crate::Candidate::service) or a job whose check has failed has not finished, even
+    /// if it returns `Ok`: the service contends again, and the job's run has not succeeded.
+    ///
     /// # Errors
     /// [`Lost`] when the lease is lost, or was given up. Every later check fails too.
     pub fn check(&self) -> Result<Token, Lost> {
-        self.tenure.record_check();
-        self.validate()
+        if self.role != Role::Bystander {
+            self.tenure.record_check();
+        }
+        self.validate().inspect_err(|_| self.on_stop_seen())
     }
 
-    /// [`Lead::check`] for internal use. It does not count as progress for stall detection.
+    /// [`Lead::check`] for internal use. It counts neither as progress nor as a stop that the work has seen.
     pub(crate) fn validate(&self) -> Result<Token, Lost> {
-        let TenureState { status, is_released, .. } = self.tenure.state();
-        if is_released {
+        let state = self.tenure.state();
+        if state.is_given_up() {
             return Err(self.lost_error(Loss::Resigned));
         }
-        if let TenureStatus::Lost(loss, _) = status {
+        if let TenureStatus::Lost(loss, _) = state.status {
             return Err(self.lost_error(loss));
         }
         match self.remaining() {
@@ -100,9 +110,9 @@ impl Lead {
             // Read the deadline before the status: after a loss, the session may be renewed or
             // replaced.
             let session_deadline = self.shared.lease.deadline();
-            let TenureState { status, is_released, .. } = self.tenure.state();
-            let deadline = match status {
-                _ if is_released => return None,
+            let state = self.tenure.state();
+            let deadline = match state.status {
+                _ if state.is_given_up() => return None,
                 TenureStatus::Leading | TenureStatus::HandoverRequested => session_deadline,
                 TenureStatus::Lost(_, deadline) => deadline,
             };
@@ -110,7 +120,7 @@ impl Lead {
             if !remaining.is_zero() {
                 return Some(remaining);
             }
-            if matches!(status, TenureStatus::Lost(..)) || self.shared.lease.expire(deadline) {
+            if state.is_lost() || self.shared.lease.expire(deadline) {
                 return None;
             }
         }
@@ -142,11 +152,10 @@ impl Lead {
     pub async fn lost(&self) -> Lost {
         loop {
             if let Err(lost) = self.validate() {
+                self.on_stop_seen();
                 return lost;
             }
-            let has_ended = |state: &TenureState| {
-                state.is_released || matches!(state.status, TenureStatus::Lost(..))
-            };
+            let has_ended = |state: &TenureState| state.is_given_up() || state.is_lost();
             // Also wake at the deadline, in case the thread that renews the lease is stuck or has
             // exited.
             let remaining = self.remaining().unwrap_or_default();
@@ -172,6 +181,7 @@ impl Lead {
         let mut lost = pin!(self.lost());
         poll_fn(|context: &mut Context<'_>| {
             if let Err(lost) = self.validate() {
+                self.on_stop_seen();
                 return Poll::Ready(Err(lost));
             }
             if let Poll::Ready(output) = work.as_mut().poll(context) {
@@ -189,17 +199,22 @@ impl Lead {
     /// Safe: nothing is lost when the future is dropped.
     pub async fn handover_asked(&self) {
         self.tenure.wait_for(|state| state.status == TenureStatus::HandoverRequested).await;
+        self.on_stop_seen();
     }
 
     /// Whether this leader is asked to hand over.
     #[must_use]
     pub fn is_handover_asked(&self) -> bool {
-        self.tenure.state().status == TenureStatus::HandoverRequested
+        let is_asked = self.tenure.state().status == TenureStatus::HandoverRequested;
+        if is_asked {
+            self.on_stop_seen();
+        }
+        is_asked
     }
 
-    /// Waits until the work should stop for any reason: the `stop` future of
-    /// [`Candidate::run_until`](crate::Candidate::run_until) has completed, an operator requests a
-    /// handover, a partition moves, or leadership has ended. The work then has
+    /// Waits until the work should stop for any reason: the program shuts down its service, a job has
+    /// reached its time limit or [drain timeout](crate::job::JobBuilder::drain_timeout), an operator
+    /// requests a handover, a partition moves, or leadership has ended. The work then has
     /// [`Candidate::grace`](crate::Candidate::grace) to finish; the sooner it does, the sooner the
     /// successor starts.
     ///
@@ -293,7 +308,7 @@ impl Lead {
 
     /// Sends a command on behalf of this tenure.
     pub(crate) fn send_command(&self, command: WorkerCommand) -> Result<(), Error> {
-        if self.tenure.state().is_released {
+        if self.tenure.state().is_given_up() {
             return Err(self.lost_error(Loss::Resigned).into());
         }
         self.shared.send_command(command)
@@ -401,6 +416,8 @@ impl Deref for Leadership {
 
 impl Drop for Leadership {
     fn drop(&mut self) {
-        self.lead.shared.release(&self.lead.tenure, self.successor.take());
+        if self.tenure.give_up() == Ownership::Released {
+            self.lead.shared.release(&self.lead.tenure, self.successor.take());
+        }
     }
 }

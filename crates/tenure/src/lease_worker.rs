@@ -363,7 +363,7 @@ impl LeaseWorker {
         match state {
             // The stalled work may still be hung, and another grant would block all other
             // candidates again.
-            Some(TenureState { is_stalled: true, .. }) => self.contender.resign(election, None),
+            Some(state) if state.is_stalled() => self.contender.resign(election, None),
             Some(TenureState { status: TenureStatus::Leading, .. }) => {
                 self.contender.resign(election, successor);
             }

@@ -1,6 +1,18 @@
 //! Leader election with fencing tokens: of many processes, at most one holds the lease and does the
 //! work, and another takes over when it exits or becomes unreachable.
 //!
+//! | task | call | example |
+//! |---|---|---|
+//! | a service that always runs on one instance | [`Candidate::spawn`] | [billing](#one-instance-runs-a-task) |
+//! | a job on a schedule | [`JobBuilder::spawn`](job::JobBuilder::spawn) | [an hourly cleanup](job#on-a-schedule) |
+//! | either of them, if it blocks its thread | `spawn_blocking` | [a service](Candidate::spawn_blocking), [a job](job::JobBuilder::spawn_blocking) |
+//! | a lock in a request handler | [`Candidate::lock`] | [a refund](Candidate::lock) |
+//! | a test | [`Elector::connect`] with `mem://NAME` | [a service](testing#a-test-that-loses-its-lease), [a job](testing#a-test-of-a-scheduled-job) |
+//!
+//! A server connects once, with [`connect_in_background`](ElectorBuilder::connect_in_background), so
+//! that it also starts while the store is down. Its handlers [`get`](BackgroundElector::get) the
+//! connected [`Elector`] from that.
+//!
 //! # One instance runs a task
 //! To try this program, start it in two terminals with `TENURE_URL=file:///tmp/demo`, and with
 //! `WORKER=a` and `WORKER=b`. For several hosts, give the URL of a [store](#stores) they all reach.
@@ -35,10 +47,9 @@
 //! }
 //! ```
 //!
-//! The program starts even while its store is down. If the work fails or panics,
-//! [`Candidate::spawn`] logs that with `tracing`, lets another instance try, and contends again.
-//! `tenure check` and the metrics report work that is stopped or keeps failing. The repository's
-//! `examples/axum` is a whole service on PostgreSQL, with a fence and a daily job.
+//! If the work fails or panics, [`Candidate::spawn`] logs that with `tracing`, lets another instance
+//! try, and contends again. `tenure check` and the metrics report work that is stopped or keeps failing.
+//! The repository's `examples/axum` is a whole service on PostgreSQL, with a fence and a daily job.
 //!
 //! # Every instance serves, and one writes
 //! A request handler calls [`Elector::lead_of`] to find out whether this instance leads, and
@@ -73,7 +84,6 @@
 //! # Other programs
 //! | to | use | in `examples/` |
 //! |---|---|---|
-//! | run a job on a schedule, with retries and alerts | [`job::JobBuilder::spawn`] | |
 //! | run a job if it is due, when something else starts the program | [`job::JobBuilder::run`] | `nightly` |
 //! | get the work's result, or exit when it fails | [`Candidate::run`], [`Candidate::run_until`] | `scheduler` |
 //! | finish a piece of work before a handover | [`Candidate::grace`], [`Lead::stop_asked`] | `scheduler` |
@@ -86,7 +96,6 @@
 //! | read run records, or write your own | [`work`] | |
 //! | publish a setting as the leader | [`Lead::publish`], [`Elector::observe_setting`] | |
 //! | work without `async` | [`blocking`] | `blocking` |
-//! | test your own code, with losses and paused time | [`testing`] | |
 //!
 //! A process can be paused between [`Lead::check`] and its side effect, and resume after another
 //! process has taken over. Where that would do harm, pass the token to the resource and have it
@@ -124,10 +133,6 @@
 //! Once an elector contends, a separate thread writes its log and its store driver's, so a blocked
 //! subscriber delays no renewal. This does not cover an embedded node, lines about spans, or a
 //! driver's lines that go to the `log` crate because there is no subscriber.
-//!
-//! # Tests
-//! `mem://NAME` needs no server. Use a separate name for each test, and a separate [`Elector`] for
-//! each simulated instance. [`testing`] covers lost leases, handovers and paused time.
 //!
 //! # Runtimes and systems
 //! Works with any runtime, or none. Only a [`Task`], a [`BackgroundElector`], partitions, embedded

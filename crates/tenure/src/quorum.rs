@@ -7,7 +7,7 @@
 //! ```
 //! use tenure::{Elector, quorum::{Node, NodeConfig, NodeName, Start}};
 //!
-//! # async fn job(lead: tenure::Lead) -> Result<tenure::Token, tenure::Error> { Ok(lead.check()?) }
+//! # async fn bill(_: tenure::Lead) -> Result<(), tenure::Error> { std::future::pending().await }
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let directory = tempfile::tempdir()?;
@@ -17,10 +17,20 @@
 //! let start = Start::Found { peers: vec![(name.clone(), address.clone())], cluster: None };
 //! let node = Node::start(NodeConfig::new(name, data, address, start)).await?;
 //! let elector = Elector::builder().on_node(&node).await?;
-//! let token = elector.candidate("jobs", "n1").run(job).await?;
+//! let billing = elector.candidate("billing", "n1").spawn(bill)?;
+//! let shutdown = tenure::shutdown_signal();
+//! # let shutdown = async { while elector.lead_of("billing").is_none() { tokio::task::yield_now().await } };
+//! tokio::select! {
+//!     _ = shutdown => billing.stop().await,
+//!     reason = node.stopped() => return Err(reason.into()),
+//! }
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! A node can stop by itself: its disk fails, or it has lost its data and must restart to rejoin.
+//! Your program would go on serving while the cluster has a voter less. So wait for `Node::stopped` as
+//! above, exit, and let your supervisor restart the program.
 
 pub use tenure_core::{ClusterId, NodeId, NodeName, Zone};
 #[cfg(has = "quorum")]

@@ -1,12 +1,13 @@
 //! Work that runs in a Tokio task beside a server, and outlives its own errors.
 
+pub(crate) mod work;
+
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::Mutex,
-    thread,
+    sync::{Arc, Mutex, Weak},
 };
 
-use core::{fmt::Display, future::poll_fn, pin::pin, task::Poll, time::Duration};
+use core::{fmt::Display, time::Duration};
 use tenure_core::Backoff;
 use tokio::{
     sync::watch,
@@ -14,7 +15,10 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::{BackgroundElector, Candidate, Elector, Error, ErrorKind, Lead, system::lock};
+use crate::{
+    BackgroundElector, Candidate, Elector, Error, ErrorKind, Lead, system::lock, tenure::Tenure,
+};
+use work::{WorkResult, run_async, run_blocking};
 
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Work that has run for this long starts again with the minimum.
@@ -46,7 +50,8 @@ impl Task {
     }
 
     /// Stops the task, and waits until it has released its lease, so that a successor starts at
-    /// once. A service has its [`Candidate::grace`] to finish, and a job's run as long as it takes.
+    /// once. A service has its [`Candidate::grace`] to finish, and a job's run as long as it takes, or its
+    /// [`drain_timeout`](crate::job::JobBuilder::drain_timeout). Blocking work is awaited until it returns.
     /// While the store is down, a run's result is retried for up to five minutes.
     ///
     /// # Cancel safety
@@ -60,16 +65,33 @@ impl Task {
 
 /// Unlike a channel, it is not raised when a handle is dropped.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct StopSignal(watch::Sender<bool>);
+pub(crate) struct StopSignal {
+    is_raised: watch::Sender<bool>,
+    tenure: Arc<Mutex<Weak<Tenure>>>,
+}
 
 impl StopSignal {
     pub(crate) fn raise(&self) {
-        self.0.send_replace(true);
+        self.is_raised.send_replace(true);
+        let tenure = lock(&self.tenure).upgrade();
+        tenure.inspect(|tenure| tenure.request_stop());
+    }
+
+    /// Makes the signal ask this tenure's work to stop. Its own task cannot do that while the work blocks it.
+    pub(crate) fn forward_to(&self, lead: &Lead) {
+        *lock(&self.tenure) = Arc::downgrade(&lead.tenure);
+        if self.is_raised() {
+            lead.tenure.request_stop();
+        }
+    }
+
+    fn is_raised(&self) -> bool {
+        *self.is_raised.borrow()
     }
 
     pub(crate) async fn raised(&self) {
         // The sender lives as long as `self`.
-        let _ = self.0.subscribe().wait_for(|is_raised| *is_raised).await;
+        let _ = self.is_raised.subscribe().wait_for(|is_raised| *is_raised).await;
     }
 
     /// Runs the future, unless the signal is raised first.
@@ -99,8 +121,11 @@ impl<C: Clone + Send + Into<BackgroundElector> + 'static> Candidate<C> {
     /// |---|---|
     /// | the work returns an error or panics | logs it as an error, and releases leadership so that another instance can try. Contends again after 1 s, which doubles up to 30 s |
     /// | leadership is lost, or a handover is requested | as in [`Candidate::run`]: the work is dropped, and the candidate contends again |
-    /// | the work returns `Ok` without a request to stop | it has finished, and this process contends no more |
+    /// | the work returns `Ok` while it leads, without a request to stop | it has finished, and this process contends no more |
     /// | the work hangs | it keeps leading. With [`Candidate::stall_after`] it is dropped, and counts as failed |
+    ///
+    /// **If the work blocks, use [`Candidate::spawn_blocking`].** Dropping the work does not stop a
+    /// thread from `tokio::task::spawn_blocking`, so the successor would start while that still runs.
     ///
     /// The work is recorded as a [service](Candidate::service), so `tenure check` and the metrics
     /// report when it is stopped or keeps failing. An error is logged with `{:#}`, which includes
@@ -111,12 +136,74 @@ impl<C: Clone + Send + Into<BackgroundElector> + 'static> Candidate<C> {
     ///
     /// # Panics
     /// Outside of a Tokio runtime with timers.
-    pub fn spawn<E, F, W>(mut self, work: F) -> Result<Task, Error>
+    pub fn spawn<E, F, W>(self, mut work: F) -> Result<Task, Error>
     where
         F: FnMut(Lead) -> W + Send + 'static,
         W: Future<Output = Result<(), E>> + Send + 'static,
         E: Display + 'static,
     {
+        self.spawn_service(move |lead| {
+            run_async(lead.clone(), catch_unwind(AssertUnwindSafe(|| work(lead))))
+        })
+    }
+
+    /// Like [`Candidate::spawn`], for work that blocks: Diesel, files or a long computation. It runs on
+    /// one of Tokio's blocking threads, and the lease is released only after it has returned.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use tenure::{Elector, Error, Lead, blocking::stop_asked_within};
+    ///
+    /// fn relay(lead: Lead) -> Result<(), Error> {
+    ///     loop {
+    ///         println!("relaying a batch under token {}", lead.check()?);
+    ///         if stop_asked_within(&lead, Duration::from_secs(10)) { // sleeps, unless it should stop
+    ///             return Ok(());
+    ///         }
+    ///     }
+    /// }
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Error> {
+    /// # let elector = Elector::builder().connect_in_background("mem://relay").await?;
+    /// let task = elector.candidate("relay", "host-a").spawn_blocking(relay)?;
+    /// // Serve requests until shutdown.
+    /// # while elector.lead_of("relay").is_none() { tokio::task::yield_now().await }
+    /// task.stop().await; // waits for the current batch
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// A thread cannot be dropped, so the work has to return by itself:
+    ///
+    /// | event | [`Lead::is_stop_asked`] is true | [`Lead::check`] fails | the successor starts |
+    /// |---|---|---|---|
+    /// | a shutdown or a handover | at once | after [`Candidate::grace`], 5 s by default | after the work has returned |
+    /// | an outage, an eviction or a stall | when the lease is lost | at the same time | when the lease has expired, even if the work still runs |
+    ///
+    /// So call `check` before each effect, and use a [fence](crate::fence) if a late one would do harm.
+    /// Set [`Candidate::stall_after`] to let another instance take over from a thread that hangs. This
+    /// instance contends again only after that thread has returned.
+    ///
+    /// # Errors
+    /// As [`Candidate::spawn`].
+    ///
+    /// # Panics
+    /// Outside of a Tokio runtime with timers.
+    pub fn spawn_blocking<E, F>(mut self, work: F) -> Result<Task, Error>
+    where
+        F: FnMut(Lead) -> Result<(), E> + Send + 'static,
+        E: Display + 'static,
+    {
+        self.set_blocking_defaults();
+        let work = Arc::new(Mutex::new(work));
+        self.spawn_service(move |lead| run_blocking(lead.clone(), Arc::clone(&work), lead))
+    }
+
+    fn spawn_service<W: Future<Output = WorkResult> + Send + 'static>(
+        mut self,
+        work: impl FnMut(Lead) -> W + Send + 'static,
+    ) -> Result<Task, Error> {
         self.parse_names()?;
         self.is_service.get_or_insert(true);
         Ok(Task::spawn(self.elector.clone().into(), move |elector, stop| {
@@ -125,7 +212,7 @@ impl<C: Clone + Send + Into<BackgroundElector> + 'static> Candidate<C> {
     }
 }
 
-async fn retry_campaigns<E: Display, W: Future<Output = Result<(), E>>>(
+async fn retry_campaigns<W: Future<Output = WorkResult>>(
     candidate: Candidate,
     stop: StopSignal,
     mut work: impl FnMut(Lead) -> W,
@@ -134,18 +221,25 @@ async fn retry_campaigns<E: Display, W: Future<Output = Result<(), E>>>(
     let mut backoff = Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY);
     loop {
         let latest_start = Mutex::new(None::<(Lead, Instant)>);
-        let has_stalled =
-            || lock(&latest_start).as_ref().is_some_and(|(lead, _)| lead.tenure.state().is_stalled);
-        // Any other loss is not this instance's fault, and `log_failure` has logged its error.
+        let has_stalled = || {
+            lock(&latest_start).as_ref().is_some_and(|(lead, _)| lead.tenure.state().is_stalled())
+        };
+        // Any other loss is not this instance's fault, and the work's error is already logged.
         let on_lost = |_, _| if has_stalled() { Err(Failure::Work) } else { Ok(()) };
         let result = candidate.clone().on_lost(on_lost).lead_until(stop.raised(), |lead| {
             *lock(&latest_start) = Some((lead.clone(), Instant::now()));
-            let future = catch_unwind(AssertUnwindSafe(|| work(lead.clone())));
-            async move { log_failure(lead, future).await.map_err(|()| Failure::Work) }
+            stop.forward_to(&lead);
+            let future = work(lead.clone());
+            async move {
+                let result = future.await;
+                // This counts as seeing a stop, so work that has missed one starts again too.
+                _ = lead.is_stop_asked();
+                result.map_err(|_| Failure::Work)
+            }
         });
         match result.await {
             Ok(Err(())) => return,
-            Ok(Ok(())) if *stop.0.borrow() => return,
+            Ok(Ok(())) if stop.is_raised() => return,
             Ok(Ok(())) => return tracing::warn!(election, "work finished, no longer contending"),
             Err(Failure::Campaign(error)) if error.kind() == ErrorKind::Over => {
                 return tracing::warn!(election, %error, "no longer contending");
@@ -165,40 +259,4 @@ async fn retry_campaigns<E: Display, W: Future<Output = Result<(), E>>>(
             return;
         }
     }
-}
-
-/// Runs the work, and logs its error or panic. `future` is an error if creating it has panicked.
-pub(crate) async fn log_failure<E: Display>(
-    lead: Lead,
-    future: thread::Result<impl Future<Output = Result<(), E>>>,
-) -> Result<(), ()> {
-    let result = match future {
-        Ok(future) => catch_panic(future).await,
-        Err(panic) => Err(panic),
-    };
-    let error = match result {
-        Ok(Ok(())) => return Ok(()),
-        // The alternate form makes `anyhow` print the causes.
-        Ok(Err(error)) => format!("{error:#}"),
-        Err(panic) => {
-            let text = panic.downcast_ref::<String>().map(String::as_str);
-            format!("panic: {}", text.or(panic.downcast_ref().copied()).unwrap_or("no message"))
-        }
-    };
-    let (election, token) = (lead.election(), lead.token().get());
-    if lead.validate().is_ok() {
-        tracing::error!(%election, token, error, "work failed");
-    } else {
-        tracing::warn!(%election, token, error, "work failed after leadership had ended");
-    }
-    Err(())
-}
-
-pub(crate) async fn catch_panic<T>(future: impl Future<Output = T>) -> thread::Result<T> {
-    let mut future = pin!(future);
-    poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context))) {
-        Ok(poll) => poll.map(Ok),
-        Err(panic) => Poll::Ready(Err(panic)),
-    })
-    .await
 }

@@ -1,4 +1,7 @@
 //! The state of one tenure, shared by the lease worker and the application's handles.
+//!
+//! The lease worker says whether the tenure is still valid ([`TenureStatus`]), and the application
+//! whether its work may still run ([`Ownership`]). Neither follows from the other: work can outlive a loss.
 
 use core::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
@@ -24,23 +27,53 @@ pub(crate) enum TenureStatus {
     Lost(Loss, Moment),
 }
 
+/// Who keeps the tenure from being released.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ownership {
+    /// The grant is on its way to the application.
+    Unclaimed,
+    Leadership,
+    /// The `Leadership`, and the thread of blocking work.
+    Both,
+    /// The `Leadership` was dropped, so checks fail, but the thread has not ended yet.
+    Thread,
+    Released,
+}
+
+/// The work has not called `check` within `stall_after`, so the lease worker has ended the tenure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stall {
+    Detected,
+    /// The service record has it as a failure.
+    Recorded,
+}
+
 /// The state of a tenure.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TenureState {
     pub(crate) status: TenureStatus,
-    /// The tenure's `Leadership` was dropped.
-    pub(crate) is_released: bool,
-    /// The application has asked the work to stop.
-    is_stop_requested: bool,
-    /// The lease worker has ended the tenure because the work stopped calling `check`.
-    pub(crate) is_stalled: bool,
-    /// The stall is recorded as a failure. Without an end, it would count again, as a vanished leader.
-    is_stall_reported: bool,
+    pub(crate) ownership: Ownership,
+    stall: Option<Stall>,
+    /// This process has asked the work to stop, for example because it is shutting down.
+    pub(crate) is_stop_requested: bool,
     /// A service record has the tenure's start, and should get its end.
     pub(crate) has_history: bool,
 }
 
 impl TenureState {
+    /// Whether the `Leadership` was dropped.
+    pub(crate) fn is_given_up(&self) -> bool {
+        matches!(self.ownership, Ownership::Thread | Ownership::Released)
+    }
+
+    pub(crate) fn is_lost(&self) -> bool {
+        matches!(self.status, TenureStatus::Lost(..))
+    }
+
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.stall.is_some()
+    }
+
     pub(crate) fn should_stop(&self) -> bool {
         self.is_stop_requested || self.status == TenureStatus::HandoverRequested
     }
@@ -50,7 +83,10 @@ impl TenureState {
         match self.status {
             TenureStatus::Leading if !has_successor => Some(EndReason::Resigned),
             TenureStatus::Leading | TenureStatus::HandoverRequested => Some(EndReason::Transferred),
-            TenureStatus::Lost(..) if self.is_stall_reported => Some(EndReason::Resigned),
+            // Without an end, the stall would count as a second failure: a vanished leader.
+            TenureStatus::Lost(..) if self.stall == Some(Stall::Recorded) => {
+                Some(EndReason::Resigned)
+            }
             TenureStatus::Lost(loss, _) => (loss == Loss::Evicted).then_some(EndReason::Evicted),
         }
     }
@@ -70,10 +106,8 @@ pub(crate) struct Tenure {
     state: watch::Sender<TenureState>,
     /// The stall timeout, and the time of the last check.
     stall_detection: Option<(Duration, AtomicU64)>,
-    /// Whether the work has observed a request to stop.
+    /// The work has seen a reason to stop, so it has not finished, whatever it returns.
     is_stop_observed: AtomicBool,
-    /// Whether the tenure's `Leadership` has been created.
-    is_claimed: AtomicBool,
 }
 
 impl Tenure {
@@ -87,15 +121,13 @@ impl Tenure {
     ) -> Self {
         let state = watch::Sender::new(TenureState {
             status: TenureStatus::Leading,
-            is_released: false,
+            ownership: Ownership::Unclaimed,
+            stall: None,
             is_stop_requested: false,
-            is_stalled: false,
-            is_stall_reported: false,
             has_history: false,
         });
         let stall_detection =
             stall_after.map(|timeout| (timeout, AtomicU64::new(system::moment().as_nanos())));
-        let (is_stop_observed, is_claimed) = Default::default();
         Self {
             election,
             candidate,
@@ -105,14 +137,36 @@ impl Tenure {
             joined_at,
             state,
             stall_detection,
-            is_stop_observed,
-            is_claimed,
+            is_stop_observed: AtomicBool::new(false),
         }
     }
 
     /// Returns true for the first caller only.
     pub(crate) fn claim(&self) -> bool {
-        !self.is_claimed.swap(true, Ordering::Relaxed)
+        self.change_ownership(Ownership::Unclaimed, Ownership::Leadership)
+    }
+
+    /// Records that the `Leadership` is gone, in one step, so that no thread can start meanwhile.
+    pub(crate) fn give_up(&self) -> Ownership {
+        let mut ownership = Ownership::Released;
+        self.state.send_modify(|state| {
+            if state.ownership == Ownership::Both {
+                ownership = Ownership::Thread;
+            }
+            state.ownership = ownership;
+        });
+        ownership
+    }
+
+    /// Returns false, and changes nothing, unless the ownership is `from`.
+    pub(crate) fn change_ownership(&self, from: Ownership, to: Ownership) -> bool {
+        self.state.send_if_modified(|state| {
+            let is_expected = state.ownership == from;
+            if is_expected {
+                state.ownership = to;
+            }
+            is_expected
+        })
     }
 
     pub(crate) fn state(&self) -> TenureState {
@@ -128,7 +182,7 @@ impl Tenure {
     /// Updates the status, and returns whether it changed. The first loss is final.
     pub(crate) fn set_status(&self, status: TenureStatus) -> bool {
         self.state.send_if_modified(|state| {
-            let changed = !matches!(state.status, TenureStatus::Lost(..)) && state.status != status;
+            let changed = !state.is_lost() && state.status != status;
             if changed {
                 state.status = status;
             }
@@ -139,10 +193,10 @@ impl Tenure {
     /// Ends the tenure because its work has stalled, unless it has already ended.
     pub(crate) fn mark_stalled(&self, deadline: Moment) -> bool {
         self.state.send_if_modified(|state| {
-            let is_active = !state.is_released && !matches!(state.status, TenureStatus::Lost(..));
+            let is_active = state.ownership != Ownership::Released && !state.is_lost();
             if is_active {
-                (state.status, state.is_stalled) =
-                    (TenureStatus::Lost(Loss::Expired, deadline), true);
+                state.status = TenureStatus::Lost(Loss::Expired, deadline);
+                state.stall = Some(Stall::Detected);
             }
             is_active
         })
@@ -164,12 +218,12 @@ impl Tenure {
         self.state.send_modify(|state| state.has_history = has_history);
     }
 
-    pub(crate) fn mark_stall_reported(&self) {
-        self.state.send_modify(|state| state.is_stall_reported = true);
+    pub(crate) fn mark_stall_recorded(&self) {
+        self.state.send_modify(|state| state.stall = Some(Stall::Recorded));
     }
 
     pub(crate) fn mark_released(&self) {
-        self.state.send_modify(|state| state.is_released = true);
+        self.state.send_modify(|state| state.ownership = Ownership::Released);
     }
 
     pub(crate) fn request_stop(&self) {

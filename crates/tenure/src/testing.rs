@@ -75,6 +75,34 @@
 //! waits for real time in [`real`]: any other store,
 //! [`stall_after`](crate::Candidate::stall_after), the [`settle`](crate::Participant::settle) time
 //! of partitions, and the backoff before a fourth lease after three were lost in quick succession.
+//! Tokio does not advance its clock while [blocking work](crate::Candidate::spawn_blocking) runs, so
+//! test that in real time.
+//!
+//! # A test of a scheduled job
+//! Schedules and the backoff between attempts follow the real clock, so a spawned hourly job never runs
+//! in a test. Pass its work to [`run`](crate::job::JobBuilder::run) instead, which starts it now:
+//!
+//! ```
+//! use std::time::Duration;
+//! use tenure::{Elector, Error, job::{JobOutcome, JobRun}};
+//!
+//! async fn report(run: JobRun) -> Result<(), String> {
+//!     if run.attempt == 1 { Err(format!("no data for {} yet", run.slot)) } else { Ok(()) }
+//! }
+//!
+//! # #[tokio::main(flavor = "current_thread")] /*
+//! #[tokio::test]
+//! async fn report_succeeds_on_its_second_attempt() -> Result<(), Error> {
+//! # */ async fn main() -> Result<(), Error> {
+//!     let elector = Elector::connect("mem://report").await?;
+//!     let job = elector.candidate("report", "a").job().once_for("2027-01-31T03:00:00Z");
+//!     let job = job.attempts(2).backoff(Duration::ZERO..=Duration::ZERO);
+//!     assert_eq!(job.run(report).await?, JobOutcome::Succeeded(()));
+//!     Ok(())
+//! }
+//! ```
+//!
+//! For a blocking function, write `job.run(|run| async { export(run) })`.
 
 use tenure_core::backend::ConnectError;
 

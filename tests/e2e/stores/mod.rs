@@ -1,6 +1,7 @@
 //! The commands on external stores.
 
 mod agents;
+mod blocking_work;
 mod conformance;
 mod cost;
 mod databases;

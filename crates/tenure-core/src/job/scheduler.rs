@@ -80,9 +80,7 @@ impl Scheduler {
     /// reported. To report them without waiting for those reads, call this again.
     pub fn stop(&mut self) {
         self.effects.retain(|effect| !matches!(effect.action, Action::Start { .. }));
-        for tick in mem::take(&mut self.expired).into_values().filter(TickState::is_unaccounted) {
-            self.effects.push_back(tick.effect(Action::GiveUp(Cause::Stopped)));
-        }
+        self.report_expired();
         for mut tick in mem::take(&mut self.ticks).into_values() {
             self.effects.extend(tick.cancel());
             if tick.is_unaccounted() {
@@ -91,6 +89,18 @@ impl Scheduler {
                 self.effects.push_back(tick.effect(Action::Read(self.last_id)));
                 self.expired.insert(self.last_id, tick);
             }
+        }
+    }
+
+    /// Like [`Self::stop`], but reports the ticks at once.
+    pub fn stop_without_reads(&mut self) {
+        self.stop();
+        self.report_expired();
+    }
+
+    fn report_expired(&mut self) {
+        for tick in mem::take(&mut self.expired).into_values().filter(TickState::is_unaccounted) {
+            self.effects.push_back(tick.effect(Action::GiveUp(Cause::Stopped)));
         }
     }
 

@@ -22,7 +22,7 @@ mod timer;
 
 use std::{
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     thread::JoinHandle,
@@ -81,11 +81,15 @@ struct Notifier {
     lag: watch::Sender<Option<OtherNodes>>,
     is_excluded: Arc<AtomicBool>,
     needs_restart: Arc<AtomicBool>,
+    stop_reason: Arc<OnceLock<String>>,
 }
 
 impl Notifier {
     /// Sends an event, ignoring a dropped receiver.
     fn notify(&self, notice: Notice) {
+        if let Notice::Stopped { why: Some(reason) } = &notice {
+            let _ = self.stop_reason.set(reason.clone());
+        }
         let _ = self.notices.send(notice);
     }
 
@@ -114,6 +118,7 @@ pub struct Node {
     commits: Option<UnboundedReceiver<u64>>,
     is_excluded: Arc<AtomicBool>,
     needs_restart: Arc<AtomicBool>,
+    stop_reason: Arc<OnceLock<String>>,
 }
 
 /// The thread of a node that is starting or running. Dropping it stops the thread and waits for it.
@@ -138,6 +143,7 @@ impl Node {
         let (commits_tx, commits) = unbounded_channel();
         let is_excluded = Arc::default();
         let needs_restart = Arc::default();
+        let stop_reason = Arc::default();
         let (lag_tx, lag) = watch::channel(None);
         let name = config.name.clone();
         let notifier = Notifier {
@@ -146,6 +152,7 @@ impl Node {
             commits: commits_tx,
             is_excluded: Arc::clone(&is_excluded),
             needs_restart: Arc::clone(&needs_restart),
+            stop_reason: Arc::clone(&stop_reason),
         };
         let (control, mut control_rx) = unbounded_channel();
         let (ready_tx, ready_rx) = oneshot::channel();
@@ -182,6 +189,7 @@ impl Node {
             commits: Some(commits),
             is_excluded,
             needs_restart,
+            stop_reason,
         })
     }
 
@@ -218,6 +226,18 @@ impl Node {
     /// its first entry commits. Returns `None` after the first call.
     pub fn commits(&mut self) -> Option<UnboundedReceiver<u64>> {
         self.commits.take()
+    }
+
+    /// Waits until the node stops by itself, for example after a disk error, and returns the reason.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn stopped(&self) -> String {
+        self.thread.control.closed().await;
+        self.stop_reason
+            .get()
+            .cloned()
+            .unwrap_or_else(|| String::from("the node's thread has ended"))
     }
 
     /// Whether the node stopped because its cluster has excluded it. A plain restart would not

@@ -13,6 +13,9 @@ use crate::{
     storage::StoreHandle,
 };
 
+/// Lets a thread finish its current step before its checks fail.
+const DEFAULT_BLOCKING_GRACE: Duration = Duration::from_secs(5);
+
 impl Elector {
     /// Prepares to contend for an election: short for [`Elector::election`] and
     /// [`Election::candidate`].
@@ -45,7 +48,7 @@ impl BackgroundElector {
 
 /// A configured candidate that has not started its campaign yet. `C` is the kind of its elector.
 #[derive(Debug, Clone)]
-#[must_use = "call `spawn`, `run` or `start` to start the campaign"]
+#[must_use = "call `spawn`, `lock`, `run` or `start` to start the campaign"]
 pub struct Candidate<C = Elector> {
     pub(crate) elector: C,
     pub(crate) election: String,
@@ -53,7 +56,7 @@ pub struct Candidate<C = Elector> {
     value: String,
     /// The candidate's sort key in the order of succession.
     standing: Precedence,
-    pub(crate) grace: Duration,
+    grace: Option<Duration>,
     pub(crate) stall_after: Option<Duration>,
     pub(crate) is_service: Option<bool>,
 }
@@ -66,7 +69,7 @@ impl<C> Candidate<C> {
             id,
             value: String::new(),
             standing: Precedence::default(),
-            grace: Duration::ZERO,
+            grace: None,
             stall_after: None,
             is_service: None,
         }
@@ -75,6 +78,14 @@ impl<C> Candidate<C> {
     pub(crate) fn with_elector(self, elector: Elector) -> Candidate {
         let Self { election, id, value, standing, grace, stall_after, is_service, .. } = self;
         Candidate { elector, election, id, value, standing, grace, stall_after, is_service }
+    }
+
+    pub(crate) fn set_blocking_defaults(&mut self) {
+        self.grace.get_or_insert(DEFAULT_BLOCKING_GRACE);
+    }
+
+    pub(crate) fn grace_period(&self) -> Duration {
+        self.grace.unwrap_or_default()
     }
 
     pub(crate) fn parse_names(&self) -> Result<(ElectionName, CandidateId, Value), Error> {
@@ -104,16 +115,18 @@ impl<C> Candidate<C> {
         self
     }
 
-    /// Sets how long the work of [`Candidate::run`] has to finish after
-    /// [`Lead::stop_asked`](crate::Lead::stop_asked) completes, before it is dropped. Default zero.
+    /// Sets how long the work has to finish after [`Lead::stop_asked`](crate::Lead::stop_asked)
+    /// completes, before it is dropped. Default zero, or 5 s for [blocking work](Candidate::spawn_blocking).
     /// The lease is renewed during the grace period. There is no grace period after a loss.
     pub fn grace(mut self, grace: Duration) -> Self {
-        self.grace = grace;
+        self.grace = Some(grace);
         self
     }
 
     /// Gives up leadership if the work has not called [`Lead::check`](crate::Lead::check) within
-    /// `limit`. By default, hung work leads forever, because another thread renews the lease.
+    /// `limit`. By default, hung work leads forever, because another thread renews the lease. If
+    /// other tasks do the work, give them a clone of its `Lead`: one that they get from
+    /// [`Elector::lead_of`] does not count, or a health endpoint would hide the stall.
     ///
     /// The tenure is then lost with [`Loss::Expired`](crate::Loss::Expired). The successor starts
     /// once the work has stopped, or after one more lease TTL at the latest. [`Candidate::run`]

@@ -4,7 +4,10 @@ use core::{any::type_name, convert::Infallible, future::pending, pin::pin, time:
 use tenure_core::ledger::Refusal;
 
 use super::{ServiceEnd, ServiceRecorder, WITHDRAW_TIMEOUT};
-use crate::{Campaign, Candidate, Error, Event, EventKind, Lead, Leadership, Loss, Lost, system};
+use crate::{
+    Campaign, Candidate, Error, Event, EventKind, Lead, Leadership, Loss, Lost, leadership::Role,
+    system,
+};
 
 /// Delay before retrying a campaign whose candidate id is in use.
 const DUPLICATE_ID_RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -33,13 +36,11 @@ impl Candidate {
     /// | a handover is requested | it has [`Candidate::grace`] to finish after [`Lead::stop_asked`], and is then dropped | hands over and rejoins the queue |
     ///
     /// So `lead.check()?` inside the work does the right thing. Tasks spawned by the work are not
-    /// cancelled with it: give them a [`Lead`] and use [`Lead::protect`]. For a blocking thread,
-    /// contend with [`Candidate::start`] and move the [`Leadership`] into the thread, so that it is
-    /// not released before the thread ends. After a loss the thread has to stop itself, so it must
-    /// call [`Lead::check`] before each side effect.
+    /// cancelled with it: give them a [`Lead`] and use [`Lead::protect`]. Nor is a blocking thread:
+    /// use [`Candidate::spawn_blocking`], or the module [`blocking`](crate::blocking).
     ///
     /// An elector has one campaign per election. A second `run` on the same elector, or on a clone,
-    /// ends the first with [`Error::Left`].
+    /// ends the first with [`Error::Left`]. For concurrent callers, use [`Candidate::lock`].
     ///
     /// If the work should never end, set [`Candidate::service`], so that monitoring knows.
     ///
@@ -221,6 +222,10 @@ impl Candidate {
         }
     }
 
+    fn work_handle(&self, lead: &Lead) -> Lead {
+        lead.with_role(if self.is_service == Some(true) { Role::Supervised } else { Role::Holder })
+    }
+
     fn record_service(&self, lead: &Lead) -> ServiceRecorder {
         ServiceRecorder::start(&self.elector, lead.clone(), self.is_service == Some(true))
     }
@@ -228,7 +233,7 @@ impl Candidate {
     /// Returns the campaign for the next tenure. After a stalled tenure the candidate has left the
     /// election, so it needs a new campaign.
     async fn next_campaign(&self, campaign: Campaign, previous: &Lead) -> Result<Campaign, Error> {
-        if !previous.tenure.state().is_stalled {
+        if !previous.tenure.state().is_stalled() {
             return Ok(campaign);
         }
         campaign.withdraw(WITHDRAW_TIMEOUT).await;
@@ -305,7 +310,7 @@ impl<H> Runner<H> {
                 let mut shutdown_value = None;
                 let handover = async {
                     lead.handover_asked().await;
-                    candidate.sleep(candidate.grace).await;
+                    candidate.sleep(candidate.grace_period()).await;
                 };
                 // Keep polling `stop` during a handover's grace period: the work may depend on that
                 // future to be told to finish.
@@ -315,21 +320,20 @@ impl<H> Runner<H> {
                         stop_value = &mut stop => {
                             shutdown_value = Some(stop_value);
                             lead.tenure.request_stop();
-                            candidate.sleep(candidate.grace).await;
+                            candidate.sleep(candidate.grace_period()).await;
                         }
                     }
                 };
+                let handle = candidate.work_handle(&lead);
                 let work_result = tokio::select! {
-                    work_result = lead.protect(work(lead.clone())) => work_result.ok(),
+                    work_result = lead.protect(handle.clone().scope(work(handle))) => work_result.ok(),
                     () = stop_requested => None,
                 };
                 let lost = lead.validate().err();
-                let end = match shutdown_value {
-                    Some(_) => ServiceEnd::Stopped,
-                    None => service_end(&lead, work_result.as_ref(), lost.is_some()),
-                };
+                let end = service_end(&lead, work_result.as_ref(), lost.is_some());
                 recorder.finish(end).await;
                 drop(leadership);
+                lead.join_thread().await;
                 let work_result = final_result(
                     &lead,
                     work_result,
@@ -364,7 +368,8 @@ impl<H> Runner<H> {
             let leadership = wait(candidate.wait_until_elected(&mut campaign))?;
             let lead = leadership.lead();
             let mut recorder = candidate.record_service(&lead);
-            let work_result = work(&lead);
+            let handle = candidate.work_handle(&lead);
+            let work_result = handle.sync_scope(|| work(&handle));
             // Blocking work may respond to a handover request by returning an error.
             let is_handover_error = work_result.is_err() && lead.is_handover_asked();
             let lost = lead
@@ -387,8 +392,9 @@ impl<H> Runner<H> {
 /// `work_result` is `None` if the work was dropped.
 fn service_end<T, E>(lead: &Lead, work_result: Option<&Result<T, E>>, is_lost: bool) -> ServiceEnd {
     match work_result {
+        _ if lead.tenure.state().is_stop_requested => ServiceEnd::Stopped,
         Some(Ok(_)) if !lead.tenure.is_stop_observed() => ServiceEnd::Finished,
-        _ if lead.tenure.state().is_stalled => ServiceEnd::Failed,
+        _ if lead.tenure.state().is_stalled() => ServiceEnd::Failed,
         Some(Err(_)) if !is_lost => ServiceEnd::Failed,
         _ => ServiceEnd::Stopped,
     }

@@ -113,12 +113,12 @@ async fn record(store: StoreHandle, lead: Lead, mut end_rx: oneshot::Receiver<Se
             status.failures = if running.is_restarting(now) { running.failures } else { 0 };
             status.failures = status.failures.saturating_add(1);
             let id = lead.candidate().as_str();
-            let is_stalled = lead.tenure.state().is_stalled;
+            let is_stalled = lead.tenure.state().is_stalled();
             let reason =
                 if is_stalled { FailureReason::CheckFailed } else { FailureReason::Crashed };
             let failure = ServiceFailure::new(token, 1, id, now, reason);
             if send(WorkReport::ServiceFailure(failure)).await.is_ok() && is_stalled {
-                lead.tenure.mark_stall_reported();
+                lead.tenure.mark_stall_recorded();
             }
         }
     }

@@ -426,8 +426,8 @@ impl ElectorBuilder {
         let worker = system::real(lease_worker::start(config)).await?;
         let WorkerHandle { store, commands, shared, runtime } = worker;
         let max_ttl = ttl.max_ttl().get();
-        let campaign_counter = Arc::default();
-        Ok(Elector { store, commands, shared, runtime, max_ttl, campaign_counter })
+        let (campaign_counter, lock_queues) = Default::default();
+        Ok(Elector { store, commands, shared, runtime, max_ttl, campaign_counter, lock_queues })
     }
 }
 

@@ -215,7 +215,7 @@ async fn send(elector: &Elector, lead: &Lead, request: Request) -> Result<Respon
         Request::ReadRuns => Response::Runs(read_runs(elector, &election).await?),
         // A released tenure reports nothing new, but its result stays true.
         Request::Report(WorkReport::JobRun { run, deadline })
-            if run.ended.is_some() && lead.tenure.state().is_released =>
+            if run.ended.is_some() && lead.tenure.state().is_given_up() =>
         {
             let (store, tenure) = (elector.store().clone(), std::sync::Arc::clone(&lead.tenure));
             let sent = reports::send_report(store, tenure, WorkReport::JobRun { run, deadline });

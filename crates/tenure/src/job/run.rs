@@ -11,14 +11,18 @@ use tenure_core::{
 use tokio::time::Instant;
 
 use super::{JobBuilder, JobOutcome, JobRun, driver::JobDriver};
-use crate::{Campaign, Error, Lead, Leadership, campaign::WITHDRAW_TIMEOUT, task::catch_panic};
+use crate::{
+    Campaign, Error, Lead, Leadership, campaign::WITHDRAW_TIMEOUT, leadership::Role,
+    task::work::catch_panic, tenure::TenureState,
+};
 
 impl JobBuilder {
     /// Waits for the lease, runs the work if it is due, and records the result. A result that
     /// cannot be recorded within the lease, or within 30 s if that is lost, is logged as a warning.
     ///
-    /// The work is dropped if the lease is lost. Work that was [asked to stop](Lead::stop_asked)
-    /// has not succeeded, whatever it returns. A panic is recorded as a failure, and then resumes.
+    /// The work is dropped if the lease is lost. Work that was [asked to stop](Lead::stop_asked), or
+    /// whose check has failed, has not succeeded, whatever it returns. A panic is recorded as a failure,
+    /// and then resumes.
     ///
     /// # Errors
     /// [`Error::Job`] for invalid settings, or a rerun without a failed slot. [`Error::Slot`] or
@@ -79,7 +83,8 @@ impl JobBuilder {
         let outcome = match &decision {
             Decision::Start(start) => {
                 let run = job_run(&leadership, start);
-                Some(catch_panic(self.attempt(&leadership, async { work(run).await })).await)
+                let work = run.lead.clone().scope(async { work(run).await });
+                Some(catch_panic(self.attempt(&leadership, work)).await)
             }
             _ => None,
         };
@@ -89,19 +94,24 @@ impl JobBuilder {
         if let Some(Err(error)) = recorded.run.or(recorded.slot) {
             tracing::warn!(election = %leadership.election(), %error, "could not record the result of a run");
         }
+        let lead = leadership.lead();
         drop(leadership);
+        lead.join_thread().await;
         campaign.withdraw(WITHDRAW_TIMEOUT).await;
         // A panic resumes only now that it is recorded and the lease is free.
         (decision, outcome.transpose().unwrap_or_else(|panic| resume_unwind(panic)))
     }
 
-    /// Runs the work until it ends. After a handover request or the time limit, it gets the grace period.
+    /// Runs the work until it ends. After a request to stop or the time limit, it gets the grace period.
     async fn attempt<T, E>(
         &self,
         lead: &Lead,
         work: impl Future<Output = Result<T, E>>,
     ) -> JobOutcome<T, E> {
-        let mut work = pin!(lead.protect(work));
+        // A thread goes on after a loss, and may yet finish the job.
+        let mut work = pin!(async {
+            if self.is_blocking { Ok(work.await) } else { lead.protect(work).await }
+        });
         // The work is polled before the timer, and may block.
         let started_at = Instant::now();
         let time_limit = async {
@@ -120,13 +130,13 @@ impl JobBuilder {
                 (Ok(Err(error)), false) => JobOutcome::Failed(error),
                 _ => JobOutcome::Interrupted,
             },
-            () = lead.handover_asked() => JobOutcome::Interrupted,
+            () = lead.tenure.wait_for(TenureState::should_stop) => JobOutcome::Interrupted,
             () = time_limit => JobOutcome::TimedOut,
         };
         lead.tenure.request_stop();
         tokio::select! {
             _ = work => {}
-            () = self.candidate.sleep(self.candidate.grace) => {}
+            () = self.candidate.sleep(self.candidate.grace_period()) => {}
         }
         outcome
     }
@@ -140,7 +150,11 @@ fn job_run(lead: &Lead, start: &Start) -> JobRun {
     if let Some(Warning::OtherCalendar(slot)) = &start.warning {
         tracing::warn!(%election, slot, "the previous run had another period or time zone");
     }
-    JobRun { lead: lead.clone(), slot: start.slot.clone(), attempt: start.attempt }
+    JobRun {
+        lead: lead.with_role(Role::Supervised),
+        slot: start.slot.clone(),
+        attempt: start.attempt,
+    }
 }
 
 fn run_end<T, E>(outcome: &thread::Result<JobOutcome<T, E>>) -> RunEnd {

@@ -175,7 +175,7 @@ impl CampaignTable {
             let (_, election) = self.stall_checks.pop_first()?;
             let Some(campaign) = self.by_election.get(&election) else { continue };
             let Some(tenure) = &campaign.tenure else { continue };
-            if tenure.state().is_stalled {
+            if tenure.state().is_stalled() {
                 return Some((election, tenure.token));
             }
             let lease_deadline = self.shared.lease.deadline();

@@ -1,8 +1,11 @@
 //! What a service needs around its elections: logs, errors, handovers, and test helpers.
 #![allow(clippy::unwrap_used)] // tests may panic
 
+mod blocking_work;
 mod events;
+mod interrupted;
 mod jobs;
+mod locks;
 mod log;
 mod operate;
 mod queries;

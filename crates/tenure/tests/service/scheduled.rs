@@ -20,13 +20,13 @@ use tokio::{
 
 use super::{HOUR, elector, log::Log, with_timeout};
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 
-fn every(period: Duration, elector: &Elector, id: &str) -> JobBuilder {
+pub(super) fn every(period: Duration, elector: &Elector, id: &str) -> JobBuilder {
     elector.candidate("e", id).job().once_per(period)
 }
 
-async fn wait_for_job(elector: &Elector, condition: impl Fn(&Job) -> bool) -> Job {
+pub(super) async fn wait_for_job(elector: &Elector, condition: impl Fn(&Job) -> bool) -> Job {
     with_timeout(async {
         loop {
             match elector.job("e").await.unwrap() {

@@ -12,7 +12,7 @@ use tokio::{
 use super::{HOUR, elector, log::Log, with_timeout};
 
 /// Spawns work that sends its tenure, and then never ends.
-fn spawn_idle(elector: &Elector, id: &str) -> (Task, UnboundedReceiver<Lead>) {
+pub(super) fn spawn_idle(elector: &Elector, id: &str) -> (Task, UnboundedReceiver<Lead>) {
     let (leads_tx, leads) = unbounded_channel();
     let task = elector.candidate("e", id).spawn(move |lead| {
         leads_tx.send(lead).unwrap();

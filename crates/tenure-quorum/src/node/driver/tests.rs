@@ -37,6 +37,7 @@ impl Fixture {
             lag: Default::default(),
             is_excluded: Default::default(),
             needs_restart: Default::default(),
+            stop_reason: Default::default(),
         };
         let mut driver = match start_node(config, &notifier).await.unwrap() {
             NodeMode::Replica(driver) => driver,

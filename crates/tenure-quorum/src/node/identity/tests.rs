@@ -100,6 +100,8 @@ async fn assert_stops_as_excluded(mut node: Node) {
     let stop_event =
         wait_for_notice(&mut node, |notice| matches!(notice, Notice::Stopped { .. })).await;
     assert!(node.is_outside() && format!("{stop_event:?}").contains("--join"), "{stop_event:?}");
+    let why = timeout(TEST_TIMEOUT, node.stopped()).await.ok();
+    assert_eq!(stop_event, Notice::Stopped { why });
 }
 
 /// Regression: the node founded a second cluster, with the id of the first, and led there.
