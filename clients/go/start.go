@@ -31,6 +31,9 @@ func Start(ctx context.Context, election string, body Body, options ...Option) (
 		defer campaign.close()
 		for delay := time.Second; ctx.Err() == nil; delay = min(2*delay, maxRetryDelay) {
 			err := campaign.lead(ctx, recovering(body))
+			if err == nil && ctx.Err() == nil && !campaign.withoutService {
+				campaign.log.Warn("tenure: the body returned, so this process stops contending")
+			}
 			if err == nil || err == ctx.Err() {
 				return
 			}

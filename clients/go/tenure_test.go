@@ -294,6 +294,30 @@ func TestStartOutlivesErrorsAndPanics(t *testing.T) {
 	})
 }
 
+// A logMatcher records whether a log line has contained its text.
+type logMatcher struct {
+	text    string
+	matched atomic.Bool
+}
+
+func (m *logMatcher) Write(line []byte) (int, error) {
+	m.matched.CompareAndSwap(false, strings.Contains(string(line), m.text))
+	return len(line), nil
+}
+
+func TestStartWarnsWhenItsBodyReturns(t *testing.T) {
+	onBoth(t, func(s fixture) {
+		log := &logMatcher{text: "this process stops contending"}
+		body := func(context.Context, *tenure.Leadership) error { return nil }
+		stop, err := tenure.Start(s.ctx, "a/e", body, s.as("a", tenure.WithLogger(slog.New(slog.NewTextHandler(log, nil))))...)
+		if err != nil {
+			s.Fatal(err)
+		}
+		defer stop()
+		testnode.Until(s.T, "a warning", log.matched.Load)
+	})
+}
+
 func TestVersionThatSortsTooLowIsAnError(t *testing.T) {
 	onBoth(t, func(s fixture) {
 		migrate := func(slot string) error {

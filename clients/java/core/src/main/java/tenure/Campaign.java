@@ -83,7 +83,7 @@ public final class Campaign implements AutoCloseable {
 
     private void startWithRetry(Body<?> body, long delaySeconds) {
         ClassLoader loader = Thread.currentThread().getContextClassLoader();
-        start(body).exceptionally(error -> {
+        start(body).thenAccept(this::logEnd).exceptionally(error -> {
             String text = "the campaign for " + election + " failed; contending again in " + delaySeconds + " s";
             EventLoop.log(Level.ERROR, text, error.getCause());
             long nextDelay = Math.min(2 * delaySeconds, MAX_RETRY_DELAY_SECONDS);
@@ -92,6 +92,13 @@ public final class Campaign implements AutoCloseable {
             EventLoop.after(delaySeconds * 1000, retry::start);
             return null;
         });
+    }
+
+    private void logEnd(Outcome outcome) {
+        if (outcome == Outcome.FINISHED && options.isService()) {
+            String text = "the body for " + election + " returned, so this process stops contending";
+            EventLoop.log(Level.WARNING, text, null);
+        }
     }
 
     /**

@@ -27,9 +27,7 @@ record CandidateSpec(String election, String id, Options options, boolean single
     }
 
     boolean isService(List<?> capabilities) {
-        return !singleAttempt
-                && capabilities.contains("service")
-                && !"false".equals(options.parameters().get("service"));
+        return !singleAttempt && capabilities.contains("service") && options.isService();
     }
 
     /** The capabilities that a port needs for this; {@code key} is a resume key, or null. */

@@ -124,6 +124,10 @@ public final class Options {
         return id == null ? defaultId : id;
     }
 
+    boolean isService() {
+        return !"false".equals(parameters().get("service"));
+    }
+
     boolean sendsPid() {
         return endsWithProcess;
     }

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.Test;
 import tenure.support.Events;
+import tenure.support.Warnings;
 
 class MemoryStoreTest extends CampaignCases {
     private final MemoryStore store = new MemoryStore();
@@ -29,6 +30,15 @@ class MemoryStoreTest extends CampaignCases {
     @Override
     void awaitWaiting(String id) {
         Events.until(id + " waits", () -> store.candidates(election).contains(id));
+    }
+
+    @Test
+    void backgroundServiceThatReturnsLogsAWarning() {
+        try (var warnings = new Warnings();
+                var campaign = client().campaign(election)) {
+            campaign.startWithRetry(leadership -> {});
+            Events.until("a warning", () -> warnings.count(election + " returned, so this process stops") == 1);
+        }
     }
 
     @Test
