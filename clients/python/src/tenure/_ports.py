@@ -40,7 +40,7 @@ class Ports:
     """The HTTP ports of one cluster, and the credentials for them.
 
     Omitted arguments come from TENURE_HTTP, TENURE_HTTP_TOKEN_FILE, TENURE_HTTP_CA,
-    TENURE_HTTP_CERT and TENURE_HTTP_KEY.
+    TENURE_HTTP_CERT and TENURE_HTTP_KEY. The URL mem:// elects inside this process.
     """
 
     def __init__(
@@ -57,18 +57,24 @@ class Ports:
             path = given or os.environ.get(f"TENURE_HTTP_{name}")
             return os.path.abspath(path) if path else None
 
-        files = file(token_file, "TOKEN_FILE"), file(ca, "CA"), file(cert, "CERT"), file(key, "KEY")
-        credentials = Credentials(token, *files)
         if urls is None:
             urls = os.environ.get("TENURE_HTTP", "").strip() or DEFAULT_ADDRESS
-        ports = [_port(url, credentials) for url in _split(urls)]
+        text = urls if isinstance(urls, str) else " ".join(urls)
+        if _is_memory(text):
+            from .testing import _process_port  # That module imports this one.
+
+            self._ports: Sequence[Port] = [_process_port]
+            return
+        files = file(token_file, "TOKEN_FILE"), file(ca, "CA"), file(cert, "CERT"), file(key, "KEY")
+        credentials = Credentials(token, *files)
+        ports = [_port(url, credentials) for url in _split(text)]
         try:
             credentials.bearer()
             if any(port.secure for port in ports):
                 credentials.context()
         except Unavailable as error:
             raise Error(str(error)) from None
-        self._ports: Sequence[Port] = ports
+        self._ports = ports
 
     def __repr__(self) -> str:
         return f"<tenure.Ports {', '.join(map(str, self._ports))}>"
@@ -85,8 +91,15 @@ def resolve_ports(at: At) -> Ports:
     return defaults[-1] if at is None and defaults else Ports(at)
 
 
-def _split(urls: str | Sequence[str]) -> list[str]:
-    text = urls if isinstance(urls, str) else " ".join(urls)
+def _is_memory(text: str) -> bool:
+    urls = text.lower().replace(",", " ").split()
+    found = any(url.startswith("mem://") for url in urls)
+    if found and len(urls) > 1:
+        raise Error("mem:// cannot be combined with other addresses; name it alone, or remove it")
+    return found
+
+
+def _split(text: str) -> list[str]:
     # This comes first, because a store's URL often has a user or a query.
     if store := re.match(r"(?i)\s*(?!https?:|tenure)([a-z][a-z\d+.-]*://)", text):
         raise Error(

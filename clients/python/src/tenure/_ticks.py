@@ -22,6 +22,7 @@ from apscheduler.triggers.interval import IntervalTrigger
 from ._campaign import Campaign, _is_async
 from ._errors import Error
 from ._io_thread import log
+from ._job_context import current_leadership, current_tick
 from ._leadership import Leadership
 from ._notify import Notifier, clock
 from ._runner import Runner
@@ -30,15 +31,13 @@ from ._task_runs import election_name
 F = TypeVar("F", bound=Callable[[], Any])
 # The tick that runs, and those that wait for it.
 MAX_PENDING_TICKS = 16
-current: contextvars.ContextVar[Leadership] = contextvars.ContextVar("tenure.leadership")
-_tick: contextvars.ContextVar[datetime] = contextvars.ContextVar("tenure.tick")
 
 
 def scheduled_time() -> datetime:
     """In a job of `once_per_tick`: the tick that it runs for."""
-    if tick := _tick.get(None):
+    if tick := current_tick.get(None):
         return tick
-    raise Error("scheduled_time() must be called in a job of once_per_tick")
+    raise Error("scheduled_time() must be called in a job of once_per_tick, or in testing.tick()")
 
 
 def once_per_tick(scheduler: Any, name: str, trigger: Any, **options: Any) -> Callable[[F], F]:
@@ -115,8 +114,8 @@ class _Job:
 
     def run(self) -> Any:
         def body(leadership: Leadership) -> Any:
-            current.set(leadership)
-            _tick.set(tick)
+            current_leadership.set(leadership)
+            current_tick.set(tick)
             return self._func()
 
         with self._due_tick() as (tick, give_up):
@@ -128,8 +127,8 @@ class _Job:
 
     async def arun(self) -> Any:
         async def body(leadership: Leadership) -> Any:
-            current.set(leadership)
-            _tick.set(tick)
+            current_leadership.set(leadership)
+            current_tick.set(tick)
             return await self._func()
 
         with self._due_tick() as (tick, give_up):

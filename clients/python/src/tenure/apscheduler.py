@@ -31,9 +31,9 @@ from apscheduler.triggers.date import DateTrigger
 from apscheduler.triggers.interval import IntervalTrigger
 
 from . import Campaign, Error, Leadership
+from ._job_context import current_leadership as _current
 from ._report import run_result
 from ._task_runs import report_run
-from ._ticks import current as _current
 from ._ticks import once_per_tick, scheduled_time, seconds_to_next
 
 __all__ = [
@@ -58,7 +58,7 @@ def leadership() -> Leadership:
     """In a job: the leadership under which it runs, for its token and for further checks."""
     if found := _current.get(None):
         return found
-    raise Error("leadership() must be called in a job of tenure.apscheduler")
+    raise Error("leadership() must be called in a job of tenure.apscheduler, or in testing.tick()")
 
 
 class _Tenure:

@@ -8,18 +8,26 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import os
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from datetime import datetime, timezone
 from typing import Any, Callable
 from urllib.parse import parse_qsl, unquote
 
 from ._errors import Error, Refused, Unavailable
-from ._io_thread import call
+from ._io_thread import call, log
+from ._job_context import current_leadership, current_tick
+from ._leadership import Leadership
 from ._notify import clock
 from ._ports import Ports, defaults
 
-__all__ = ["Store"]
+__all__ = ["Store", "tick"]
+
+_KEEPALIVE_INTERVAL = 15
+# Outlasts any test.
+_TICK_TTL = 24 * 3600
 
 
 class Store(Ports):
@@ -64,6 +72,24 @@ class Store(Ports):
         call(on_io_thread())
 
 
+@contextlib.contextmanager
+def tick(time: datetime | None = None, *, token: int = 1) -> Iterator[Leadership]:
+    """Lets a test call a job of `tenure.apscheduler` directly. It needs no `Store`.
+
+    In the block, `scheduled_time()` is `time`, by default now, and `leadership()` is the yielded
+    one. Its `step_down()` tells the job to stop.
+    """
+    leadership = Leadership(token, clock() + _TICK_TTL, stop_time=0)
+    outer_leadership = current_leadership.set(leadership)
+    outer_tick = current_tick.set(time or datetime.now(timezone.utc))
+    try:
+        yield leadership
+    finally:
+        leadership._lease.stop("application")
+        current_tick.reset(outer_tick)
+        current_leadership.reset(outer_leadership)
+
+
 class _Stream:
     """An in-memory connection: of a candidate, of an observer, or for one request."""
 
@@ -99,7 +125,12 @@ class _Stream:
         return self._election.view("now") if self._election else {}
 
     async def line(self) -> bytes:
-        line = await self._lines.get()
+        loop = asyncio.get_running_loop()
+        keepalive = loop.call_later(_KEEPALIVE_INTERVAL, self._lines.put_nowait, "")
+        try:
+            line = await self._lines.get()
+        finally:
+            keepalive.cancel()
         if line is None:
             raise Unavailable(f"{self._memory} closed the connection")
         return line.encode()
@@ -273,6 +304,30 @@ class _MemoryPort:
             return election.check(stream)
         election.release(stream, query.get("token"))
         return {}
+
+
+class _ProcessPort(_MemoryPort):
+    """The port of mem://. A forked child starts empty: its parent's leaders would never release."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._pid: int | None = None
+        # Kept, because finalising their tasks would run the parent's code in the child.
+        self._inherited: list[dict[str, _Election]] = []
+
+    def __str__(self) -> str:
+        return "mem://"
+
+    def election(self, name: str) -> _Election:
+        if self._pid != os.getpid():
+            self._pid = os.getpid()
+            self._inherited.append(self._elections)
+            self._elections = {}
+            log.warning("using mem://, so every process leads; use it only for development")
+        return super().election(name)
+
+
+_process_port = _ProcessPort()
 
 
 def _by_number(slot: bytes) -> bytes:
