@@ -7,7 +7,7 @@ try {
 } catch (cause) {
   throw new Error(
     `tenure-node has no program here: the package tenure-node-${platform} is not installed. ` +
-      'On Linux, install again without --omit=optional. Other systems get no node: use the test double.',
+      'On Linux, install again without --omit=optional. Other systems get no node: use the test double, or TENURE_HTTP=mem://.',
     { cause },
   );
 }

@@ -101,7 +101,12 @@ export function OncePerTick(name: string, cronTime: string, options: TickOptions
     const method = descriptor.value;
     Inject(TenureCron)(target, RUNNER);
     Inject(SchedulerRegistry)(target, REGISTRY);
-    descriptor.value = async function (this: { [RUNNER]: TenureCron; [REGISTRY]: SchedulerRegistry }) {
+    descriptor.value = async function (
+      this: { [RUNNER]: TenureCron; [REGISTRY]: SchedulerRegistry },
+      ...args: unknown[]
+    ) {
+      // A unit test constructs the object without Nest, and supplies the leadership and the tick.
+      if (!this[RUNNER] && args.length > 0) return method.apply(this, args);
       const schedule = this[REGISTRY].getCronJob(name).cronTime;
       const tickAfter = (time: number) => schedule.getNextDateFrom(new Date(time), timeZone).toMillis();
       const tick = dueTick(name, tickAfter);

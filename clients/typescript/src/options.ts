@@ -3,7 +3,7 @@
 import type { Port } from './port.js';
 
 export interface ConnectOptions {
-  /** The HTTP port of a node or agent, or several. Default: `TENURE_HTTP`, else `127.0.0.1:7480`. */
+  /** The HTTP port of a node or agent, or several, or `mem://`. Default: `TENURE_HTTP`, else `127.0.0.1:7480`. */
   url?: string | readonly string[] | undefined;
   /** The secret of the port's `--http-token-file`. */
   token?: string | undefined;

@@ -2,6 +2,7 @@
 
 import { badOption, hasCode, isRetryable, messageOf, Refused } from './errors.js';
 import { HttpPort } from './http.js';
+import { memoryPort } from './memory.js';
 import type { ConnectOptions } from './options.js';
 import type { Port } from './port.js';
 import { now, sleep } from './time.js';
@@ -18,12 +19,13 @@ const loggedProblems = new WeakMap<Log, Map<string, number>>();
 /** By list of ports: the index of the one that last responded to a single attempt. */
 const lastGood = new Map<string, number>();
 
-function resolvePorts(options: ConnectOptions): Port[] {
+function resolvePorts(options: ConnectOptions, log: Log): Port[] {
   if (options.store) return [options.store.port];
   const given = options.url ?? (process.env.TENURE_HTTP?.trim() || '127.0.0.1:7480');
   const urls = [given].flat().flatMap((list) => list.split(/[\s,]+/).filter(Boolean));
   if (urls.length === 0) throw badOption('no port is configured', 'the list of URLs is empty', 'name one');
-  return urls.map((url) => new HttpPort(url, options));
+  const memory = memoryPort(urls, log);
+  return memory ? [memory] : urls.map((url) => new HttpPort(url, options));
 }
 
 export class PortSelector {
@@ -39,11 +41,11 @@ export class PortSelector {
   #refusal: string | undefined;
 
   constructor(options: ConnectOptions, isSticky = false) {
-    this.#all = resolvePorts(options);
+    this.#log = options.log ?? toConsole;
+    this.#all = resolvePorts(options, (message) => this.log(message));
     this.#names = this.#all.map((port) => port.name).join(', ');
     this.#isSticky = isSticky && this.#all.length > 1;
     if (this.#isSticky) this.#index = lastGood.get(this.#names) ?? 0;
-    this.#log = options.log ?? toConsole;
     this.#logged = loggedProblems.get(this.#log) ?? new Map();
     loggedProblems.set(this.#log, this.#logged);
   }
