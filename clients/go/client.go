@@ -47,7 +47,13 @@ type Client struct {
 // NewClient validates the options and reads the credential files. It does not connect yet.
 func NewClient(options ...Option) (*Client, error) {
 	c := &Client{config: defaultConfig().with(options)}
-	var err error
+	isMemory, err := selectsMemory(c.config.urls)
+	if err != nil {
+		return nil, err
+	}
+	if isMemory {
+		return newMemoryClient(c.config), nil
+	}
 	if c.urls, err = parseURLs(c.config.urls); err != nil {
 		return nil, err
 	}

@@ -193,22 +193,28 @@ public final class Client implements AutoCloseable {
          * @throws TenureException if a URL or a file cannot be used
          */
         public Client build() {
-            // This comes first, because a store's URL often has a user.
+            List<String> list = Arrays.stream(urls.split("[,\\s]+"))
+                    .filter(url -> !url.isEmpty())
+                    .toList();
+            if (list.stream().anyMatch(url -> url.toLowerCase(Locale.ROOT).startsWith("mem://"))) {
+                if (list.size() > 1) {
+                    throw invalid("mem:// cannot be combined with other addresses. Name it alone, or remove it");
+                }
+                return new Client(List.of(MemoryPort.shared()), ThisProcess.id());
+            }
+            // Before the check for a user, because a store's URL often has one.
             var store = Pattern.compile("(?i)\\s*(?!https?:|tenure)((jdbc:)?[a-z][a-z\\d+.-]*://)")
                     .matcher(urls);
             if (store.lookingAt()) {
                 throw invalid(store.group(1) + " names a store, not an HTTP port."
                         + " Run tenure agent --url with the store's URL, and name the agent's --http address here");
             }
-            // Before the list is split: a password may hold commas.
+            // Before any URL is parsed: a password may hold commas.
             if (urls.contains("@")) {
                 throw invalid("a URL has a user or a password in it, which Tenure does not take."
                         + " Give the token in TENURE_HTTP_TOKEN_FILE, token() or tokenFile()");
             }
-            List<String> bases = Arrays.stream(urls.split("[,\\s]+"))
-                    .filter(url -> !url.isEmpty())
-                    .map(Builder::base)
-                    .toList();
+            List<String> bases = list.stream().map(Builder::base).toList();
             if (bases.isEmpty()) {
                 throw invalid("the list of URLs is empty. Name a port, such as http://127.0.0.1:7480");
             }

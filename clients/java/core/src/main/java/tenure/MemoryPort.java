@@ -1,5 +1,6 @@
 package tenure;
 
+import java.lang.System.Logger.Level;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HashMap;
@@ -14,8 +15,21 @@ final class MemoryPort implements Port {
     private static final Pattern NAME = Pattern.compile("[A-Za-z0-9._:/@-]{1,255}");
     private static final long KEEPALIVE_MILLIS = 5_000;
 
+    private static MemoryPort shared;
+
     private final Map<String, Election> elections = new HashMap<>();
     private long lastToken;
+
+    /** The port of the address {@code mem://}. Any thread may call this. */
+    static synchronized MemoryPort shared() {
+        if (shared == null) {
+            shared = new MemoryPort();
+            // Not through the loop's logger, whose daemon thread a short program does not wait for.
+            System.getLogger("tenure")
+                    .log(Level.WARNING, "using mem://, so every process leads; use it only for development");
+        }
+        return shared;
+    }
 
     @Override
     public String toString() {

@@ -40,6 +40,8 @@ class SettingsTest {
         "'http://me:hunter2,x@127.0.0.1:1', password",
         "http://127.0.0.1:1/?token=hunter2, HOST:PORT",
         "127.0.0.1:99999, HOST:PORT",
+        "'mem://,127.0.0.1:1', cannot be combined",
+        "127.0.0.1:1 mem://, cannot be combined",
         "',', empty"
     })
     void invalidUrlIsRejectedWithCause(String url, String cause) {

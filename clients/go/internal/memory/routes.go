@@ -1,4 +1,4 @@
-package tenuretest
+package memory
 
 import (
 	"cmp"
@@ -8,9 +8,10 @@ import (
 	"regexp"
 	"strconv"
 	"time"
-
-	"tenure.example/tenure"
 )
+
+// pollInterval is how often a waiting attempt checks whether the election is vacant.
+const pollInterval = 10 * time.Millisecond
 
 type object = map[string]any
 
@@ -61,7 +62,7 @@ func writeJSON(w http.ResponseWriter, body any) { json.NewEncoder(w).Encode(body
 
 func writeProblem(w http.ResponseWriter, status int, code, detail string) {
 	w.WriteHeader(status)
-	writeJSON(w, tenure.Problem{Code: code, Title: "the test port rejected the request", Detail: detail, Next: "see `tenure explain " + code + "`"})
+	writeJSON(w, object{"code": code, "title": "the test port rejected the request", "detail": detail, "next": "see `tenure explain " + code + "`"})
 }
 
 func (p *Port) contend(w http.ResponseWriter, r *http.Request) {
@@ -78,6 +79,17 @@ func (p *Port) admit(w http.ResponseWriter, r *http.Request) (*election, *candid
 	defer p.mu.Unlock()
 	name, id, query := r.PathValue("election"), r.PathValue("id"), r.URL.Query()
 	e, slot := p.election(name), query.Get("slot")
+	if wait, _ := strconv.Atoi(query.Get("wait_ms")); p.Waits {
+		giveUp := time.Now().Add(time.Duration(wait) * time.Millisecond)
+		for e.leader != nil && time.Now().Before(giveUp) {
+			p.mu.Unlock()
+			time.Sleep(pollInterval)
+			p.mu.Lock()
+			if r.Context().Err() != nil {
+				return nil, nil
+			}
+		}
+	}
 	switch {
 	case !validName.MatchString(name) || !validName.MatchString(id):
 		writeProblem(w, http.StatusBadRequest, "bad_request", "a name has 1 to 255 letters, digits and ._:/@-")

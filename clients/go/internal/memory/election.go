@@ -1,11 +1,9 @@
-package tenuretest
+package memory
 
 import (
 	"cmp"
 	"slices"
 	"time"
-
-	"tenure.example/tenure"
 )
 
 // The functions of this file are called with Port.mu held.
@@ -26,12 +24,11 @@ func (e *election) find(id string) *candidate {
 	return nil
 }
 
-func (e *election) event(name string) tenure.Event {
+func (e *election) event(name string) object {
 	if e.leader == nil {
-		return tenure.Event{Name: name, View: tenure.Vacant}
+		return object{"event": name, "view": "vacant", "leader": nil}
 	}
-	holder := e.leader.Holder
-	return tenure.Event{Name: name, View: tenure.Led, Leader: &holder}
+	return object{"event": name, "view": "led", "leader": e.leader.holder}
 }
 
 func (e *election) announce(name string) {
