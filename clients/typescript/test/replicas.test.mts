@@ -22,13 +22,16 @@ async function injectFaults(
     await sleep(300);
     return worker;
   };
+  const nextTarget = async () => {
+    // Only a standby that has started can log the ticks that a fault costs.
+    if (election) await nextWorker().then(() => queued(url, election));
+    return nextWorker();
+  };
   for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
-    (await nextWorker()).process.kill(signal);
+    (await nextTarget()).process.kill(signal);
     replicas.push(start(url));
   }
-  // Only a standby that has started can log the ticks of the pause.
-  if (election) await nextWorker().then(() => queued(url, election));
-  const paused = await nextWorker();
+  const paused = await nextTarget();
   paused.process.kill('SIGSTOP');
   await nextWorker();
   paused.process.kill('SIGCONT');
