@@ -178,7 +178,7 @@ async fn drain_timeout_interrupts_only_a_run_that_exceeds_it() {
                     "finishes" => sleep(SECOND / 2).await,
                     "listens" => run.lead.stop_asked().await,
                     "blocks" => tokio::task::block_in_place(|| {
-                        _ = stop_asked_within(&run.lead, 60 * SECOND)
+                        _ = stop_asked_within(&run.lead, 60 * SECOND);
                     }),
                     _ => pending().await,
                 }
