@@ -143,7 +143,7 @@ impl Elector {
     /// grant. Does not contact the store, so a handler can call it for each request.
     ///
     /// The result can become stale immediately: guard the side effect itself with [`Lead::protect`]
-    /// or [`Lead::check`]. A handler's checks do not count as the work's progress for
+    /// or [`Lead::check`]. A handler's checks do not hide hung work of `spawn` or `run` from
     /// [`stall_after`](crate::Candidate::stall_after).
     #[must_use]
     #[doc(alias = "is_leader")]

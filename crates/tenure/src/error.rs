@@ -128,6 +128,9 @@ pub enum Error {
     /// The elector was closed. No lease is held.
     #[error("the elector is closed: connect a new one")]
     Closed,
+    /// A [lock](crate::Candidate::lock) was not acquired within this time. The work did not start.
+    #[error("could not acquire the lock within {0:?}: it is busy, or the store is unavailable")]
+    LockTimeout(Duration),
 }
 
 #[cfg(has = "client")]
@@ -147,7 +150,7 @@ impl From<ClientError> for Error {
 pub enum ErrorKind {
     /// A URL, name, value, lease or certificate file cannot be used. Nothing was sent.
     Input,
-    /// The store did not respond. The request may have taken effect.
+    /// The store did not respond, or did not grant a lock in time. The request may have taken effect.
     Unavailable,
     /// The store rejected the request, or does not support it. Nothing was changed.
     Refused,
@@ -172,7 +175,9 @@ impl Error {
             | Self::TtlTooShort { .. }
             | Self::Partitions { .. }
             | Self::Store(ConnectError::Url { .. }) => ErrorKind::Input,
-            Self::Store(ConnectError::Unavailable { .. }) => ErrorKind::Unavailable,
+            Self::Store(ConnectError::Unavailable { .. }) | Self::LockTimeout(_) => {
+                ErrorKind::Unavailable
+            }
             Self::Store(ConnectError::Unusable { .. })
             | Self::Refused(_)
             | Self::OtherCluster { .. }

@@ -191,11 +191,14 @@ impl<C> JobBuilder<C> {
         Self { time_limit: Some(limit), ..self }
     }
 
-    /// Limits how long [`Task::stop`](crate::Task::stop) lets a run go on, so that it ends before your
-    /// supervisor kills the process. By default there is no limit.
+    /// Limits how long [`Task::stop`](crate::Task::stop) lets a run go on. By default there is no limit.
     ///
-    /// The work is then [asked to stop](Lead::stop_asked), and has [`Candidate::grace`] for that. Its run
-    /// is recorded as interrupted, and another instance repeats it if [`attempts`](Self::attempts) allows.
+    /// The work is then [asked to stop](Lead::stop_asked), and has [`Candidate::grace`] for that. If it sees
+    /// the request or outlasts the grace period, its run is recorded as interrupted, and another instance
+    /// repeats it if [`attempts`](Self::attempts) allows.
+    ///
+    /// The process should end before it is killed, which Docker does after 10 s. For blocking work, allow
+    /// for this timeout, 5 s of grace and its longest step.
     pub fn drain_timeout(self, timeout: Duration) -> Self {
         Self { drain_timeout: Some(timeout), ..self }
     }

@@ -80,7 +80,7 @@ impl Lead {
     /// # Errors
     /// [`Lost`] when the lease is lost, or was given up. Every later check fails too.
     pub fn check(&self) -> Result<Token, Lost> {
-        if self.role != Role::Bystander {
+        if self.shows_progress() {
             self.tenure.record_check();
         }
         self.validate().inspect_err(|_| self.on_stop_seen())
@@ -89,16 +89,13 @@ impl Lead {
     /// [`Lead::check`] for internal use. It counts neither as progress nor as a stop that the work has seen.
     pub(crate) fn validate(&self) -> Result<Token, Lost> {
         let state = self.tenure.state();
-        if state.is_given_up() {
-            return Err(self.lost_error(Loss::Resigned));
-        }
-        if let TenureStatus::Lost(loss, _) = state.status {
-            return Err(self.lost_error(loss));
-        }
-        match self.remaining() {
-            Some(_) => Ok(self.token()),
-            None => Err(self.lost_error(Loss::Expired)),
-        }
+        let loss = match state.status {
+            TenureStatus::Lost(loss, _) if state.ownership != Ownership::Released => loss,
+            _ if state.is_given_up() => Loss::Resigned,
+            _ if self.remaining().is_none() => Loss::Expired,
+            _ => return Ok(self.token()),
+        };
+        Err(self.lost_error(loss))
     }
 
     /// The time until the lease expires unless it is renewed, or `None` if it has expired or was

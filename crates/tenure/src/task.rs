@@ -52,7 +52,8 @@ impl Task {
     /// Stops the task, and waits until it has released its lease, so that a successor starts at
     /// once. A service has its [`Candidate::grace`] to finish, and a job's run as long as it takes, or its
     /// [`drain_timeout`](crate::job::JobBuilder::drain_timeout). Blocking work is awaited until it returns.
-    /// While the store is down, a run's result is retried for up to five minutes.
+    /// While the store is down, a run's result is retried for up to five minutes. Stop several tasks at
+    /// once, so that their times do not add up: `tokio::join!(billing.stop(), export.stop())`.
     ///
     /// # Cancel safety
     /// After the first poll, the task stops even if this future is dropped.
@@ -143,7 +144,7 @@ impl<C: Clone + Send + Into<BackgroundElector> + 'static> Candidate<C> {
         E: Display + 'static,
     {
         self.spawn_service(move |lead| {
-            run_async(lead.clone(), catch_unwind(AssertUnwindSafe(|| work(lead))))
+            run_async(lead.clone(), catch_unwind(AssertUnwindSafe(|| Box::pin(work(lead)))))
         })
     }
 

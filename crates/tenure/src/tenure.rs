@@ -106,6 +106,8 @@ pub(crate) struct Tenure {
     state: watch::Sender<TenureState>,
     /// The stall timeout, and the time of the last check.
     stall_detection: Option<(Duration, AtomicU64)>,
+    /// The library runs the work, and so can tell its checks from others.
+    is_work_known: AtomicBool,
     /// The work has seen a reason to stop, so it has not finished, whatever it returns.
     is_stop_observed: AtomicBool,
 }
@@ -137,6 +139,7 @@ impl Tenure {
             joined_at,
             state,
             stall_detection,
+            is_work_known: AtomicBool::new(false),
             is_stop_observed: AtomicBool::new(false),
         }
     }
@@ -228,6 +231,14 @@ impl Tenure {
 
     pub(crate) fn request_stop(&self) {
         self.state.send_modify(|state| state.is_stop_requested = true);
+    }
+
+    pub(crate) fn mark_work_known(&self) {
+        self.is_work_known.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_work_known(&self) -> bool {
+        self.is_work_known.load(Ordering::Relaxed)
     }
 
     pub(crate) fn mark_stop_observed(&self) {

@@ -126,7 +126,8 @@ impl<C> Candidate<C> {
     /// Gives up leadership if the work has not called [`Lead::check`](crate::Lead::check) within
     /// `limit`. By default, hung work leads forever, because another thread renews the lease. If
     /// other tasks do the work, give them a clone of its `Lead`: one that they get from
-    /// [`Elector::lead_of`] does not count, or a health endpoint would hide the stall.
+    /// [`Elector::lead_of`] does not count, or a health endpoint would hide the stall. After
+    /// [`Candidate::start`], the work is unknown, so all checks count.
     ///
     /// The tenure is then lost with [`Loss::Expired`](crate::Loss::Expired). The successor starts
     /// once the work has stopped, or after one more lease TTL at the latest. [`Candidate::run`]

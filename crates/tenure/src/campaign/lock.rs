@@ -1,22 +1,25 @@
 //! A lock for concurrent callers, such as request handlers.
 
+use core::time::Duration;
+
 use super::WITHDRAW_TIMEOUT;
 use crate::{Candidate, Error, Lead};
 
 impl Candidate {
-    /// Waits for the lock, runs the work once, and releases the lock. Callers that share an elector
-    /// take turns in their order of arrival, so each request handler can call this.
+    /// Waits up to `max_wait` for the lock, runs the work once, and releases the lock. Callers that share
+    /// an elector take turns in their order of arrival, so each request handler can call this.
     ///
     /// ```
     /// use std::time::Duration;
     /// use tenure::{Elector, Error};
     ///
-    /// async fn refund(elector: &Elector, id: &str, order: u32) -> Result<(), Box<dyn std::error::Error>> {
-    ///     let locked = elector.candidate(&format!("orders/{order}"), id).lock(|lead| async move {
+    /// async fn refund(elector: &Elector, id: &str, order: u32) -> Result<(), Error> {
+    ///     let candidate = elector.candidate(&format!("orders/{order}"), id);
+    ///     let locked = candidate.lock(Duration::from_secs(10), |lead| async move {
     ///         println!("refunding order {order} under token {}", lead.check()?);
-    ///         Ok::<_, Error>(())
+    ///         Ok(())
     ///     });
-    ///     Ok(tokio::time::timeout(Duration::from_secs(10), locked).await??)
+    ///     locked.await
     /// }
     ///
     /// # #[tokio::main(flavor = "current_thread")]
@@ -27,30 +30,36 @@ impl Candidate {
     /// # }
     /// ```
     ///
-    /// Without the timeout, a request would wait for as long as the store is down. The lock is not
-    /// reentrant: work that asks for its own lock again waits forever.
+    /// The wait includes the requests to the store, so allow a second even for a free lock. The lock is not
+    /// reentrant. Behind a transaction pooler such as PgBouncer, a busy instance can keep it from the others.
     ///
     /// # Errors
-    /// [`Error::Lost`] if the lease is lost: the work is then dropped, and not repeated. Otherwise as
-    /// [`Candidate::run`].
+    /// [`Error::LockTimeout`] after `max_wait`. [`Error::Lost`] if the lease is lost: the work is then
+    /// dropped, and not repeated. Otherwise as [`Candidate::run`].
     ///
     /// # Cancel safety
-    /// As [`Candidate::run`].
-    pub async fn lock<T, E, F, W>(self, work: F) -> Result<T, E>
+    /// The work is dropped, and then the lock is released. A web framework may drop a handler when its
+    /// client disconnects, so call this in `tokio::spawn` if the work must not stop halfway.
+    pub async fn lock<T, E, F, W>(self, max_wait: Duration, work: F) -> Result<T, E>
     where
         F: FnOnce(Lead) -> W,
         W: Future<Output = Result<T, E>>,
         E: From<Error>,
     {
-        let locked = async {
+        let acquire = async {
+            let turn = self.elector.lock_queues.wait_for_turn(&self.election).await;
             let mut campaign = self.clone().start()?;
             let leadership = self.wait_until_elected(&mut campaign).await?;
-            let work = leadership.lead().scope(async { work(leadership.lead()).await });
-            let result = leadership.protect(work).await;
-            drop(leadership);
-            campaign.withdraw(WITHDRAW_TIMEOUT).await;
-            result.map_err(Error::from)?
+            Ok::<_, Error>((turn, campaign, leadership))
         };
-        self.elector.lock_queues.in_turn(&self.election, locked).await
+        let (_turn, campaign, leadership) = tokio::select! {
+            biased;
+            acquired = acquire => acquired,
+            () = self.sleep(max_wait) => Err(Error::LockTimeout(max_wait)),
+        }?;
+        let result = leadership.protect(async { leadership.lead().scope(work).await }).await;
+        drop(leadership);
+        campaign.withdraw(WITHDRAW_TIMEOUT).await;
+        result.map_err(Error::from)?
     }
 }

@@ -324,9 +324,8 @@ impl<H> Runner<H> {
                         }
                     }
                 };
-                let handle = candidate.work_handle(&lead);
                 let work_result = tokio::select! {
-                    work_result = lead.protect(handle.clone().scope(work(handle))) => work_result.ok(),
+                    work_result = lead.protect(candidate.work_handle(&lead).scope(&mut work)) => work_result.ok(),
                     () = stop_requested => None,
                 };
                 let lost = lead.validate().err();

@@ -23,16 +23,15 @@ struct Caller<'a> {
 }
 
 impl LockQueues {
-    /// Runs the future after those of earlier callers have ended. Cancel safe.
-    pub(crate) async fn in_turn<T>(&self, election: &str, future: impl Future<Output = T>) -> T {
-        let (_caller, turn) = {
+    /// Waits for all earlier callers. The turn lasts until the result is dropped. Cancel safe.
+    pub(crate) async fn wait_for_turn<'a>(&'a self, election: &'a str) -> impl Sized + 'a {
+        let (caller, turn) = {
             let mut queues = lock(&self.0);
             let queue = queues.entry(election.to_owned()).or_default();
             queue.caller_count += 1;
             (Caller { queues: self, election }, Arc::clone(&queue.turn))
         };
-        let _turn = turn.lock().await;
-        future.await
+        (turn.lock_owned().await, caller)
     }
 }
 

@@ -20,7 +20,7 @@ impl JobBuilder {
     /// Waits for the lease, runs the work if it is due, and records the result. A result that
     /// cannot be recorded within the lease, or within 30 s if that is lost, is logged as a warning.
     ///
-    /// The work is dropped if the lease is lost. Work that was [asked to stop](Lead::stop_asked), or
+    /// The work is dropped if the lease is lost. Work that has seen a [request to stop](Lead::stop_asked), or
     /// whose check has failed, has not succeeded, whatever it returns. A panic is recorded as a failure,
     /// and then resumes.
     ///
@@ -83,7 +83,7 @@ impl JobBuilder {
         let outcome = match &decision {
             Decision::Start(start) => {
                 let run = job_run(&leadership, start);
-                let work = run.lead.clone().scope(async { work(run).await });
+                let work = async { run.lead.clone().scope(|_| work(run)).await };
                 Some(catch_panic(self.attempt(&leadership, work)).await)
             }
             _ => None,
@@ -108,9 +108,14 @@ impl JobBuilder {
         lead: &Lead,
         work: impl Future<Output = Result<T, E>>,
     ) -> JobOutcome<T, E> {
-        // A thread goes on after a loss, and may yet finish the job.
         let mut work = pin!(async {
-            if self.is_blocking { Ok(work.await) } else { lead.protect(work).await }
+            let mut work = pin!(work);
+            let lost = match lead.protect(&mut work).await {
+                Ok(result) => return Ok(result),
+                Err(lost) => lost,
+            };
+            // A thread goes on after a loss, and may yet finish the job.
+            if self.is_blocking { Ok(lead.wait_for_thread(work).await) } else { Err(lost) }
         });
         // The work is polled before the timer, and may block.
         let started_at = Instant::now();
@@ -135,10 +140,12 @@ impl JobBuilder {
         };
         lead.tenure.request_stop();
         tokio::select! {
-            _ = work => {}
-            () = self.candidate.sleep(self.candidate.grace_period()) => {}
+            result = work => match (result, outcome) {
+                (Ok(Ok(value)), JobOutcome::Interrupted) if !lead.tenure.is_stop_observed() => JobOutcome::Succeeded(value),
+                (_, outcome) => outcome,
+            },
+            () = self.candidate.sleep(self.candidate.grace_period()) => outcome,
         }
-        outcome
     }
 }
 

@@ -71,7 +71,7 @@ impl<C: Clone + Send + Into<BackgroundElector> + 'static> JobBuilder<C> {
     /// # async fn main() -> Result<(), Error> {
     /// # let elector = Elector::builder().connect_in_background("mem://export").await?;
     /// let job = elector.candidate("export", "host-a").job().once_per(Duration::from_secs(3600));
-    /// let task = job.attempts(3).drain_timeout(Duration::from_secs(8)).spawn_blocking(export)?;
+    /// let task = job.attempts(3).drain_timeout(Duration::from_secs(3)).spawn_blocking(export)?;
     /// // Serve requests until shutdown.
     /// task.stop().await;
     /// # Ok(())

@@ -1,13 +1,15 @@
 //! Tells the work's own handles from others, because only its calls say how the work is doing.
 
-use std::sync::Arc;
+use std::{pin::Pin, sync::Arc};
+
+use tokio::task::futures::TaskLocalFuture;
 
 use super::Lead;
 use crate::tenure::Tenure;
 
 tokio::task_local! {
-    /// The handle of the work that is running on this thread.
-    static CURRENT_WORK: Lead;
+    /// The handles of the work that is running on this thread: several if it has taken a lock.
+    static CURRENT_WORK: Vec<Lead>;
 }
 
 /// Who uses a [`Lead`].
@@ -17,15 +19,16 @@ pub(crate) enum Role {
     Supervised,
     /// Any other holder, such as a lock's body. Its caller gets the result even after a failed check.
     Holder,
-    /// Code outside the work, such as a request handler. Its checks are no progress.
+    /// Code outside the work, such as a request handler.
     Bystander,
 }
 
 impl Role {
     /// The role of a caller that looks this tenure up by name.
     pub(crate) fn of_caller(tenure: &Arc<Tenure>) -> Self {
-        let role =
-            CURRENT_WORK.try_with(|work| Arc::ptr_eq(&work.tenure, tenure).then_some(work.role));
+        let role = CURRENT_WORK.try_with(|handles| {
+            handles.iter().find(|it| Arc::ptr_eq(&it.tenure, tenure)).map(|it| it.role)
+        });
         role.ok().flatten().unwrap_or(Self::Bystander)
     }
 }
@@ -36,13 +39,30 @@ impl Lead {
     }
 
     /// Runs the work to which this handle belongs: see [`Role::of_caller`].
-    pub(crate) fn scope<W: Future>(self, work: W) -> impl Future<Output = W::Output> {
-        CURRENT_WORK.scope(self, work)
+    pub(crate) fn scope<W: Future>(
+        self,
+        work: impl FnOnce(Self) -> W,
+    ) -> TaskLocalFuture<Vec<Self>, Pin<Box<W>>> {
+        // Each enclosing future would otherwise copy the work, and a large one overflow the stack.
+        let future = self.sync_scope(|| Box::pin(work(self.clone())));
+        CURRENT_WORK.scope(self.with_outer_work(), future)
     }
 
     /// [`Lead::scope`] for blocking work.
     pub(crate) fn sync_scope<T>(&self, work: impl FnOnce() -> T) -> T {
-        CURRENT_WORK.sync_scope(self.clone(), work)
+        self.tenure.mark_work_known();
+        CURRENT_WORK.sync_scope(self.with_outer_work(), work)
+    }
+
+    fn with_outer_work(&self) -> Vec<Self> {
+        let mut handles = CURRENT_WORK.try_with(Vec::clone).unwrap_or_default();
+        handles.push(self.clone());
+        handles
+    }
+
+    /// If the application holds the `Leadership` itself, any caller may be its work.
+    pub(super) fn shows_progress(&self) -> bool {
+        self.role != Role::Bystander || !self.tenure.is_work_known()
     }
 
     pub(crate) fn on_stop_seen(&self) {

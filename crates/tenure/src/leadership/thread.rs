@@ -3,7 +3,7 @@
 //! A thread cannot be dropped like a future. So when the `Leadership` is dropped, the thread's checks
 //! fail, and the tenure is released only at its end. That also holds while the runtime shuts down.
 
-use core::time::Duration;
+use core::{pin::pin, time::Duration};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::Lead;
@@ -44,10 +44,17 @@ impl Lead {
 
     /// Waits for the work's thread, if it has one. The `Leadership` must have been dropped.
     pub(crate) async fn join_thread(&self) {
-        let ended = || self.tenure.wait_for(|state| state.ownership == Ownership::Released);
-        if self.shared.timers.timeout(QUIET_WAIT_TIME, ended()).await.is_none() {
-            tracing::warn!(election = %self.election(), "waiting for blocking work to return");
-            ended().await;
+        let ended = self.tenure.wait_for(|state| state.ownership == Ownership::Released);
+        self.wait_for_thread(ended).await;
+    }
+
+    /// Warns if the thread, whose checks are failing, takes long to end.
+    pub(crate) async fn wait_for_thread<T>(&self, ended: impl Future<Output = T>) -> T {
+        let mut ended = pin!(ended);
+        if let Some(output) = self.shared.timers.timeout(QUIET_WAIT_TIME, &mut ended).await {
+            return output;
         }
+        tracing::warn!(election = %self.election(), "waiting for blocking work to return");
+        ended.await
     }
 }

@@ -122,6 +122,7 @@ async fn service_comes_back_after_a_panic_an_error_and_a_loss() {
     testing::lose_lease(&elector).await.unwrap();
     sleep(SECOND / 3).await;
     assert!(elector.lead_of("e").is_none(), "it leads although its thread is busy");
+    assert_eq!(call.lead.check().unwrap_err().loss, tenure::Loss::SessionGone);
     drop(call);
     assert!(with_timeout(calls.recv()).await.unwrap().lead.check().is_ok());
 }
@@ -161,17 +162,19 @@ async fn job_that_outlasts_its_lease_succeeds_unless_a_check_has_failed() {
 
 /// Regression: a long run heard nothing of a shutdown, and was lost when its process was killed.
 #[tokio::test(flavor = "multi_thread")]
-async fn drain_timeout_interrupts_only_a_run_that_exceeds_it() {
+async fn drain_timeout_interrupts_only_a_run_that_sees_it_or_outlasts_its_grace() {
     let interrupted = (RunResult::Failed(None), Some(RunReason::Interrupted));
     for (body, timeout, expected) in [
         ("finishes", HOUR, (RunResult::Succeeded, None)),
+        ("finishes", Duration::ZERO, (RunResult::Succeeded, None)),
         ("listens", SECOND / 5, interrupted),
         ("blocks", SECOND / 5, interrupted),
         ("hangs", SECOND / 5, interrupted),
     ] {
-        let elector = elector(&format!("drain-{body}")).await;
+        let elector = elector(&format!("drain-{body}-{timeout:?}")).await;
         let (started_tx, mut started) = unbounded_channel();
-        let task = every(SECOND, &elector, "a").drain_timeout(timeout).spawn(move |run| {
+        let job = elector.candidate("e", "a").grace(2 * SECOND).job().once_per(SECOND);
+        let task = job.drain_timeout(timeout).spawn(move |run| {
             let result = started_tx.send(());
             async move {
                 match body {

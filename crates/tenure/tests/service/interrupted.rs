@@ -157,3 +157,26 @@ async fn only_the_works_own_checks_are_progress() {
         assert_eq!(!leads.is_empty(), is_hung);
     }
 }
+
+#[tokio::test]
+async fn work_that_looks_up_its_own_tenure_makes_progress() {
+    let elector = &elector("lookups").await;
+    let candidate = |name| elector.candidate(name, "a").stall_after(50 * STEP);
+    let work = async |lead: Option<Lead>| {
+        for _ in 0..100 {
+            lead.as_ref().unwrap().check()?;
+            sleep(STEP).await;
+        }
+        Ok::<_, Error>(())
+    };
+    let held = async {
+        let mut campaign = candidate("held").start()?;
+        let _leadership = campaign.elected().await?;
+        work(elector.lead_of("held")).await
+    };
+    let early = candidate("early").lock(HOUR, |_| work(elector.lead_of("early")));
+    let nested = candidate("outer").lock(HOUR, |_| {
+        elector.candidate("inner", "a").lock(HOUR, |_| work(elector.lead_of("outer")))
+    });
+    tokio::try_join!(held, early, nested).unwrap();
+}

@@ -14,7 +14,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{become_leader, elector, with_timeout};
+use super::{HOUR, become_leader, elector, with_timeout};
 
 const STEP: Duration = Duration::from_millis(10);
 
@@ -26,7 +26,7 @@ async fn concurrent_callers_of_two_instances_take_turns() {
         let elector = elector("turns").await;
         for _ in 0..10 {
             let resource = Arc::clone(&resource);
-            callers.spawn(elector.candidate("e", id).lock(|lead| async move {
+            callers.spawn(elector.candidate("e", id).lock(HOUR, |lead| async move {
                 let guard = resource.try_lock();
                 assert_safe!(guard.is_ok(), "two callers hold the lock");
                 sleep(STEP).await;
@@ -41,22 +41,42 @@ async fn concurrent_callers_of_two_instances_take_turns() {
 #[tokio::test]
 async fn cancelled_callers_leave_nothing_behind() {
     let (one, two) = (elector("cancelled").await, elector("cancelled").await);
-    let give_up =
-        || timeout(5 * STEP, one.candidate("e", "a").lock(|_| pending::<Result<(), Error>>()));
+    let give_up = || {
+        timeout(5 * STEP, one.candidate("e", "a").lock(HOUR, |_| pending::<Result<(), Error>>()))
+    };
     let holder = become_leader(&two, "b").await;
     assert!(matches!(tokio::join!(give_up(), give_up()), (Err(_), Err(_))));
     drop(holder);
     assert!(matches!(tokio::join!(give_up(), give_up()), (Err(_), Err(_))));
-    with_timeout(one.candidate("e", "a").lock(|_| ready(Ok::<_, Error>(())))).await.unwrap();
+    with_timeout(one.candidate("e", "a").lock(HOUR, |_| ready(Ok::<_, Error>(())))).await.unwrap();
     assert!(!format!("{one:?}").contains("caller_count"), "a queue remains");
 }
 
 #[tokio::test]
 async fn loss_is_an_error() {
     let elector = elector("lock-lost").await;
-    let locked = elector.candidate("e", "a").lock(|_| async {
+    let locked = elector.candidate("e", "a").lock(HOUR, |_| async {
         testing::lose_lease(&elector).await?;
         pending::<Result<(), Error>>().await
     });
     assert!(matches!(with_timeout(locked).await, Err(Error::Lost(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn max_wait_limits_the_wait_and_not_the_work() {
+    let (one, two) = (elector("max-wait").await, elector("max-wait").await);
+    let lock = async |elector: &tenure::Elector, id, delay| {
+        sleep(delay).await;
+        let work = |_| async {
+            sleep(HOUR).await;
+            Ok(())
+        };
+        elector.candidate("e", id).lock(STEP, work).await
+    };
+    let results =
+        tokio::join!(lock(&one, "a", STEP), lock(&one, "a", 2 * STEP), lock(&two, "b", 2 * STEP));
+    assert!(
+        matches!(results, (Ok(()), Err(Error::LockTimeout(_)), Err(Error::LockTimeout(_)))),
+        "{results:?}"
+    );
 }

@@ -164,3 +164,18 @@ async fn invalid_url_or_name_is_returned_and_not_retried() {
     let task = elector.candidate("no name", "a").spawn(|_| pending::<Result<(), Error>>());
     assert!(matches!(task, Err(Error::Name(_))));
 }
+
+#[tokio::test]
+#[allow(clippy::large_stack_arrays)] // the subject of this test
+async fn work_with_a_large_buffer_fits_on_the_stack() {
+    let (ends_tx, mut ends) = unbounded_channel();
+    let _task = elector("large").await.candidate("e", "a").spawn(move |_| {
+        let ends_tx = ends_tx.clone();
+        async move {
+            let buffer = [1_u8; 64 * 1024];
+            tokio::task::yield_now().await;
+            ends_tx.send(core::hint::black_box(&buffer)[0])
+        }
+    });
+    assert_eq!(with_timeout(ends.recv()).await, Some(1));
+}
