@@ -227,6 +227,7 @@ impl Error {
                     | Refusal::Limit { .. }
                     | Refusal::Later { .. }
             ),
+            Self::LockTimeout(_) => true,
             Self::Name(_)
             | Self::Job(_)
             | Self::OtherCluster { .. }
