@@ -241,8 +241,11 @@ impl Tenure {
         self.is_work_known.load(Ordering::Relaxed)
     }
 
+    /// Ignored once the tenure is given up: that wakes the helpers of work that may have finished.
     pub(crate) fn mark_stop_observed(&self) {
-        self.is_stop_observed.store(true, Ordering::Relaxed);
+        if !self.state().is_given_up() {
+            self.is_stop_observed.store(true, Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn is_stop_observed(&self) -> bool {

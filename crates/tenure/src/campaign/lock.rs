@@ -30,8 +30,10 @@ impl Candidate {
     /// # }
     /// ```
     ///
-    /// The wait includes the requests to the store, so allow a second even for a free lock. The lock is not
-    /// reentrant. Behind a transaction pooler such as PgBouncer, a busy instance can keep it from the others.
+    /// The wait includes the requests to the store, so allow a second even for a free lock. During an outage,
+    /// the release can take 5 s more. The lock is not reentrant.
+    ///
+    /// Behind a transaction pooler such as PgBouncer, a busy instance can keep it from the others.
     ///
     /// # Errors
     /// [`Error::LockTimeout`] after `max_wait`. [`Error::Lost`] if the lease is lost: the work is then

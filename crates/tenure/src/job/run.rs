@@ -20,7 +20,7 @@ impl JobBuilder {
     /// Waits for the lease, runs the work if it is due, and records the result. A result that
     /// cannot be recorded within the lease, or within 30 s if that is lost, is logged as a warning.
     ///
-    /// The work is dropped if the lease is lost. Work that has seen a [request to stop](Lead::stop_asked), or
+    /// The work is dropped if the lease is lost. Work that was [asked to stop](Lead::stop_asked), or
     /// whose check has failed, has not succeeded, whatever it returns. A panic is recorded as a failure,
     /// and then resumes.
     ///
@@ -138,11 +138,14 @@ impl JobBuilder {
             () = lead.tenure.wait_for(TenureState::should_stop) => JobOutcome::Interrupted,
             () = time_limit => JobOutcome::TimedOut,
         };
+        // A run that has not seen a shutdown may still succeed. For a handover that is unknown, since a
+        // subtask can learn of it through `lead_of`.
+        let is_shutdown = lead.tenure.state().is_stop_requested;
         lead.tenure.request_stop();
         tokio::select! {
-            result = work => match (result, outcome) {
-                (Ok(Ok(value)), JobOutcome::Interrupted) if !lead.tenure.is_stop_observed() => JobOutcome::Succeeded(value),
-                (_, outcome) => outcome,
+            result = work => match result {
+                Ok(Ok(value)) if is_shutdown && !lead.tenure.is_stop_observed() => JobOutcome::Succeeded(value),
+                _ => outcome,
             },
             () = self.candidate.sleep(self.candidate.grace_period()) => outcome,
         }

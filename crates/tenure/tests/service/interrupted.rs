@@ -180,3 +180,33 @@ async fn work_that_looks_up_its_own_tenure_makes_progress() {
     });
     tokio::try_join!(held, early, nested).unwrap();
 }
+
+/// The release ends the helper's wait, after the work has finished.
+#[test]
+fn helper_that_outlives_a_service_does_not_interrupt_it() {
+    let elector = tenure::blocking::Elector::from(wait(elector("helper")));
+    for _ in 0..200 {
+        let helper = elector.candidate("e", "a").service(true).run(|lead| {
+            let lead = lead.clone();
+            let helper = std::thread::spawn(move || lost_within(&lead, HOUR));
+            std::thread::sleep(STEP / 10);
+            Ok::<_, Error>(helper)
+        });
+        assert!(helper.unwrap().join().unwrap().is_some());
+    }
+}
+
+#[tokio::test]
+async fn job_whose_subtask_has_seen_a_handover_has_not_succeeded() {
+    let (one, two) = (elector("subtask").await, elector("subtask").await);
+    let outcome = one.candidate("e", "a").grace(HOUR).job().run(|_| {
+        let (one, two) = (one.clone(), two.clone());
+        tokio::spawn(async move {
+            let _standby = two.candidate("e", "b").start().unwrap();
+            one.election("e").ask_handover(None).await.unwrap();
+            one.lead_of("e").unwrap().handover_asked().await;
+            sleep(STEP).await;
+        })
+    });
+    assert!(matches!(outcome.await, Ok(JobOutcome::Interrupted)));
+}
