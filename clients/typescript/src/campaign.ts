@@ -3,7 +3,7 @@
 import { inspect } from 'node:util';
 import { Candidacy } from './candidacy.js';
 import { CandidateRequest } from './candidate-request.js';
-import { releaseOnCrash } from './crash.js';
+import { reportOnCrash } from './crash.js';
 import { hasCode, messageOf, Refused, Unavailable } from './errors.js';
 import { type Leadership, LeadershipMonitor } from './leadership.js';
 import type { LeadOptions, TryOptions } from './options.js';
@@ -210,9 +210,7 @@ class Campaign<T> {
         );
       });
     });
-    const cancelCrashReport = releaseOnCrash((error) =>
-      this.#signal?.aborted ? undefined : candidacy.prepareRelease(failedRun(error)),
-    );
+    const cancelCrashReport = reportOnCrash(() => (this.#signal?.aborted ? undefined : candidacy.prepareCrashReport()));
     let settled: { value: T } | { error: unknown };
     try {
       settled = { value: await this.#body(monitor.leadership) };

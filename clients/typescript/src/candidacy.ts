@@ -133,13 +133,11 @@ export class Candidacy {
     controller.abort();
   }
 
-  /** The release of a service whose process is about to end. There is none if its work can outlive the process. */
-  prepareRelease(result: Query): PreparedRequest | undefined {
-    const { isService, options } = this.#request;
-    if (!isService || options.pid === false || this.end || !this.#connection?.features.includes('service'))
-      return undefined;
+  /** Tells the port that a service's process is about to end with an error. */
+  prepareCrashReport(): PreparedRequest | undefined {
+    if (!this.#request.isService || this.end || !this.#connection?.features.includes('crashed')) return undefined;
     const { port, portId } = this.#connection;
-    return port.prepareRelease?.(this.#request, { token: this.token, port: portId, ...result });
+    return port.prepareCheck?.(this.#request, { port: portId, crashed: 'true' });
   }
 
   /** Retries until a load balancer picks the port that holds the `PUT`. `sent` is just before the last request. */

@@ -164,13 +164,13 @@ export class HttpPort implements Port {
     await this.#call('DELETE', candidatePath(candidate, query), signal, query.resume !== undefined);
   }
 
-  prepareRelease(candidate: Candidate, query: Query): PreparedRequest | undefined {
+  prepareCheck(candidate: Candidate, query: Query): PreparedRequest | undefined {
     if (!this.#address) return undefined;
     const { protocol, host, port } = this.#url;
-    const headers = { ...this.#credentials?.headers, host };
-    const path = this.#prefix + candidatePath(candidate, query);
+    const headers = { ...this.#credentials?.headers, host, 'content-type': 'application/json' };
+    const path = this.#prefix + candidatePath(candidate, query, '/check');
     // Not the host's name: a lookup cannot be cancelled, and would hold up the exit.
-    return { ...this.#credentials?.tls, protocol, hostname: this.#address, port, method: 'DELETE', path, headers };
+    return { ...this.#credentials?.tls, protocol, hostname: this.#address, port, method: 'POST', path, headers };
   }
 
   async report(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void> {

@@ -18,6 +18,11 @@ export interface Leadership {
 
 const monitors = new WeakMap<Leadership, LeadershipMonitor>();
 
+/** Whether a campaign has granted this value. */
+export function isLeadership(value: unknown): boolean {
+  return monitors.has(value as Leadership);
+}
+
 /**
  * Waits out a stall: resolves with a valid leadership once the same token is renewed, or with undefined if the body
  * must stop for any reason other than `time_short`.

@@ -5,6 +5,7 @@ import { Cron, SchedulerRegistry } from '@nestjs/schedule';
 import { deadlineQuery } from './candidate-request.js';
 import { badOption } from './errors.js';
 import { type Body, type DeadlineOptions, type LeadOptions, tryLead } from './index.js';
+import { isLeadership } from './leadership.js';
 import { electionName } from './report.js';
 import { Notifier } from './time.js';
 
@@ -105,8 +106,8 @@ export function OncePerTick(name: string, cronTime: string, options: TickOptions
       this: { [RUNNER]: TenureCron; [REGISTRY]: SchedulerRegistry },
       ...args: unknown[]
     ) {
-      // A unit test constructs the object without Nest, and supplies the leadership and the tick.
-      if (!this[RUNNER] && args.length > 0) return method.apply(this, args);
+      // Only a test supplies a leadership and a tick. The scheduler passes an argument too.
+      if (isLeadership(args[0]) && args[1] instanceof Date) return method.apply(this, args);
       const schedule = this[REGISTRY].getCronJob(name).cronTime;
       const tickAfter = (time: number) => schedule.getNextDateFrom(new Date(time), timeZone).toMillis();
       const tick = dueTick(name, tickAfter);

@@ -49,7 +49,7 @@ export interface Port {
   contend(candidate: Candidate, query: Query, signal: AbortSignal): Promise<AsyncGenerator<PortMessage, void>>;
   check(candidate: Candidate, query: Query, signal: AbortSignal): Promise<PortMessage>;
   release(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void>;
-  prepareRelease?(candidate: Candidate, query: Query): PreparedRequest | undefined;
+  prepareCheck?(candidate: Candidate, query: Query): PreparedRequest | undefined;
   /** Without a token, the run took place under another election. */
   report?(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void>;
   /** The run counts as lost if the signal is aborted, or this process ends, before its result is recorded. */

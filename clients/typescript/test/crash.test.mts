@@ -2,11 +2,12 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { existsSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { describe, it, type TestContext } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { buildSync } from 'esbuild';
 import { lead, leader } from 'tenure';
 import { MemoryStore } from 'tenure/testing';
@@ -16,19 +17,18 @@ const THROW = `throw new Error('boom');`;
 
 /** Runs `action` outside the body, once it leads. */
 const program = (action: string, options = '') => `
-  import { writeFileSync } from 'node:fs';
   import { Worker } from 'node:worker_threads';
   import { start } from 'tenure';
   const body = () => new Promise(() => setImmediate(() => { ${action} }));
   const campaign = start('e', body, { ttlMs: ${LONG_TTL_MS}, ${options} });`;
 
-/** A port that elects everybody, and never responds to a release. */
-async function stalledPort(t: TestContext, onRelease: () => void): Promise<Record<string, string>> {
+/** A port that elects everybody, and never responds to a release or a crash report. */
+async function stalledPort(t: TestContext, methods: unknown[]): Promise<Record<string, string>> {
   const grant = { event: 'contends', leads: true, token: 1, valid_ms: LONG_TTL_MS };
-  const server = createServer(({ method }, response) => {
-    if (method === 'DELETE') onRelease();
+  const server = createServer(({ method, url }, response) => {
+    if (method === 'DELETE' || url?.includes('crashed')) methods.push(method);
     else if (method === 'PUT') response.write(`${JSON.stringify(grant)}\n`);
-    else response.end(JSON.stringify({ ...grant, can: ['grant', 'service'] }));
+    else response.end(JSON.stringify({ ...grant, can: ['grant', 'service', 'crashed'] }));
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
   t.after(() => server.close().closeAllConnections());
@@ -39,10 +39,11 @@ async function stalledPort(t: TestContext, onRelease: () => void): Promise<Recor
 describe('a crash', { concurrency: 2 }, () => {
   for (const [cause, action, code] of [
     ['an exception', THROW, 1],
+    ['an exception beside a thread', `new Worker('setInterval(() => {}, 1000)', { eval: true }); ${THROW}`, 1],
     ['a rejection', `Promise.reject(new Error('boom'));`, 1],
     [
       'a handler that exits',
-      `process.on('uncaughtException', (e) => { console.error(e); process.exit(3); }); ${THROW}`,
+      `process.on('uncaughtException', (e) => { console.error(e); setTimeout(process.exit, 10, 3); }); ${THROW}`,
       3,
     ],
   ] as const) {
@@ -62,41 +63,39 @@ describe('a crash', { concurrency: 2 }, () => {
     });
   }
 
-  it('releases after all exit hooks, preloads nothing, and exits without a response', async (t) => {
-    let marker = '';
-    const hookHadRun: boolean[] = [];
-    const env = await stalledPort(t, () => hookHadRun.push(existsSync(marker)));
-    await until('a release', async () => {
-      marker = join(scratch(t), 'marker');
-      writeFileSync(`${marker}.cjs`, `require('fs').writeSync(1, 'preloaded\\n');`);
-      const hook = `
-        const { emit } = process;
-        process.emit = (event, ...args) => {
-          const result = emit.call(process, event, ...args);
-          if (event === 'exit') writeFileSync('${marker}', '');
-          return result;
-        };`;
-      const child = Child.of(t, program(hook + THROW), { ...env, NODE_OPTIONS: `--require ${marker}.cjs` });
+  it('releases nothing, preloads nothing, and exits without a response', async (t) => {
+    const methods: unknown[] = [];
+    const preload = join(scratch(t), 'preload.cjs');
+    writeFileSync(preload, `require('fs').writeSync(1, 'preloaded\\n');`);
+    const env = { ...(await stalledPort(t, methods)), NODE_OPTIONS: `--require ${preload}` };
+    await until('a report', async () => {
+      const child = Child.of(t, program(THROW), env);
       await child.expectExit(1);
       assert.deepEqual(child.lines, ['preloaded']);
-      return hookHadRun.length;
+      return methods.length;
     });
-    assert(hookHadRun.every(Boolean));
+    assert(!methods.includes('DELETE'));
+  });
+
+  it('is recorded while the lease still protects child processes', async (t) => {
+    await until('a failure', async () => {
+      const { url } = await node(t);
+      await Child.of(t, program(THROW, 'pid: false'), { TENURE_HTTP: url }).expectExit(1);
+      await sleep(1000);
+      assert.notEqual(await leader('e', { url }), null);
+      return /"restarting"/.test(await (await fetch(`${url}/v1/services`)).text());
+    });
   });
 
   for (const [situation, source] of Object.entries({
-    'the application survives it': program(
-      `process.on('uncaughtException', () => process.nextTick(process.exit, 1)); ${THROW}`,
-    ),
-    'a worker thread may still act': program(`new Worker('setInterval(() => {}, 1000)', { eval: true }); ${THROW}`),
-    'child processes may still act': program(THROW, 'pid: false'),
+    'the process exits without an exception': program('process.exit(1);'),
     'the campaign is no service': program(THROW, 'service: false'),
     'the campaign is closing': program(`campaign.close(); ${THROW}`),
   })) {
-    it(`releases nothing if ${situation}`, async (t) => {
-      let releases = 0;
-      await Child.of(t, source, await stalledPort(t, () => releases++)).expectExit(1);
-      assert.equal(releases, 0);
+    it(`is not reported if ${situation}`, async (t) => {
+      const methods: unknown[] = [];
+      await Child.of(t, source, await stalledPort(t, methods)).expectExit(1);
+      assert.deepEqual(methods, []);
     });
   }
 

@@ -53,4 +53,6 @@ it('a test can call a method with @OncePerTick', async () => {
   const tick = new Date(0);
   const options = { store: new MemoryStore(), ttlMs: LONG_TTL_MS };
   assert.deepEqual(await lead('e', (leadership) => new Reports().write(leadership, tick), options), [1n, tick]);
+  // The scheduler's call, on an object from `useFactory`, into which Nest injects nothing.
+  await assert.rejects(Reflect.apply(Reports.prototype.write, new Reports(), [() => {}]));
 });

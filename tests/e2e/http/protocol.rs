@@ -30,7 +30,7 @@ const PATH: &str = "/v1/elections/jobs/candidates";
 const LONG_LEASE: &str = "checks=true&ttl_ms=600000";
 
 /// The capabilities that a port has with every store.
-const CAPABILITIES: [&str; 12] = [
+const CAPABILITIES: [&str; 13] = [
     "candidates",
     "pid",
     "hang_ms",
@@ -43,6 +43,7 @@ const CAPABILITIES: [&str; 12] = [
     "slot_since",
     "jobs",
     "service",
+    "crashed",
 ];
 
 /// A candidate whose connection belongs to this process.

@@ -289,6 +289,10 @@ impl CandidateTask {
             let reason = loss.as_str();
             self.lines.send(&json!({ "event": "lost", "token": token, "reason": reason }));
         }
+        let has_crashed = self.registration.lock().has_crashed && self.has_vanished(&end_reason);
+        if has_crashed {
+            service.finish(ServiceEnd::Failed).await;
+        }
         // A client that released through another port must not find its id in use here.
         let has_moved =
             matches!(end_reason, Wakeup::Disconnected) && self.registration.lock().ticket.is_some();
@@ -300,7 +304,7 @@ impl CandidateTask {
             }
         };
         if !matches!(next_step, NextStep::Abandon) {
-            let has_vanished = self.has_vanished(&end_reason);
+            let has_vanished = self.has_vanished(&end_reason) && !has_crashed;
             let result = self.registration.lock().result.take();
             let pending = &self.id_guard.state.candidates.pending_results;
             recorder.finish(result.filter(|_| !is_service), elector, pending).await;
@@ -362,6 +366,7 @@ impl CandidateTask {
         status.lead = None;
         status.ticket = None;
         status.is_closing = false;
+        status.has_crashed = false;
         if is_lost && !has_stopped && !status.has_stopped {
             NextStep::Contend
         } else {

@@ -117,6 +117,7 @@ pub(super) fn capabilities(state: &ServerState) -> Json {
     if state.ensure_candidates_supported().is_ok() {
         features.extend(["candidates", "pid", "hang_ms", "wait_ms", "slot"]);
         features.extend(["grant", "port", "timeout_ms", "result", "slot_since", "jobs", "service"]);
+        features.push("crashed");
     }
     if state.uses_quorum() {
         features.extend(["resume", "late_result", "release"]);

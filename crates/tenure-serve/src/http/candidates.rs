@@ -112,6 +112,8 @@ pub(super) struct CandidateState {
     pub(super) is_closing: bool,
     /// The client's work has stopped, whichever tenure it ran under.
     pub(super) has_stopped: bool,
+    /// The client is about to exit after an uncaught error. Its work may still be running.
+    pub(super) has_crashed: bool,
     /// The slot is being recorded. A shutdown waits for that, so that the work can still start.
     pub(super) is_taking_slot: bool,
     /// Checks give the client a ticket.
@@ -186,7 +188,7 @@ impl Registration {
     /// The current tenure and its deadline, which is recorded as promised to the client.
     pub(super) fn promise_deadline(&self) -> Option<PromisedDeadline> {
         let mut status = self.lock();
-        if status.is_closing || status.has_stopped {
+        if status.is_closing || status.has_stopped || status.has_crashed {
             return None;
         }
         let lead = status.lead.as_ref()?;
@@ -382,6 +384,18 @@ impl Candidates {
         let mut response = json!({ "leads": true, "ttl_ms": millis(promise_deadline.ttl) });
         promise_deadline.add_to(&mut response, clock::moment(), drift);
         Ok(response)
+    }
+
+    /// Makes the coming end of the client a failure of its service. Releases nothing.
+    pub(super) fn mark_crashed(
+        &self,
+        election: &ElectionName,
+        id: &CandidateId,
+    ) -> Result<(), Problem> {
+        let registration = self.find(election, id)?;
+        let mut status = registration.lock();
+        status.has_crashed = status.lead.is_some();
+        Ok(())
     }
 
     /// Handles a release, with which the client reports that its work has stopped.

@@ -259,6 +259,9 @@ async fn respond(
                 return Ok(response);
             }
             let (election, id) = parse_names(name, id)?;
+            if target.value("crashed")?.unwrap_or(false) {
+                state.candidates.mark_crashed(&election, &id)?;
+            }
             Ok(json_response(&state.candidates.check(&election, &id, state.drift)?))
         }
         (&Method::POST, ["v1", "elections", name, "candidates", id, "result"]) => {
