@@ -9,7 +9,10 @@ import { now } from './time.js';
 
 type PrepareReport = () => PreparedRequest | undefined;
 
-const TIMEOUT_MS = 1000;
+/** Includes the start of a thread, which takes a second in a container with a tenth of a core. */
+const TIMEOUT_MS = 3000;
+/** Success, SIGINT and SIGTERM. */
+const ORDERLY_EXIT_CODES = [0, 130, 143];
 /** An exit within this time of an exception is put down to it. A handler may flush its logs first. */
 const MAX_EXIT_DELAY_MS = 10_000;
 
@@ -46,7 +49,7 @@ function onUncaughtException(): void {
 }
 
 function onExit(code: number): void {
-  if (code === 0 || now() - lastExceptionAt > MAX_EXIT_DELAY_MS) return;
+  if (ORDERLY_EXIT_CODES.includes(code) || now() - lastExceptionAt > MAX_EXIT_DELAY_MS) return;
   try {
     const requests = [...services].flatMap((prepare) => prepare() ?? []);
     if (requests.length === 0) return;

@@ -99,6 +99,13 @@ describe('a crash', { concurrency: 2 }, () => {
     });
   }
 
+  it('is not reported if the process survives it, and then exits for SIGTERM', async (t) => {
+    const methods: unknown[] = [];
+    const source = program(`process.on('uncaughtException', () => setImmediate(process.exit, 143)); ${THROW}`);
+    await Child.of(t, source, await stalledPort(t, methods)).expectExit(143);
+    assert.deepEqual(methods, []);
+  });
+
   it('is watched by one listener, and only while bodies run', async () => {
     const count = () => process.listenerCount('uncaughtExceptionMonitor');
     const [before, store] = [count(), new MemoryStore()];
