@@ -195,7 +195,8 @@ impl<C> JobBuilder<C> {
     ///
     /// The work is then [asked to stop](Lead::stop_asked), and has [`Candidate::grace`] for that. If it sees
     /// the request or outlasts the grace period, its run is recorded as interrupted, and another instance
-    /// repeats it if [`attempts`](Self::attempts) allows.
+    /// repeats it if [`attempts`](Self::attempts) allows. Asynchronous work has no grace period by
+    /// default, and is dropped at once.
     ///
     /// The process should end before it is killed, which Docker does after 10 s. For blocking work, allow
     /// for this timeout, 5 s of grace and its longest step.

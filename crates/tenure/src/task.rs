@@ -50,10 +50,11 @@ impl Task {
     }
 
     /// Stops the task, and waits until it has released its lease, so that a successor starts at
-    /// once. A service has its [`Candidate::grace`] to finish, and a job's run as long as it takes, or its
-    /// [`drain_timeout`](crate::job::JobBuilder::drain_timeout). Blocking work is awaited until it returns.
-    /// While the store is down, a run's result is retried for up to five minutes. Stop several tasks at
-    /// once, so that their times do not add up: `tokio::join!(billing.stop(), export.stop())`.
+    /// once. A service has its [`Candidate::grace`] to finish. A job's run may finish, unless its
+    /// [`drain_timeout`](crate::job::JobBuilder::drain_timeout) ends first. Blocking work is awaited until it returns.
+    /// While the store is down, recording a run's result is retried for up to five minutes.
+    ///
+    /// Stop several tasks at once, so that their times do not add up: `tokio::join!(billing.stop(), export.stop())`.
     ///
     /// # Cancel safety
     /// After the first poll, the task stops even if this future is dropped.
@@ -180,7 +181,7 @@ impl<C: Clone + Send + Into<BackgroundElector> + 'static> Candidate<C> {
     /// | event | [`Lead::is_stop_asked`] is true | [`Lead::check`] fails | the successor starts |
     /// |---|---|---|---|
     /// | a shutdown or a handover | at once | after [`Candidate::grace`], 5 s by default | after the work has returned |
-    /// | an outage, an eviction or a stall | when the lease is lost | at the same time | when the lease has expired, even if the work still runs |
+    /// | an outage, an eviction or a stall | when the lease is lost | at the same time | at the latest when the lease has expired, even if the work still runs |
     ///
     /// So call `check` before each effect, and use a [fence](crate::fence) if a late one would do harm.
     /// Set [`Candidate::stall_after`] to let another instance take over from a thread that hangs. This

@@ -33,7 +33,7 @@ impl Candidate {
     /// The wait includes the requests to the store, so allow a second even for a free lock. During an outage,
     /// the release can take 5 s more. The lock is not reentrant.
     ///
-    /// Behind a transaction pooler such as PgBouncer, a busy instance can keep it from the others.
+    /// Behind a transaction pooler such as PgBouncer, a busy instance can starve the others of the lock.
     ///
     /// # Errors
     /// [`Error::LockTimeout`] after `max_wait`. [`Error::Lost`] if the lease is lost: the work is then

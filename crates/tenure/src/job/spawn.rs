@@ -60,7 +60,7 @@ impl<C: Clone + Send + Into<BackgroundElector> + 'static> JobBuilder<C> {
     /// fn export(run: JobRun) -> Result<(), Error> {
     ///     for page in 0..1000 {
     ///         if run.lead.is_stop_asked() {
-    ///             break; // this run is no success, although it returns `Ok`
+    ///             break; // recorded as interrupted, despite the `Ok`
     ///         }
     ///         println!("exporting page {page} under token {}", run.lead.check()?);
     ///     }
