@@ -54,6 +54,8 @@ impl Site {
         wait_until("its record", || self.work()["state"] == "running");
         let earlier = self.work()["last_failure"]["id"].take();
         leader.signal(signal);
+        // The end is recorded before the release, while the service still counts as running.
+        wait_until("its successor", || replicas.iter().any(|it| it.stderr().contains("serves")));
         wait_until("its end", || {
             let work = self.work();
             work["state"] == "running" && work["last_failure"]["id"] != earlier

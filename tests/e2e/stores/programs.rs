@@ -142,6 +142,11 @@ fn lead(web: &HttpClient, name: &str, options: &str, result: &str, body: impl Fn
 #[test]
 fn on_nodes() {
     let cluster = ClusterSpec::new(1).without_candidates().start();
+    // A new cluster takes a second to accept records, and a release waits no longer for them.
+    wait_until("a raised version", || {
+        tenure("cluster status --json").url(&cluster.url()).ok().json()["version"].as_u64()
+            > Some(1)
+    });
     assert_library_records_services(&cluster.url());
     assert_port_records_services(&cluster.url(), cluster.path());
 }

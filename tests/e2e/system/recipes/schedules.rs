@@ -32,8 +32,11 @@ fn run_count(sandbox: &Sandbox) -> usize {
 /// Asserts that both hosts trigger the job but only one runs it, and that both do without Tenure.
 #[track_caller]
 fn assert_runs_once(sandbox: &mut Sandbox, start: impl Fn(&mut Sandbox, &str)) {
+    // The history cannot show that both are done: a host that finds the job finished does not contend.
+    let script = "unset LD_PRELOAD FAKETIME\n/usr/local/bin/.tenure \"$@\"\necho >>/srv/app/exits";
+    sandbox.install_script("tenure", script);
     HOSTS.iter().for_each(|host| start(sandbox, host));
-    sandbox.wait_for_history("nightly", HOSTS.len());
+    sandbox.wait_until("exit on each host", |it| it.read("app/exits").len() == HOSTS.len());
     assert_safe!(run_count(sandbox) <= 1, "the job ran twice");
     assert_eq!(run_count(sandbox), 1);
     HOSTS.iter().for_each(|host| sandbox.signal(host, "KILL"));
