@@ -145,7 +145,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} omits jobs from its metrics"
-          description: "A run record is unreadable, or there are more than 1000 jobs. Forget old ones, or name those that matter in the scrape job, under params.election. See which: tenure jobs"
+          description: "A run record is unreadable, or there are more than 1000 jobs. Forget old ones, or name those that matter in the scrape job, under params.election. See which: tenure jobs. If that is slow, remove old lock names: tenure forget --unused-for 7d"
 
   - name: tenure-quorum
     rules:

@@ -14,7 +14,7 @@ use tenure_command::{
 };
 use tenure_core::{
     ElectionName, View,
-    backend::StoreProfile,
+    backend::{StoreError, StoreProfile},
     partitions::{count_name, partition_name},
     work::JobUpdate,
 };
@@ -113,22 +113,21 @@ impl Reader {
             Self::Nodes(client) => {
                 Ok(health::assess(client.list(prefix).await?, true, clock::wall_time()))
             }
-            Self::Store { elector, timeout, .. } => {
-                let list = health::store::list(elector, prefix);
-                let list = tokio::time::timeout(*timeout * REQUESTS_PER_LIST, list).await.map_err(
-                    |_| {
-                        let reason = "the request timed out";
-                        Failure::new(
-                            Exit::Unavailable,
-                            "cannot list elections",
-                            reason,
-                            "try again",
-                        )
-                    },
-                )?;
-                Ok(health::group(list.map_err(|error| to_failure(&error))?, true))
-            }
+            Self::Store { elector, timeout, .. } => Ok(health::group(
+                with_list_timeout(*timeout, health::store::list(elector, prefix)).await?,
+                true,
+            )),
         }
+    }
+
+    /// Like [`Self::list`], but may omit idle elections without a record. Also returns their number.
+    pub(crate) async fn overview(&self, prefix: &str) -> CliResult<(Vec<Assessment>, usize)> {
+        let Self::Store { elector, timeout, .. } = self else {
+            return Ok((self.list(prefix).await?, 0));
+        };
+        let overview =
+            with_list_timeout(*timeout, health::store::overview(elector, prefix)).await?;
+        Ok((health::group(overview.list, true), overview.omitted))
     }
 
     /// One name, with its partitions or slots.
@@ -232,6 +231,24 @@ impl Drop for Reader {
             elector.close();
         }
     }
+}
+
+async fn with_list_timeout<T>(
+    timeout: Duration,
+    list: impl Future<Output = Result<T, Error>>,
+) -> CliResult<T> {
+    let result = tokio::time::timeout(timeout * REQUESTS_PER_LIST, list).await;
+    let reason = match result {
+        Ok(Err(error @ Error::List(StoreError::Unavailable { .. }))) => error.to_string(),
+        Ok(result) => return result.map_err(|error| to_failure(&error)),
+        Err(_) => String::from("the request timed out"),
+    };
+    Err(Failure::new(
+        Exit::Unavailable,
+        "cannot list elections",
+        reason,
+        health::store::SLOW_LIST_ADVICE,
+    ))
 }
 
 pub(crate) fn to_failure(error: &Error) -> Failure {

@@ -19,7 +19,7 @@ WITH here AS MATERIALIZED ({here}),
            FROM {line} AS line LEFT JOIN {leases} AS lease ON lease.election = $3
      ),
      may AS (
-         SELECT here.now, (extract(epoch FROM here.now) * 1000000)::bigint AS micros
+         SELECT here.now, greatest((extract(epoch FROM here.now) * 1000000)::bigint, {floor} + 1) AS micros
            FROM here, grace
           WHERE grace.lineage = here.lineage AND grace.until <= here.now AND NOT EXISTS (TABLE returned)
      ),

@@ -22,8 +22,8 @@ WITH here AS MATERIALIZED (
                 CASE WHEN $7 > 0 THEN here.now + $7 * interval '1 millisecond' ELSE 'epoch' END
            FROM here, chosen
          ON CONFLICT (election) DO UPDATE SET
-                (process, session, candidate, value, ttl_ms, since, expires_at) =
-                ($3, $4, $5, $6, $7, EXCLUDED.since, EXCLUDED.expires_at)
+                (process, session, candidate, value, ttl_ms, expires_at) = ($3, $4, $5, $6, $7, EXCLUDED.expires_at),
+                since = CASE WHEN standby.expires_at > EXCLUDED.since THEN standby.since ELSE EXCLUDED.since END
           WHERE standby.process = $3 AND standby.session = $4 OR standby.expires_at <= EXCLUDED.since
          RETURNING 1
      )

@@ -4,9 +4,8 @@ UPDATE {leases} AS lease
    -- The clock is read again after a concurrent update, so a renewal that was overtaken cannot shorten the lease.
    SET expires_at = clock_timestamp() + hold.ttl_ms * interval '1 millisecond'
   FROM here, unnest($4, $5, $6) AS hold (election, token, ttl_ms)
- WHERE lease.election = hold.election {only_first}
+ WHERE lease.election = hold.election
    AND lease.token = hold.token
-   AND lease.process = $2
-   AND lease.session = $3
+   AND (lease.process = $2 AND lease.session = $3) {only_first}
    AND lease.expires_at > here.now
 RETURNING lease.election, lease.reserved_for AS request

@@ -1,5 +1,6 @@
 //! Establishes, validates and drives one connection.
 
+mod hang;
 mod transaction;
 
 use std::{
@@ -16,7 +17,7 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tenure_core::{
     ElectionName, Span,
-    backend::{ConnectError, Hints},
+    backend::{ConnectError, Hints, StoreError},
 };
 use tenure_tls::{TlsClient, dns};
 use tokio::{
@@ -24,6 +25,7 @@ use tokio::{
     runtime::Handle,
     sync::Notify,
     task::AbortHandle,
+    time::timeout,
 };
 use tokio_postgres::{
     AsyncMessage, Client, Config, Connection, NoTls, Row,
@@ -35,7 +37,6 @@ use self::transaction::{Usage, in_transaction};
 use crate::{
     address::{ConnectionSettings, Endpoint, is_balanced},
     error::{self, DialError, QueryError},
-    schema::to_connect_error,
     sql::Statements,
     tls,
 };
@@ -181,24 +182,33 @@ impl Dialer {
 
     /// Connects within the timeout to a server that can hold elections.
     pub(crate) async fn dial(&self) -> Result<PgConnection, ConnectError> {
+        let unavailable = |why| ConnectError::Unavailable { store: self.label.clone(), why };
+        let timed_out = || {
+            unavailable(format!(
+                "no connection within {}; check the host and port",
+                Span(self.timeout)
+            ))
+        };
+        // A pooler has a pool for each user.
+        let server = format!("{} {}", self.settings.user(), self.label);
+        let _turn =
+            timeout(self.timeout, hang::wait_for_turn(&server)).await.map_err(|_| timed_out())?;
+        let logins = &AtomicUsize::new(0);
         let connect = async {
-            match self.connect().await {
+            match self.connect(logins).await {
                 Err(DialError::Failed(error)) if error::is_statement_pool(&error) => {
                     self.is_statement_pool.store(true, Ordering::Relaxed);
-                    self.connect().await
+                    self.connect(logins).await
                 }
                 result => result,
             }
         };
-        let why = match tokio::time::timeout(self.timeout, connect).await {
-            Ok(Ok(connection)) => return Ok(connection),
-            Ok(Err(DialError::Failed(error))) => return Err(error),
-            Ok(Err(DialError::Standby)) => String::from(error::STANDBY_HINT),
-            Err(_) => {
-                format!("no connection within {}; check the host and port", Span(self.timeout))
-            }
-        };
-        Err(ConnectError::Unavailable { store: self.label.clone(), why })
+        let result = timeout(self.timeout, connect).await;
+        hang::record(&server, result.is_err() && logins.load(Ordering::Relaxed) > 0);
+        result.map_err(|_| timed_out())?.map_err(|error| match error {
+            DialError::Failed(error) => error,
+            DialError::Standby => unavailable(String::from(error::STANDBY_HINT)),
+        })
     }
 
     /// Connects to the first server that can grant leases. If no server responds, the first server
@@ -206,14 +216,13 @@ impl Dialer {
     ///
     /// An attempt that has logged in is not repeated. It may be in PgBouncer's queue, where a
     /// connection counts towards `max_client_conn` even after we have closed it.
-    async fn connect(&self) -> Result<PgConnection, DialError> {
+    async fn connect(&self, logins: &AtomicUsize) -> Result<PgConnection, DialError> {
         let endpoints = &self.settings.endpoints;
         let first_index = if is_balanced(&self.settings.config) {
             std::process::id().try_into().unwrap_or(0)
         } else {
             self.last_endpoint.load(Ordering::Relaxed)
         };
-        let logins = &AtomicUsize::new(0);
         let attempt = |offset: usize| async move {
             let index = (first_index + offset) % endpoints.len();
             let connection = self.connect_to_host(&endpoints[index], logins).await?;
@@ -403,7 +412,7 @@ impl Dialer {
         subscriptions: Result<Vec<Row>, QueryError>,
     ) -> Result<(), ConnectError> {
         let rows = error::ignore_denial(subscriptions);
-        let Some(row) = rows.map_err(|error| to_connect_error(self, error))?.pop() else {
+        let Some(row) = rows.map_err(|error| self.to_connect_error(error))?.pop() else {
             return Ok(());
         };
         let why = format!(
@@ -425,6 +434,16 @@ impl Dialer {
     /// Has the heartbeat repair the tables.
     pub(crate) fn report_damage(&self) {
         self.damaged_at.lock().get_or_insert_with(Instant::now);
+    }
+
+    /// Converts the error of a query made while connecting.
+    pub(crate) fn to_connect_error(&self, error: QueryError) -> ConnectError {
+        match error.into_retryable() {
+            StoreError::Unavailable { why } => {
+                ConnectError::Unavailable { store: self.label.clone(), why }
+            }
+            error => self.unusable_error(error.to_string()),
+        }
     }
 
     pub(crate) fn unusable_error(&self, why: String) -> ConnectError {

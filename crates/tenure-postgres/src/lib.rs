@@ -189,13 +189,19 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         if connect.only_looks { tables.check().await? } else { tables.prepare(None).await? };
     let (setup_warnings, predates_slots) = (tables.warn().await, tables.predate_slots());
     let notify_support = dialer.notify_support.lock().unwrap_or(NotifySupport::Unknown);
+    let spare_client = Arc::new(ReconnectingClient::new(&dialer, false, idle_timeout));
     let state = Arc::new(StoreState {
         capabilities: guarantees::capabilities(&connection.server, notify_support),
         sql,
         client,
-        spare_client: ReconnectingClient::new(&dialer, false, idle_timeout),
+        spare_client: if is_shared {
+            pool::share_spare(connect, spare_client)
+        } else {
+            spare_client
+        },
         is_candidate: AtomicBool::new(false),
         renewal_queue: (idle_timeout > SLOW_RESPONSE).then(RenewalQueue::default),
+        blocked_since: Mutex::default(),
         slots_lock: tokio::sync::Mutex::default(),
         lock_timeout: format!("{}ms", lock_timeout.as_millis()),
         read_grant: schema::grant_statement(&dialer, connect.only_looks, true),

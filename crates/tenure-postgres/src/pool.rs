@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     io,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
@@ -14,14 +14,10 @@ use parking_lot::Mutex;
 use tenure_core::backend::{Connect, ConnectError};
 use tokio::runtime::{Builder, Handle};
 
-use crate::store::StoreState;
+use crate::{reconnect::ReconnectingClient, store::StoreState};
 
 /// Main connections for each URL. A connection commits one statement at a time.
 const POOL_SIZE: usize = 4;
-
-/// A connection stands in for another only up to this many electors. Renewals queue behind their
-/// statements, and a full server has no spare connection for them.
-const MAX_FALLBACK_LOAD: usize = 12;
 
 /// How long a connection is kept after its last elector has connected, if none is left.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(60);
@@ -49,8 +45,7 @@ pub(crate) async fn get(connect: Connect) -> Result<(Arc<StoreState>, Entry), Co
     match &result {
         Ok(_) if must_connect => IS_FULL.store(false, Ordering::Relaxed),
         Err(error) if must_connect => {
-            let has_room = |entry: &Entry| Arc::strong_count(entry) <= MAX_FALLBACK_LOAD;
-            if let Some(entry) = least_used(&connect, |entry| is_open(entry) && has_room(entry))
+            if let Some(entry) = least_used(&connect, is_open)
                 && let Ok(shared) = check_out(entry, connect).await
             {
                 if !IS_FULL.swap(true, Ordering::Relaxed) {
@@ -62,6 +57,19 @@ pub(crate) async fn get(connect: Connect) -> Result<(Arc<StoreState>, Entry), Co
         _ => {}
     }
     result
+}
+
+/// Returns the pool's spare connection, which is `client` if it has none yet.
+pub(crate) fn share_spare(
+    connect: &Connect,
+    client: Arc<ReconnectingClient>,
+) -> Arc<ReconnectingClient> {
+    static SPARES: Mutex<BTreeMap<String, Weak<ReconnectingClient>>> = Mutex::new(BTreeMap::new());
+    let mut spares = SPARES.lock();
+    let spare = spares.entry(connect.url.expose().to_owned()).or_default();
+    let client = spare.upgrade().unwrap_or(client);
+    *spare = Arc::downgrade(&client);
+    client
 }
 
 fn least_used(connect: &Connect, accept: impl Fn(&Entry) -> bool) -> Option<Entry> {

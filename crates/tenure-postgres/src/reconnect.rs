@@ -9,13 +9,13 @@ use std::{
 };
 
 use tenure_core::backend::{ConnectError, StoreError};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio_postgres::Row;
 
 use crate::{
     connection::{Dialer, NotifySupport, PgConnection, SqlParam},
     error::QueryError,
-    probe, schema,
+    probe,
 };
 
 /// Backoff between connection attempts, each of which makes a struggling server fork a process.
@@ -24,6 +24,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A response this recent stands in for a test of the connection.
 const RECENT: Duration = Duration::from_millis(500);
+
+/// On a direct connection that electors share, a renewal waits for at most this many other statements.
+const MAX_PIPELINED: u32 = 8;
 
 /// Runs statements in order over one connection.
 #[derive(Debug)]
@@ -39,6 +42,8 @@ pub(crate) struct ReconnectingClient {
     /// transactions, and that client then receives the other responses. A session pool does so when
     /// we disconnect.
     statement_lock: Mutex<()>,
+    /// All statements of a shared connection but renewals and heartbeats queue here first.
+    places: Semaphore,
     /// The sequence numbers of the last statement that was queued, and of the last that finished.
     /// A cancelled statement still runs on the server, so it counts until a later one finishes.
     last_queued: AtomicU64,
@@ -78,6 +83,7 @@ impl ReconnectingClient {
             state: Arc::default(),
             latest: Arc::default(),
             statement_lock: Mutex::default(),
+            places: Semaphore::new(MAX_PIPELINED as usize),
             last_queued: AtomicU64::new(0),
             last_finished: AtomicU64::new(0),
         }
@@ -107,7 +113,11 @@ impl ReconnectingClient {
     }
 
     pub(crate) fn has_just_responded(&self) -> bool {
-        self.open_connection().is_some_and(|it| it.last_response_at().elapsed() < RECENT)
+        self.has_responded_within(RECENT)
+    }
+
+    pub(crate) fn has_responded_within(&self, time: Duration) -> bool {
+        self.open_connection().is_some_and(|it| it.last_response_at().elapsed() < time)
     }
 
     pub(crate) fn is_connected(&self) -> bool {
@@ -202,6 +212,13 @@ impl ReconnectingClient {
         }
     }
 
+    /// Behind a pooler, statements are not pipelined, so each takes all places.
+    async fn wait_for_place(&self) -> Option<SemaphorePermit<'_>> {
+        let is_direct =
+            self.open_connection().is_some_and(|it| it.is_direct.load(Ordering::Relaxed));
+        self.places.acquire_many(if is_direct { 1 } else { MAX_PIPELINED }).await.ok()
+    }
+
     pub(crate) async fn query_once(
         &self,
         statement: &str,
@@ -210,6 +227,8 @@ impl ReconnectingClient {
     ) -> Result<Vec<Row>, QueryError> {
         let increment = u64::from(is_tracked);
         let sequence = self.last_queued.fetch_add(increment, Ordering::Relaxed) + increment;
+        let _place =
+            if is_tracked && self.dialer.is_shared { self.wait_for_place().await } else { None };
         let guard = self.statement_lock.lock().await;
         let limit = self.dialer.statement_timeout;
         let comment = if self.dialer.read_only { "" } else { &self.dialer.sql.writer_comment };
@@ -247,7 +266,7 @@ async fn connect(
     };
     if should_listen {
         let result = probe::listen(dialer, &connection).await;
-        result.map_err(|error| schema::to_connect_error(dialer, error))?;
+        result.map_err(|error| dialer.to_connect_error(error))?;
     }
     let is_direct = !connection.server.is_pooled
         && *dialer.notify_support.lock() == Some(NotifySupport::Working);
@@ -255,7 +274,7 @@ async fn connect(
     Ok(connection)
 }
 
-fn to_query_error(error: ConnectError) -> QueryError {
+pub(crate) fn to_query_error(error: ConnectError) -> QueryError {
     match error {
         ConnectError::Unusable { why, .. } => StoreError::Refused { why }.into(),
         error => StoreError::Unavailable { why: error.to_string() }.into(),

@@ -6,13 +6,13 @@ mod warnings;
 
 use std::time::Duration;
 
-use tenure_core::backend::{ConnectError, StoreError};
+use tenure_core::backend::ConnectError;
 use tokio_postgres::Row;
 
 use crate::{
     Mode,
     connection::{Dialer, PgConnection},
-    error::{self, QueryError},
+    error,
     sql::{FORMAT_VERSION, MAX_SHARED_GRACE, Statements, on_one_line},
 };
 
@@ -37,7 +37,7 @@ impl<'a> Tables<'a> {
         mode: Mode,
     ) -> Result<Self, ConnectError> {
         let rows = connection.query(&dialer.sql.catalog, &[], dialer.timeout).await;
-        let catalog = rows.map_err(|error| to_connect_error(dialer, error))?.pop();
+        let catalog = rows.map_err(|error| dialer.to_connect_error(error))?.pop();
         let catalog = catalog.ok_or_else(|| dialer.unusable_error("it has no catalogue".into()))?;
         let tables = Self { dialer, connection, mode, catalog };
         dialer.had_other_schema.get_or_init(|| tables.other_schema().is_some());
@@ -121,7 +121,7 @@ impl<'a> Tables<'a> {
         let Self { dialer, connection, .. } = self;
         // This reads the lineage, so the connection learns how a script must ask for it.
         let rows = connection.query(&dialer.sql.heartbeat_with_lineage, &[], dialer.timeout).await;
-        rows.map_err(|error| to_connect_error(dialer, error))?;
+        rows.map_err(|error| dialer.to_connect_error(error))?;
         if !dialer.settings.migrate {
             return Err(self.missing_tables_error());
         }
@@ -195,7 +195,7 @@ impl<'a> Tables<'a> {
     async fn check_activity(&self) -> Result<bool, ConnectError> {
         let Self { dialer, connection, .. } = self;
         let rows = connection.query(&dialer.sql.activity, &[], dialer.timeout).await;
-        let rows = error::ignore_denial(rows).map_err(|error| to_connect_error(dialer, error))?;
+        let rows = error::ignore_denial(rows).map_err(|error| dialer.to_connect_error(error))?;
         if self.flag("lacks_keys") || rows.iter().any(|row| row.get("is_restoring")) {
             let why = "waiting for a restore to complete Tenure's tables: pg_restore is connected, \
                        or a table has no primary key yet";
@@ -220,7 +220,7 @@ impl<'a> Tables<'a> {
             Ok(mut rows) => rows.pop().filter(|row| row.get("allowed")),
             // Without `SELECT` on the table, the privilege check itself fails.
             Err(error) if error.is_denied_on(lineage) => None,
-            Err(error) => return Err(to_connect_error(dialer, error)),
+            Err(error) => return Err(dialer.to_connect_error(error)),
         };
         let row = row.ok_or_else(|| self.privileges_error())?;
         match row.get::<_, Option<i32>>("format") {
@@ -285,16 +285,6 @@ async fn run_migration(
     result
 }
 
-/// Converts the error of a query made while connecting.
-pub(crate) fn to_connect_error(dialer: &Dialer, error: QueryError) -> ConnectError {
-    match error.into_retryable() {
-        StoreError::Unavailable { why } => {
-            ConnectError::Unavailable { store: dialer.label.clone(), why }
-        }
-        error => dialer.unusable_error(error.to_string()),
-    }
-}
-
 /// The `GRANT` statement that the owner of the tables must run for this user.
 pub(crate) fn grant_statement(dialer: &Dialer, read_only: bool, include_slots: bool) -> String {
     let Statements { leases_table: leases, lineage_table: lineage, slots_table: slots, .. } =
@@ -310,6 +300,6 @@ pub(crate) fn grant_statement(dialer: &Dialer, read_only: bool, include_slots: b
 }
 
 /// Quotes an SQL identifier, which might otherwise be a keyword such as `user`.
-fn quoted(name: &str) -> String {
+pub(crate) fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }

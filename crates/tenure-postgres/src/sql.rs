@@ -5,7 +5,7 @@
 
 use core::time::Duration;
 
-use tenure_core::timing::Ttl;
+use tenure_core::{backend::Announcement, timing::Ttl};
 
 /// Format of the tables that this version reads and writes.
 pub(crate) const FORMAT_VERSION: i32 = 1;
@@ -73,12 +73,16 @@ const GRACE_END: &str = "least(line.quiet_until, {grace_start} \
 const GRACE_TOO_LONG: &str = "line.quiet_until > \
      here.now + greatest(line.longest_ms, $2) * interval '1.5 milliseconds'";
 
+/// The highest revision that `sweep.sql` has removed, or NULL. It stands in for that of a missing row.
+const FLOOR: &str = "(SELECT revision FROM {leases} WHERE election = '!floor')";
+
 /// The columns that describe an election's state. `lease` may be NULL, and a vacancy lasts at least
 /// until `vacancy.until`.
 const ELECTION_STATE_COLUMNS: &str = "coalesce(lease.expires_at > here.now, false) AS held, \
      lease.process, lease.session, lease.candidate, lease.value, lease.token, lease.ttl_ms, \
      (extract(epoch FROM lease.since) * 1000000)::bigint AS since_micros, \
-     lease.revision, coalesce(line.longest_ms, 0) AS longest_ms, \
+     coalesce(nullif(lease.revision, 0), {floor}) AS revision, \
+     coalesce(line.longest_ms, 0) AS longest_ms, \
      (extract(epoch FROM here.now) * 1000000)::bigint AS now_micros, \
      (CASE WHEN lease.expires_at > here.now \
            THEN least(extract(epoch FROM lease.expires_at - here.now), lease.ttl_ms / 1000.0) \
@@ -129,6 +133,9 @@ pub(crate) struct Statements {
     pub(crate) read_one: String,
     pub(crate) read_many: String,
     pub(crate) list: String,
+    pub(crate) survey: String,
+    pub(crate) sweep: String,
+    pub(crate) renew_unlocked: String,
     pub(crate) renew_one: String,
     pub(crate) renew_many: String,
     pub(crate) release: String,
@@ -192,6 +199,8 @@ impl Statements {
                 .replace("{failover_id}", FAILOVER_ID)
                 .replace("{too_quiet}", GRACE_TOO_LONG)
                 .replace("{holding}", ELECTION_STATE_COLUMNS)
+                .replace("{floor}", FLOOR)
+                .replace("{eager_ms}", &Announcement::EAGER_LIFETIME.as_millis().to_string())
                 .replace("{own}", &held_by_process(from_upsert, "="))
                 .replace("{older}", &held_by_process(from_upsert, "<"))
                 .replace("{free}", &is_free(from_upsert))
@@ -224,8 +233,13 @@ impl Statements {
             // A batch is planned for its size each time.
             read_many: substitute(include_str!("../sql/look.sql")),
             list: substitute(include_str!("../sql/list.sql")),
-            // With only the join's condition, a plan for a small table reads a whole index.
-            renew_one: frequent(&renew.replace("{only_first}", "AND lease.election = $4[1]")),
+            survey: substitute(include_str!("../sql/survey.sql")),
+            sweep: substitute(include_str!("../sql/sweep.sql")),
+            renew_unlocked: substitute(include_str!("../sql/renew_unlocked.sql")),
+            // Otherwise a plan for a small table reads a whole index, or all rows of the session.
+            renew_one: frequent(
+                &renew.replace("{only_first}", "IS TRUE AND lease.election = $4[1]"),
+            ),
             renew_many: substitute(&renew.replace("{only_first}", "")),
             release: frequent(include_str!("../sql/release.sql")),
             read_marks: substitute(include_str!("../sql/marks.sql")),

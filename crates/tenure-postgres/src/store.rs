@@ -5,14 +5,18 @@ mod controls;
 mod grants;
 mod records;
 pub(crate) mod renewal_queue;
+mod renewals;
 mod slots;
+mod upkeep;
 
 use std::{
+    any::Any,
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    time::Instant,
 };
 
 use core::{
@@ -25,8 +29,8 @@ use tenure_core::{
     CandidateId, ElectionName, Incarnation, Leader, Moment, NameError, Revision, SessionId, Token,
     Value, WallTime,
     backend::{
-        AcquireRequest, Backend, Capabilities, Change, Controls, ElectionState, HeldLease, Hints,
-        LeaderRequest, RecordKind, RunRecords, Slot, StoreError, StoreFuture,
+        AcquireRequest, Announcement, Backend, Capabilities, Change, Controls, ElectionState,
+        HeldLease, Hints, RecordKind, RunRecords, Slot, StoreError, StoreFuture, Upkeep,
     },
     timing::Ttl,
 };
@@ -35,7 +39,6 @@ use tokio_postgres::{Row, types::Type};
 use crate::{
     clock_jump::ClockJumpDetector,
     connection::{Dialer, SqlParam},
-    pool,
     reconnect::ReconnectingClient,
     sql::Statements,
 };
@@ -53,7 +56,8 @@ pub(crate) struct Postgres {
     /// While these counts are equal, every request was granted and released, so no row is left.
     acquisitions: AtomicU64,
     releases: AtomicU64,
-    _pool_entry: Option<pool::Entry>,
+    /// Counts as load in the pool.
+    _pool_entry: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 #[derive(Debug)]
@@ -62,12 +66,14 @@ pub(crate) struct StoreState {
     pub(crate) dialer: Arc<Dialer>,
     /// The main connection, for all statements and for `LISTEN`.
     pub(crate) client: ReconnectingClient,
-    /// Connected only while renewals or releases are held up on the main connection.
-    pub(crate) spare_client: ReconnectingClient,
+    /// Connected only while renewals or releases are held up on the main connection. A pool has one for all.
+    pub(crate) spare_client: Arc<ReconnectingClient>,
     /// Set at the first acquisition. Until then there is no renewal to hold up.
     pub(crate) is_candidate: AtomicBool,
     /// Only if requests may take longer than with a job's default lease.
     pub(crate) renewal_queue: Option<renewal_queue::RenewalQueue>,
+    /// Since when locked rows have kept the renewals of these sessions from succeeding.
+    pub(crate) blocked_since: Mutex<BTreeMap<SessionId, Instant>>,
     pub(crate) slots_lock: tokio::sync::Mutex<()>,
     pub(crate) capabilities: Capabilities,
     /// The value for the server's `lock_timeout` setting.
@@ -219,15 +225,6 @@ impl StoreState {
         rows.iter().map(|row| parse_election_state(row, grace(row))).collect()
     }
 
-    async fn list(&self, prefix: String) -> Result<Vec<ElectionName>, StoreError> {
-        if !self.has_tables().await? {
-            return Ok(Vec::new());
-        }
-        let rows = self.client.query(&self.sql.list, &[(&prefix, Type::TEXT)]).await?;
-        let names = rows.iter().map(|row| row.get::<_, &str>("election"));
-        Ok(names.filter_map(|name| ElectionName::new(name).ok()).collect())
-    }
-
     fn missing_lineage_error(&self) -> StoreError {
         let line = &self.sql.lineage_table;
         self.dialer.report_damage();
@@ -250,49 +247,16 @@ impl StoreState {
         }
     }
 
-    async fn renew(
-        &self,
-        session: SessionId,
-        holds: &[HeldLease],
-    ) -> Result<Vec<Option<LeaderRequest>>, StoreError> {
-        let names: Vec<_> = holds.iter().map(|hold| hold.election.as_str()).collect();
-        let tokens: Vec<_> = holds.iter().map(|hold| token_to_sql(hold.token)).collect();
-        let ttls: Vec<_> = holds.iter().map(|hold| millis(hold.ttl)).collect();
-        let params: &[SqlParam<'_>] = &[
-            (&self.lock_timeout, Type::TEXT),
-            (&process_id(session), Type::INT8),
-            (&i64::from(session.number), Type::INT8),
-            (&names, Type::TEXT_ARRAY),
-            (&tokens, Type::INT8_ARRAY),
-            (&ttls, Type::INT8_ARRAY),
-        ];
-        let ttl = holds.first().map(|hold| hold.ttl.for_intervals(true));
-        let delay = ttl.map_or(Duration::ZERO, |ttl| ttl.renew_interval() / 4);
-        let has_backlog = self.client.backlog();
-        // On a shared connection, another elector's renewal may be the slow statement. Under a long
-        // timeout, the work may have to stop before a dead connection is replaced.
-        let always_hedges = self.dialer.is_shared || self.renewal_queue.is_some();
-        let should_hedge = || !holds.is_empty() && (always_hedges || has_backlog());
-        let statement = if holds.len() > 1 { &self.sql.renew_many } else { &self.sql.renew_one };
-        let renewal =
-            self.hedge(delay, should_hedge, |client| client.query_untracked(statement, params));
-        let rows = match &self.renewal_queue {
-            Some(queue) => queue.run(&self.client, renewal).await?,
-            None => renewal.await?,
-        };
-        let renewed: BTreeMap<&str, Option<&str>> =
-            rows.iter().map(|row| (row.get("election"), row.get("request"))).collect();
-        let request = |name| Some(LeaderRequest::from_text(renewed.get(name)?.unwrap_or_default()));
-        Ok(names.iter().map(request).collect())
-    }
-
     async fn release(
         &self,
         hold: HeldLease,
         successor: Option<CandidateId>,
     ) -> Result<bool, StoreError> {
         let successor = successor.as_ref().map(CandidateId::as_str);
-        let reservation_ms = millis(self.capabilities.reservation(hold.ttl, hold.ttl.get() / 2));
+        let reservation_ms = millis(match successor {
+            Some(_) => self.capabilities.reservation(hold.ttl, hold.ttl.get() / 2),
+            None => Announcement::TURN,
+        });
         let names = vec![hold.election.as_str()];
         let params: &[SqlParam<'_>] = &[
             (&self.lock_timeout, Type::TEXT),
@@ -351,7 +315,10 @@ impl StoreState {
 }
 
 impl Postgres {
-    pub(crate) fn new(state: Arc<StoreState>, pool_entry: Option<pool::Entry>) -> Self {
+    pub(crate) fn new(
+        state: Arc<StoreState>,
+        pool_entry: Option<Arc<dyn Any + Send + Sync>>,
+    ) -> Self {
         let hints = state.dialer.hints.subscribe();
         Self { state, hints, acquisitions: 0.into(), releases: 0.into(), _pool_entry: pool_entry }
     }
@@ -418,6 +385,10 @@ impl Backend for Postgres {
         Some(&*self.state)
     }
 
+    fn upkeep(&self) -> Option<&dyn Upkeep> {
+        Some(&*self.state)
+    }
+
     fn release(&self, hold: HeldLease, successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             let was_held = self.state.release(hold, successor).await?;
@@ -435,7 +406,7 @@ impl Backend for Postgres {
     }
 
     fn list(&self, prefix: String) -> StoreFuture<'_, Vec<ElectionName>> {
-        Box::pin(self.state.list(prefix))
+        Box::pin(self.state.list(prefix, None))
     }
 
     fn read_record(

@@ -88,7 +88,8 @@ end
 if record[3] then return { 'stands', now, last or false, lease, ttl } end
 
 -- The token, and with it the mark that shuts out every lower one, rise before anybody is told.
-local token = math.max((last or 0) + 1, tonumber(ARGV[7]) + 1, now)
+-- A name without a token may have been removed by sweep.lua.
+local token = math.max((last or redis.call('HGET', witness, 'floor') or 0) + 1, tonumber(ARGV[7]) + 1, now)
 local text = string.format('%.0f', token)
 lease = table.concat({ text, process, session, ttl, string.format('%.0f', now), candidate }, ' ')
 lease = lease .. '\n' .. ARGV[5]

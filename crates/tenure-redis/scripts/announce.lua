@@ -13,5 +13,7 @@ for at = 1, #fields, 2 do
   end
 end
 if others >= tonumber(ARGV[6]) then return 0 end
-local head = string.format('%.0f %s %s %s %.0f ', now + lifetime * 1000, ARGV[1], ARGV[2], ARGV[5], now)
+local expiry, since = string.match(redis.call('HGET', KEYS[1], own) or '', '^(%d+) %d+ %d+ %d+ (%d+) ')
+if not expiry or tonumber(expiry) <= now then since = now end
+local head = string.format('%.0f %s %s %s %.0f ', now + lifetime * 1000, ARGV[1], ARGV[2], ARGV[5], since)
 return redis.call('HSET', KEYS[1], own, head .. ARGV[3] .. '\n' .. ARGV[4])

@@ -62,6 +62,19 @@ local function vacate(lease_key, record_key, token)
   redis.call('HSET', record_key, 'lease', token, 'until', 0)
 end
 
+-- The standby that has waited longest, other than this process: its id, and the lifetime of its entry.
+local function first_standby(record_key, process)
+  local now, fields, first = micros(), redis.call('HGETALL', record_key), nil
+  for at = 1, #fields, 2 do
+    local expiry, its, lifetime, since, id = string.match(fields[at + 1], '^(%d+) (%d+) %d+ (%d+) (%d+) ([^\n]*)')
+    local is_waiting = id and string.find(fields[at], '^standby ') and its ~= process and tonumber(expiry) > now
+    if is_waiting and (not first or tonumber(since) < first.since) then
+      first = { id = id, lifetime = lifetime, since = tonumber(since) }
+    end
+  end
+  return first
+end
+
 -- An operator's request for the tenure with this token, or false if its holder reads no requests.
 local function request_for(record_key, token)
   return string.match(redis.call('HGET', record_key, 'request') or '', '^' .. token .. ' (.*)') or false

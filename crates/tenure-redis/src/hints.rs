@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use core::time::Duration;
-use futures_util::StreamExt;
+use futures_util::{StreamExt, future::try_join_all};
 use redis::aio::{PubSubSink, PubSubStream};
 use tenure_core::{ElectionName, backend::Change};
 use tokio::{
@@ -177,19 +177,9 @@ impl Subscriber {
                 }
                 request = self.request_rx.recv() => {
                     let Some(request) = request else { return };
-                    let Some((channel, follow)) = self.apply_request(request) else { continue };
-                    let election = self.keys.election_of_channel(&channel).filter(|_| follow);
-                    let result = if follow {
-                        tokio::time::timeout(timeout, sink.subscribe(channel)).await
-                    } else {
-                        tokio::time::timeout(timeout, sink.unsubscribe(channel)).await
-                    };
-                    if !matches!(result, Ok(Ok(()))) {
+                    let updated = tokio::time::timeout(timeout, self.update_subscriptions(&sink, request));
+                    if !matches!(updated.await, Ok(Ok(()))) {
                         return;
-                    }
-                    // Changes between the last read and the subscription were missed.
-                    if let Some(election) = election {
-                        self.emit(Change::Elections(vec![election]));
                     }
                 }
                 _ = ping_interval.tick() => {
@@ -202,19 +192,48 @@ impl Subscriber {
         }
     }
 
-    /// Updates the followed set. If it changed, returns the channel and whether to subscribe.
-    fn apply_request(&mut self, request: SubscriptionRequest) -> Option<(String, bool)> {
-        let (election, follow) = match request {
-            SubscriptionRequest::Follow(election) => (election, true),
-            SubscriptionRequest::Unfollow(election) => (election, false),
-        };
-        let channel = self.keys.channel(&election);
-        let changed = if follow {
-            self.followed_elections.insert(election)
-        } else {
-            self.followed_elections.remove(&election)
-        };
-        changed.then_some((channel, follow))
+    /// Applies this request and those that are queued behind it, in one round trip.
+    async fn update_subscriptions(
+        &mut self,
+        sink: &PubSubSink,
+        first: SubscriptionRequest,
+    ) -> redis::RedisResult<()> {
+        let queued = core::iter::from_fn(|| self.request_rx.try_recv().ok());
+        let requests = Vec::from_iter([first].into_iter().chain(queued).take(SUBSCRIBE_BATCH_SIZE));
+        let mut changed =
+            BTreeSet::from_iter(requests.into_iter().map(|it| self.apply_request(it)));
+        let commands = changed.iter().map(|election| {
+            let (mut sink, channel) = (sink.clone(), self.keys.channel(election));
+            let is_followed = self.followed_elections.contains(election);
+            async move {
+                if is_followed {
+                    sink.subscribe(channel).await
+                } else {
+                    sink.unsubscribe(channel).await
+                }
+            }
+        });
+        try_join_all(commands).await?;
+        // Changes between the last read and the subscription were missed.
+        changed.retain(|election| self.followed_elections.contains(election));
+        if !changed.is_empty() {
+            self.emit(Change::Elections(changed.into_iter().collect()));
+        }
+        Ok(())
+    }
+
+    /// Updates the followed set, and returns the request's election.
+    fn apply_request(&mut self, request: SubscriptionRequest) -> ElectionName {
+        match request {
+            SubscriptionRequest::Follow(election) => {
+                self.followed_elections.insert(election.clone());
+                election
+            }
+            SubscriptionRequest::Unfollow(election) => {
+                self.followed_elections.remove(&election);
+                election
+            }
+        }
     }
 
     fn emit(&self, change: Change) {

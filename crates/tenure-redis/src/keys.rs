@@ -8,6 +8,8 @@ use tenure_core::{ElectionName, backend::RecordKind};
 
 /// The kind of key that holds an election's last token.
 pub(crate) const RECORD: &str = "record:";
+/// The kind of key that names an election's holder.
+pub(crate) const LEASE: &str = "lease:";
 
 /// The kind of key that holds the record of a job or a service.
 pub(crate) fn work_kind(kind: RecordKind) -> &'static str {
@@ -45,7 +47,7 @@ impl Keys {
 
     /// The key for an election's holder. It expires with the lease.
     pub(crate) fn lease(&self, election: &ElectionName) -> String {
-        format!("{}lease:{election}", self.tag)
+        format!("{}{LEASE}{election}", self.tag)
     }
 
     /// The key for an election's last token, a copy of its lease, and an operator's marks. It never expires.

@@ -2,6 +2,7 @@
 
 mod controls;
 mod renewals;
+mod upkeep;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,8 +14,8 @@ use parking_lot::Mutex;
 use tenure_core::{
     CandidateId, ElectionName, SessionId,
     backend::{
-        AcquireRequest, Backend, Capabilities, Change, Controls, ElectionState, HeldLease,
-        RecordKind, RunRecords, Slot, StoreError, StoreFuture,
+        AcquireRequest, Announcement, Backend, Capabilities, Change, Controls, ElectionState,
+        HeldLease, RecordKind, RunRecords, Slot, StoreError, StoreFuture, Upkeep,
     },
     timing::Ttl,
 };
@@ -30,8 +31,6 @@ use crate::{
     scripts::Scripts,
 };
 
-/// The `COUNT` of each `SCAN`, which bounds how long it blocks Redis.
-const SCAN_COUNT: u32 = 1000;
 /// Maximum run records read per script call.
 const READ_BATCH_SIZE: usize = 256;
 /// Maximum number of tracked sessions. A session is not closed while the work of a lost tenure is
@@ -166,8 +165,12 @@ impl RedisStore {
         script.key(self.keys.record(election));
         script.arg(hold.token.get()).arg(hold.session.process.get()).arg(hold.session.number);
         script.arg(successor.as_ref().map_or("", CandidateId::as_str));
-        let reservation = self.capabilities.reservation(hold.ttl, hold.ttl.get() / 4);
+        let reservation = match successor {
+            Some(_) => self.capabilities.reservation(hold.ttl, hold.ttl.get() / 4),
+            None => Announcement::TURN,
+        };
         script.arg(millis(reservation)).arg(self.keys.channel(election));
+        script.arg(millis(Announcement::EAGER_LIFETIME));
         let reply = self.manager.run_script(&conn, &script).await?;
         self.untrack_elections(hold.session, &BTreeSet::from([hold.election]));
         Ok(reply == redis::Value::Int(1))
@@ -292,41 +295,11 @@ impl RedisStore {
     fn untrack_elections(&self, session: SessionId, elections: &BTreeSet<ElectionName>) {
         let mut local_state = self.local_state.lock();
         if let Some(tracked) = local_state.elections_by_session.get_mut(&session) {
-            tracked.retain(|election| !elections.contains(election));
+            for election in elections {
+                tracked.remove(election);
+            }
             if tracked.is_empty() {
                 local_state.elections_by_session.remove(&session);
-            }
-        }
-    }
-
-    /// Lists the elections that have a key of this kind. Redis has no index, so this scans all keys.
-    async fn scan(&self, kind: &str, prefix: String) -> Result<Vec<ElectionName>, StoreError> {
-        let conn = self.manager.wait_connected().await?;
-        let mut connection = conn.connection.clone();
-        let mut elections = BTreeSet::new();
-        let pattern = self.keys.pattern(kind, &prefix);
-        let to_error = |error| match self.manager.on_error(&conn, &error) {
-            StoreError::Refused { why } if is_temporary(&error) => StoreError::Unavailable { why },
-            error => error,
-        };
-        let mut cursor = 0_u64;
-        loop {
-            let mut scan = redis::cmd("SCAN");
-            scan.arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(SCAN_COUNT);
-            let (next, keys): (u64, Vec<Vec<u8>>) =
-                scan.query_async(&mut connection).await.map_err(to_error)?;
-            elections.extend(keys.iter().filter_map(|key| self.keys.election_of(kind, key)));
-            cursor = next;
-            if cursor == 0 {
-                // `SCAN` is never redirected, so it misses the keys of a slot that is moving or has
-                // moved. In both cases, the read of an absent key is redirected.
-                let mut exists = redis::cmd("EXISTS");
-                exists
-                    .arg(self.keys.absent())
-                    .exec_async(&mut connection)
-                    .await
-                    .map_err(to_error)?;
-                return Ok(elections.into_iter().collect());
             }
         }
     }
@@ -401,6 +374,10 @@ impl Backend for RedisStore {
     }
 
     fn controls(&self) -> Option<&dyn Controls> {
+        Some(self)
+    }
+
+    fn upkeep(&self) -> Option<&dyn Upkeep> {
         Some(self)
     }
 

@@ -26,6 +26,7 @@ use tenure_core::{
     CandidateId, ElectionName, Moment, SessionId, Token,
     backend::{ElectionUpdate, StoreEvent},
     candidate::{Action, Contender, Loss, Notice, Phase, Ticket},
+    ledger::Outcome,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -315,6 +316,9 @@ impl LeaseWorker {
         let standing = request.standing;
         let now = system::moment();
         self.connection.follow(&election, false, now);
+        if let Some(store) = self.connection.with_controls().filter(|_| request.takes_turns) {
+            store.wait_for_lock(&election, now);
+        }
         self.campaigns.add(request);
         let Some((ticket, seed)) = self.resume.take() else {
             return self.contender.campaign(election, candidate, value, standing, now);
@@ -325,18 +329,26 @@ impl LeaseWorker {
 
     /// Abandons the current campaign for an election. A leader keeps leading until its `Leadership`
     /// is dropped, and a handover in progress completes before the campaign leaves. Without a
-    /// session there is nothing to withdraw from a quorum, which cleans up the previous session
-    /// itself. The file store keeps the previous session's state until the next session opens, so
+    /// session there is nothing to withdraw from a quorum, PostgreSQL or Redis, where the previous
+    /// session expires. The file store keeps the previous session's state until the next session opens, so
     /// the campaign leaves only then.
     fn abandon(&mut self, election: &ElectionName) {
         self.campaigns.abandon(election);
         let should_resign = match self.contender.phase(election) {
             Phase::Waiting | Phase::Stopping => true,
-            Phase::Observing => self.connection.is_quorum(),
+            Phase::Observing => {
+                self.connection.is_quorum() || self.connection.with_controls().is_some()
+            }
             Phase::Leading | Phase::Lost => false,
         };
         if should_resign {
             self.contender.resign(election, None);
+            // Otherwise abandoned campaigns would pile up while the store refuses to write.
+            let store = self.connection.with_controls();
+            if let Some(request) = store.and_then(|it| it.take_pending_campaign(election)) {
+                let outcome = Outcome::Waiting { position: 1 };
+                self.contender.on_response(request, &outcome, system::moment());
+            }
         }
     }
 

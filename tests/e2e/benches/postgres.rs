@@ -4,6 +4,8 @@
 //! `TENURE_PROGRAM` names other binaries, as absolute paths separated by colons.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
+#[path = "postgres/crowd.rs"]
+mod crowd;
 #[path = "postgres/locks.rs"]
 mod locks;
 #[path = "postgres/peers.rs"]
@@ -23,7 +25,7 @@ use std::{
 use rustix::process::Signal;
 use tenure_testkit::servers::{Postgres, Server, free_port};
 
-const SCENARIOS: [&str; 10] = [
+const SCENARIOS: [&str; 14] = [
     "jobs",
     "partitions",
     "agent",
@@ -33,6 +35,10 @@ const SCENARIOS: [&str; 10] = [
     "trips",
     "locks",
     "leaders",
+    "burst",
+    "turns",
+    "hang",
+    "names",
     "peers",
 ];
 const REPLICAS: [&str; 3] = ["a", "b", "c"];
@@ -210,7 +216,10 @@ fn main() {
             "idle" => setups.for_each(|setup| setup.idle()),
             "resign" => setups.for_each(|setup| setup.resign()),
             "trips" => setups.for_each(|setup| setup.round_trips()),
-            "locks" | "leaders" => setups.for_each(|setup| setup.load_agent(&scenario)),
+            "locks" => setups.for_each(|setup| setup.load_agent(&scenario)),
+            "leaders" | "burst" | "turns" | "hang" | "names" => {
+                crowd::compare(&programs, &scenario)
+            }
             "peers" => peers::compare(&programs),
             "handover" => {
                 let mut results: Vec<_> = setups.map(|setup| (setup, Vec::new())).collect();

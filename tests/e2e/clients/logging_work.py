@@ -1,8 +1,11 @@
 """Work that logs its token and the time 20 times a second, for the random store faults.
 
-With a number of seconds, it is a command. Without one, it campaigns through its agent.
+With a number of seconds, it is a command. Without one, it campaigns through its agent: for one
+service, for many tenants that log less often, and for a stream of locks.
 """
 
+import contextlib
+import functools
 import os
 import signal
 import sys
@@ -10,6 +13,8 @@ import time
 
 INTERVAL = 0.05
 STOP_TIME = 1
+TENANT_INTERVAL = 1
+ORDERS = 5000
 LOG = os.open("work.log", os.O_WRONLY | os.O_APPEND)
 
 
@@ -26,10 +31,17 @@ def run_command(seconds):
         log(os.environ["TENURE_ELECTION"], os.environ["TENURE_TOKEN"], now)
 
 
-def lead(leadership):
+def lead(election, pause, leadership):
     # The clock is read before the check, so a stall cannot move a line past the lease.
     while (now := time.monotonic()) and leadership.check():
-        log("program", leadership.token, now)
+        log(election, leadership.token, now)
+        leadership.sleep(pause)
+
+
+def hold(election, leadership):
+    for _ in range(3):
+        if (now := time.monotonic()) and leadership.check():
+            log(election, leadership.token, now)
 
 
 if len(sys.argv) > 1:
@@ -37,4 +49,13 @@ if len(sys.argv) > 1:
 else:
     import tenure
 
-    tenure.campaign("program").lead(lead)
+    tenure.campaign("program").start(functools.partial(lead, "program", 0))
+    for number in range(int(os.environ["TENANTS"])):
+        name = f"tenant/{number}"
+        tenure.campaign(name, service=False).start(functools.partial(lead, name, TENANT_INTERVAL))
+    while True:
+        # The replicas want the same order at the same time.
+        name = f"order/{int(time.time()) % ORDERS + 1}"
+        with contextlib.suppress(tenure.Error):
+            tenure.campaign(name).try_lead(functools.partial(hold, name), wait=1)
+        time.sleep(INTERVAL)

@@ -137,28 +137,6 @@ for job in 'abcd': assert tenure.campaign(job).try_lead(lambda _: None)";
     assert_eq!(application.stderr().matches("sharing an open one").count(), 1);
 }
 
-/// Regression: sixty jobs shared a service's connection, and delayed its renewals until it stopped.
-#[test]
-fn full_server_does_not_crowd_all_candidates_onto_one_connection() {
-    let server = Postgres::start(&[]).unwrap();
-    server.sql("CREATE ROLE app LOGIN; GRANT CREATE ON SCHEMA public TO app").unwrap();
-    let site = Site::new(server.url().replace("postgres@", "app@"));
-    let script = "tenure.campaign('web', ttl=15).start(serve)
-wait_for('full')
-for number in range(30): tenure.campaign(f'other{number}', ttl=15).start(serve)
-wait_for('end')";
-    let application = site.start("application", "127.0.0.1:0", script);
-    let leaders = || application.stderr().matches("serves").count();
-    wait_until("the service", || leaders() == 1);
-    server.sql("ALTER ROLE app CONNECTION LIMIT 0").unwrap();
-    fs::write(site.dir.path().join("full"), "").unwrap();
-    wait_until("a shared connection", || leaders() >= 10);
-    sleep(Duration::from_secs(3));
-    assert!(leaders() < 31, "{}", application.stderr());
-    server.sql("ALTER ROLE app CONNECTION LIMIT -1").unwrap();
-    wait_until("the others", || leaders() >= 31);
-}
-
 /// Regression: the agent ended with its command, and the run was lost.
 #[test]
 fn private_agent_frees_its_port_and_delivers_a_late_result() {

@@ -31,6 +31,7 @@ const MAX_RECOVERY: f64 = 40.0;
 const MAX_SPARE_DELAY: f64 = 2.5;
 /// For so many seconds, work may only be running on from before the faults.
 const LEASE: f64 = 5.0;
+const OLD_NAMES: u32 = 5000;
 const EXIT_NOT_FOUND: i32 = 6;
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 
@@ -50,6 +51,8 @@ trait Deployment {
     fn fail_over(&mut self, is_planned: bool, rng: &mut Rng);
     /// Injects a fault that only this kind of store has. Returns whether writes may have been lost.
     fn inject_own_fault(&mut self, rng: &mut Rng) -> bool;
+    /// Adds [`OLD_NAMES`] that `tenure forget` removes while the programs lock them.
+    fn add_old_names(&mut self);
     /// Brings all servers and their replication back.
     fn heal(&mut self, network: &Network);
 }
@@ -162,6 +165,7 @@ fn run<D: Deployment + 'static>(start_store: impl FnOnce(&Path, &mut Network) ->
     let (mut rng, end) = (Rng::new(seed.into()), now() + f64::from(minutes) * 60.0);
     let mut faults = 0;
     while now() < end {
+        run.store.add_old_names();
         faults += run.inject_round(&mut rng);
         run.recover(rng.percent(50));
     }

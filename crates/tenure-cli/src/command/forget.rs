@@ -1,14 +1,18 @@
 //! `tenure forget`: removes unused elections and retired jobs and services.
 
+mod unused;
+
 use std::{
     collections::BTreeSet,
     io::{self, IsTerminal},
+    time::Duration,
 };
 
 use clap::Args;
 use serde_json::json;
 use tenure::{Elector, Error, work::ForgetOutcome};
 use tenure_command::{
+    args,
     cluster_client::ClusterClient,
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
@@ -34,15 +38,19 @@ use crate::reader;
 ///
 /// On files and other stores, forget retires a job or a stopped service: it removes the runs, the
 /// deadline of --expect-every and the service's state. The name, its token and its last slot stay.
+///
+/// PostgreSQL and Redis keep the name of every lock until --unused-for removes it. That touches no job,
+/// service or pause, so it does not ask, and can be a line of a crontab.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
         ("tenure forget old-job", "one, or a stopped service with all its partitions"),
         ("tenure forget --prefix orders/", "all that begin with orders/ and are unused; asks first"),
         ("tenure forget --prefix '' --yes", "everything that is unused"),
+        ("tenure forget --unused-for 7d", "old lock names, on PostgreSQL or Redis"),
     ],
     &client_exits(&[
-        (Exit::Success, "forgotten; with --prefix, even if nothing matched"),
+        (Exit::Success, "forgotten; with --prefix or --unused-for, even if nothing matched"),
         (Exit::Negative, "not confirmed"),
         (Exit::Conflict, "the election has a leader or candidates, or is paused"),
         (Exit::NotFound, "no such election; on other stores, no such job or service"),
@@ -50,11 +58,14 @@ use crate::reader;
 ))]
 pub(crate) struct ForgetArgs {
     /// The elections
-    #[arg(required_unless_present = "prefix")]
+    #[arg(required_unless_present_any = ["prefix", "unused_for"])]
     elections: Vec<ElectionName>,
     /// Every idle election whose name starts with this
     #[arg(long, value_name = "PREFIX", conflicts_with = "elections")]
     prefix: Option<String>,
+    /// Only the names of locks that nobody has taken for this long; at least 1h
+    #[arg(long, value_name = "DUR", value_parser = args::positive_duration, conflicts_with = "elections")]
+    unused_for: Option<Duration>,
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
@@ -93,7 +104,7 @@ impl Connection {
                 Ok(health::assess(client.list(prefix).await?, true, clock::wall_time()))
             }
             Self::Store(elector) => {
-                let list = health::store::list(elector, prefix).await;
+                let list = health::store::overview(elector, prefix).await.map(|it| it.list);
                 Ok(health::group(list.map_err(|error| reader::to_failure(&error))?, true))
             }
         }
@@ -163,6 +174,9 @@ impl Connection {
 
 /// Runs the command.
 pub(crate) async fn run(args: ForgetArgs, global: &GlobalArgs, output: Output) -> CliResult {
+    if let Some(age) = args.unused_for {
+        return unused::remove(&args.prefix.unwrap_or_default(), age, global, output).await;
+    }
     let connection = Connection::open(&args, global).await?;
     let mut elections = match &args.prefix {
         Some(prefix) => connection.forgettable(connection.list(prefix).await?),

@@ -73,7 +73,7 @@ async fn show_all(prefix: &str, global: &GlobalArgs, output: Output) -> CliResul
     let mut objects = Vec::new();
     for target in targets::all(global)? {
         let reader = Reader::open(&target, false, global).await?;
-        let mut jobs = reader.list(prefix).await?;
+        let mut jobs = reader.overview(prefix).await?.0;
         jobs.iter().try_for_each(ensure_current)?;
         let now = clock::wall_time();
         health::retain_jobs(&mut jobs, now);

@@ -71,9 +71,13 @@ pub(super) async fn list_all_targets(
             target.announce(global);
         }
         let reader = Reader::open(&target, local, global).await?;
-        let list = reader.list(prefix).await?;
+        let (list, omitted) = if output.json || show_idle {
+            (reader.list(prefix).await?, 0)
+        } else {
+            reader.overview(prefix).await?
+        };
         if !output.json {
-            show(list, &reader, show_idle, output)?;
+            show(list, omitted, &reader, show_idle, output)?;
             continue;
         }
         objects.extend(list.iter().filter(|entry| entry.is_listed).map(|entry| {
@@ -93,11 +97,12 @@ pub(super) async fn list_all_targets(
 /// then run its slot again.
 fn show(
     mut list: Vec<Assessment>,
+    omitted: usize,
     reader: &Reader,
     show_idle: bool,
     output: Output,
 ) -> CliResult<()> {
-    if list.is_empty() {
+    if list.is_empty() && omitted == 0 {
         let command =
             if reader.client().is_some() { "campaign NAME" } else { "run NAME -- COMMAND" };
         output.info(&format!("no elections yet; start one with: tenure {command}"));
@@ -116,7 +121,12 @@ fn show(
         output.info(&format!("{healthy_jobs} more jobs succeeded (tenure jobs)"));
     }
     hidden.retain(|entry| entry.job().is_none() && entry.service.is_none());
-    if !hidden.is_empty() {
+    if omitted > 0 {
+        output.info(&format!(
+            "{} idle elections are hidden (use --all to show them)",
+            hidden.len() + omitted
+        ));
+    } else if !hidden.is_empty() {
         output.info(&idle_note(hidden));
     }
     Ok(())

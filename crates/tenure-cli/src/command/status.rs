@@ -15,7 +15,9 @@ use tenure_command::{
         json, time,
     },
 };
-use tenure_core::{CandidateId, ElectionName, Revision, View, WallTime, ledger::Ban};
+use tenure_core::{
+    CandidateId, ElectionName, Revision, View, WallTime, backend::StoreKind, ledger::Ban,
+};
 use tenure_quorum::{clock, wire::ElectionDetail};
 use tenure_serve::{
     health::Assessment,
@@ -74,8 +76,10 @@ pub(crate) async fn run(args: &StatusArgs, global: &GlobalArgs, output: Output) 
     let holders = Holders::find(&entry, numbered);
     let standalone = holders.as_ref().filter(|holders| holders.replace_own_election);
     // Some stores report a store-wide revision for an election of which they know nothing.
+    // PostgreSQL does once names have been removed, but it has a detail for every name that it knows.
+    let is_postgres = matches!(&reader, Reader::Store { profile, .. } if profile.kind == Some(StoreKind::Postgres));
     let is_unknown_name = *entry.view() == View::Vacant
-        && entry.summary.sighting.revision == Revision::default()
+        && (is_postgres || entry.summary.sighting.revision == Revision::default())
         && (detail.is_none() && entry.summary.work.is_none() && entry.job().is_none());
     if standalone.is_none() && is_unknown_name {
         return Err(no_election_failure(election));

@@ -149,7 +149,7 @@ impl DataSource {
         for reader in &self.readers {
             let Some(client) = reader.client() else {
                 // A store keeps the name of forgotten work for the sake of its token.
-                let all = reader.list(&self.prefix).await?.into_iter();
+                let all = reader.overview(&self.prefix).await?.0.into_iter();
                 list.extend(all.filter(|entry| entry.condition != Condition::Idle));
                 continue;
             };

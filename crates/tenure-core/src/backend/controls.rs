@@ -104,6 +104,13 @@ pub struct Announcement {
     pub lifetime: Duration,
 }
 
+impl Announcement {
+    /// The lifetime that marks an eager waiter for a lock.
+    pub const EAGER_LIFETIME: Duration = Duration::from_secs(3);
+    /// If the standby that has waited longest is eager, a release reserves the election for it this long.
+    pub const TURN: Duration = Duration::from_millis(250);
+}
+
 /// What a store keeps beside one election's lease.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]

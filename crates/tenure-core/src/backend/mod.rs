@@ -16,6 +16,7 @@ mod pem;
 mod profile;
 mod record;
 mod store_adapter;
+mod upkeep;
 mod url;
 
 use alloc::{boxed::Box, string::String, vec::Vec};
@@ -29,6 +30,8 @@ pub use pem::{PemKind, decode_text, normalize_pem, tls_error_hint};
 pub use profile::{StoreKind, StoreProfile};
 pub use record::Record;
 pub use store_adapter::{AdapterEffect, StoreAdapter, StoreOperation, StoreResponse};
+#[doc(hidden)]
+pub use upkeep::{Survey, Sweep, Upkeep};
 pub use url::{Host, Login, Secret, StoreUrl, UrlParts};
 
 use crate::{
@@ -276,6 +279,12 @@ pub trait Backend: fmt::Debug + Send + Sync {
     /// The operations for an operator's commands, if the store has them.
     #[doc(hidden)]
     fn controls(&self) -> Option<&dyn Controls> {
+        None
+    }
+
+    /// The operations for many names and candidates, if the store has them.
+    #[doc(hidden)]
+    fn upkeep(&self) -> Option<&dyn Upkeep> {
         None
     }
 

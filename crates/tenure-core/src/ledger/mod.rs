@@ -89,7 +89,7 @@ pub struct Ledger {
     elections: ByName<Election>,
     /// Elections without candidates, by the revision at which they became idle.
     idle: BTreeSet<(Revision, ElectionName)>,
-    /// Idle elections with a slot or runs, which are dropped last. They move here from `idle` when
+    /// Idle elections with a slot, runs or a stopped service, which are dropped last. They move here from `idle` when
     /// room is needed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     kept: BTreeSet<(Revision, ElectionName)>,

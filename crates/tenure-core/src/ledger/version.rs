@@ -42,6 +42,8 @@ impl Versions {
     pub const DECLARED_JOBS: u16 = 9;
     /// From this version on, leaders that vanish count only once a replacement has vanished too.
     pub(super) const VANISHED_SERIES: u16 = 10;
+    /// From this version on, stopped services are dropped last, like jobs.
+    pub(super) const KEEPS_SERVICES: u16 = 10;
     /// From this version on, a campaign key may contain a negative lease id with a sign.
     pub(super) const SIGNED_LEASE_IDS: u16 = 3;
     /// From this version on, idle elections with a claimed slot are dropped last.

@@ -28,6 +28,9 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 impl StoreState {
     /// Runs an idempotent request on the main connection. If it has no response after `delay` and
     /// `should_hedge` agrees, also runs it on the spare connection. The first success wins.
+    ///
+    /// A shared connection counts as held up only if it answers none of its statements. Sending
+    /// everything twice would not relieve one that is busy.
     pub(super) async fn hedge<'a, F: Future<Output = Result<Vec<Row>, QueryError>>>(
         &'a self,
         delay: Duration,
@@ -35,10 +38,15 @@ impl StoreState {
         request: impl Fn(&'a ReconnectingClient) -> F,
     ) -> F::Output {
         let mut first = pin!(request(&self.client));
-        match tokio::time::timeout(delay, &mut first).await {
-            Ok(result) => return result,
-            Err(_) if !should_hedge() => return first.await,
-            Err(_) => {}
+        loop {
+            match tokio::time::timeout(delay, &mut first).await {
+                Ok(result) => return result,
+                Err(_) if self.dialer.is_shared && self.client.has_responded_within(delay) => {}
+                Err(_) => break,
+            }
+        }
+        if !should_hedge() {
+            return first.await;
         }
         let mut second = pin!(request(&self.spare_client));
         tokio::select! {
@@ -114,7 +122,7 @@ impl StoreState {
         let statement = self.writer_ttl.map_or(&sql.heartbeat, |_| &sql.heartbeat_with_lineage);
         let sent_at = tenure_clock::now();
         let rows = self.client.query_untracked(statement, &[]).await;
-        let row = rows.map_err(|error| schema::to_connect_error(&self.dialer, error))?.pop();
+        let row = rows.map_err(|error| self.dialer.to_connect_error(error))?.pop();
         Ok(row.inspect(|row| self.check_clock(row, sent_at)))
     }
 

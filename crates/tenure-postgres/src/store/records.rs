@@ -44,7 +44,7 @@ impl StoreState {
             let rows = match rows.map_err(|error| self.slots_error(error, &self.read_grant)) {
                 // To a user who may read only the leases, any election may have a record.
                 Err(error @ StoreError::Refused { .. }) => {
-                    let names = self.list(prefix).await?.into_iter();
+                    let names = self.list(prefix, None).await?.into_iter();
                     return Ok(names.map(|name| (name, Err(error.clone()))).collect());
                 }
                 rows => rows?,

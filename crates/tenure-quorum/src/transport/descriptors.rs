@@ -40,10 +40,15 @@ pub fn is_reserved(descriptor: impl AsFd) -> bool {
     descriptor.as_fd().as_raw_fd().unsigned_abs() >= first_reserved()
 }
 
-/// Whether clients may take this many more descriptors.
+/// Whether clients may take this many more descriptors. It opens that many to find out.
 #[must_use]
 pub fn has_room_for(count: usize) -> bool {
-    Reservation::new(count).is_some()
+    let Ok(source) = eventfd(0, EventfdFlags::CLOEXEC) else { return false };
+    let first_reserved = first_reserved();
+    // The probe stops at the first reserved descriptor, so it does not use up the reserve either.
+    let duplicate =
+        |_| source.try_clone().ok().filter(|copy| copy.as_raw_fd().unsigned_abs() < first_reserved);
+    (0..count).map(duplicate).collect::<Option<Vec<_>>>().is_some()
 }
 
 /// Descriptors that a client is about to open. Drop this once they are open.
@@ -51,17 +56,13 @@ pub fn has_room_for(count: usize) -> bool {
 pub struct Reservation(usize);
 
 impl Reservation {
-    /// Returns `None` if this many descriptors do not fit beside all other reservations.
+    /// Returns `None` if this many descriptors do not fit beside all other reservations. The cost grows
+    /// with their number, so the caller must limit that.
     #[must_use]
     pub fn new(count: usize) -> Option<Self> {
         let needed = PENDING.fetch_add(count, Ordering::Relaxed) + count;
         let reservation = Self(count);
-        let (first_reserved, source) = (first_reserved(), eventfd(0, EventfdFlags::CLOEXEC).ok()?);
-        // The probe stops at the first reserved descriptor, so it does not use up the reserve either.
-        let duplicate = |_| {
-            source.try_clone().ok().filter(|copy| copy.as_raw_fd().unsigned_abs() < first_reserved)
-        };
-        (0..needed).map(duplicate).collect::<Option<Vec<_>>>().map(|_| reservation)
+        has_room_for(needed).then_some(reservation)
     }
 }
 

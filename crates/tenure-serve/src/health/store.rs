@@ -15,21 +15,54 @@ use tenure_quorum::{
 
 use super::{Assessment, lease_only_summary, vacancy, with_job};
 
-/// In a longer list, the marks of vacant elections without a record are not read. Most of those are
-/// old locks, which would double the time of a scrape.
+/// In a longer list, vacant elections without a record are mostly old locks. An [`overview`] omits
+/// them, and a [`list`] does not read their marks.
 const MAX_FULLY_READ: usize = 2000;
+/// What to do about a list that takes too long.
+pub const SLOW_LIST_ADVICE: &str = "if the store is running, it may have too many old lock names. On PostgreSQL and \
+    Redis, remove them: tenure forget --unused-for 7d";
+
+/// The elections that monitoring needs.
+#[derive(Debug, Clone, Default)]
+pub struct Overview {
+    /// All that have a leader or a record, ungrouped.
+    pub list: Vec<Assessment>,
+    /// The number of other elections that are not in the list.
+    pub omitted: usize,
+}
+
+/// Like [`list`], at a cost that old lock names hardly raise.
+pub async fn overview(elector: &Elector, prefix: &str) -> Result<Overview, Error> {
+    let (views, total) = elector.survey(prefix, MAX_FULLY_READ).await?;
+    let is_complete = views.len() >= total;
+    let list = add_records(elector, prefix, views, is_complete).await?;
+    Ok(Overview { omitted: total.saturating_sub(list.len()), list })
+}
 
 /// Every election with this prefix that has a lease or a record, ungrouped.
 pub async fn list(elector: &Elector, prefix: &str) -> Result<Vec<Assessment>, Error> {
-    // The views come first: a leader records its result before it resigns.
-    let mut views = BTreeMap::from_iter(elector.elections(prefix).await?);
+    add_records(elector, prefix, elector.elections(prefix).await?, true).await
+}
+
+/// The views are read first: a leader records its result before it resigns.
+async fn add_records(
+    elector: &Elector,
+    prefix: &str,
+    views: Vec<(ElectionName, Observation)>,
+    is_complete: bool,
+) -> Result<Vec<Assessment>, Error> {
+    let mut views = BTreeMap::from_iter(views);
     let (jobs, mut services) = tokio::try_join!(elector.jobs(prefix), elector.services(prefix))?;
     let mut jobs = BTreeMap::from_iter(jobs);
-    for name in jobs.keys().chain(services.keys()) {
+    for (name, (observation, _)) in &services {
+        views.entry(name.clone()).or_insert_with(|| observation.clone());
+    }
+    for name in jobs.keys() {
         views.entry(name.clone()).or_insert_with(vacancy);
     }
     let may_have_marks = |(name, observation): &(&ElectionName, &Observation)| {
-        views.len() <= MAX_FULLY_READ
+        !is_complete
+            || views.len() <= MAX_FULLY_READ
             || observation.view != View::Vacant
             || jobs.contains_key(*name)
             || services.contains_key(*name)

@@ -21,22 +21,22 @@ use hyper::Response;
 use serde_json::json;
 use tenure::{Campaign, Elector, Error, Leadership, Loss, ServiceEnd, ServiceRecorder};
 use tenure_core::{
-    CandidateId, ElectionName, Moment, Token, View,
+    ElectionName, Moment, Token,
     work::{ServiceFailure, WorkReport},
 };
-use tenure_quorum::{
-    clock,
-    transport::{descriptors::Reservation, this_host},
-};
+use tenure_quorum::{clock, transport::this_host};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
+    admission::Admitted,
     body::Body,
+    candidate_queue::{self, IdGuard},
     candidate_request::{CandidateRequest, with_store_deadline},
-    candidate_start::{not_elected, start_candidate, to_problem},
+    candidate_start::start_candidate,
     candidates::{POLL_INTERVAL, PORT_ID, Registration, WITHDRAW_TIMEOUT},
+    electors::Claim,
     lines::JsonLinesWriter,
-    problem::Problem,
+    problem::{Problem, to_problem},
     run_recorder::RunRecorder,
     runs::ReportedResult,
     state::ServerState,
@@ -58,36 +58,34 @@ fn uptime(at: Moment) -> f64 {
 /// Starts a candidate. The response starts once the store has replied.
 pub(super) async fn contend(
     state: Arc<ServerState>,
-    request: CandidateRequest,
+    mut request: CandidateRequest,
     permit: OwnedSemaphorePermit,
-    descriptors: Reservation,
+    admitted: Admitted,
 ) -> Result<Response<Body>, Problem> {
     // A single attempt under the current holder's id, for example from a second thread, is reported
     // as "not elected". A client that fails over needs the "duplicate" error, because the duplicate
     // may be its own earlier request.
     let tries_once = request.wait_timeout.is_some_and(|wait| wait.is_zero());
-    let map_duplicate = |problem: Problem| match problem.code {
-        "duplicate" if tries_once && !request.fails_over => not_elected(&request),
-        _ => problem,
+    let not_elected = (tries_once && !request.fails_over).then(|| request.not_elected());
+    let map_duplicate = |problem: Problem| {
+        not_elected.clone().filter(|_| problem.code == "duplicate").unwrap_or(problem)
     };
-    let key = (request.election.clone(), request.id.clone());
-    let registration =
-        state.candidates.register(&key, request.ticket).await.map_err(map_duplicate)?;
     // From here on, every exit path frees the id.
-    let id_guard = IdGuard { state, key };
-    let elector = id_guard.state.elector(request.ttl, request.ticket, descriptors);
-    let elector = with_store_deadline(request.store_deadline, elector)
-        .await?
-        .map_err(|error| to_problem(&error))?;
-    id_guard.state.leads.count_renewals(&elector);
+    let (id_guard, mut admitted) =
+        candidate_queue::enter(&state, &mut request, admitted).await.map_err(map_duplicate)?;
+    let registration = Arc::clone(&id_guard.registration);
+    let elector = state.elector(&request.election, request.ttl, request.ticket);
+    let (elector, claim) = with_store_deadline(request.store_deadline, elector).await??;
+    admitted.descriptors = None;
     let campaign = elector
         .campaign(request.election.as_str(), request.id.as_str())
         .value(request.value.as_str())
         .priority(request.priority)
         .rank(request.rank)
+        .take_turns(request.may_wait() && request.slot.is_none())
         .start()
         .map_err(|error| to_problem(&error))?;
-    let started = start_candidate(campaign, &request, &registration, &elector).await;
+    let started = start_candidate(campaign, &request, &id_guard, &elector, admitted).await;
     let (campaign, initial_leadership) =
         started.map_err(|problem| match id_guard.state.candidates.ensure_open() {
             // A candidate that was withdrawn at shutdown must retry elsewhere, and not skip its
@@ -104,8 +102,15 @@ pub(super) async fn contend(
         status.lead = initial_leadership.as_ref().map(Leadership::lead);
     }
     let (lines, response) = JsonLinesWriter::new();
-    let task =
-        CandidateTask { request, registration, lines, id_guard, was_moved: false, _permit: permit };
+    let task = CandidateTask {
+        request,
+        registration,
+        lines,
+        id_guard,
+        claim,
+        was_moved: false,
+        _permit: permit,
+    };
     tokio::spawn(task.run(elector, campaign, initial_leadership));
     Ok(response)
 }
@@ -121,24 +126,13 @@ async fn wait_for_successor(elector: &Elector, election: &ElectionName) {
     }
 }
 
-/// Frees the id of a candidate.
-struct IdGuard {
-    state: Arc<ServerState>,
-    key: (ElectionName, CandidateId),
-}
-
-impl Drop for IdGuard {
-    fn drop(&mut self) {
-        self.state.candidates.unregister(&self.key);
-    }
-}
-
 /// One candidate, from its first line to its last.
 struct CandidateTask {
     request: CandidateRequest,
     registration: Arc<Registration>,
     lines: JsonLinesWriter,
     id_guard: IdGuard,
+    claim: Option<Claim>,
     /// Whether an operator ended its last tenure.
     was_moved: bool,
     _permit: OwnedSemaphorePermit,
@@ -222,7 +216,7 @@ impl CandidateTask {
             // A standby polls twice in each lease.
             drop(tokio::time::timeout(self.request.ttl.get() * 3 / 4, successor).await);
         }
-        drop((elector, self.id_guard));
+        drop((elector, self.claim, self.id_guard));
         let _ = tokio::time::timeout(WITHDRAW_TIMEOUT, self.lines.finish()).await;
     }
 
@@ -257,7 +251,7 @@ impl CandidateTask {
         self.was_moved = false;
         let end_reason = loop {
             let event = {
-                let Self { request, registration, lines, was_moved, .. } = self;
+                let Self { request, registration, lines, was_moved, id_guard, .. } = self;
                 tokio::select! {
                     lost = leadership.lost() => {
                         *was_moved |= lost.loss == Loss::Evicted;
@@ -271,7 +265,12 @@ impl CandidateTask {
                         Wakeup::HandoverRequested
                     }
                     wakeup = wait_for_client_exit(request, registration, lines) => wakeup,
-                    _ = renewals.tick() => Wakeup::Renewal,
+                    due_at = renewals.tick() => {
+                        let ServerState { admission, candidates, .. } = &*id_guard.state;
+                        let (remaining, lag) = (leadership.remaining().unwrap_or_default(), due_at.elapsed());
+                        admission.on_leader_tick(request.ttl, remaining, lag, candidates.count());
+                        Wakeup::Renewal
+                    }
                 }
             };
             match event {
@@ -407,16 +406,13 @@ impl CandidateTask {
     }
 }
 
-/// Returns when this port has had no view of the election at two polls, a lease apart.
+/// Returns when the store has not responded to two polls, a lease apart.
 async fn wait_for_quorum_loss(state: &ServerState, request: &CandidateRequest) {
     let mut failures = 0;
     while failures < 2 {
         tokio::time::sleep(request.ttl.get()).await;
-        let observation =
-            tokio::time::timeout(PROBE_TIMEOUT, state.source.view(&request.election)).await;
-        let has_view =
-            matches!(observation, Ok(Ok(observation)) if observation.view != View::Unknown);
-        failures = if has_view { 0 } else { failures + 1 };
+        let ping = tokio::time::timeout(PROBE_TIMEOUT, state.source.ping(&request.election)).await;
+        failures = if ping == Ok(Ok(())) { 0 } else { failures + 1 };
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hyper::StatusCode;
 use serde_json::{Value as Json, json};
 use tenure::Ticket;
 use tenure_core::{CandidateId, ElectionName, Moment, Value, WallTime, timing::Ttl};
@@ -9,6 +10,7 @@ use tenure_quorum::clock;
 use tokio::time::{Instant, timeout_at};
 
 use super::{
+    admission::Admitted,
     auth::Caller,
     problem::Problem,
     process::{ClaimedProcess, Process},
@@ -126,12 +128,13 @@ pub(super) fn capabilities(state: &ServerState) -> Json {
 }
 
 impl CandidateRequest {
+    /// Waits for admission, because parsing already asks the node and opens the client's pidfd.
     pub(super) async fn parse(
         state: &ServerState,
         (election, id): (ElectionName, CandidateId),
         target: &RequestTarget,
         caller: Caller,
-    ) -> Result<Self, Problem> {
+    ) -> Result<(Self, Admitted), Problem> {
         let received_at = clock::moment();
         target.allow_only(&PARAMETERS)?;
         let tick_after = target.value("slot_since_ms")?;
@@ -144,6 +147,7 @@ impl CandidateRequest {
                 "a tenure there ends with the port that holds it",
             ));
         }
+        let admitted = state.admission.admit(ticket.is_some(), store_deadline).await?;
         let ttl = match ticket {
             Some(ticket) => ticket.ttl,
             None => with_store_deadline(store_deadline, resolve_ttl(state, target)).await??,
@@ -167,7 +171,7 @@ impl CandidateRequest {
         let slot = parse_slot(target, "slot")?.filter(|_| ticket.is_none());
         let wait_timeout = parse_duration(target, "wait_ms")?.filter(|_| ticket.is_none());
         let is_single_attempt = wait_timeout.is_some() || slot.is_some();
-        Ok(Self {
+        let request = Self {
             value: target.text("value").unwrap_or(id.as_str()).to_owned(),
             election,
             id,
@@ -191,7 +195,28 @@ impl CandidateRequest {
             is_service: target.value("service")?.unwrap_or(false) && !is_single_attempt,
             fails_over: timeout.is_some(),
             store_deadline,
-        })
+        };
+        Ok((request, admitted))
+    }
+
+    /// When the client expects a response at the latest.
+    pub(super) fn final_deadline(&self) -> Instant {
+        self.store_deadline + self.wait_timeout.unwrap_or_default()
+    }
+
+    /// Whether this is a single attempt that may wait.
+    pub(super) fn may_wait(&self) -> bool {
+        self.wait_timeout > Some(Duration::ZERO)
+    }
+
+    pub(super) fn not_elected(&self) -> Problem {
+        Problem::new(
+            StatusCode::CONFLICT,
+            "not_elected",
+            format!("{} is not the leader of {}", self.id, self.election),
+            "another candidate leads, or no candidate may lead at the moment",
+            "skip the work, or try again later",
+        )
     }
 }
 

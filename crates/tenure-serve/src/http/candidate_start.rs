@@ -3,35 +3,29 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
-use tenure::{Campaign, Elector, Error, Leadership, Loss, Lost, SlotOutcome, Ticket};
-use tenure_core::{Value, WallTime, backend::Slot, job::is_later_slot, ledger::Refusal};
-use tenure_quorum::transport::descriptors::Reservation;
+use tenure::{Campaign, Elector, Leadership, SlotOutcome, Ticket};
+use tenure_core::{Value, WallTime, backend::Slot, job::is_later_slot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{
+    admission::Admitted,
+    candidate_queue::{IdGuard, ensure_store_responds},
     candidate_request::{CandidateRequest, STORE_TIMEOUT, store_timed_out, with_store_deadline},
-    candidates::{DUPLICATE_ADVICE, POLL_INTERVAL, Registration, WITHDRAW_TIMEOUT},
-    problem::Problem,
+    candidates::{POLL_INTERVAL, WITHDRAW_TIMEOUT},
+    problem::{Problem, to_problem},
     runs::{find_run, granted_at},
 };
 
 /// Maximum time between two reads of the slot record by a waiting candidate.
 const MAX_SLOT_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// File descriptors of a candidate's elector, including the node's end of its connection.
-pub(super) const DESCRIPTORS_PER_CANDIDATE: usize = 8;
-
-/// Reserves a candidate's descriptors. Concurrent requests would otherwise all find the same free.
-pub(super) fn reserve_descriptors() -> Result<Reservation, Problem> {
-    Reservation::new(DESCRIPTORS_PER_CANDIDATE)
-        .ok_or_else(|| Problem::full("candidates", "the server is short of file descriptors"))
-}
 
 /// Waits until the response may start. Also returns the leadership if the candidate has won by then.
 pub(super) async fn start_candidate(
     mut campaign: Campaign,
     request: &CandidateRequest,
-    registration: &Registration,
+    IdGuard { state, registration, .. }: &IdGuard,
     elector: &Elector,
+    admitted: Admitted,
 ) -> Result<(Campaign, Option<Leadership>), Problem> {
     let started_at = Instant::now();
     let Ok(initial_leadership) =
@@ -49,6 +43,9 @@ pub(super) async fn start_candidate(
         return Err(store_timed_out());
     };
     let initial_leadership = initial_leadership?;
+    registration.mark_queued();
+    // Unless it has to wait, it keeps its place while it takes its slot or withdraws.
+    let _admitted = (initial_leadership.is_some() || !request.may_wait()).then_some(admitted);
     if let Some(ticket) = request.ticket {
         verify_ticket(ticket, request, elector).await?;
     }
@@ -63,11 +60,14 @@ pub(super) async fn start_candidate(
                     elected = timeout_at(started_at + wait_timeout, campaign.elected()) => elected,
                     Some(problem) = wait_until_slot_taken(request, elector) => return Err(problem),
                 };
-                elected.map_err(|_| not_elected(request))?.map_err(|error| to_problem(&error))?
+                if elected.is_err() && request.may_wait() {
+                    ensure_store_responds(state, request).await?;
+                }
+                elected.map_err(|_| request.not_elected())?.map_err(|error| to_problem(&error))?
             }
         };
         if request.slot.is_some() && !registration.start_taking_slot() {
-            return Err(not_elected(request));
+            return Err(request.not_elected());
         }
         if let Some(earliest) = &request.earliest_slot
             && let SlotOutcome::Before(taken) = take_slot(&leadership, earliest).await?
@@ -84,7 +84,7 @@ pub(super) async fn start_candidate(
     };
     let outcome = tokio::select! {
         biased;
-        () = registration.wait_for_stop(request.process.as_ref()) => Err(not_elected(request)),
+        () = registration.wait_for_stop(request.process.as_ref()) => Err(request.not_elected()),
         outcome = outcome => outcome,
     };
     match outcome {
@@ -207,37 +207,5 @@ async fn take_slot(leadership: &Leadership, slot: &Value) -> Result<SlotOutcome,
         Err(_) => {
             Err(unknown_outcome(format!("the store did not respond within {STORE_TIMEOUT:?}")))
         }
-    }
-}
-
-pub(super) fn not_elected(request: &CandidateRequest) -> Problem {
-    Problem::new(
-        StatusCode::CONFLICT,
-        "not_elected",
-        format!("{} is not the leader of {}", request.id, request.election),
-        "another candidate leads, or no candidate may lead at the moment",
-        "skip the work, or try again later",
-    )
-}
-
-pub(super) fn to_problem(error: &Error) -> Problem {
-    match error {
-        Error::Refused(refusal @ Refusal::DuplicateCandidate { .. }) => {
-            Problem { hint: DUPLICATE_ADVICE.to_owned(), ..Problem::refused(refusal) }
-        }
-        Error::Refused(refusal) => Problem::refused(refusal),
-        Error::Client(error) => error.clone().into(),
-        // No renewal was acknowledged, but the tenure may still exist.
-        Error::Lost(Lost { loss: Loss::Expired, .. }) => {
-            Problem::no_quorum("no renewal of the lease was acknowledged in time")
-        }
-        Error::Lost(lost) => {
-            let hint = "stop its work, then contend without resume";
-            Problem::new(StatusCode::CONFLICT, "tenure_over", "the tenure has ended", lost, hint)
-        }
-        // This server lacks descriptors or threads, which is no fault of the request.
-        Error::Thread(_) => Problem::full("candidates", error),
-        _ if error.is_retryable() => Problem::no_quorum(error),
-        _ => Problem::bad_request("cannot campaign", error, "check the request parameters"),
     }
 }

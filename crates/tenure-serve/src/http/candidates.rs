@@ -5,10 +5,7 @@ use std::{
     collections::BTreeMap,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher, RandomState},
     net::SocketAddr,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -27,8 +24,13 @@ use tenure_quorum::{clock, transport::this_host};
 use tokio::sync::{Notify, watch};
 
 use super::{
-    body::Body, leads::OwnTenure, problem::Problem, process::Process, run_recorder::PendingResults,
-    runs::ReportedResult, target::RequestTarget,
+    body::Body,
+    leads::OwnTenure,
+    problem::{DUPLICATE_ADVICE, Problem},
+    process::Process,
+    run_recorder::PendingResults,
+    runs::ReportedResult,
+    target::RequestTarget,
 };
 use crate::json::millis;
 
@@ -37,11 +39,6 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How long to wait for the store to confirm a withdrawal.
 pub(super) const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The hint for a duplicate id. The most common duplicate is the candidate's own registration from
-/// before a crash of its port.
-pub(super) const DUPLICATE_ADVICE: &str = "if this candidate lost its connection or its port \
-    restarted, retry: the id is free again within one lease. Otherwise two candidates share the id";
 
 /// Identifies this process among the ports behind one address.
 pub(super) static PORT_ID: OnceLock<String> = OnceLock::new();
@@ -97,8 +94,15 @@ pub(super) struct Registration {
     pub(super) replace_notify: Notify,
     /// Notified when this port shuts down, and the leader should hand over.
     pub(super) drain_notify: Notify,
-    /// True once the candidate has left this port.
-    is_unregistered: watch::Sender<bool>,
+    progress: watch::Sender<Progress>,
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    /// The candidate has been elected, or is known to wait behind another.
+    is_queued: bool,
+    /// It has left this port.
+    is_unregistered: bool,
 }
 
 #[derive(Debug, Default)]
@@ -152,7 +156,7 @@ impl PromisedDeadline {
 pub(super) struct Candidates {
     registrations: Mutex<BTreeMap<(ElectionName, CandidateId), Arc<Registration>>>,
     /// This process is about to end.
-    is_closed: AtomicBool,
+    is_closed: watch::Sender<bool>,
     pub(super) pending_results: PendingResults,
 }
 
@@ -174,7 +178,26 @@ impl Registration {
 
     pub(super) async fn wait_until_unregistered(&self) {
         // Cannot fail: `self` is the sender.
-        let _ = self.is_unregistered.subscribe().wait_for(|is_done| *is_done).await;
+        let _ = self.progress.subscribe().wait_for(|it| it.is_unregistered).await;
+    }
+
+    pub(super) fn mark_queued(&self) {
+        self.progress.send_modify(|it| it.is_queued = true);
+    }
+
+    /// Returns false if the candidate leaves before it is elected or queued.
+    pub(super) async fn wait_until_queued(&self) -> bool {
+        let mut progress = self.progress.subscribe();
+        progress
+            .wait_for(|it| it.is_queued || it.is_unregistered)
+            .await
+            .is_ok_and(|it| it.is_queued)
+    }
+
+    /// Whether the client may be working under a valid lease.
+    pub(super) fn leads(&self) -> bool {
+        let status = self.lock();
+        !status.has_stopped && status.lead.as_ref().is_some_and(|lead| lead.check().is_ok())
     }
 
     /// Marks the slot as being taken. Returns false if the candidate has been released or
@@ -209,7 +232,7 @@ impl Candidates {
         self.registrations.lock()
     }
 
-    fn find(
+    pub(super) fn find(
         &self,
         election: &ElectionName,
         id: &CandidateId,
@@ -224,6 +247,21 @@ impl Candidates {
                 "contend: PUT this path, and keep the connection open",
             )
         })
+    }
+
+    /// Waits until no candidate has this id, or the port shuts down.
+    pub(super) async fn wait_until_free(&self, (election, id): &(ElectionName, CandidateId)) {
+        let mut is_closed = self.is_closed.subscribe();
+        while let Ok(holder) = self.find(election, id) {
+            tokio::select! {
+                () = holder.wait_until_unregistered() => {}
+                _ = is_closed.wait_for(|is_closed| *is_closed) => return,
+            }
+        }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.lock().len()
     }
 
     /// Reserves an id. If its holder is being withdrawn, waits for that.
@@ -281,7 +319,7 @@ impl Candidates {
 
     /// Fails during shutdown, with an error that sends the client to another port.
     pub(super) fn ensure_open(&self) -> Result<(), Problem> {
-        if self.is_closed.load(Ordering::SeqCst) {
+        if *self.is_closed.borrow() {
             Err(Problem {
                 title: String::from("the agent or node is shutting down"),
                 hint: String::from("retry when it has restarted, or at another port"),
@@ -294,7 +332,7 @@ impl Candidates {
 
     /// Withdraws all waiting candidates, and waits for the store to confirm.
     pub(super) async fn withdraw_waiting(&self) {
-        self.is_closed.store(true, Ordering::SeqCst);
+        self.is_closed.send_replace(true);
         while self.withdraw_once() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -316,7 +354,7 @@ impl Candidates {
     /// Withdraws the waiting candidates, asks the leaders to hand over, and waits until they have
     /// left, for the longest of their leases at most.
     pub(super) async fn drain(&self, stops_resumable: bool) {
-        self.is_closed.store(true, Ordering::SeqCst);
+        self.is_closed.send_replace(true);
         let started_at = tokio::time::Instant::now();
         let mut limit = WITHDRAW_TIMEOUT;
         let mut needs_grace = false;
@@ -347,7 +385,7 @@ impl Candidates {
     /// Frees the id.
     pub(super) fn unregister(&self, key: &(ElectionName, CandidateId)) {
         if let Some(registration) = self.lock().remove(key) {
-            registration.is_unregistered.send_replace(true);
+            registration.progress.send_modify(|it| it.is_unregistered = true);
         }
     }
 

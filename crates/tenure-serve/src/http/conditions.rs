@@ -19,7 +19,12 @@ const MAX_ELECTIONS: u32 = 4096;
 
 pub(super) async fn list(source: &SharedSource) -> Result<Value, Problem> {
     let now = clock::wall_time();
-    let (mut list, has_more) = source.assess_page("", None).await?;
+    let (mut list, has_more) = match source.controls() {
+        Some(elector) => {
+            source.list_store(elector).await.map(|(list, omitted)| (list, omitted > 0))?
+        }
+        None => source.assess_page("", None).await?,
+    };
     if has_more && let ElectionSource::Quorum(client) = source.source()? {
         // The first page by name may lack the problems.
         let query = JobQuery { limit: Some(MAX_ELECTIONS), now, ..JobQuery::default() };

@@ -321,7 +321,7 @@ impl EventHub {
     /// Also covers the known elections that the listing lacks, so that no former leader stays shown:
     /// some stores keep nothing of a vacant election, and during an outage all are unknown.
     async fn list_store(&self, own_elections: &[ElectionName]) -> Vec<ElectionSummary> {
-        let listing = self.source.page("", None).await;
+        let listing = self.source.streamed_page(None).await;
         let failure = listing.as_ref().err().map(|problem| problem.detail.clone());
         let mut summaries = listing.unwrap_or_default().0;
         let listed: BTreeSet<_> =
@@ -513,7 +513,7 @@ impl EventHub {
         sender: &mpsc::Sender<Bytes>,
     ) -> Option<(Vec<ElectionSummary>, bool)> {
         loop {
-            let request = self.source.page("", after.clone());
+            let request = self.source.streamed_page(after.clone());
             let request = self.list_throttle.run(request, |page| matches!(page, Ok((_, true))));
             tokio::select! {
                 page = request => if let Ok(page) = page {

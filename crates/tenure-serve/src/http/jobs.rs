@@ -11,7 +11,7 @@ use tenure_quorum::{
 use super::{
     problem::Problem,
     render,
-    source::{self, ElectionSource, with_timeout},
+    source::{ElectionSource, SharedSource, with_timeout},
     target::RequestTarget,
 };
 use crate::health::{self, Assessment, Kind};
@@ -21,10 +21,7 @@ const MAX_SERVICES: u32 = 1000;
 
 /// Lists jobs, problems first. With `limit`, problems are also chosen first; without it, the
 /// pages follow the order of names.
-pub(super) async fn list(
-    source: &ElectionSource,
-    target: &RequestTarget,
-) -> Result<Value, Problem> {
+pub(super) async fn list(source: &SharedSource, target: &RequestTarget) -> Result<Value, Problem> {
     target.allow_only(&["prefix", "after", "limit", "runs"])?;
     let query = JobQuery {
         prefix: target.text("prefix").unwrap_or_default().to_owned(),
@@ -42,13 +39,13 @@ pub(super) async fn list(
 
 /// The jobs that match, as [`select`] chooses them, and whether there are more.
 pub(super) async fn find(
-    source: &ElectionSource,
+    source: &SharedSource,
     query: &JobQuery,
     max_pages: usize,
 ) -> Result<(Vec<Assessment>, bool), Problem> {
     let mut jobs = Vec::new();
     let mut has_more = false;
-    match source {
+    match source.source()? {
         ElectionSource::Quorum(client) => {
             let mut query = query.clone();
             for _ in 0..max_pages {
@@ -64,8 +61,7 @@ pub(super) async fn find(
             }
         }
         ElectionSource::External(elector, _) => {
-            let list = with_timeout(health::store::list(elector, &query.prefix)).await?;
-            jobs = list.map_err(Problem::no_quorum)?;
+            jobs = source.overview.read(elector, &query.prefix).await?.list;
             jobs.retain(|job| Some(job.name()) > query.after.as_ref());
         }
     }
@@ -123,14 +119,14 @@ pub(super) async fn read(
 }
 
 /// The elections whose leaders report a service, problems first.
-pub(super) async fn services(source: &ElectionSource) -> Result<Value, Problem> {
-    let (mut list, has_more) = match source {
+pub(super) async fn services(source: &SharedSource) -> Result<Value, Problem> {
+    let (mut list, has_more) = match source.source()? {
         ElectionSource::Quorum(client) => {
             let (summaries, has_more) = client.watched(MAX_SERVICES).await?;
             summaries.iter().try_for_each(ensure_current)?;
             (health::assess(summaries, !has_more, clock::wall_time()), has_more)
         }
-        ElectionSource::External(elector, _) => (source::list_store(elector).await?, false),
+        ElectionSource::External(elector, _) => (source.list_store(elector).await?.0, false),
     };
     list.retain(|entry| entry.kind == Kind::Service);
     list.sort_by_key(|entry| !entry.is_problem());

@@ -3,9 +3,11 @@
 //! All commands with a port (`tenure node`, `dev`, `run`) use this server. It runs on its own
 //! thread as an ordinary client of its node; the node's event loop is unaware of it.
 
+mod admission;
 mod auth;
 mod body;
 mod candidate;
+mod candidate_queue;
 mod candidate_request;
 mod candidate_start;
 mod candidates;
@@ -13,12 +15,14 @@ mod conditions;
 mod connection;
 mod connection_limit;
 mod dashboard;
+mod electors;
 mod events;
 mod jobs;
 mod leader_reader;
 mod leads;
 mod lines;
 mod operate;
+mod overview;
 mod problem;
 mod process;
 mod render;
@@ -33,6 +37,7 @@ mod standalone;
 mod state;
 mod target;
 mod token_file;
+mod turns;
 mod user;
 
 pub use leads::Leads;

@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use hyper::{Response, StatusCode, header::HeaderValue};
 use serde_json::json;
+use tenure::{Error, Loss, Lost};
 use tenure_core::ledger::Refusal;
 use tenure_quorum::{
     client::{ClientError, DeliveryStatus},
@@ -14,6 +15,11 @@ use super::body::{Body, full_response};
 
 /// The content type of an error response.
 const PROBLEM_JSON: &str = "application/problem+json";
+
+/// The hint for a duplicate id. The most common duplicate is the candidate's own registration from
+/// before a crash of its port.
+pub(super) const DUPLICATE_ADVICE: &str = "if this candidate lost its connection or its port \
+    restarted, retry: the id is free again within one lease. Otherwise two candidates share the id";
 
 /// An error response: what happened, why, and what to do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -185,6 +191,29 @@ impl Problem {
             headers.insert("www-authenticate", challenge);
         }
         response
+    }
+}
+
+/// Converts an error of a campaign.
+pub(super) fn to_problem(error: &Error) -> Problem {
+    match error {
+        Error::Refused(refusal @ Refusal::DuplicateCandidate { .. }) => {
+            Problem { hint: DUPLICATE_ADVICE.to_owned(), ..Problem::refused(refusal) }
+        }
+        Error::Refused(refusal) => Problem::refused(refusal),
+        Error::Client(error) => error.clone().into(),
+        // No renewal was acknowledged, but the tenure may still exist.
+        Error::Lost(Lost { loss: Loss::Expired, .. }) => {
+            Problem::no_quorum("no renewal of the lease was acknowledged in time")
+        }
+        Error::Lost(lost) => {
+            let hint = "stop its work, then contend without resume";
+            Problem::new(StatusCode::CONFLICT, "tenure_over", "the tenure has ended", lost, hint)
+        }
+        // This server lacks descriptors or threads, which is no fault of the request.
+        Error::Thread(_) => Problem::full("candidates", error),
+        _ if error.is_retryable() => Problem::no_quorum(error),
+        _ => Problem::bad_request("cannot campaign", error, "check the request parameters"),
     }
 }
 

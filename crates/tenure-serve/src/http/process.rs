@@ -1,13 +1,28 @@
 //! Identifies the local process behind a connection, and watches for its exit with a pidfd.
 
-use std::{fs, io, net::SocketAddr, os::fd::OwnedFd, path::PathBuf};
+use std::{
+    fs, io,
+    net::SocketAddr,
+    os::fd::OwnedFd,
+    path::PathBuf,
+    sync::atomic::{AtomicU32, Ordering},
+};
 
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     process::{Pid, PidfdFlags, pidfd_open},
 };
 use tenure_quorum::transport::{SocketOwner, this_host};
-use tokio::io::{Interest, unix::AsyncFd};
+use tokio::{
+    io::{Interest, unix::AsyncFd},
+    sync::Semaphore,
+};
+
+/// Limits the threads that read `/proc`.
+static LOOKUPS: Semaphore = Semaphore::const_new(4);
+/// The descriptor at which a client's socket was last found.
+static LAST_DESCRIPTOR: AtomicU32 = AtomicU32::new(0);
+const NEARBY_DESCRIPTORS: u32 = 64;
 
 /// A client process, tracked by pidfd so that pid reuse cannot affect it.
 #[derive(Debug)]
@@ -40,6 +55,7 @@ impl Process {
         local: SocketAddr,
         claim: Option<ClaimedProcess>,
     ) -> Result<Self, String> {
+        let _permit = LOOKUPS.acquire().await;
         let found =
             tokio::task::spawn_blocking(move || open_client_pidfd(peer, local, claim)).await;
         let pidfd = found.map_err(|error| error.to_string())??;
@@ -94,7 +110,9 @@ fn open_client_pidfd(
         // Require the claimed host and start time to match instead.
         Err(_) => is_same_host == Some(true) && is_same_start == Some(true),
         Ok(_) => {
-            is_same_host != Some(false) && is_same_start != Some(false) && holds_socket(pid, &link)
+            is_same_host != Some(false)
+                && is_same_start != Some(false)
+                && (holds_socket_nearby(pid, &link) || holds_socket(pid, &link))
         }
     };
     // If the process is still alive, its pid was not reused during the checks above.
@@ -127,7 +145,28 @@ fn start_time(pid: i32) -> Option<u64> {
 
 /// Whether a process has this socket open.
 fn holds_socket(pid: i32, link: &PathBuf) -> bool {
-    let read_link = |entry: io::Result<fs::DirEntry>| fs::read_link(entry.ok()?.path()).ok();
-    let Ok(mut files) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
-    files.any(|entry| read_link(entry).is_some_and(|file| file == *link))
+    let number = |entry: io::Result<fs::DirEntry>| entry.ok()?.file_name().to_str()?.parse().ok();
+    let Ok(files) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
+    find_socket(pid, link, files.filter_map(number))
+}
+
+/// A process with thousands of candidates opens their sockets one after another. Reading all its
+/// descriptors for each would take quadratic time.
+fn holds_socket_nearby(pid: i32, link: &PathBuf) -> bool {
+    let last = LAST_DESCRIPTOR.load(Ordering::Relaxed);
+    find_socket(
+        pid,
+        link,
+        (0..NEARBY_DESCRIPTORS).flat_map(|step| [last.saturating_sub(step), last + step + 1]),
+    )
+}
+
+fn find_socket(pid: i32, link: &PathBuf, mut descriptors: impl Iterator<Item = u32>) -> bool {
+    let is_socket = |number: &u32| {
+        fs::read_link(format!("/proc/{pid}/fd/{number}")).is_ok_and(|file| file == *link)
+    };
+    descriptors
+        .find(is_socket)
+        .inspect(|it| LAST_DESCRIPTOR.store(*it, Ordering::Relaxed))
+        .is_some()
 }

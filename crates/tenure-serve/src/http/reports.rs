@@ -24,10 +24,9 @@ use super::{
     body::Body,
     candidate::KEEPALIVE_INTERVAL,
     candidate_request::{STORE_TIMEOUT, resolve_ttl, store_timed_out, with_store_deadline},
-    candidate_start::{reserve_descriptors, to_problem},
     candidates::WITHDRAW_TIMEOUT,
     lines::JsonLinesWriter,
-    problem::Problem,
+    problem::{Problem, to_problem},
     runs::{JobOptions, ReportedResult, find_run, granted_at, read_result},
     state::ServerState,
     target::RequestTarget,
@@ -108,9 +107,9 @@ async fn resume_and_resign(
     id: &CandidateId,
     ticket: Ticket,
 ) -> Result<(), Problem> {
-    let descriptors = reserve_descriptors()?;
+    let _admitted = state.admission.admit(true, Instant::now() + STORE_TIMEOUT).await?;
+    let (elector, _claim) = state.elector(election, ticket.ttl, Some(ticket)).await?;
     let resigned = async {
-        let elector = state.elector(ticket.ttl, Some(ticket), descriptors).await?;
         let mut campaign = elector.campaign(election.as_str(), id.as_str()).start()?;
         campaign.elected().await?.resign();
         campaign.withdraw(WITHDRAW_TIMEOUT).await;
@@ -247,10 +246,10 @@ pub(super) async fn add_run(
     let report = parse_report(&names, target)?;
     state.candidates.ensure_open()?;
     let deadline = Instant::now() + STORE_TIMEOUT;
+    let _admitted = state.admission.admit(false, deadline).await?;
     let ttl = with_store_deadline(deadline, resolve_ttl(state, target)).await??;
-    let elector = state.elector(ttl, None, reserve_descriptors()?);
-    let elector = with_store_deadline(deadline, elector).await?;
-    let elector = elector.map_err(|error| to_problem(&error))?;
+    let (elector, claim) =
+        with_store_deadline(deadline, state.elector(&names.0, ttl, None)).await??;
     let campaign = elector.campaign(names.0.as_str(), names.1.as_str()).start();
     let mut campaign = campaign.map_err(|error| to_problem(&error))?;
     // In a task, so that the election is released even if the client disconnects.
@@ -263,7 +262,7 @@ pub(super) async fn add_run(
         };
         let recorded = recorded.await;
         campaign.withdraw(WITHDRAW_TIMEOUT).await;
-        drop(permit);
+        drop((claim, permit));
         recorded
     });
     task.await.map_err(Problem::no_quorum)??;

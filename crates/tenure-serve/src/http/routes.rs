@@ -21,11 +21,11 @@ use tenure_quorum::{
 use tokio::{sync::Semaphore, time::timeout};
 
 use super::{
+    admission::DESCRIPTORS_PER_CANDIDATE,
     auth::{self, Caller},
     body::{Body, full_response, streaming_response},
     candidate,
     candidate_request::{self, CandidateRequest},
-    candidate_start::{DESCRIPTORS_PER_CANDIDATE, reserve_descriptors},
     candidates, conditions, dashboard,
     events::EventFilter,
     jobs, operate,
@@ -293,11 +293,10 @@ async fn respond(
         (&Method::PUT, ["v1", "elections", name, "candidates", id]) => {
             state.ensure_candidates_supported()?;
             let permit = acquire_permit(&state.candidate_permits, "candidates")?;
-            // Parsing already opens the client's pidfd.
-            let descriptors = reserve_descriptors()?;
             let names = parse_names(name, id)?;
-            let request_to_lead = CandidateRequest::parse(&state, names, &target, caller).await?;
-            candidate::contend(state, request_to_lead, permit, descriptors).await
+            let (request, admitted) =
+                CandidateRequest::parse(&state, names, &target, caller).await?;
+            candidate::contend(state, request, permit, admitted).await
         }
         (&Method::DELETE, ["v1", "elections", name, "candidates", id]) => {
             if let Some(response) = candidates::reject_if_misdirected(&target) {
@@ -319,14 +318,14 @@ async fn route_read(
 ) -> HttpResult {
     match &segments[1..] {
         ["elections"] => list_elections(state, target).await,
-        ["jobs"] => Ok(json_response(&jobs::list(state.source.source()?, target).await?)),
+        ["jobs"] => Ok(json_response(&jobs::list(&state.source, target).await?)),
         ["jobs", name] => {
             target.allow_only(&[])?;
             Ok(json_response(&jobs::get(state.source.source()?, &parse("job", name)?).await?))
         }
         ["services"] => {
             target.allow_only(&[])?;
-            Ok(json_response(&jobs::services(state.source.source()?).await?))
+            Ok(json_response(&jobs::services(&state.source).await?))
         }
         ["conditions"] => {
             target.allow_only(&[])?;

@@ -17,7 +17,7 @@ use super::{
     jobs,
     problem::Problem,
     render,
-    source::{self, ElectionSource, SharedSource},
+    source::{ElectionSource, SharedSource},
     state::ServerState,
     target::{RequestTarget, parse},
 };
@@ -137,8 +137,10 @@ async fn read_store(
     elector: &Elector,
     snapshot: &mut ScrapeSnapshot,
 ) -> Option<()> {
-    snapshot.jobs = source::list_store(elector).await.ok()?;
+    let omitted;
+    (snapshot.jobs, omitted) = state.source.list_store(elector).await.ok()?;
     snapshot.view_counts = count_views(&snapshot.jobs);
+    snapshot.view_counts[1] += omitted;
     let is_service = |entry: &&Assessment| match entry.kind {
         Kind::Service => true,
         Kind::Partitioned(_) => entry.condition != Condition::Idle,
@@ -243,7 +245,7 @@ async fn read_jobs(
     // This stays set if a read fails or times out, so that jobs never vanish unnoticed.
     snapshot.omits_jobs = true;
     if names.is_empty() && own_jobs.is_none() {
-        if let Ok(found) = jobs::find(source, &job_query(snapshot), MAX_JOB_PAGES).await {
+        if let Ok(found) = jobs::find(&state.source, &job_query(snapshot), MAX_JOB_PAGES).await {
             (snapshot.jobs, snapshot.omits_jobs) = found;
         }
         return;

@@ -292,6 +292,8 @@ fn listen(address: &str) -> Result<Listener, BindError> {
     let resolved: Vec<_> = address.to_socket_addrs().map_err(to_error)?.collect();
     let listener = Listener::bind(&resolved[..]).map_err(to_error)?;
     listener.set_nonblocking(true).map_err(to_error)?;
+    // With the default backlog, a burst would delay a leader's new connection by a second.
+    rustix::net::listen(&listener, i32::MAX).map_err(|error| to_error(error.into()))?;
     Ok(listener)
 }
 

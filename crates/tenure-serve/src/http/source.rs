@@ -14,7 +14,11 @@ use tenure_quorum::{
     wire::{ClientRequest, ElectionDetail, ElectionSummary, Reply},
 };
 
-use super::problem::Problem;
+use super::{
+    electors,
+    overview::{OverviewReader, list_timed_out},
+    problem::Problem,
+};
 use crate::health::{self, Assessment, lease_only_summary};
 
 /// How long a request waits for this process's first connection.
@@ -40,6 +44,7 @@ pub(super) struct SharedSource {
     source: Arc<OnceLock<ElectionSource>>,
     /// Why the last connection attempt failed.
     last_error: Arc<Mutex<Option<String>>>,
+    pub(super) overview: OverviewReader,
 }
 
 impl SharedSource {
@@ -96,6 +101,19 @@ impl SharedSource {
         }
     }
 
+    /// Fails unless the store responds. Many waiting candidates ask this.
+    pub(super) async fn ping(&self, election: &ElectionName) -> Result<(), Problem> {
+        if let Some(elector) = self.controls() {
+            return electors::ping(elector).await.map_err(Problem::no_quorum);
+        }
+        let Observation { view, reason, .. } = self.view(election).await?;
+        if view == View::Unknown {
+            Err(Problem::no_quorum(reason.unwrap_or_default()))
+        } else {
+            Ok(())
+        }
+    }
+
     /// One election of an external store, with its work.
     pub(super) async fn assess(
         &self,
@@ -140,7 +158,9 @@ impl SharedSource {
         after: Option<ElectionName>,
     ) -> Result<(Vec<Assessment>, bool), Problem> {
         if let ElectionSource::External(elector, _) = self.source()?
-            && let Ok(list) = with_timeout(health::store::list(elector, prefix)).await?
+            && let Ok(list) = with_timeout(health::store::list(elector, prefix))
+                .await
+                .map_err(|_| list_timed_out())?
         {
             let mut list = health::group(list, true);
             list.retain(|entry| Some(entry.name()) > after.as_ref());
@@ -149,6 +169,28 @@ impl SharedSource {
         let is_first = after.is_none();
         let (page, has_more) = self.page(prefix, after).await?;
         Ok((health::assess(page, is_first && !has_more, clock::wall_time()), has_more))
+    }
+
+    /// A page of the elections that event streams show.
+    pub(super) async fn streamed_page(
+        &self,
+        after: Option<ElectionName>,
+    ) -> Result<(Vec<ElectionSummary>, bool), Problem> {
+        let Some(elector) = self.controls().filter(|_| self.overview.has_too_many_to_stream())
+        else {
+            return self.page("", after).await;
+        };
+        let list = self.overview.read(elector, "").await?.list.into_iter().map(|it| it.summary);
+        Ok((list.map(|it| lease_only_summary(it.election, it.sighting)).collect(), false))
+    }
+
+    /// The work of an external store, and the number of idle elections that the list omits.
+    pub(super) async fn list_store(
+        &self,
+        elector: &Elector,
+    ) -> Result<(Vec<Assessment>, usize), Problem> {
+        let overview = self.overview.read(elector, "").await?;
+        Ok((health::group(overview.list, true), overview.omitted))
     }
 
     /// Elections with this prefix, starting after `after`, and whether more follow.
@@ -161,20 +203,21 @@ impl SharedSource {
             ElectionSource::Quorum(client) => return Ok(client.page(prefix, after).await?),
             ElectionSource::External(elector, own_elections) => (elector, own_elections),
         };
-        let elections = match with_timeout(elector.elections(prefix)).await? {
-            Ok(elections) => elections,
-            Err(Error::List(StoreError::Refused { .. })) => {
-                let mut elections = Vec::new();
-                for election in own_elections
-                    .iter()
-                    .filter(|own_elections| own_elections.as_str().starts_with(prefix))
-                {
-                    elections.push((election.clone(), self.view(election).await?));
+        let elections =
+            match with_timeout(elector.elections(prefix)).await.map_err(|_| list_timed_out())? {
+                Ok(elections) => elections,
+                Err(Error::List(StoreError::Refused { .. })) => {
+                    let mut elections = Vec::new();
+                    for election in own_elections
+                        .iter()
+                        .filter(|own_elections| own_elections.as_str().starts_with(prefix))
+                    {
+                        elections.push((election.clone(), self.view(election).await?));
+                    }
+                    elections
                 }
-                elections
-            }
-            Err(error) => return Err(store_error(&error)),
-        };
+                Err(error) => return Err(store_error(&error)),
+            };
         let is_after = |name: &ElectionName| after.as_ref().is_none_or(|after| name > after);
         let remaining = elections.into_iter().filter(|(name, _)| is_after(name));
         Ok((
@@ -184,12 +227,6 @@ impl SharedSource {
             false,
         ))
     }
-}
-
-/// All elections of an external store, with their work.
-pub(super) async fn list_store(elector: &Elector) -> Result<Vec<Assessment>, Problem> {
-    let list = with_timeout(health::store::list(elector, "")).await?;
-    Ok(health::group(list.map_err(|error| store_error(&error))?, true))
 }
 
 pub(super) async fn with_timeout<T>(request: impl Future<Output = T>) -> Result<T, Problem> {

@@ -2,32 +2,37 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tenure::{Elector, Ticket};
+use tenure::{Elector, ElectorBuilder, Ticket};
 use tenure_core::{
-    Backoff, ClusterId, ElectionName,
-    backend::StoreUrl,
+    Backoff, CandidateId, ClusterId, ElectionName,
+    backend::{StoreKind, StoreProfile, StoreUrl},
     timing::{Drift, Ttl},
 };
 use tenure_quorum::{
     client::{Client, ClientError, ClientOptions, Endpoint},
     tls::{Credentials, Files},
-    transport::{LocalClient, descriptors::Reservation},
+    transport::LocalClient,
 };
 use tokio::sync::Semaphore;
 
 use super::{
+    admission::Admission,
     candidates::Candidates,
     connection_limit::max_connections,
+    electors::{Claim, SharedElectors},
     events::EventHub,
     leader_reader::LeaderReader,
     leads::Leads,
-    problem::Problem,
+    problem::{Problem, to_problem},
     source::{ElectionSource, SharedSource},
+    turns::Turns,
 };
 use crate::{local_node, metrics::Metrics};
 
 /// Maximum number of event streams, so that connections remain for other requests.
 const MAX_STREAMS: usize = 1536;
+/// So many single attempts hold or await one election at PostgreSQL or Redis. Others wait at this port.
+const MAX_ATTEMPTS_AT_STORE: usize = 4;
 /// Initial and maximum delay between attempts to connect to the store.
 const CONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(2));
 
@@ -80,10 +85,35 @@ pub struct ServerSetup {
 }
 
 /// How candidates of this port reach the elections.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 enum CandidateStore {
     Quorum { endpoints: Vec<Endpoint>, certificates: Option<Files>, cluster: Option<ClusterId> },
     Leases(StoreUrl),
+}
+
+impl CandidateStore {
+    async fn connect(self, builder: ElectorBuilder) -> Result<Elector, tenure::Error> {
+        match self {
+            Self::Quorum { endpoints, certificates, cluster } => {
+                let builder =
+                    certificates.map_or(builder.clone(), |files| builder.certificates(files));
+                let builder = cluster.map_or(builder.clone(), |cluster| builder.cluster(cluster));
+                builder.reach(endpoints).await
+            }
+            Self::Leases(url) => builder.share_connections().connect(url.expose()).await,
+        }
+    }
+
+    /// On other stores, leases end with their session, and at a quorum a ticket moves the whole session.
+    fn shared_electors(&self) -> Option<SharedElectors> {
+        let Self::Leases(url) = self else { return None };
+        match StoreProfile::of(url).kind? {
+            // One for each connection of the pool, since a connection commits one statement at a time.
+            StoreKind::Postgres => Some(SharedElectors::new(4)),
+            StoreKind::Redis => Some(SharedElectors::new(1)),
+            _ => None,
+        }
+    }
 }
 
 /// State shared by all requests.
@@ -99,6 +129,12 @@ pub(super) struct ServerState {
     pub(super) metrics: Arc<Metrics>,
     pub(super) stream_permits: Arc<Semaphore>,
     pub(super) candidate_permits: Arc<Semaphore>,
+    /// Keeps the requests that wait for their id from taking all candidate permits.
+    pub(super) waiter_permits: Semaphore,
+    pub(super) id_turns: Turns<(ElectionName, CandidateId)>,
+    pub(super) election_turns: Turns<ElectionName>,
+    pub(super) admission: Admission,
+    shared_electors: Option<SharedElectors>,
     /// The node is this process's main purpose, so liveness depends on it.
     pub(super) is_node: bool,
     /// This port exports a node's metrics.
@@ -154,6 +190,9 @@ impl ServerState {
             }
             event_hub.start().await;
         });
+        let shared_electors = candidate_store.shared_electors();
+        // Each candidate needs two connections. Its own elector adds threads and eight file descriptors.
+        let max_candidates = max_connections() * if shared_electors.is_some() { 5 } else { 4 } / 12;
         Arc::new(Self {
             source,
             leader_reader: LeaderReader::new(certificates),
@@ -164,35 +203,41 @@ impl ServerState {
             own_candidates,
             metrics,
             stream_permits: Arc::new(Semaphore::new(MAX_STREAMS.min(max_connections() * 3 / 4))),
-            // Each candidate needs a renewal thread, two connections and eight file descriptors.
-            candidate_permits: Arc::new(Semaphore::new(max_connections() / 3)),
+            candidate_permits: Arc::new(Semaphore::new(max_candidates)),
+            waiter_permits: Semaphore::new(max_candidates / 2),
+            id_turns: Turns::new(1),
+            election_turns: Turns::new(MAX_ATTEMPTS_AT_STORE),
+            admission: Admission::new(),
+            shared_electors,
             is_node,
             exports_node_metrics,
             candidate_store,
         })
     }
 
-    /// An elector for one candidate, whose session does not end when this process dies. The
-    /// reservation lasts until the elector has connected.
+    /// An elector for one candidate, whose session does not end when this process dies.
     pub(super) async fn elector(
         &self,
+        election: &ElectionName,
         ttl: Ttl,
         ticket: Option<Ticket>,
-        _descriptors: Reservation,
-    ) -> Result<Elector, tenure::Error> {
-        let builder = Elector::builder().ttl(ttl.get()).drift(self.drift).local_proof(false);
-        let (endpoints, certificates, cluster) = match &self.candidate_store {
-            CandidateStore::Quorum { endpoints, certificates, cluster } => {
-                (endpoints.clone(), certificates.clone(), *cluster)
-            }
-            CandidateStore::Leases(url) => {
-                return builder.share_connections().connect(url.expose()).await;
+    ) -> Result<(Elector, Option<Claim>), Problem> {
+        let connect = || {
+            let builder = Elector::builder().ttl(ttl.get()).drift(self.drift).local_proof(false);
+            let builder = ticket.map_or(builder.clone(), |ticket| builder.resume(ticket));
+            let (store, leads) = (self.candidate_store.clone(), self.leads.clone());
+            async move {
+                let elector = store.connect(builder).await.map_err(|error| to_problem(&error))?;
+                leads.count_renewals(&elector);
+                Ok(elector)
             }
         };
-        let builder = certificates.map_or(builder.clone(), |files| builder.certificates(files));
-        let builder = cluster.map_or(builder.clone(), |cluster| builder.cluster(cluster));
-        let builder = ticket.map_or(builder.clone(), |ticket| builder.resume(ticket));
-        builder.reach(endpoints).await
+        let Some(shared) = &self.shared_electors else { return Ok((connect().await?, None)) };
+        shared.get(election, ttl, connect).await.map(|(elector, claim)| (elector, Some(claim)))
+    }
+
+    pub(super) fn shares_electors(&self) -> bool {
+        self.shared_electors.is_some()
     }
 
     pub(super) fn uses_quorum(&self) -> bool {

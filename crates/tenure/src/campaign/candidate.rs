@@ -59,6 +59,7 @@ pub struct Candidate<C = Elector> {
     grace: Option<Duration>,
     pub(crate) stall_after: Option<Duration>,
     pub(crate) is_service: Option<bool>,
+    takes_turns: bool,
 }
 
 impl<C> Candidate<C> {
@@ -72,12 +73,25 @@ impl<C> Candidate<C> {
             grace: None,
             stall_after: None,
             is_service: None,
+            takes_turns: false,
         }
     }
 
     pub(crate) fn with_elector(self, elector: Elector) -> Candidate {
-        let Self { election, id, value, standing, grace, stall_after, is_service, .. } = self;
-        Candidate { elector, election, id, value, standing, grace, stall_after, is_service }
+        let Self {
+            election, id, value, standing, grace, stall_after, is_service, takes_turns, ..
+        } = self;
+        Candidate {
+            elector,
+            election,
+            id,
+            value,
+            standing,
+            grace,
+            stall_after,
+            is_service,
+            takes_turns,
+        }
     }
 
     pub(crate) fn set_blocking_defaults(&mut self) {
@@ -150,6 +164,13 @@ impl<C> Candidate<C> {
         self.is_service = Some(is_service);
         self
     }
+
+    /// Sets whether the candidate waits for a lock. On PostgreSQL and Redis, such waiters take turns.
+    #[doc(hidden)]
+    pub fn take_turns(mut self, takes_turns: bool) -> Self {
+        self.takes_turns = takes_turns;
+        self
+    }
 }
 
 impl Candidate {
@@ -183,6 +204,7 @@ impl Candidate {
             value,
             standing: self.standing,
             stall_after: self.stall_after,
+            takes_turns: self.takes_turns,
             updates: updates_tx,
         }))?;
         Ok(Campaign::new(self.elector, campaign_id, election, updates_rx))

@@ -33,8 +33,6 @@ impl Candidate {
     /// The wait includes the requests to the store, so allow a second even for a free lock. During an outage,
     /// the release can take 5 s more. The lock is not reentrant.
     ///
-    /// Behind a transaction pooler such as PgBouncer, a busy instance can starve the others of the lock.
-    ///
     /// # Errors
     /// [`Error::LockTimeout`] after `max_wait`. [`Error::Lost`] if the lease is lost: the work is then
     /// dropped, and not repeated. Otherwise as [`Candidate::run`].
@@ -50,7 +48,7 @@ impl Candidate {
     {
         let acquire = async {
             let turn = self.elector.lock_queues.wait_for_turn(&self.election).await;
-            let mut campaign = self.clone().start()?;
+            let mut campaign = self.clone().take_turns(true).start()?;
             let leadership = self.wait_until_elected(&mut campaign).await?;
             Ok::<_, Error>((turn, campaign, leadership))
         };

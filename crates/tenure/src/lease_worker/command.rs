@@ -108,6 +108,7 @@ pub(crate) struct CampaignRequest {
     /// The candidate's sort key in the order of succession.
     pub(crate) standing: Precedence,
     pub(crate) stall_after: Option<Duration>,
+    pub(crate) takes_turns: bool,
     pub(crate) updates: UnboundedSender<Box<CampaignUpdate>>,
 }
 

@@ -35,6 +35,14 @@ impl Connection {
         !matches!(self, Self::Store(_))
     }
 
+    /// The connection to an external store that keeps an operator's marks.
+    pub(super) fn with_controls(&mut self) -> Option<&mut StoreConnection> {
+        match self {
+            Self::Store(connection) if connection.has_controls() => Some(connection),
+            _ => None,
+        }
+    }
+
     /// Whether an external store has no operations in flight.
     pub(super) fn is_idle(&self) -> bool {
         match self {

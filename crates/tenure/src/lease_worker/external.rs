@@ -4,9 +4,10 @@
 mod duplicates;
 mod operation;
 mod predecessors;
+mod throttle;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, VecDeque},
     sync::Arc,
 };
 
@@ -14,7 +15,7 @@ use core::time::Duration;
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, Moment, RequestId, SessionId, Token, WallTime,
     backend::{
-        AdapterEffect, Backend, Capabilities, Change, ElectionUpdate, HeldLease, Slot,
+        AdapterEffect, Backend, Capabilities, Change, ElectionUpdate, Guarantee, HeldLease, Slot,
         StoreAdapter, StoreError, StoreEvent, StoreOperation, StoreResponse,
     },
     ledger::{Command, EndReason},
@@ -26,18 +27,20 @@ use tokio::{
 };
 
 use self::duplicates::DuplicateIds;
-use self::operation::{Completion, OperationKind, is_throttled, timeout_error};
+use self::operation::{Completion, OperationKind, timeout_error};
 use self::predecessors::Predecessors;
+use self::throttle::Throttle;
 use super::death_proof::HolderDeathWatcher;
 use crate::{
     storage::{MemStoreHandle, services},
     system,
 };
 
-/// Maximum number of throttled operations in flight. A store that processes requests serially, for
-/// example because of its disk, must not have more than this queued ahead of a renewal. Otherwise a
-/// thousand simultaneous campaigns would make the first winners lose their leases.
+/// Maximum number of acquisitions, reads and withdrawals in flight.
 const MAX_IN_FLIGHT: usize = 16;
+/// Releases wait only for each other, because successors wait for them.
+const MAX_RELEASES_IN_FLIGHT: usize = 32;
+const MAX_ANNOUNCEMENTS_IN_FLIGHT: usize = 8;
 /// How long a release waits for its entry in the history. A slower write goes on in the background.
 const RECORD_END_WAIT: Duration = Duration::from_millis(500);
 
@@ -49,9 +52,8 @@ pub(super) struct StoreConnection {
     mem_store: Option<MemStoreHandle>,
     adapter: StoreAdapter,
     operation_tasks: JoinSet<Completion>,
-    /// Throttled operations that have not started yet.
-    queued_operations: VecDeque<(u64, StoreOperation)>,
-    throttled_in_flight: BTreeSet<u64>,
+    requests: Throttle,
+    releases: Throttle,
     dead_holder_releases: JoinSet<ElectionName>,
     /// The operations that the store currently refuses, with the reasons.
     refused_operations: BTreeMap<OperationKind, String>,
@@ -68,8 +70,7 @@ pub(super) struct StoreConnection {
     contended_elections: BTreeMap<ElectionName, CandidateId>,
     duplicate_ids: DuplicateIds,
     announcement_tasks: JoinSet<()>,
-    /// Keeps the announcements in order, and at most one of them ahead of a renewal.
-    announcement_lock: Arc<Mutex<()>>,
+    announcement_locks: [Arc<Mutex<()>>; MAX_ANNOUNCEMENTS_IN_FLIGHT],
     /// The last tenure that ended in each election, if a service's history should have its end.
     tenure_ends: BTreeMap<ElectionName, (Token, EndReason, WallTime)>,
     /// The duration of the last operation, if that was an acquisition.
@@ -100,8 +101,8 @@ impl StoreConnection {
             adapter,
             last_error: None,
             operation_tasks: JoinSet::new(),
-            queued_operations: VecDeque::new(),
-            throttled_in_flight: BTreeSet::new(),
+            requests: Throttle::new(MAX_IN_FLIGHT),
+            releases: Throttle::new(MAX_RELEASES_IN_FLIGHT),
             dead_holder_releases: JoinSet::new(),
             refused_operations: BTreeMap::new(),
             refusals: watch::Sender::default(),
@@ -112,7 +113,7 @@ impl StoreConnection {
             contended_elections: BTreeMap::new(),
             duplicate_ids: DuplicateIds::new(process),
             announcement_tasks: JoinSet::new(),
-            announcement_lock: Arc::default(),
+            announcement_locks: Default::default(),
             tenure_ends: BTreeMap::new(),
             acquire_round_trip: None,
         }
@@ -176,7 +177,8 @@ impl StoreConnection {
                 }
                 self.acquire_round_trip =
                     matches!(kind, OperationKind::Acquire(_)).then_some(round_trip);
-                self.throttled_in_flight.remove(&number);
+                self.requests.on_done(number);
+                self.releases.on_done(number);
                 self.last_error = result.as_ref().err().cloned();
                 self.predecessors.on_response(result.is_ok(), round_trip, system::moment());
                 self.track_refusal(kind, &result);
@@ -223,7 +225,8 @@ impl StoreConnection {
 
     fn process_effects(&mut self) {
         while let Some(announcement) = self.adapter.poll_announcement() {
-            let (backend, lock) = (Arc::clone(&self.backend), Arc::clone(&self.announcement_lock));
+            let (backend, lock) =
+                (Arc::clone(&self.backend), self.announcement_lock(&announcement.request.election));
             let timeout = self.write_timeout;
             self.announcement_tasks.spawn(async move {
                 let _guard = lock.lock().await;
@@ -237,12 +240,15 @@ impl StoreConnection {
         }
         while let Some(effect) = self.adapter.poll() {
             match effect {
-                AdapterEffect::Run { number, step: operation } if is_throttled(&operation) => {
-                    self.queued_operations.push_back((number, operation));
-                }
-                AdapterEffect::Run { number, step: operation } => {
-                    self.spawn_operation(number, operation);
-                }
+                AdapterEffect::Run { number, step: operation } => match operation {
+                    StoreOperation::Acquire(_)
+                    | StoreOperation::Look(_)
+                    | StoreOperation::Withdraw { .. } => self.requests.push(number, operation),
+                    StoreOperation::Release { .. } if self.has_controls() => {
+                        self.releases.push(number, operation)
+                    }
+                    _ => self.spawn_operation(number, operation),
+                },
                 AdapterEffect::Follow(election) => self.backend.follow(election),
                 AdapterEffect::Unfollow(election) => self.backend.unfollow(&election),
                 AdapterEffect::Say(mut event) => {
@@ -259,11 +265,17 @@ impl StoreConnection {
                 }
             }
         }
-        while self.throttled_in_flight.len() < MAX_IN_FLIGHT {
-            let Some((number, operation)) = self.queued_operations.pop_front() else { break };
-            self.throttled_in_flight.insert(number);
+        while let Some((number, operation)) =
+            self.releases.start_next().or_else(|| self.requests.start_next())
+        {
             self.spawn_operation(number, operation);
         }
+    }
+
+    /// Keeps the announcements for an election in order.
+    fn announcement_lock(&self, election: &ElectionName) -> Arc<Mutex<()>> {
+        let hash: usize = election.as_str().bytes().map(usize::from).sum();
+        Arc::clone(&self.announcement_locks[hash % MAX_ANNOUNCEMENTS_IN_FLIGHT])
     }
 
     fn spawn_operation(&mut self, number: u64, operation: StoreOperation) {
@@ -271,8 +283,10 @@ impl StoreConnection {
         let kind = OperationKind::of(&operation);
         let timeout = if kind == OperationKind::Read { self.timeout } else { self.write_timeout };
         // A process may exit as soon as it has withdrawn or released, so these come before that result.
-        let announcements = matches!(operation, StoreOperation::Withdraw { .. })
-            .then(|| Arc::clone(&self.announcement_lock));
+        let announcements = match &operation {
+            StoreOperation::Withdraw { election, .. } => Some(self.announcement_lock(election)),
+            _ => None,
+        };
         let end = match &operation {
             StoreOperation::Release { hold, .. } => self.tenure_ends.get_key_value(&hold.election),
             _ => None,
@@ -379,6 +393,19 @@ impl StoreConnection {
     pub(super) fn follow(&mut self, election: &ElectionName, now: Moment) {
         self.adapter.follow(election, now);
         self.process_effects();
+    }
+
+    pub(super) fn has_controls(&self) -> bool {
+        self.backend.controls().is_some()
+    }
+
+    pub(super) fn wait_for_lock(&mut self, election: &ElectionName, now: Moment) {
+        let is_notified = self.backend.capabilities().pushed == Guarantee::Yes;
+        self.adapter.wait_for_lock(election, is_notified, now);
+    }
+
+    pub(super) fn take_pending_campaign(&mut self, election: &ElectionName) -> Option<RequestId> {
+        self.adapter.take_pending_campaign(election)
     }
 
     pub(super) fn unfollow(&mut self, election: &ElectionName) {

@@ -1,4 +1,4 @@
-//! The cost of a short lock and of a tick, and what one agent carries.
+//! The cost of a short lock and of a tick.
 
 use std::{fs, process::Command, thread::sleep, time::Duration};
 

@@ -6,12 +6,12 @@ use std::collections::VecDeque;
 
 use tenure_testkit::{
     proxy::Proxy,
-    servers::{PgBouncer, Postgres, free_port},
+    servers::{PgBouncer, Postgres, free_port, old_names},
 };
 use tenure_world::Rng;
 
 use super::{
-    Deployment, log,
+    Deployment, OLD_NAMES, log,
     network::{Disruption, Network, hosts, redirect},
     sleep,
 };
@@ -61,7 +61,7 @@ impl Deployment for Servers {
     }
 
     fn max_connections(&self) -> usize {
-        40
+        52
     }
 
     fn primary(&mut self) -> usize {
@@ -70,6 +70,10 @@ impl Deployment for Servers {
 
     fn spare(&mut self) -> Option<usize> {
         self.pooler.is_none().then_some(usize::from(self.primary == 0))
+    }
+
+    fn add_old_names(&mut self) {
+        self.servers[self.primary].sql(&old_names::sql("tenure.tenure_lease", OLD_NAMES)).unwrap();
     }
 
     fn stop_replication(&mut self) {

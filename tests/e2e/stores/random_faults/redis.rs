@@ -48,6 +48,11 @@ impl Node {
         cli(self.redis.port(), command)
     }
 
+    pub(super) fn add_old_names(&self) {
+        let script = tenure_testkit::servers::old_names::lua(super::OLD_NAMES);
+        self.redis.cli(&["EVAL", &script, "1", "{tenure}"]).unwrap();
+    }
+
     pub(super) fn is_primary(&self) -> bool {
         self.cli("ROLE").starts_with("master")
     }

@@ -107,6 +107,11 @@ impl Deployment for Cluster {
         Some(usize::from(self.primary() == 0))
     }
 
+    fn add_old_names(&mut self) {
+        let primary = self.primary();
+        self.nodes[primary].add_old_names();
+    }
+
     fn stop_replication(&mut self) {
         let replica = (self.primary() + 3) % 6;
         self.nodes[replica].stop_replication();

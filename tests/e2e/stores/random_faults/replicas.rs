@@ -1,4 +1,5 @@
-//! The work: on each replica a service, partitions, a crontab, a lock, and a program with an agent.
+//! The work: on each replica a service, partitions, a crontab, a lock, a cleanup of old names, and a
+//! program with an agent.
 
 use std::{
     env, fs,
@@ -15,17 +16,27 @@ use crate::support::process::{Process, children, program_at};
 
 pub(super) const REPLICAS: [&str; 3] = ["replica0", "replica1", "replica2"];
 /// The elections that work at least every few seconds.
-pub(super) const FREQUENT_WORK: [&str; 7] =
-    ["service", "program", "parts/0", "parts/1", "parts/2", "mutex", "often"];
+pub(super) const FREQUENT_WORK: [&str; 9] = [
+    "service",
+    "program",
+    "parts/0",
+    "parts/1",
+    "parts/2",
+    "mutex",
+    "often",
+    "tenant/0",
+    "tenant/199",
+];
 /// A job whose tick is still due after a grace period.
 pub(super) const LONG_JOB: &str = "long";
 
 /// The name and the shell command of each process of a replica. `$0` is its `tenure`.
-const PROCESSES: [(&str, &str); 5] = [
+const PROCESSES: [(&str, &str); 6] = [
     ("service", r#"exec "$0" run service --id $REPLICA $FLAGS -- $WORK inf"#),
     ("parts", r#"exec "$0" run parts --id $REPLICA --partitions 3 $FLAGS -- $WORK inf"#),
     ("cron", r#"exec "$0" cron crontab --name shop"#),
     ("lock", r#"while :; do "$0" lock mutex -- $WORK 3; sleep 1; done"#),
+    ("forget", r#"while :; do "$0" forget --unused-for 1h; sleep 10; done"#),
     ("program", r#"exec "$0" agent -- $WORK"#),
 ];
 
@@ -111,6 +122,8 @@ impl Replica {
             command.env("REPLICA", self.name).env("TENURE_URL", &self.url);
             // On a busy machine, a kill can exceed the default margin. The wrapper then exits with an alarm.
             command.env("FLAGS", "--forever --ttl 5s --kill-margin 750ms");
+            // The last replica may run a release that cannot carry them.
+            command.env("TENANTS", if self.name == REPLICAS[2] { "0" } else { "200" });
             command.env("WORK", "./python -BS work.py");
             command.env(
                 "PYTHONPATH",

@@ -67,6 +67,11 @@ impl Deployment for Group {
         Some(self.nodes.len())
     }
 
+    fn add_old_names(&mut self) {
+        let primary = self.primary();
+        self.nodes[primary].add_old_names();
+    }
+
     fn stop_replication(&mut self) {
         self.nodes.iter().for_each(Node::stop_replication);
     }

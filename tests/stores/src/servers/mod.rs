@@ -4,6 +4,7 @@ mod certificate;
 mod etcd;
 mod kubernetes;
 mod objects;
+pub mod old_names;
 pub mod others;
 mod pgbouncer;
 mod postgres;

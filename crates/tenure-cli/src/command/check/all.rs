@@ -69,9 +69,9 @@ async fn read(
     if has_limits && !reader.has_controls() {
         stores.push(remark(String::from("--standbys and --changes have no effect on this store")));
     }
-    let mut list = reader.list(prefix).await?;
+    let mut list = reader.overview(prefix).await?.0;
     while list.iter().any(Assessment::may_be_moving) && args.wait_for_move().await {
-        list = reader.list(prefix).await?;
+        list = reader.overview(prefix).await?.0;
     }
     let mut listed = Vec::new();
     for entry in list {

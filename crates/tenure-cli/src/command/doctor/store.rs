@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use tenure::Elector;
 use tenure_command::{
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
@@ -25,6 +26,8 @@ use crate::reader::grace_periods;
 const LATENCY_SAMPLES: usize = 9;
 /// A majority of this many servers survives two failures.
 const ENOUGH_SERVERS: usize = 5;
+/// With more names than this, each scrape is a noticeable load.
+const MAX_NAMES: usize = 100_000;
 const LOST_WRITES: &str = "if a failover or a restore loses the latest writes, a job's tick can run \
                            again, and a pause or resume can be undone";
 
@@ -82,6 +85,7 @@ pub(super) async fn probe(
     let warnings = warnings.await.unwrap_or_default();
     let names = Vec::from_iter(ElectionName::new(election));
     let waits = grace_periods(&elector, names, global.request_timeout()).await;
+    let names = check_names(&elector, global.request_timeout()).await;
     elector.close();
     if let Err(tenure::Error::Work(StoreError::Refused { why })) = writes {
         let advice = "fix that first: nobody is elected until then";
@@ -128,9 +132,23 @@ pub(super) async fn probe(
         );
         report.checks.push(Diagnostic::warn_if(true, "nodes", finding, advice));
     }
+    report.checks.extend(names);
     report.checks.extend(directory::check(url));
     report.checks.extend(addresses::check(url, global).await);
     Ok(report)
+}
+
+/// Warns if PostgreSQL or Redis has collected many names.
+async fn check_names(elector: &Elector, timeout: Duration) -> Option<Diagnostic> {
+    let count = elector.with_backend(|store| async move {
+        let Some(upkeep) = store.upkeep() else { return Ok(0) };
+        upkeep.count_names(MAX_NAMES + 1).await
+    });
+    let count = tokio::time::timeout(timeout, count).await.ok()?.ok()?;
+    let finding =
+        format!("the store has over {MAX_NAMES} names, which slows down lists and metrics");
+    let advice = "remove those of old locks: tenure forget --unused-for 7d";
+    (count > MAX_NAMES).then(|| Diagnostic::warn_if(true, "names", finding, advice))
 }
 
 impl StoreReport {

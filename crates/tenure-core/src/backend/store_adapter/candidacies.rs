@@ -5,8 +5,9 @@ use core::time::Duration;
 
 use super::{
     super::{AcquireRequest, ElectionState, HeldLease, LeaderRequest, StoreError, StoreEvent},
-    StoreAdapter, StoreResponse,
+    StoreAdapter, StoreOperation, StoreResponse,
     entry::{ElectionEntry, PendingEnd},
+    operations::PendingOperation,
 };
 use crate::{
     CandidateId, ElectionName, Moment, RequestId, SessionId, Token,
@@ -38,6 +39,13 @@ impl StoreAdapter {
             self.update_announcement(&election, now);
         }
         self.process_now(&election, now);
+    }
+
+    /// Takes a campaign that the store has not answered, which the caller must answer as waiting. The
+    /// contender can then withdraw it, even if the store keeps refusing the acquisition.
+    pub fn take_pending_campaign(&mut self, election: &ElectionName) -> Option<RequestId> {
+        let entry = self.entries.get_mut(election)?;
+        entry.pending_campaign.take_if(|_| self.has_controls && entry.pending_end.is_none())
     }
 
     pub(super) fn withdraw(
@@ -143,10 +151,9 @@ impl StoreAdapter {
         };
         let Some(state) = states.pop() else { return self.retry_later(election, now) };
         let token = state.token_of(acquire.session);
-        // A later renewal that did not include this tenure was already acknowledged. Acquire again,
-        // so that the tenure's lease lasts at least as long as that renewal promises.
-        if token.is_some() && acknowledged_operation > operation_id {
-            return self.process_now(election, now);
+        // A later renewal that did not include this tenure was already acknowledged.
+        if let Some(token) = token.filter(|_| acknowledged_operation > operation_id) {
+            return self.extend_grant(acquire.clone(), token, state, now);
         }
         entry.held_tenure = token.map(|token| (token, operation_id));
         let has_changed = entry.record_state(state, now) || token.is_some();
@@ -173,6 +180,27 @@ impl StoreAdapter {
         }
         self.recover_from_rollback(election, now);
         self.schedule_poll(election, now);
+    }
+
+    /// Makes a grant last as long as the last acknowledged renewal promises. Where renewals overtake
+    /// other requests, a second acquisition could be too late again.
+    fn extend_grant(
+        &mut self,
+        acquire: AcquireRequest,
+        token: Token,
+        grant: ElectionState,
+        now: Moment,
+    ) {
+        let AcquireRequest { session, election, ttl, .. } = acquire.clone();
+        if !self.has_controls {
+            return self.process_now(&election, now);
+        }
+        self.entry(&election).is_in_flight = true;
+        let holds = Vec::from([HeldLease { session, election, token, ttl }]);
+        self.start_operation(
+            StoreOperation::Renew { session, holds },
+            PendingOperation::Confirm(acquire, grant),
+        );
     }
 
     pub(super) fn on_end_result(
@@ -269,6 +297,8 @@ impl StoreAdapter {
         if self.entry(election).record_state(state, now) {
             self.emit_update(election, now);
         }
+        let entry = self.entry(election);
+        entry.is_dirty |= entry.is_polling_by_read && !entry.is_held_by_other_process();
         self.recover_from_rollback(election, now);
         self.schedule_poll(election, now);
     }

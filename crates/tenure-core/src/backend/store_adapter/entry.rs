@@ -27,6 +27,15 @@ struct LastReport {
     received_at: Moment,
 }
 
+/// A wait for a lock, which may be free only for a moment between two holders.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LockWait {
+    /// When the wait began, or the lock last changed hands.
+    pub(super) changed_at: Moment,
+    /// The store reports a release by itself.
+    pub(super) is_notified: bool,
+}
+
 /// The next operation for an election.
 #[derive(Debug)]
 pub(super) enum Task {
@@ -67,6 +76,10 @@ pub(super) struct ElectionEntry {
     pub(super) request: Option<(Token, LeaderRequest)>,
     /// The candidate that the store lists as a standby, and when it was last announced.
     pub(super) announced: Option<(AcquireRequest, Moment)>,
+    /// Set if the candidate waits for a lock.
+    pub(super) lock_wait: Option<LockWait>,
+    /// The operation in flight is a read in place of an acquisition.
+    pub(super) is_polling_by_read: bool,
     min_revision: Revision,
     /// Since when the store has reported only states older than `min_revision`.
     behind_since: Option<Moment>,
@@ -92,6 +105,8 @@ impl ElectionEntry {
             reported_unknown: false,
             request: None,
             announced: None,
+            lock_wait: None,
+            is_polling_by_read: false,
             min_revision: Revision::default(),
             behind_since: None,
             accepts_older_report: false,
@@ -164,6 +179,14 @@ impl ElectionEntry {
         }
     }
 
+    /// Whether the last report shows that an acquisition would be refused.
+    pub(super) fn is_held_by_other_process(&self) -> bool {
+        let holder = self.last_report.as_ref().and_then(|it| it.state.holder.as_ref());
+        holder
+            .zip(self.acquire.as_ref())
+            .is_some_and(|((it, _), own)| it.process != own.session.process)
+    }
+
     fn is_led_by_other(&self, session: SessionId) -> bool {
         let holder =
             self.last_report.as_ref().and_then(|last_report| last_report.state.holder.as_ref());
@@ -197,6 +220,9 @@ impl ElectionEntry {
                 last_report.state.holder != state.holder
                     || last_report.state.revision != state.revision
             });
+        if let Some(lock_wait) = self.lock_wait.as_mut().filter(|_| changed) {
+            lock_wait.changed_at = now;
+        }
         self.reported_unknown = false;
         self.last_report = Some(LastReport { state, received_at: now });
         changed

@@ -233,6 +233,7 @@ impl StoreAdapter {
     pub fn unfollow(&mut self, election: &ElectionName) {
         if let Some(entry) = self.entries.get_mut(election) {
             entry.followed_since = None;
+            entry.lock_wait = None;
             entry.reported_unknown = false;
             self.remove_if_idle(election);
         }
@@ -326,6 +327,12 @@ impl StoreAdapter {
                 self.on_acquire_result(operation_id, &acquire, result, now);
                 self.start_queued_acquisitions(now);
             }
+            PendingOperation::Confirm(acquire, grant) => {
+                let is_held = result == Ok(StoreResponse::Lapsed(Vec::new()));
+                let result =
+                    result.map(|_| StoreResponse::Stood(Vec::from_iter(is_held.then_some(grant))));
+                self.on_acquire_result(operation_id, &acquire, result, now);
+            }
             PendingOperation::EndCandidacy(acquire) => self.on_end_result(&acquire, &result, now),
             PendingOperation::Read(elections) => self.on_read_result(elections, result, now),
         }
@@ -381,7 +388,7 @@ impl StoreAdapter {
 
     /// Schedules the next poll after the election's state was received.
     fn schedule_poll(&mut self, election: &ElectionName, now: Moment) {
-        let poll_interval = self.poll_interval;
+        let poll_interval = self.poll_delay(election, now);
         let entry = self.entry(election);
         let is_urgent = core::mem::take(&mut entry.is_dirty) || entry.pending_end.is_some();
         let delay = if is_urgent { Duration::ZERO } else { entry.next_poll_delay(poll_interval) };
@@ -394,6 +401,7 @@ impl StoreAdapter {
 
     fn advance(&mut self, election: &ElectionName, now: Moment, reads: &mut Vec<ElectionName>) {
         let is_open = self.session.is_some() && self.pending_open.is_none();
+        let may_read = self.may_poll_by_reading(election, now);
         let Some(entry) = self.entries.get_mut(election) else { return };
         if let Some(stale_at) = entry.no_poll_until(self.ttl).filter(|until| *until > now) {
             return self.timers.set(election, Some(stale_at));
@@ -401,6 +409,7 @@ impl StoreAdapter {
         let task = match entry.next_task(now) {
             // Only reads are possible without a session.
             Some(Task::Read) => Some(Task::Read),
+            Some(Task::Acquire(_)) if may_read => Some(Task::Read),
             task if is_open => task,
             _ => None,
         };
@@ -414,6 +423,7 @@ impl StoreAdapter {
             return;
         }
         entry.is_in_flight = true;
+        entry.is_polling_by_read = may_read;
         // After a read in place of a refused acquisition, retry the acquisition at once.
         entry.is_dirty = core::mem::take(&mut entry.needs_read);
         match task {

@@ -102,6 +102,8 @@ pub(super) enum PendingOperation {
         holds: Vec<HeldLease>,
     },
     Acquire(AcquireRequest),
+    /// The renewal of a grant that the contender has not been told of yet.
+    Confirm(AcquireRequest, ElectionState),
     /// A withdrawal or release requested by the candidate.
     EndCandidacy(AcquireRequest),
     Read(Vec<ElectionName>),

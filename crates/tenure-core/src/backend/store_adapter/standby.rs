@@ -1,15 +1,41 @@
 //! A waiting candidate on a store with [`Controls`](super::super::Controls): it announces itself,
-//! and sends no renewals that renew nothing.
+//! polls, and sends no renewals that renew nothing.
+//!
+//! A waiter for a busy lock is *eager*: it repeats a short-lived announcement, and reacts to a release
+//! within [`Announcement::TURN`]. So the store can reserve the lock for it.
 
 use core::time::Duration;
 
-use super::{super::Announcement, StoreAdapter};
+use super::{
+    super::Announcement,
+    StoreAdapter,
+    entry::{ElectionEntry, LockWait},
+};
 use crate::{ElectionName, Moment, timing::Ttl};
 
 /// A standby announces itself with its first poll after this time.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(25);
 /// With two poll intervals added, an announcement outlasts the loss of the next one.
 const ANNOUNCEMENT_LIFETIME: Duration = Duration::from_secs(55);
+/// A lock that has not changed hands for this long is not worth frequent requests.
+const EAGER_TIME: Duration = Duration::from_secs(10);
+const EAGER_ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
+/// For an eager waiter that gets no notifications.
+const EAGER_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// With more elections than this, standbys poll together.
+const MAX_SEPARATE_POLLS: usize = 16;
+
+impl ElectionEntry {
+    fn eager_wait(&self, at: Moment) -> Option<LockWait> {
+        self.lock_wait.filter(|it| at < it.changed_at + EAGER_TIME)
+    }
+
+    fn is_announcement_due(&self, now: Moment) -> bool {
+        self.announced.as_ref().is_none_or(|(_, at)| {
+            *at + self.eager_wait(*at).map_or(ANNOUNCE_INTERVAL, |_| EAGER_ANNOUNCE_INTERVAL) <= now
+        })
+    }
+}
 
 impl StoreAdapter {
     /// For a store with [`Controls`](super::super::Controls). Its caller must drain
@@ -33,6 +59,43 @@ impl StoreAdapter {
         self.has_controls && ttl.renew_interval() * intervals <= ttl.get() * 5 / 8
     }
 
+    /// Makes the candidate of this followed election take turns with the other waiters for a lock.
+    pub fn wait_for_lock(&mut self, election: &ElectionName, is_notified: bool, now: Moment) {
+        self.entry(election).lock_wait = Some(LockWait { changed_at: now, is_notified });
+    }
+
+    /// The interval of a standby that polls by reading. Reads that are due together are one request.
+    fn read_interval(&self, entry: &ElectionEntry) -> Option<Duration> {
+        match entry.eager_wait(entry.announced.as_ref()?.1) {
+            Some(LockWait { is_notified: true, .. }) => Some(EAGER_ANNOUNCE_INTERVAL / 2),
+            Some(_) => Some(EAGER_POLL_INTERVAL),
+            None => (self.entries.len() > MAX_SEPARATE_POLLS).then_some(self.poll_interval),
+        }
+    }
+
+    /// The longest time until the next poll. Reads are aligned to a quarter of their interval.
+    pub(super) fn poll_delay(&self, election: &ElectionName, now: Moment) -> Duration {
+        let Some(interval) = self.entries.get(election).and_then(|it| self.read_interval(it))
+        else {
+            return self.poll_interval;
+        };
+        let interval = interval.min(self.poll_interval);
+        let step = u64::try_from(interval.as_nanos() / 4).unwrap_or(u64::MAX);
+        interval.saturating_sub(Duration::from_nanos(now.as_nanos() % step))
+    }
+
+    /// A standby still tries to acquire before each announcement, which repairs a lease that a step of
+    /// the store's clock has extended.
+    pub(super) fn may_poll_by_reading(&self, election: &ElectionName, now: Moment) -> bool {
+        self.entries.get(election).is_some_and(|entry| {
+            self.read_interval(entry).is_some()
+                && entry.is_held_by_other_process()
+                && entry.pending_campaign.is_none()
+                && !entry.is_dirty
+                && !entry.is_announcement_due(now)
+        })
+    }
+
     /// Lists this process as a standby while it waits, and removes it once it leads or leaves.
     pub(super) fn update_announcement(&mut self, election: &ElectionName, now: Moment) {
         let Some(entry) = self.entries.get_mut(election) else { return };
@@ -44,10 +107,12 @@ impl StoreAdapter {
         {
             self.announcements.push_back(Announcement { request, lifetime: Duration::ZERO });
         }
-        let is_due = entry.announced.as_ref().is_none_or(|(_, at)| *at + ANNOUNCE_INTERVAL <= now);
-        if let Some(request) = waiting.filter(|_| is_due).cloned() {
+        if let Some(request) = waiting.filter(|_| entry.is_announcement_due(now)).cloned() {
             entry.announced = Some((request.clone(), now));
-            let lifetime = ANNOUNCEMENT_LIFETIME + self.poll_interval * 2;
+            let lifetime = match entry.eager_wait(now) {
+                Some(_) => Announcement::EAGER_LIFETIME,
+                None => ANNOUNCEMENT_LIFETIME + self.poll_interval * 2,
+            };
             self.announcements.push_back(Announcement { request, lifetime });
         }
     }

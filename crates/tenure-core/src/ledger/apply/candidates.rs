@@ -155,15 +155,21 @@ impl Applier<'_> {
 
     /// Pops the election that has been idle longest. Elections with a claimed slot move to the
     /// `kept` set and go last, because dropping the slot would let finished work run again. So
-    /// do jobs without a slot, whose alerts would end.
+    /// do jobs without a slot and stopped services, whose alerts would end.
     fn pop_oldest_idle(&mut self) -> Option<ElectionName> {
         let keeps_slots = self.ledger.version() >= Versions::KEEPS_SLOTS;
         let keeps_jobs = self.ledger.version() >= Versions::JOB_RUNS;
+        let keeps_services = self.ledger.version() >= Versions::KEEPS_SERVICES;
         let Ledger { idle, kept, elections, .. } = &mut *self.ledger;
         while let Some(oldest) = idle.pop_first() {
+            // Services that come and go must not fill the ledger, and so displace the slots.
+            let has_room = kept.len() < MAX_ELECTIONS / 2;
             let is_kept = elections.get(&oldest.1).is_some_and(|election| {
                 let is_job = election.work().is_some_and(|work| work.job.is_some());
-                (keeps_slots && election.slot.is_some()) || (keeps_jobs && is_job)
+                let is_service = election.work().is_some_and(|work| work.service.is_some());
+                (keeps_slots && election.slot.is_some())
+                    || (keeps_jobs && is_job)
+                    || (keeps_services && is_service && has_room)
             });
             if !is_kept {
                 return Some(oldest.1);
@@ -206,25 +212,27 @@ mod tests {
         Incarnation, WallTime,
         ledger::{Command, Members},
         timing::Ttl,
-        work::{Run, WorkReport},
+        work::{Run, ServiceState, ServiceStatus, WorkReport},
     };
 
     /// Regression: a migration ran again after 200 000 newer elections had displaced it.
     #[test]
-    fn elections_with_a_slot_or_runs_are_dropped_last() {
+    fn jobs_and_services_are_dropped_last() {
         let name = |name: &str| ElectionName::new(name).expect("a valid name");
         for (version, expected) in [
-            (1, ["done", "a", "b", "more"]),
-            (3, ["a", "b", "done", "more"]),
-            (4, ["a", "b", "done", "more"]),
-            (5, ["b", "done", "a", "more"]),
+            (1, ["web", "done", "a", "b", "more"]),
+            (3, ["web", "a", "b", "done", "more"]),
+            (4, ["web", "a", "b", "done", "more"]),
+            (5, ["web", "b", "done", "a", "more"]),
+            (9, ["web", "b", "done", "a", "more"]),
+            (10, ["b", "web", "done", "a", "more"]),
         ] {
             let mut ledger = Ledger::new(Members::default());
             let mut apply = |command| ledger.apply(None, WallTime::default(), command).outcome;
             let session = SessionId { process: Incarnation::from_random(7), number: 1 };
             let ttl = Ttl::new(Duration::from_secs(1)).expect("a valid ttl");
             apply(Command::OpenSession { session, ttl, supersedes: None });
-            for election in ["done", "a", "b", "more"].map(name) {
+            for election in ["web", "done", "a", "b", "more"].map(name) {
                 let candidate = CandidateId::new("c").expect("a name");
                 let value = Value::default();
                 let standing = Precedence::default();
@@ -245,6 +253,18 @@ mod tests {
                 if election.as_str() == "a" {
                     let run = Run::start("", 1, "host", token, WallTime::default());
                     let report = WorkReport::Run { run, expect_every: None };
+                    apply(Command::Report { election: election.clone(), token, report });
+                }
+                if election.as_str() == "web" {
+                    let report = WorkReport::Service(ServiceStatus {
+                        token,
+                        sequence: 1,
+                        state: ServiceState::Running,
+                        since: WallTime::default(),
+                        restarts: 0,
+                        failures: 0,
+                        last_exit: None,
+                    });
                     apply(Command::Report { election: election.clone(), token, report });
                 }
                 apply(Command::Resign { session, election: election.clone(), token });

@@ -34,14 +34,6 @@ impl OperationKind {
     }
 }
 
-/// Whether an operation may be queued behind others. Renewals and releases never are.
-pub(super) fn is_throttled(operation: &StoreOperation) -> bool {
-    matches!(
-        operation,
-        StoreOperation::Acquire(_) | StoreOperation::Look(_) | StoreOperation::Withdraw { .. }
-    )
-}
-
 /// Runs one operation. A renewal adds the requests for its tenures to `requests`.
 pub(super) async fn execute(
     backend: &dyn Backend,

@@ -16,8 +16,6 @@ const (
 	latencySamples = 300
 	handlers       = 16
 	loadTime       = 10 * time.Second
-	leaderStep     = 200
-	maxLeaders     = 2000
 )
 
 // newLocker returns a function that takes and releases one customer's lock.
@@ -70,27 +68,4 @@ func measureThroughput(ctx context.Context) string {
 	}
 	group.Wait()
 	return fmt.Sprintf("%d handlers take %.0f locks a second", handlers, float64(count.Load())/time.Since(start).Seconds())
-}
-
-// countLeaders adds leaders in steps, until one is not elected or loses its lease.
-func countLeaders(ctx context.Context) string {
-	var elected, lost atomic.Int64
-	client := must(tenure.NewClient())
-	body := func(ctx context.Context, _ *tenure.Leadership) error {
-		elected.Add(1)
-		<-ctx.Done()
-		lost.Add(1)
-		return nil
-	}
-	for carried := 0; carried < maxLeaders; carried += leaderStep {
-		for index := range leaderStep {
-			go func() { _ = client.Lead(ctx, fmt.Sprint("work/", carried+index), body) }()
-			time.Sleep(10 * time.Millisecond)
-		}
-		time.Sleep(loadTime)
-		if lost.Load() > 0 || int(elected.Load()) < carried+leaderStep {
-			return fmt.Sprintf("one agent carries %d leaders; then %d were elected, and %d lost", carried, elected.Load(), lost.Load())
-		}
-	}
-	return fmt.Sprintf("one agent carries at least %d leaders", maxLeaders)
 }

@@ -36,7 +36,7 @@ func main() {
 		}
 	case "locks":
 		fmt.Printf("%s; %s\n", compareLatency(ctx, os.Args[2]), measureThroughput(ctx))
-	case "leaders":
-		fmt.Println(countLeaders(ctx))
+	case "crowd":
+		serveCommands(ctx)
 	}
 }

@@ -156,3 +156,55 @@ fn release_reserves_the_election_for_the_requested_successor() {
     });
     assert_eq!(successor, to);
 }
+
+#[test]
+fn grant_that_a_renewal_has_overtaken_counts_only_once_it_is_renewed() {
+    let is_renewal = |step: &StoreOperation| matches!(step, StoreOperation::Renew { .. });
+    for is_held in [true, false] {
+        let mut standby = Standby::start();
+        let acquisition = standby.acquisition();
+        (1..=6).for_each(|number| standby.adapter.renew(standby.session, number));
+        let renewal = find_operation(&effects(&mut standby.adapter), is_renewal);
+        standby.adapter.on_result(renewal, Ok(StoreResponse::Lapsed(Vec::new())), standby.now);
+        let granted = standby.respond(acquisition, true);
+        assert_eq!(outcomes(&granted), []);
+        let lapsed = Vec::from_iter((!is_held).then(|| standby.election.clone()));
+        standby.adapter.on_result(
+            find_operation(&granted, is_renewal),
+            Ok(StoreResponse::Lapsed(lapsed)),
+            standby.now,
+        );
+        assert_eq!(outcomes(&effects(&mut standby.adapter)).len(), usize::from(is_held));
+    }
+}
+
+#[test]
+fn waiter_is_eager_only_while_the_lock_changes_hands() {
+    let mut standby = Standby::start();
+    standby.adapter.wait_for_lock(&standby.election, false, standby.now);
+    let rival = SessionId { process: Incarnation::from_random(99), number: 1 };
+    // Each row lasts twelve seconds.
+    for (token, expected_reads, expected_acquisitions) in
+        [(7, 85..100, 10..14), (7, 0..1, 4..7), (8, 80..100, 9..14)]
+    {
+        let (end, mut reads, mut acquisitions) = (standby.now + Duration::from_secs(12), 0, 0);
+        while standby.now < end {
+            for effect in effects(&mut standby.adapter) {
+                let AdapterEffect::Run { number, step } = effect else { continue };
+                *if matches!(step, StoreOperation::Look(_)) {
+                    &mut reads
+                } else {
+                    &mut acquisitions
+                } += 1;
+                let states = Vec::from([held_state(rival, Token::new(token))]);
+                standby.adapter.on_result(number, Ok(StoreResponse::Stood(states)), standby.now);
+            }
+            standby.now = standby.adapter.next_deadline().expect("a poll");
+            standby.adapter.tick(standby.now);
+        }
+        assert!(
+            expected_reads.contains(&reads) && expected_acquisitions.contains(&acquisitions),
+            "{reads} {acquisitions}"
+        );
+    }
+}

@@ -1,0 +1,108 @@
+//! Renews the leases of a session in one statement, and reads the requests for their leaders.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
+
+use tenure_core::{
+    SessionId,
+    backend::{HeldLease, LeaderRequest, StoreError},
+};
+use tokio_postgres::{Row, types::Type};
+
+use super::{StoreState, millis, process_id, token_to_sql};
+use crate::{connection::SqlParam, error::QueryError, reconnect::ReconnectingClient};
+
+/// A row that is locked in so many attempts is not just being written by another statement of ours.
+const LOCKED_ATTEMPTS: usize = 3;
+
+impl StoreState {
+    pub(super) async fn renew(
+        &self,
+        session: SessionId,
+        holds: &[HeldLease],
+    ) -> Result<Vec<Option<LeaderRequest>>, StoreError> {
+        let ttl = holds.first().map(|hold| hold.ttl.for_intervals(true));
+        let delay = ttl.map_or(Duration::ZERO, |ttl| ttl.renew_interval() / 4);
+        let has_backlog = self.client.backlog();
+        // On a shared connection, another elector's renewal may be the slow statement. Under a long
+        // timeout, the work may have to stop before a dead connection is replaced.
+        let always_hedges = self.dialer.is_shared || self.renewal_queue.is_some();
+        let should_hedge = || !holds.is_empty() && (always_hedges || has_backlog());
+        let renewal = self.hedge(delay, should_hedge, |client| async move {
+            match holds.len() {
+                0 | 1 => self.send_renewal(client, &self.sql.renew_one, session, holds).await,
+                _ if self.dialer.is_shared => {
+                    self.renew_unlocked(client, session, holds.to_vec(), delay).await
+                }
+                _ => self.send_renewal(client, &self.sql.renew_many, session, holds).await,
+            }
+        });
+        let rows = match &self.renewal_queue {
+            Some(queue) => queue.run(&self.client, renewal).await?,
+            None => renewal.await?,
+        };
+        self.blocked_since.lock().remove(&session);
+        let renewed: BTreeMap<&str, Option<&str>> =
+            rows.iter().map(|row| (row.get("election"), row.get("request"))).collect();
+        let request = |name| Some(LeaderRequest::from_text(renewed.get(name)?.unwrap_or_default()));
+        Ok(holds.iter().map(|hold| request(hold.election.as_str())).collect())
+    }
+
+    /// Returns the renewed rows. A session has one deadline for all its leases, so this fails while any
+    /// row is locked. After a quarter of a lease, it gives up the locked ones to save the others.
+    async fn renew_unlocked(
+        &self,
+        client: &ReconnectingClient,
+        session: SessionId,
+        mut holds: Vec<HeldLease>,
+        retry_delay: Duration,
+    ) -> Result<Vec<Row>, QueryError> {
+        let (mut renewed, started_at) = (Vec::new(), Instant::now());
+        for attempt in 0..LOCKED_ATTEMPTS {
+            if attempt > 0 {
+                tokio::time::sleep(retry_delay).await;
+            }
+            let mut rows =
+                self.send_renewal(client, &self.sql.renew_unlocked, session, &holds).await?;
+            renewed.extend(rows.extract_if(.., |row| !row.get::<_, bool>("is_locked")));
+            if rows.is_empty() {
+                return Ok(renewed);
+            }
+            let locked: BTreeSet<&str> = rows.iter().map(|row| row.get("election")).collect();
+            holds.retain(|hold| locked.contains(hold.election.as_str()));
+        }
+        let blocked_for = self.blocked_since.lock().entry(session).or_insert(started_at).elapsed();
+        // If all rows are locked, an earlier renewal probably waits for its commit.
+        if renewed.is_empty() || holds.iter().any(|hold| blocked_for < hold.ttl.get() / 4) {
+            let why = String::from("another transaction holds a lock on a lease's row");
+            return Err(StoreError::Unavailable { why }.into());
+        }
+        for HeldLease { election, .. } in holds {
+            tracing::warn!(%election, "giving up the lease, because another transaction keeps its row locked: see pg_locks");
+        }
+        Ok(renewed)
+    }
+
+    async fn send_renewal(
+        &self,
+        client: &ReconnectingClient,
+        statement: &str,
+        session: SessionId,
+        holds: &[HeldLease],
+    ) -> Result<Vec<Row>, QueryError> {
+        let names: Vec<_> = holds.iter().map(|hold| hold.election.as_str()).collect();
+        let tokens: Vec<_> = holds.iter().map(|hold| token_to_sql(hold.token)).collect();
+        let ttls: Vec<_> = holds.iter().map(|hold| millis(hold.ttl)).collect();
+        let params: &[SqlParam<'_>] = &[
+            (&self.lock_timeout, Type::TEXT),
+            (&process_id(session), Type::INT8),
+            (&i64::from(session.number), Type::INT8),
+            (&names, Type::TEXT_ARRAY),
+            (&tokens, Type::INT8_ARRAY),
+            (&ttls, Type::INT8_ARRAY),
+        ];
+        client.query_untracked(statement, params).await
+    }
+}

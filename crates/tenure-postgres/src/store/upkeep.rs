@@ -1,0 +1,106 @@
+//! Lists names, and removes unused ones.
+
+use std::time::Duration;
+
+use tenure_core::{
+    ElectionName,
+    backend::{StoreError, StoreFuture, Survey, Sweep, Upkeep},
+};
+use tokio_postgres::{Row, types::Type};
+
+use super::{StoreState, millis};
+use crate::{connection::SqlParam, reconnect::to_query_error, schema::quoted};
+
+/// Longer than any name can have been unused, and short enough for an `interval`.
+const MAX_AGE: Duration = Duration::from_secs(1 << 32);
+
+fn parse_names<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<ElectionName> {
+    names.into_iter().filter_map(|name| ElectionName::new(name).ok()).collect()
+}
+
+fn count(row: &Row, column: &str) -> usize {
+    usize::try_from(row.get::<_, i64>(column)).unwrap_or(0)
+}
+
+impl StoreState {
+    pub(super) async fn list(
+        &self,
+        prefix: String,
+        limit: Option<i64>,
+    ) -> Result<Vec<ElectionName>, StoreError> {
+        if !self.has_tables().await? {
+            return Ok(Vec::new());
+        }
+        let rows = self
+            .client
+            .query(&self.sql.list, &[(&prefix, Type::TEXT), (&limit, Type::INT8)])
+            .await?;
+        Ok(parse_names(rows.iter().map(|row| row.get("election"))))
+    }
+}
+
+impl Upkeep for StoreState {
+    fn ping(&self) -> StoreFuture<'_, ()> {
+        Box::pin(async move {
+            if !self.client.has_just_responded() {
+                // A statement would retry for seconds.
+                self.client.connection().await.map_err(to_query_error)?;
+                self.sample_clock().await.map_err(to_query_error)?;
+            }
+            Ok(())
+        })
+    }
+
+    fn count_names(&self, limit: usize) -> StoreFuture<'_, usize> {
+        Box::pin(
+            async move { Ok(self.list(String::new(), i64::try_from(limit).ok()).await?.len()) },
+        )
+    }
+
+    fn survey(&self, prefix: String, limit: usize) -> StoreFuture<'_, Survey> {
+        Box::pin(async move {
+            let names =
+                self.list(prefix.clone(), i64::try_from(limit.saturating_add(1)).ok()).await?;
+            if names.len() <= limit {
+                return Ok(Survey { total: names.len(), names });
+            }
+            let rows = self.client.query(&self.sql.survey, &[(&prefix, Type::TEXT)]).await?;
+            Ok(rows.first().map_or_else(Survey::default, |row| Survey {
+                names: parse_names(row.get::<_, Vec<&str>>("names")),
+                total: count(row, "total"),
+            }))
+        })
+    }
+
+    fn sweep(
+        &self,
+        prefix: String,
+        age: Duration,
+        cursor: Option<String>,
+    ) -> StoreFuture<'_, Sweep> {
+        Box::pin(async move {
+            if !self.has_tables().await? {
+                return Ok(Sweep::default());
+            }
+            let params: &[SqlParam<'_>] = &[
+                (&self.lock_timeout, Type::TEXT),
+                (&prefix, Type::TEXT),
+                (cursor.as_ref().unwrap_or(&prefix), Type::TEXT),
+                (&millis(age.min(MAX_AGE)), Type::INT8),
+            ];
+            let rows = self.client.query(&self.sql.sweep, params).await.map_err(|error| {
+                let Some(denial) = error.denial() else { return error.into_retryable() };
+                let (table, user) = (&self.sql.leases_table, quoted(self.dialer.settings.user()));
+                let why = format!(
+                    "{denial}; let the owner run: {}; GRANT DELETE ON {table} TO {user};",
+                    self.write_grant
+                );
+                StoreError::Refused { why }
+            })?;
+            Ok(rows.first().map_or_else(Sweep::default, |row| Sweep {
+                removed: count(row, "removed"),
+                cursor: row.get("cursor"),
+            }))
+        })
+    }
+}

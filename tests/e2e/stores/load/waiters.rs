@@ -1,0 +1,97 @@
+//! Waiters for a lock take turns, and are not told "busy" during an outage.
+
+use std::{
+    thread::{scope, sleep},
+    time::Duration,
+};
+
+use tenure_test_support::wait_until;
+use tenure_testkit::{
+    proxy::Proxy,
+    servers::{Postgres, Redis},
+};
+
+use super::{Agent, Client, TTL, pooler};
+use crate::support::{tenure, web::HttpClient};
+
+fn wait_for_stock(web: &HttpClient, id: &str, wait_ms: u32) -> Client {
+    Client::send(web, "stock", id, &format!("wait_ms={wait_ms}&timeout_ms=3000"))
+}
+
+/// The rival's next caller is always ready, and nearer to the store than the waiter.
+fn assert_waiter_goes_before_a_busy_rival(url: &str, port: u16) {
+    let proxy = Proxy::start(port).unwrap();
+    proxy.set_delay(Duration::from_millis(10));
+    let (near, far) = (Agent::start(url), Agent::start(&proxy.url(url, port)));
+    let mut turns = 0;
+    for _ in 0..8 {
+        let holder = wait_for_stock(&near.web, "rival", 20_000).elected().unwrap();
+        let waiters = [
+            wait_for_stock(&far.web, "waiter", 20_000),
+            wait_for_stock(&near.web, "rival", 20_000),
+        ];
+        wait_until("a standby", || tenure("status stock").url(url).ok().out.contains("waiter"));
+        holder.release();
+        let [waiter, rival] = scope(|scope| {
+            let take =
+                |client: Client| scope.spawn(|| client.elected().inspect(Client::release).unwrap());
+            waiters.map(take).map(|thread| thread.join().unwrap().token.as_u64())
+        });
+        turns += u32::from(waiter < rival);
+    }
+    // A stalled machine can make the waiter miss its reservation.
+    assert!(turns >= 5, "{turns} turns");
+}
+
+#[test]
+fn turns_behind_a_pooler() {
+    let server = Postgres::start(&[]).unwrap();
+    let pooler = pooler(&server);
+    assert_waiter_goes_before_a_busy_rival(&pooler.url(), pooler.port());
+}
+
+#[test]
+fn turns_on_redis() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Redis::start(dir.path(), &[]).unwrap();
+    assert_waiter_goes_before_a_busy_rival(&server.url_for(TTL), server.port());
+}
+
+#[test]
+fn each_caller_needs_one_request_and_no_thread() {
+    let server = Postgres::start(&[]).unwrap();
+    let agent = Agent::start(&server.url());
+    let holder = wait_for_stock(&agent.web, "c0", 20_000).elected().unwrap();
+    let callers = Vec::from_iter(
+        (0..60).map(|number| wait_for_stock(&agent.web, &format!("c{}", number % 30), 60_000)),
+    );
+    for (id, code) in [("c0", "duplicate"), ("other", "not_elected")] {
+        assert_eq!(wait_for_stock(&agent.web, id, 1000).elected().err().unwrap()["code"], code);
+    }
+    wait_until("few threads", || agent.threads() <= 20);
+    holder.release();
+    scope(|scope| {
+        for caller in callers {
+            scope.spawn(|| caller.elected().unwrap().release());
+        }
+    });
+}
+
+#[test]
+fn outage_is_not_reported_as_busy() {
+    let server = Postgres::start(&[]).unwrap();
+    let [agent, other] = [(); 2].map(|()| Agent::start(&server.url()));
+    let _holder = wait_for_stock(&other.web, "holder", 20_000).elected().unwrap();
+    let mut callers = Vec::from_iter(
+        (0..12).map(|number| wait_for_stock(&agent.web, &format!("c{}", number % 6), 6000)),
+    );
+    sleep(Duration::from_secs(2));
+    server.freeze();
+    callers.extend(
+        (0..10).map(|_| Client::send(&agent.web, "free", "a", "wait_ms=0&timeout_ms=3000")),
+    );
+    let codes =
+        Vec::from_iter(callers.into_iter().map(|it| it.elected().err().unwrap()["code"].take()));
+    server.thaw();
+    assert!(codes.iter().all(|code| code == "no_quorum"), "{codes:?}");
+}
