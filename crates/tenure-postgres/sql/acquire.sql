@@ -38,6 +38,7 @@ WITH here AS MATERIALIZED ({here}),
                  WHERE lease.election = $3
                    AND NOT ({own_seen} OR ({older_seen} OR {free_seen})
                                           AND NOT EXISTS (SELECT FROM paused)))
+            AND (NOT EXISTS (SELECT FROM paused) OR EXISTS (SELECT FROM {leases} WHERE election = $3))
          ON CONFLICT (election) DO UPDATE SET
                 revision = CASE WHEN {own} THEN lease.revision
                                 ELSE greatest(lease.revision + 1, EXCLUDED.revision) END,

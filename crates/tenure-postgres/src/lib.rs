@@ -208,6 +208,7 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         write_grant: schema::grant_statement(&dialer, false, true),
         has_tables: AtomicBool::new(has_tables),
         has_slots: AtomicBool::new(has_tables && !predates_slots),
+        surveys_in_pages: AtomicBool::new(false),
         predates_slots,
         setup_warnings,
         longest_ttl: Mutex::new(connect.ttl.get()),

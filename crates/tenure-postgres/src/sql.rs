@@ -134,6 +134,7 @@ pub(crate) struct Statements {
     pub(crate) read_many: String,
     pub(crate) list: String,
     pub(crate) survey: String,
+    pub(crate) survey_page: String,
     pub(crate) sweep: String,
     pub(crate) renew_unlocked: String,
     pub(crate) renew_one: String,
@@ -219,6 +220,7 @@ impl Statements {
                 .replace("clock_timestamp()", "pg_catalog.clock_timestamp()")
         };
         let renew = include_str!("../sql/renew.sql");
+        let survey = substitute(include_str!("../sql/survey.sql"));
         let frequent = |text: &str| format!("{FREQUENT}{}", substitute(text));
         Self {
             create_tables: substitute(include_str!("../sql/schema.sql")),
@@ -233,7 +235,10 @@ impl Statements {
             // A batch is planned for its size each time.
             read_many: substitute(include_str!("../sql/look.sql")),
             list: substitute(include_str!("../sql/list.sql")),
-            survey: substitute(include_str!("../sql/survey.sql")),
+            survey: survey.replace("{cursor}", "NULL::text").replace("{page}", ""),
+            survey_page: survey
+                .replace("{cursor}", "max(election) || ' '")
+                .replace("{page}", "ORDER BY election LIMIT 20000"),
             sweep: substitute(include_str!("../sql/sweep.sql")),
             renew_unlocked: substitute(include_str!("../sql/renew_unlocked.sql")),
             // Otherwise a plan for a small table reads a whole index, or all rows of the session.

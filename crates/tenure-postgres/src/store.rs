@@ -84,6 +84,7 @@ pub(crate) struct StoreState {
     /// A read-only client does not create the tables; it waits for the first candidate to do so.
     pub(crate) has_tables: AtomicBool,
     pub(crate) has_slots: AtomicBool,
+    pub(crate) surveys_in_pages: AtomicBool,
     /// See [`crate::schema::Tables::predate_slots`].
     pub(crate) predates_slots: bool,
     pub(crate) setup_warnings: Vec<(String, String)>,

@@ -315,9 +315,9 @@ impl LeaseWorker {
         let value = request.value.clone();
         let standing = request.standing;
         let now = system::moment();
-        self.connection.follow(&election, false, now);
-        if let Some(store) = self.connection.with_controls().filter(|_| request.takes_turns) {
-            store.wait_for_lock(&election, now);
+        match self.connection.with_controls() {
+            Some(store) => store.prepare_campaign(&election, request.takes_turns, now),
+            None => self.connection.follow(&election, false, now),
         }
         self.campaigns.add(request);
         let Some((ticket, seed)) = self.resume.take() else {

@@ -218,7 +218,7 @@ fn main() {
             "trips" => setups.for_each(|setup| setup.round_trips()),
             "locks" => setups.for_each(|setup| setup.load_agent(&scenario)),
             "leaders" | "burst" | "turns" | "hang" | "names" => {
-                crowd::compare(&programs, &scenario)
+                crowd::compare(&programs, &scenario);
             }
             "peers" => peers::compare(&programs),
             "handover" => {

@@ -68,6 +68,7 @@ fn assert_only_old_locks_go(url: &str, add_month: impl FnOnce()) {
     assert_eq!(summary(), before);
     assert_eq!(names(url).len(), kept.len() + COUNT as usize);
     assert!(!tenure("ls").url(url).ok().err.contains("order/"));
+    assert!(tenure("check --all --prefix order/").url(url).run().out.contains("no service or job"));
     let (_agent, web) = start_agent(url, dir.path());
     let vacant = format!("\"vacant\"}} {}", kept.len() - 1 + COUNT as usize);
     wait_until("the count", || web.get("/metrics").text.contains(&vacant));
@@ -97,6 +98,9 @@ fn on_postgres() {
         old_revision = revision();
     });
     assert!(revision() >= old_revision, "an observer would take this for a restore");
+    // As after a pause by 0.1.9 during the sweep.
+    sql("DELETE FROM tenure_lease WHERE election = 'paused'");
+    assert_eq!(tenure("lock paused --wait 1s -- echo ran").url(&url).run().out, "");
     tenure("status order/1").url(&url).run().expect(6);
     sql(&format!("UPDATE tenure_lease SET revision = {FUTURE_TOKEN} WHERE election = '!floor'"));
     assert_safe!(next_token(&url, "order/1") > FUTURE_TOKEN);
@@ -113,6 +117,11 @@ fn on_postgres() {
     assert!(!advises());
     sql(&old_names::sql("tenure_lease", 100_001));
     assert!(advises());
+    let dir = tempfile::tempdir().unwrap();
+    let (_agent, web) = start_agent(&url, dir.path());
+    let mut events = web.subscribe("/v1/events", "");
+    let first = [(); 3].map(|()| events.next().to_string());
+    assert!(!first.concat().contains("order/"), "{first:?}");
 }
 
 #[test]
@@ -149,6 +158,20 @@ fn failed_job_stays_in_the_metrics_if_the_scan_outlasts_a_scrape() {
     assert!(!has_job(), "the scan is too quick for this test");
     wait_until("the job", has_job);
     assert!(has_job() && has_job());
+}
+
+/// A policy stands in for a huge table: it makes every statement without a `LIMIT` too slow.
+#[test]
+fn table_that_outlasts_the_statement_timeout_is_read_in_pages() {
+    let server = Postgres::start(&[]).unwrap();
+    tenure("run nightly --once-per v1 -- false").url(&server.url()).run().expect(1);
+    server.sql(&old_names::sql("tenure_lease", 45_000)).unwrap();
+    let policy = "CREATE ROLE app LOGIN; GRANT SELECT ON ALL TABLES IN SCHEMA public TO app; \
+        ALTER TABLE tenure_lease ENABLE ROW LEVEL SECURITY; CREATE POLICY slow ON tenure_lease \
+        USING (CASE WHEN election <> 'order/9' THEN true WHEN current_query() ~ 'LIMIT' THEN true ELSE pg_sleep(9) IS NULL END)";
+    server.sql(policy).unwrap();
+    let list = tenure("ls").url(&server.url().replace("postgres@", "app@")).ok();
+    assert!(list.out.contains("failed") && list.err.contains("45000 idle"), "{list:?}");
 }
 
 #[test]

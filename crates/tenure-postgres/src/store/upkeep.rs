@@ -1,6 +1,6 @@
 //! Lists names, and removes unused ones.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use tenure_core::{
     ElectionName,
@@ -37,6 +37,19 @@ impl StoreState {
             .await?;
         Ok(parse_names(rows.iter().map(|row| row.get("election"))))
     }
+
+    async fn run_survey(&self, statement: &str, prefix: &str) -> Result<Survey, StoreError> {
+        let (mut survey, mut cursor) = (Survey::default(), Some(prefix.to_owned()));
+        while let Some(first) = cursor.take() {
+            let params: &[SqlParam<'_>] = &[(&prefix, Type::TEXT), (&first, Type::TEXT)];
+            for row in self.client.query_once(statement, params, true).await? {
+                survey.names.extend(parse_names(row.get::<_, Vec<&str>>("names")));
+                survey.total += count(&row, "total");
+                cursor = row.get("cursor");
+            }
+        }
+        Ok(survey)
+    }
 }
 
 impl Upkeep for StoreState {
@@ -64,11 +77,14 @@ impl Upkeep for StoreState {
             if names.len() <= limit {
                 return Ok(Survey { total: names.len(), names });
             }
-            let rows = self.client.query(&self.sql.survey, &[(&prefix, Type::TEXT)]).await?;
-            Ok(rows.first().map_or_else(Survey::default, |row| Survey {
-                names: parse_names(row.get::<_, Vec<&str>>("names")),
-                total: count(row, "total"),
-            }))
+            // One scan is quickest, but on a very large table it exceeds the statement timeout.
+            if !self.surveys_in_pages.load(Ordering::Relaxed)
+                && let Ok(survey) = self.run_survey(&self.sql.survey, &prefix).await
+            {
+                return Ok(survey);
+            }
+            self.surveys_in_pages.store(true, Ordering::Relaxed);
+            self.run_survey(&self.sql.survey_page, &prefix).await
         })
     }
 

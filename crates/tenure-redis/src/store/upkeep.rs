@@ -108,8 +108,15 @@ impl Upkeep for RedisStore {
     fn ping(&self) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let conn = self.manager.current()?;
-            let pong = redis::cmd("PING").exec_async(&mut conn.connection.clone()).await;
-            pong.map_err(|error| self.manager.on_error(&conn, &error))
+            let (ping, mut connection) = (redis::cmd("PING"), conn.connection.clone());
+            tokio::select! {
+                biased;
+                pong = ping.exec_async(&mut connection) => {
+                    pong.map_err(|error| self.manager.on_error(&conn, &error))
+                }
+                // A load balancer may have dropped the idle connection silently.
+                _ = self.manager.hedge(&conn) => Ok(()),
+            }
         })
     }
 

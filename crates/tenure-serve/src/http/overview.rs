@@ -15,7 +15,9 @@ use crate::health::{
 
 /// How long a request waits for a list.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How long it waits if there is an earlier result, and from when a read counts as slow.
+/// How long it waits if there is an earlier result: almost as long as a scrape may take.
+const FALLBACK_DELAY: Duration = Duration::from_millis(2750);
+/// After a read that took this long, the next one may be too late.
 const SLOW_READ: Duration = Duration::from_secs(2);
 /// The longest that a read may take, and that its result may be used.
 const MAX_AGE: Duration = Duration::from_secs(150);
@@ -32,14 +34,18 @@ pub(super) struct OverviewReader {
 
 #[derive(Debug, Default)]
 struct Latest {
-    omitted: usize,
+    /// `None` before the first read.
+    omitted: Option<usize>,
     /// The result and its time, if the read was slow.
     slow: Option<(Overview, Instant)>,
 }
 
 impl OverviewReader {
-    pub(super) fn has_too_many_to_stream(&self) -> bool {
-        self.latest.lock().omitted > MAX_STREAMED
+    pub(super) async fn has_too_many_to_stream(&self, elector: &Elector) -> bool {
+        if self.latest.lock().omitted.is_none() {
+            drop(self.read(elector, "").await);
+        }
+        self.latest.lock().omitted > Some(MAX_STREAMED)
     }
 
     pub(super) async fn read(&self, elector: &Elector, prefix: &str) -> Result<Overview, Problem> {
@@ -56,7 +62,7 @@ impl OverviewReader {
                 None => health::store::overview(elector, prefix).await.map_err(Problem::no_quorum),
             }
         };
-        let result = timeout(if earlier.is_some() { SLOW_READ } else { TIMEOUT }, read).await;
+        let result = timeout(if earlier.is_some() { FALLBACK_DELAY } else { TIMEOUT }, read).await;
         result.unwrap_or_else(|_| {
             let (mut overview, _) = earlier.ok_or_else(list_timed_out)?;
             overview.list.retain(|entry| entry.name().as_str().starts_with(prefix));
@@ -72,7 +78,7 @@ impl OverviewReader {
         let overview = result.map_err(|_| list_timed_out())?.map_err(Problem::no_quorum)?;
         let is_slow = overview.omitted > 0 && started_at.elapsed() > SLOW_READ;
         *latest = Latest {
-            omitted: overview.omitted,
+            omitted: Some(overview.omitted),
             slow: is_slow.then(|| (overview.clone(), Instant::now())),
         };
         Ok(overview)

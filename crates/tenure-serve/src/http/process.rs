@@ -1,13 +1,15 @@
 //! Identifies the local process behind a connection, and watches for its exit with a pidfd.
 
 use std::{
-    fs, io,
+    collections::BTreeMap,
+    ffi::OsString,
+    fs,
     net::SocketAddr,
     os::fd::OwnedFd,
-    path::PathBuf,
     sync::atomic::{AtomicU32, Ordering},
 };
 
+use parking_lot::Mutex;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     process::{Pid, PidfdFlags, pidfd_open},
@@ -19,9 +21,11 @@ use tokio::{
 };
 
 /// Limits the threads that read `/proc`.
-static LOOKUPS: Semaphore = Semaphore::const_new(4);
+static LOOKUPS: Semaphore = Semaphore::const_new(2);
 /// The descriptor at which a client's socket was last found.
 static LAST_DESCRIPTOR: AtomicU32 = AtomicU32::new(0);
+/// The files of the client that was last read in full. In a burst, they include its next sockets.
+static SEEN_FILES: Mutex<BTreeMap<OsString, u32>> = Mutex::new(BTreeMap::new());
 const NEARBY_DESCRIPTORS: u32 = 64;
 
 /// A client process, tracked by pidfd so that pid reuse cannot affect it.
@@ -94,7 +98,7 @@ fn open_client_pidfd(
     claim: Option<ClaimedProcess>,
 ) -> Result<OwnedFd, String> {
     let owner = SocketOwner::of(peer, local).ok_or("the client is not on this machine")?;
-    let link = PathBuf::from(format!("socket:[{}]", owner.inode));
+    let link = OsString::from(format!("socket:[{}]", owner.inode));
     let ClaimedProcess { pid, start_ticks, host } = match claim {
         Some(claim) => claim,
         None => ClaimedProcess { pid: only_holder(&link)?, start_ticks: None, host: None },
@@ -112,7 +116,7 @@ fn open_client_pidfd(
         Ok(_) => {
             is_same_host != Some(false)
                 && is_same_start != Some(false)
-                && (holds_socket_nearby(pid, &link) || holds_socket(pid, &link))
+                && holds_socket_among_many(pid, &link)
         }
     };
     // If the process is still alive, its pid was not reused during the checks above.
@@ -124,7 +128,7 @@ fn open_client_pidfd(
 }
 
 /// The pid of the only process that has this socket open.
-fn only_holder(link: &PathBuf) -> Result<i32, String> {
+fn only_holder(link: &OsString) -> Result<i32, String> {
     let entries = fs::read_dir("/proc").map_err(|error| error.to_string())?;
     let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<i32>().ok());
     let holders: Vec<i32> = pids.filter(|pid| holds_socket(*pid, link)).collect();
@@ -144,29 +148,32 @@ fn start_time(pid: i32) -> Option<u64> {
 }
 
 /// Whether a process has this socket open.
-fn holds_socket(pid: i32, link: &PathBuf) -> bool {
-    let number = |entry: io::Result<fs::DirEntry>| entry.ok()?.file_name().to_str()?.parse().ok();
-    let Ok(files) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
-    find_socket(pid, link, files.filter_map(number))
+fn holds_socket(pid: i32, link: &OsString) -> bool {
+    open_files(pid).any(|(file, _)| file == *link)
 }
 
-/// A process with thousands of candidates opens their sockets one after another. Reading all its
-/// descriptors for each would take quadratic time.
-fn holds_socket_nearby(pid: i32, link: &PathBuf) -> bool {
-    let last = LAST_DESCRIPTOR.load(Ordering::Relaxed);
-    find_socket(
-        pid,
-        link,
-        (0..NEARBY_DESCRIPTORS).flat_map(|step| [last.saturating_sub(step), last + step + 1]),
-    )
+/// Like [`holds_socket`], for a process that may have thousands. Reading all its descriptors for each
+/// candidate would take quadratic time, so this first tries the likely ones.
+fn holds_socket_among_many(pid: i32, link: &OsString) -> bool {
+    let is_socket = |number: &u32| file_at(pid, *number).as_ref() == Some(link);
+    let (seen, last) = (SEEN_FILES.lock().remove(link), LAST_DESCRIPTOR.load(Ordering::Relaxed));
+    let nearby =
+        (0..NEARBY_DESCRIPTORS).flat_map(|step| [last.saturating_sub(step), last + step + 1]);
+    let found = seen.into_iter().chain(nearby).find(is_socket).or_else(|| {
+        let mut files: BTreeMap<_, _> = open_files(pid).collect();
+        let found = files.remove(link);
+        *SEEN_FILES.lock() = files;
+        found
+    });
+    found.inspect(|number| LAST_DESCRIPTOR.store(*number, Ordering::Relaxed)).is_some()
 }
 
-fn find_socket(pid: i32, link: &PathBuf, mut descriptors: impl Iterator<Item = u32>) -> bool {
-    let is_socket = |number: &u32| {
-        fs::read_link(format!("/proc/{pid}/fd/{number}")).is_ok_and(|file| file == *link)
-    };
-    descriptors
-        .find(is_socket)
-        .inspect(|it| LAST_DESCRIPTOR.store(*it, Ordering::Relaxed))
-        .is_some()
+fn open_files(pid: i32) -> impl Iterator<Item = (OsString, u32)> {
+    let entries = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    let numbers = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    numbers.filter_map(move |number| Some((file_at(pid, number)?, number)))
+}
+
+fn file_at(pid: i32, number: u32) -> Option<OsString> {
+    fs::read_link(format!("/proc/{pid}/fd/{number}")).ok().map(Into::into)
 }

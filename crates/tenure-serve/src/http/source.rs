@@ -176,9 +176,9 @@ impl SharedSource {
         &self,
         after: Option<ElectionName>,
     ) -> Result<(Vec<ElectionSummary>, bool), Problem> {
-        let Some(elector) = self.controls().filter(|_| self.overview.has_too_many_to_stream())
-        else {
-            return self.page("", after).await;
+        let elector = match self.controls() {
+            Some(elector) if self.overview.has_too_many_to_stream(elector).await => elector,
+            _ => return self.page("", after).await,
         };
         let list = self.overview.read(elector, "").await?.list.into_iter().map(|it| it.summary);
         Ok((list.map(|it| lease_only_summary(it.election, it.sighting)).collect(), false))

@@ -54,6 +54,8 @@ pub(super) struct StoreConnection {
     operation_tasks: JoinSet<Completion>,
     requests: Throttle,
     releases: Throttle,
+    /// On PostgreSQL and Redis, reads wait for no disk, and need not hold up acquisitions.
+    reads: Throttle,
     dead_holder_releases: JoinSet<ElectionName>,
     /// The operations that the store currently refuses, with the reasons.
     refused_operations: BTreeMap<OperationKind, String>,
@@ -102,6 +104,7 @@ impl StoreConnection {
             last_error: None,
             operation_tasks: JoinSet::new(),
             requests: Throttle::new(MAX_IN_FLIGHT),
+            reads: Throttle::new(2 * MAX_IN_FLIGHT),
             releases: Throttle::new(MAX_RELEASES_IN_FLIGHT),
             dead_holder_releases: JoinSet::new(),
             refused_operations: BTreeMap::new(),
@@ -179,6 +182,7 @@ impl StoreConnection {
                     matches!(kind, OperationKind::Acquire(_)).then_some(round_trip);
                 self.requests.on_done(number);
                 self.releases.on_done(number);
+                self.reads.on_done(number);
                 self.last_error = result.as_ref().err().cloned();
                 self.predecessors.on_response(result.is_ok(), round_trip, system::moment());
                 self.track_refusal(kind, &result);
@@ -241,11 +245,14 @@ impl StoreConnection {
         while let Some(effect) = self.adapter.poll() {
             match effect {
                 AdapterEffect::Run { number, step: operation } => match operation {
+                    StoreOperation::Look(_) if self.has_controls() => {
+                        self.reads.push(number, operation);
+                    }
                     StoreOperation::Acquire(_)
                     | StoreOperation::Look(_)
                     | StoreOperation::Withdraw { .. } => self.requests.push(number, operation),
                     StoreOperation::Release { .. } if self.has_controls() => {
-                        self.releases.push(number, operation)
+                        self.releases.push(number, operation);
                     }
                     _ => self.spawn_operation(number, operation),
                 },
@@ -265,8 +272,11 @@ impl StoreConnection {
                 }
             }
         }
-        while let Some((number, operation)) =
-            self.releases.start_next().or_else(|| self.requests.start_next())
+        while let Some((number, operation)) = self
+            .releases
+            .start_next()
+            .or_else(|| self.requests.start_next())
+            .or_else(|| self.reads.start_next())
         {
             self.spawn_operation(number, operation);
         }
@@ -399,9 +409,19 @@ impl StoreConnection {
         self.backend.controls().is_some()
     }
 
-    pub(super) fn wait_for_lock(&mut self, election: &ElectionName, now: Moment) {
-        let is_notified = self.backend.capabilities().pushed == Guarantee::Yes;
-        self.adapter.wait_for_lock(election, is_notified, now);
+    /// Follows an election whose campaign is submitted next.
+    pub(super) fn prepare_campaign(
+        &mut self,
+        election: &ElectionName,
+        takes_turns: bool,
+        now: Moment,
+    ) {
+        self.adapter.follow_lazily(election, now);
+        if takes_turns {
+            let is_notified = self.backend.capabilities().pushed == Guarantee::Yes;
+            self.adapter.wait_for_lock(election, is_notified, now);
+        }
+        self.process_effects();
     }
 
     pub(super) fn take_pending_campaign(&mut self, election: &ElectionName) -> Option<RequestId> {

@@ -293,7 +293,7 @@ impl<'a> Site<'a> {
                 println!("  one scan: {:.1?}", started_at.elapsed());
             }
             Store::Redis(server) => {
-                _ = server.cli(&["EVAL", &old_names::lua(1_000_000), "0"]).unwrap()
+                _ = server.cli(&["EVAL", &old_names::lua(1_000_000), "0"]).unwrap();
             }
             Store::Node => return,
         }

@@ -69,7 +69,10 @@ async fn read(
     if has_limits && !reader.has_controls() {
         stores.push(remark(String::from("--standbys and --changes have no effect on this store")));
     }
-    let mut list = reader.overview(prefix).await?.0;
+    let (mut list, omitted) = reader.overview(prefix).await?;
+    if list.is_empty() && omitted > 0 {
+        stores.extend(summarize(&[], args));
+    }
     while list.iter().any(Assessment::may_be_moving) && args.wait_for_move().await {
         list = reader.overview(prefix).await?.0;
     }

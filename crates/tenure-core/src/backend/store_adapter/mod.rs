@@ -229,6 +229,16 @@ impl StoreAdapter {
         }
     }
 
+    /// Like [`StoreAdapter::follow`], but leaves the first read to the next tick. A campaign that is
+    /// submitted before that saves the round trip.
+    pub fn follow_lazily(&mut self, election: &ElectionName, now: Moment) {
+        if self.entries.contains_key(election) {
+            return self.follow(election, now);
+        }
+        self.entry(election).followed_since = Some(now);
+        self.timers.set(election, Some(now));
+    }
+
     /// Stops reporting an election.
     pub fn unfollow(&mut self, election: &ElectionName) {
         if let Some(entry) = self.entries.get_mut(election) {

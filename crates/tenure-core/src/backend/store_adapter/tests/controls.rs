@@ -208,3 +208,13 @@ fn waiter_is_eager_only_while_the_lock_changes_hands() {
         );
     }
 }
+
+#[test]
+fn campaign_needs_no_read_before_its_acquisition() {
+    let mut standby = Standby::start();
+    standby.acquisition();
+    let election = ElectionName::new("y").expect("a name of letters");
+    standby.adapter.follow_lazily(&election, standby.now);
+    standby.submit(campaign(standby.session, &election));
+    standby.acquisition();
+}
