@@ -15,6 +15,7 @@ use tempfile::TempDir;
 use tenure_test_support::wait_until;
 use tenure_testkit::{
     assert_safe,
+    proxy::Proxy,
     servers::{PgBouncer, Postgres, Redis},
 };
 
@@ -245,7 +246,7 @@ fn refused_campaigns_end_with_their_requests() {
 fn hung_database_costs_the_pooler_one_client_for_each_timeout() {
     let server = Postgres::start(&[]).unwrap();
     let pooler = pooler(&server);
-    let proxy = tenure_testkit::proxy::Proxy::start(pooler.port()).unwrap();
+    let proxy = Proxy::start(pooler.port()).unwrap();
     let agent = Agent::start(&proxy.url(&pooler.url(), pooler.port()));
     let _running = leaders(&agent.web, "tenant", 8);
     server.freeze();
@@ -254,4 +255,20 @@ fn hung_database_costs_the_pooler_one_client_for_each_timeout() {
     server.thaw();
     assert!(per_second <= 0.4, "{per_second}");
     poll_until("a lock", || Client::send(&agent.web, "order", "a", "wait_ms=0").elected().ok());
+}
+
+/// Regression: the request waited for the connection's timeout of 3.75 s.
+#[test]
+fn lock_replaces_a_silent_connection_to_redis() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Redis::start(dir.path(), &[]).unwrap();
+    let proxy = Proxy::start(server.port()).unwrap();
+    let agent = Agent::start(&proxy.url(&server.url_for(TTL), server.port()));
+    let lock =
+        |name| Client::send(&agent.web, name, "a", "wait_ms=0&timeout_ms=2500").elected().unwrap();
+    let mut first = lock("a");
+    first.release();
+    first.wait_for("left");
+    proxy.cut_connections(0..proxy.connection_count());
+    lock("b");
 }
