@@ -22,6 +22,9 @@ pub(crate) struct FaultsArgs {
     /// How long to inject faults
     #[arg(long, default_value_t = 5)]
     minutes: u32,
+    /// The leaders of one replica's agent. With 200, two cores can run two set-ups
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    tenants: u32,
     /// Repeat the faults of an earlier run [default: a fresh seed]
     #[arg(long)]
     seed: Option<u32>,
@@ -42,6 +45,7 @@ pub(crate) fn run(args: &FaultsArgs) -> Outcome {
     let mut cargo = install::cargo();
     cargo.env("TENURE_FAULT_SEED", seed.to_string());
     cargo.env("TENURE_FAULT_MINUTES", args.minutes.to_string());
+    cargo.env("TENURE_FAULT_TENANTS", args.tenants.to_string());
     cargo.envs(args.program.as_ref().map(|program| ("TENURE_FAULT_PROGRAM", program)));
     if args.mixed {
         let program = released::program_of(LATEST, &format!("-j{}", args.jobs))?;

@@ -13,7 +13,8 @@ import time
 
 INTERVAL = 0.05
 STOP_TIME = 1
-TENANT_INTERVAL = 1
+TENANT_INTERVAL = 2
+TENANT_TTL = 10
 ORDERS = 5000
 LOG = os.open("work.log", os.O_WRONLY | os.O_APPEND)
 
@@ -50,9 +51,10 @@ else:
     import tenure
 
     tenure.campaign("program").start(functools.partial(lead, "program", 0))
-    for number in range(int(os.environ["TENANTS"])):
-        name = f"tenant/{number}"
-        tenure.campaign(name, service=False).start(functools.partial(lead, name, TENANT_INTERVAL))
+    for tenant in [*range(int(os.environ["TENANTS"])), f"last-{os.environ['REPLICA']}"]:
+        name = f"tenant/{tenant}"
+        campaign = tenure.campaign(name, service=False, ttl=TENANT_TTL)
+        campaign.start(functools.partial(lead, name, TENANT_INTERVAL))
     while True:
         # The replicas want the same order at the same time.
         name = f"order/{int(time.time()) % ORDERS + 1}"

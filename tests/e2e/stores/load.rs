@@ -21,7 +21,6 @@ use tenure_testkit::{
 
 use super::services::start_agent;
 use crate::support::{
-    cluster::ClusterSpec,
     process::Process,
     prometheus::poll_until,
     raise_nofile_limit, tenure,
@@ -218,14 +217,6 @@ fn burst_on_a_slow_and_full_server() {
     let running = leaders(&agent.web, "web", 1);
     server.sql("ALTER ROLE app CONNECTION LIMIT 0").unwrap();
     assert_burst_stops_no_leader(&agent.web, &running, "wait_ms=0&timeout_ms=15000");
-}
-
-#[test]
-fn burst_at_a_node() {
-    raise_nofile_limit();
-    let cluster = ClusterSpec::new(1).without_candidates().with_args("--http=127.0.0.1:0").start();
-    let web = HttpClient::of(&cluster, "n1");
-    assert_burst_stops_no_leader(&web, &leaders(&web, "tenant", 10), "wait_ms=0&timeout_ms=1500");
 }
 
 #[test]

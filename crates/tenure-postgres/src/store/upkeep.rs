@@ -65,9 +65,21 @@ impl Upkeep for StoreState {
     }
 
     fn count_names(&self, limit: usize) -> StoreFuture<'_, usize> {
-        Box::pin(
-            async move { Ok(self.list(String::new(), i64::try_from(limit).ok()).await?.len()) },
-        )
+        Box::pin(async move {
+            if !self.has_tables().await? {
+                return Ok(0);
+            }
+            let statement = format!("SELECT count(*) FROM ({}) AS names", self.sql.list);
+            let params: &[SqlParam<'_>] =
+                &[(&"", Type::TEXT), (&i64::try_from(limit).ok(), Type::INT8)];
+            Ok(self
+                .client
+                .query(&statement, params)
+                .await?
+                .iter()
+                .map(|row| count(row, "count"))
+                .sum())
+        })
     }
 
     fn survey(&self, prefix: String, limit: usize) -> StoreFuture<'_, Survey> {

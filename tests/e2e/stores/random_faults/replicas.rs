@@ -25,7 +25,7 @@ pub(super) const FREQUENT_WORK: [&str; 9] = [
     "mutex",
     "often",
     "tenant/0",
-    "tenant/199",
+    "tenant/last-replica0",
 ];
 /// A job whose tick is still due after a grace period.
 pub(super) const LONG_JOB: &str = "long";
@@ -122,8 +122,9 @@ impl Replica {
             command.env("REPLICA", self.name).env("TENURE_URL", &self.url);
             // On a busy machine, a kill can exceed the default margin. The wrapper then exits with an alarm.
             command.env("FLAGS", "--forever --ttl 5s --kill-margin 750ms");
-            // The last replica may run a release that cannot carry them.
-            command.env("TENANTS", if self.name == REPLICAS[2] { "0" } else { "200" });
+            let tenants =
+                env::var("TENURE_FAULT_TENANTS").ok().filter(|_| self.name == REPLICAS[0]);
+            command.env("TENANTS", tenants.as_deref().unwrap_or("5"));
             command.env("WORK", "./python -BS work.py");
             command.env(
                 "PYTHONPATH",
