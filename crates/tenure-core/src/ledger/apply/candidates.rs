@@ -7,6 +7,7 @@ use crate::{
         Candidate, EndReason, EventKind, Ledger, MAX_CANDIDATES, MAX_ELECTIONS, Outcome,
         Precedence, Refusal, Versions,
     },
+    work::{ExitStatus, ServiceState},
 };
 
 impl Applier<'_> {
@@ -166,7 +167,12 @@ impl Applier<'_> {
             let has_room = kept.len() < MAX_ELECTIONS / 2;
             let is_kept = elections.get(&oldest.1).is_some_and(|election| {
                 let is_job = election.work().is_some_and(|work| work.job.is_some());
-                let is_service = election.work().is_some_and(|work| work.service.is_some());
+                // Work that has finished raises no alert.
+                let status = election.work().and_then(|work| work.service.as_ref());
+                let is_service = status.is_some_and(|status| {
+                    (status.state, status.last_exit)
+                        != (ServiceState::Exited, Some(ExitStatus::Code(0)))
+                });
                 (keeps_slots && election.slot.is_some())
                     || (keeps_jobs && is_job)
                     || (keeps_services && is_service && has_room)
@@ -212,7 +218,7 @@ mod tests {
         Incarnation, WallTime,
         ledger::{Command, Members},
         timing::Ttl,
-        work::{Run, ServiceState, ServiceStatus, WorkReport},
+        work::{Run, ServiceStatus, WorkReport},
     };
 
     /// Regression: a migration ran again after 200 000 newer elections had displaced it.
