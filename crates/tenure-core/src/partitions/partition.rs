@@ -58,6 +58,8 @@ impl Partition {
     /// The leader. Local state overrides a report about `own_id`, which may be of an ended tenure.
     pub(super) fn current_leader<'a>(&'a self, own_id: &'a CandidateId) -> Option<&'a CandidateId> {
         match self.phase {
+            // An evicted leader may wait out the pause without reporting its end. It must plan like the others.
+            _ if self.is_paused => None,
             Phase::Leading | Phase::Surplus(_) => Some(own_id),
             _ => self.leader.as_ref()?.as_ref().filter(|leader| *leader != own_id),
         }

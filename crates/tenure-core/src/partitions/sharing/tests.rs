@@ -500,3 +500,23 @@ fn paused_partition_is_not_taken_over_until_it_is_resumed() {
     assert_eq!(step(false), [Action::Contend(theirs)]);
     assert_eq!(step(true), [Action::Leave(theirs)]);
 }
+
+/// Regression: its plan differed from the others', which left a healthy partition vacant.
+#[test]
+fn leader_that_was_evicted_from_a_paused_partition_plans_like_the_others() {
+    for paused in 0..PARTITIONS {
+        let mut world = World::balanced(3);
+        world.join(3);
+        let members = (0..4).map(|number| (id(number), Capacity::default())).collect();
+        let leaders = &world.leaders;
+        let plan = |participant: &mut PartitionBalancer| {
+            for (number, leader) in (0..).zip(leaders) {
+                participant.set_leader(number, leader.filter(|_| number != paused).map(id));
+            }
+            participant.set_paused(paused, true);
+            participant.plan(&members)
+        };
+        let plans: BTreeSet<_> = world.participants.values_mut().map(plan).collect();
+        assert_eq!(plans.len(), 1, "partition {paused}");
+    }
+}
