@@ -4,7 +4,10 @@
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tenure_core::timing::Ttl;
+use tenure_core::{
+    Moment,
+    timing::{Drift, Ttl, holder_deadline},
+};
 use tenure_quorum::transport::descriptors::Reservation;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -27,6 +30,7 @@ pub(super) struct Admission {
     /// Leaders that resume their tenures here wait only for each other.
     resumers: Arc<Semaphore>,
     paused_until: Mutex<Instant>,
+    drift: Drift,
 }
 
 /// Lets one candidate start. Drop it when the candidate leads or has to wait.
@@ -38,9 +42,10 @@ pub(super) struct Admitted {
 }
 
 impl Admission {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(drift: Drift) -> Self {
         let permits = || Arc::new(Semaphore::new(MAX_STARTING));
-        Self { newcomers: permits(), resumers: permits(), paused_until: Mutex::new(Instant::now()) }
+        let paused_until = Mutex::new(Instant::now());
+        Self { newcomers: permits(), resumers: permits(), paused_until, drift }
     }
 
     /// Waits for a place. Fails before the deadline, so that no start is wasted for lack of time.
@@ -85,7 +90,10 @@ impl Admission {
     ) {
         // While grants keep arriving, a renewal is acknowledged one interval late.
         let usual_age = 2 * ttl.for_intervals(true).renew_interval();
-        let is_behind = lag > ttl.get() / 20 || remaining + usual_age < ttl.get() * 4 / 5;
+        let sent_at = Moment::default();
+        let validity = holder_deadline(sent_at, ttl, self.drift.of_both_sides()).since(sent_at);
+        let age = validity.saturating_sub(remaining);
+        let is_behind = lag > ttl.get() / 20 || age > usual_age + ttl.get() / 5;
         if is_behind && candidates > MIN_CROWD {
             let mut paused_until = self.paused_until.lock();
             *paused_until = (*paused_until).max(Instant::now() + usual_age);
@@ -103,7 +111,7 @@ mod tests {
 
     #[tokio::test]
     async fn newcomer_beyond_the_limit_is_refused_and_a_resumer_is_not() {
-        let (admission, mut starting) = (Admission::new(), Vec::new());
+        let (admission, mut starting) = (Admission::new(Drift::default()), Vec::new());
         for _ in 0..MAX_STARTING {
             starting.push(admit(&admission, false).await.unwrap());
         }
@@ -117,12 +125,18 @@ mod tests {
     #[tokio::test]
     async fn newcomers_wait_only_while_a_crowd_falls_behind() {
         let seconds = Duration::from_secs;
-        for (remaining, lag, candidates, is_admitted) in
-            [(12, 0, 1000, true), (8, 0, 1000, false), (14, 1, 1000, false), (8, 1, 10, true)]
-        {
-            let admission = Admission::new();
-            admission.on_leader_tick(Ttl::OF_JOBS, seconds(remaining), seconds(lag), candidates);
-            assert_eq!(admit(&admission, false).await.is_ok(), is_admitted, "{remaining} {lag}");
+        for (situation, ttl, drift_percent, remaining, lag, candidates, is_admitted) in [
+            ("on time", 15, 1, 12, 0, 1000, true),
+            ("late renewals", 15, 1, 8, 0, 1000, false),
+            ("a busy thread", 15, 1, 14, 1, 1000, false),
+            ("both, without a crowd", 15, 1, 8, 1, 10, true),
+            ("on time, with a wide margin for drift", 600, 10, 470, 0, 1000, true),
+            ("late with that margin", 600, 10, 300, 0, 1000, false),
+        ] {
+            let admission = Admission::new(Drift::from_ppm(drift_percent * 10_000));
+            let ttl = Ttl::new(seconds(ttl)).unwrap();
+            admission.on_leader_tick(ttl, seconds(remaining), seconds(lag), candidates);
+            assert_eq!(admit(&admission, false).await.is_ok(), is_admitted, "{situation}");
             admit(&admission, true).await.unwrap();
         }
     }

@@ -207,7 +207,7 @@ impl ServerState {
             waiter_permits: Semaphore::new(max_candidates / 2),
             id_turns: Turns::new(1),
             election_turns: Turns::new(MAX_ATTEMPTS_AT_STORE),
-            admission: Admission::new(),
+            admission: Admission::new(drift),
             shared_electors,
             is_node,
             exports_node_metrics,
