@@ -12,7 +12,7 @@ use tenure_testkit::{
 use super::services::{start, start_agent, stop, wait_for_verdict};
 use crate::support::{tenure, wrapper::SLEEPER};
 
-const COUNT: u32 = 3000;
+const COUNT: u32 = 4200;
 const MONTH_MICROS: u64 = 30 * 86_400_000_000;
 /// Far beyond the store's clock.
 const FUTURE_TOKEN: u64 = 4_000_000_000_000_000;
@@ -141,6 +141,16 @@ fn on_redis() {
     let added = server.cli(&["HSET", "{tenure}:server", "floor", &FUTURE_TOKEN.to_string()]);
     assert_eq!(added.unwrap().trim(), "0", "the floor was not recorded");
     assert_safe!(next_token(&url, "order/1") > FUTURE_TOKEN);
+}
+
+#[test]
+fn conditions_list_idle_locks_for_as_long_as_all_fit() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Redis::start(dir.path(), &[]).unwrap();
+    server.cli(&["EVAL", &old_names::lua(4096), "0"]).unwrap();
+    let (_agent, web) = start_agent(&server.url_for(Duration::from_secs(5)), dir.path());
+    web.wait_for_status("/v1/conditions", 200);
+    assert_eq!(web.get("/v1/conditions").text.matches("\"election\":\"order/").count(), 4096);
 }
 
 #[test]

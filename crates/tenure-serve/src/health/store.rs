@@ -15,9 +15,10 @@ use tenure_quorum::{
 
 use super::{Assessment, lease_only_summary, vacancy, with_job};
 
-/// In a longer list, vacant elections without a record are mostly old locks. An [`overview`] omits
-/// them, and a [`list`] does not read their marks.
+/// In a longer list, vacant elections without a record are mostly old locks, and their marks are not read.
 const MAX_FULLY_READ: usize = 2000;
+/// With more names, an [`overview`] omits those elections. `/v1/conditions` never returns more.
+pub(crate) const MAX_LISTED: usize = 4096;
 /// What to do about a list that takes too long.
 pub const SLOW_LIST_ADVICE: &str = "if the store is running, it may have too many old lock names. On PostgreSQL and \
     Redis, remove them: tenure forget --unused-for 7d";
@@ -33,7 +34,7 @@ pub struct Overview {
 
 /// Like [`list`], at a cost that old lock names hardly raise.
 pub async fn overview(elector: &Elector, prefix: &str) -> Result<Overview, Error> {
-    let (views, total) = elector.survey(prefix, MAX_FULLY_READ).await?;
+    let (views, total) = elector.survey(prefix, MAX_LISTED).await?;
     let is_complete = views.len() >= total;
     let list = add_records(elector, prefix, views, is_complete).await?;
     Ok(Overview { omitted: total.saturating_sub(list.len()), list })
