@@ -13,7 +13,7 @@ use tenure_sim::{
 use crate::args::Args;
 
 /// With at least this many seeds, a fault kind that was never applied fails the sweep. Shorter
-/// sweeps may miss rare kinds.
+/// sweeps may miss rare kinds, and no single store has them all.
 const MIN_SEEDS_FOR_COVERAGE: u64 = 500;
 /// How often a long sweep prints its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -63,7 +63,7 @@ pub(crate) fn run_sweep(args: &Args) -> bool {
         }
         for kind in report.never_applied() {
             eprintln!("{name}: never applied: {}", kind.as_str());
-            passed &= report.seeds < MIN_SEEDS_FOR_COVERAGE;
+            passed &= report.seeds < MIN_SEEDS_FOR_COVERAGE || args.store.is_some();
         }
     }
     passed
