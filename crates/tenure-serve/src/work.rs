@@ -5,10 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tenure_core::{
     ElectionName, View, WallTime,
-    work::{
-        ExitStatus, FailureHistory, Job, JobHealth, Run, RunResult, ServiceState, ServiceStatus,
-        Work,
-    },
+    work::{ExitStatus, FailureHistory, Job, JobHealth, Run, RunResult, ServiceStatus, Work},
 };
 use tenure_quorum::wire::ElectionSummary;
 
@@ -42,11 +39,8 @@ impl<'a> WorkView<'a> {
         if work.is_lock {
             return Some(Self::Lock);
         }
-        // A command that ran once and succeeded is finished, not stopped.
-        let is_finished = |status: &ServiceStatus| {
-            status.state == ServiceState::Exited && status.last_exit == Some(ExitStatus::Code(0))
-        };
-        let is_stopped = leader.is_none() && !work.service.as_ref().is_none_or(is_finished);
+        let is_stopped =
+            leader.is_none() && work.service.as_ref().is_some_and(|it| !it.is_finished());
         // A crash loop must not look healthy between each grant and its first report.
         let is_new = view.leader().is_some_and(|it| now.since(it.since) < FIRST_REPORT_TIMEOUT);
         work.current_service(leader, now)
@@ -213,7 +207,10 @@ fn exit_fields(status: Option<ExitStatus>) -> Value {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use tenure_core::{Token, work::WorkReport};
+    use tenure_core::{
+        Token,
+        work::{ServiceState, WorkReport},
+    };
 
     use super::*;
 

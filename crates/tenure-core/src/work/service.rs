@@ -76,6 +76,13 @@ impl ServiceStatus {
         }
     }
 
+    /// Whether the command ran once and succeeded. It has then not stopped, and raises no alert.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
+        self.state == ServiceState::Exited && self.last_exit == Some(ExitStatus::Code(0))
+    }
+
     /// Whether this later tenure has ended the crash loop of an `earlier` one.
     #[doc(hidden)]
     #[must_use]

@@ -7,7 +7,6 @@ use crate::{
         Candidate, EndReason, EventKind, Ledger, MAX_CANDIDATES, MAX_ELECTIONS, Outcome,
         Precedence, Refusal, Versions,
     },
-    work::{ExitStatus, ServiceState},
 };
 
 impl Applier<'_> {
@@ -167,12 +166,8 @@ impl Applier<'_> {
             let has_room = kept.len() < MAX_ELECTIONS / 2;
             let is_kept = elections.get(&oldest.1).is_some_and(|election| {
                 let is_job = election.work().is_some_and(|work| work.job.is_some());
-                // Work that has finished raises no alert.
                 let status = election.work().and_then(|work| work.service.as_ref());
-                let is_service = status.is_some_and(|status| {
-                    (status.state, status.last_exit)
-                        != (ServiceState::Exited, Some(ExitStatus::Code(0)))
-                });
+                let is_service = status.is_some_and(|status| !status.is_finished());
                 (keeps_slots && election.slot.is_some())
                     || (keeps_jobs && is_job)
                     || (keeps_services && is_service && has_room)
@@ -218,7 +213,7 @@ mod tests {
         Incarnation, WallTime,
         ledger::{Command, Members},
         timing::Ttl,
-        work::{Run, ServiceStatus, WorkReport},
+        work::{Run, ServiceState, ServiceStatus, WorkReport},
     };
 
     /// Regression: a migration ran again after 200 000 newer elections had displaced it.
