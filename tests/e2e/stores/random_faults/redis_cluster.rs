@@ -60,7 +60,7 @@ impl Cluster {
         assert!(holds_within(120, is_healthy), "the Cluster itself has not recovered");
     }
 
-    /// Moves Tenure's hash slot to another primary, three keys at a time.
+    /// Moves Tenure's hash slot to another primary, in about twenty steps.
     fn reshard(&mut self, rng: &mut Rng) {
         self.wait_until_healthy();
         let source = &self.nodes[self.owner];
@@ -73,9 +73,11 @@ impl Cluster {
         target.cli(&format!("CLUSTER SETSLOT {slot} IMPORTING {source_id}"));
         source.cli(&format!("CLUSTER SETSLOT {slot} MIGRATING {target_id}"));
         let port = target.redis.port().to_string();
+        let count: usize = source.cli(&format!("CLUSTER COUNTKEYSINSLOT {slot}")).parse().unwrap();
+        let step = count / 20 + 3;
         wait_until("all keys to move", || {
             sleep(pause);
-            let keys = source.cli(&format!("CLUSTER GETKEYSINSLOT {slot} 3"));
+            let keys = source.cli(&format!("CLUSTER GETKEYSINSLOT {slot} {step}"));
             let mut migrate =
                 vec!["MIGRATE", "127.0.0.1", &port, "", "0", "5000", "REPLACE", "KEYS"];
             migrate.extend(keys.lines());
