@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_test_support::wait_until;
+use tenure_test_support::{free_address, wait_until};
 use tenure_testkit::{
     assert_safe,
     proxy::Proxy,
@@ -10,7 +10,7 @@ use tenure_testkit::{
 };
 
 use super::services::{start, start_agent, stop, wait_for_verdict};
-use crate::support::{tenure, wrapper::SLEEPER};
+use crate::support::{tenure, web::HttpClient, wrapper::SLEEPER};
 
 const COUNT: u32 = 4200;
 const MONTH_MICROS: u64 = 30 * 86_400_000_000;
@@ -151,6 +151,19 @@ fn conditions_list_idle_locks_for_as_long_as_all_fit() {
     let (_agent, web) = start_agent(&server.url_for(Duration::from_secs(5)), dir.path());
     web.wait_for_status("/v1/conditions", 200);
     assert_eq!(web.get("/v1/conditions").text.matches("\"election\":\"order/").count(), 4096);
+}
+
+#[test]
+fn conditions_show_the_own_election_to_a_user_who_may_not_list() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Redis::start(dir.path(), &[]).unwrap();
+    server.cli(&["ACL", "SETUSER", "default", "-scan"]).unwrap();
+    let (url, port) = (server.url_for(Duration::from_secs(5)), free_address());
+    let _web = start(&url, dir.path(), "web", &format!("--http {port}"), SLEEPER);
+    wait_for_verdict(&url, "web", "OK", "");
+    let web = HttpClient(port);
+    web.wait_for_status("/v1/conditions", 200);
+    assert!(web.get("/v1/conditions").text.contains("\"web\""));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use tenure_quorum::{clock, wire::JobQuery};
 
 use super::{
+    overview::list_timed_out,
     problem::Problem,
     source::{ElectionSource, SharedSource},
 };
@@ -20,9 +21,12 @@ const MAX_ELECTIONS: u32 = 4096;
 pub(super) async fn list(source: &SharedSource) -> Result<Value, Problem> {
     let now = clock::wall_time();
     let (mut list, has_more) = match source.controls() {
-        Some(elector) => {
-            source.list_store(elector).await.map(|(list, omitted)| (list, omitted > 0))?
-        }
+        Some(elector) => match source.list_store(elector).await {
+            Ok((list, omitted)) => (list, omitted > 0),
+            Err(problem) if problem == list_timed_out() => return Err(problem),
+            // A user who may not list everything still sees some elections.
+            Err(_) => source.assess_page("", None).await?,
+        },
         None => source.assess_page("", None).await?,
     };
     if has_more && let ElectionSource::Quorum(client) = source.source()? {
