@@ -212,11 +212,13 @@ impl ReconnectingClient {
         }
     }
 
+    pub(crate) fn is_direct(&self) -> bool {
+        self.open_connection().is_some_and(|it| it.is_direct.load(Ordering::Relaxed))
+    }
+
     /// Behind a pooler, statements are not pipelined, so each takes all places.
     async fn wait_for_place(&self) -> Option<SemaphorePermit<'_>> {
-        let is_direct =
-            self.open_connection().is_some_and(|it| it.is_direct.load(Ordering::Relaxed));
-        self.places.acquire_many(if is_direct { 1 } else { MAX_PIPELINED }).await.ok()
+        self.places.acquire_many(if self.is_direct() { 1 } else { MAX_PIPELINED }).await.ok()
     }
 
     pub(crate) async fn query_once(

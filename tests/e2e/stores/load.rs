@@ -89,7 +89,11 @@ impl Client {
     }
 
     fn release(&self) {
-        self.web.request(&format!("DELETE {}?token={}", self.path, self.token), "", "").ok();
+        self.release_with("");
+    }
+
+    fn release_with(&self, query: &str) {
+        self.web.request(&format!("DELETE {}?token={}{query}", self.path, self.token), "", "").ok();
     }
 }
 
@@ -231,6 +235,52 @@ fn refused_campaigns_end_with_their_requests() {
         assert_eq!(client.elected().err().unwrap()["code"], "no_quorum");
     }
     wait_until("no more tries", || rate(|| number(&server, "SELECT last_value FROM tries")) < 0.1);
+}
+
+/// Regression: when the read of its record timed out, a lock became a job whose alarm never ended.
+#[test]
+fn unreadable_records_turn_no_lock_into_a_job_and_cost_no_job_its_result() {
+    let server = Postgres::start(&["max_prepared_transactions=1"]).unwrap();
+    let (url, agent) = (server.url(), Agent::start(&server.url()));
+    tenure("run nightly --once-per v1 -- true").url(&url).ok();
+    let lock = |name| {
+        Client::send(&agent.web, name, "a", "wait_ms=0&run=true&create_job=false")
+            .elected()
+            .unwrap()
+    };
+    let early = lock("early");
+    server.sql("BEGIN; LOCK tenure_lease_slots; PREPARE TRANSACTION 'lock'").unwrap();
+    let mut clients = [early, lock("late"), lock("nightly")];
+    clients.iter().for_each(|client| client.release_with("&result=failed"));
+    clients.iter_mut().for_each(|client| drop(client.wait_for("left")));
+    server.sql("ROLLBACK PREPARED 'lock'").unwrap();
+    wait_until("the job's result", || tenure("jobs").url(&url).run().out.contains("failed"));
+    sleep(TTL);
+    let jobs = tenure("jobs").url(&url).run().out;
+    assert!(!jobs.contains("early") && !jobs.contains("late"), "{jobs}");
+}
+
+/// Regression: the caller's retry found the lock held by its own first attempt, and skipped its work.
+#[test]
+fn late_grant_of_an_abandoned_attempt_is_not_reported_as_busy() {
+    let server = Postgres::start(&[]).unwrap();
+    let agent = Agent::start(&server.url());
+    let attempt = |name, timeout_ms| {
+        Client::send(&agent.web, name, "a", &format!("wait_ms=0&timeout_ms={timeout_ms}")).elected()
+    };
+    let mut first = attempt("first", 20_000).unwrap();
+    first.release();
+    first.wait_for("left");
+    // The grant is slow, and its release fails.
+    let check = "CASE WHEN election <> 'order' THEN true WHEN expires_at = 'epoch' THEN false \
+        WHEN nextval('tries') = 1 THEN pg_sleep(1.5) IS NOT NULL ELSE true END";
+    server
+        .sql(&format!("CREATE SEQUENCE tries; ALTER TABLE tenure_lease ADD CHECK ({check})"))
+        .unwrap();
+    assert_eq!(attempt("order", 1000).err().unwrap()["code"], "no_quorum");
+    // This sends the retry to another elector.
+    let _other = attempt("other", 20_000).unwrap();
+    assert_eq!(attempt("order", 3000).err().unwrap()["code"], "no_quorum");
 }
 
 #[test]

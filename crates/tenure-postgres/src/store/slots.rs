@@ -19,8 +19,11 @@ impl StoreState {
         statement: &str,
         params: &[SqlParam<'_>],
     ) -> Result<Vec<Row>, QueryError> {
-        let is_candidate = self.is_candidate.load(Ordering::Relaxed);
-        let _guard = if is_candidate { Some(self.slots_lock.lock().await) } else { None };
+        // Behind a pooler, a shared connection already sends one at a time, and renewals first. A second
+        // queue would let only one of these through for each round of all the others.
+        let is_queued = self.dialer.is_shared && !self.client.is_direct();
+        let needs_lock = self.is_candidate.load(Ordering::Relaxed) && !is_queued;
+        let _guard = if needs_lock { Some(self.slots_lock.lock().await) } else { None };
         let result = self.client.query(statement, params).await;
         if result.as_ref().is_err_and(QueryError::is_missing_table) {
             self.has_slots.store(false, Ordering::Relaxed);

@@ -31,7 +31,7 @@ use super::{
     admission::Admitted,
     body::Body,
     candidate_queue::{self, IdGuard},
-    candidate_request::{CandidateRequest, with_store_deadline},
+    candidate_request::{CandidateRequest, store_timed_out, with_store_deadline},
     candidate_start::start_candidate,
     candidates::{POLL_INTERVAL, PORT_ID, Registration, WITHDRAW_TIMEOUT},
     electors::Claim,
@@ -85,12 +85,17 @@ pub(super) async fn contend(
         .take_turns(request.may_wait() && request.slot.is_none())
         .start()
         .map_err(|error| to_problem(&error))?;
+    // The holder may be an attempt that timed out, and does no work. "Busy" would make its retry skip it too.
+    let doubts_busy = tries_once && state.abandoned.is_in_use(&request.election);
     let started = start_candidate(campaign, &request, &id_guard, &elector, admitted).await;
     let (campaign, initial_leadership) =
         started.map_err(|problem| match id_guard.state.candidates.ensure_open() {
             // A candidate that was withdrawn at shutdown must retry elsewhere, and not skip its
             // work. But the 503 response for that case also promises that no slot was taken.
             Err(shutdown_problem) if !registration.lock().is_taking_slot => shutdown_problem,
+            _ if doubts_busy && matches!(problem.code, "not_elected" | "duplicate") => {
+                store_timed_out()
+            }
             _ => map_duplicate(problem),
         })?;
     {

@@ -34,10 +34,11 @@ pub(super) async fn start_candidate(
         if request.ticket.is_none() {
             // A slow store may still grant the election. Withdraw, or that tenure would be neither
             // used nor released.
-            let elector = elector.clone();
+            let (elector, abandoned) =
+                (elector.clone(), state.abandoned.wait(&request.election).await);
             tokio::spawn(async move {
                 campaign.withdraw(STORE_TIMEOUT).await;
-                drop(elector);
+                drop((elector, abandoned));
             });
         }
         return Err(store_timed_out());

@@ -3,13 +3,22 @@
 //!
 //! A run that starts and gets no result counts as lost. So the start is recorded only for a client
 //! that has promised a result (`run=true`). A failure to record never affects the tenure.
+//!
+//! **Invariant:** with `create_job=false`, nothing is written until a read has shown that the job exists.
+//! A lock that became a job would never run again, so the alarm for its failure would never end.
 
 use std::{collections::BTreeSet, time::Duration};
 
-use tenure::{ElectionName, Elector, Lead, StoreError, Token, job::driver};
-use tenure_core::work::{Run, WorkReport};
+use tenure::{ElectionName, Elector, Error, Lead, StoreError, Token, job::driver};
+use tenure_core::{
+    Backoff,
+    work::{Run, WorkReport},
+};
 use tenure_quorum::clock;
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::{oneshot, watch},
+    time::{Instant, sleep, timeout, timeout_at},
+};
 
 use super::{
     candidate_request::CandidateRequest,
@@ -18,6 +27,9 @@ use super::{
 
 /// Timeout for reading a job's record.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// After the release, a read that has failed is repeated for this long.
+const LATE_READ_TIME: Duration = Duration::from_secs(300);
+const LATE_READ_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 
 /// The results that clients have reported, and the store has not confirmed yet.
 #[derive(Debug, Clone, Default)]
@@ -68,6 +80,8 @@ pub(super) struct RunRecorder {
     /// The tenure began on another port, so only the stored record has the run's slot and start
     /// time.
     is_resumed: bool,
+    /// Whether the election was a job at the start. It closes without a value if that was not read.
+    was_job: oneshot::Receiver<bool>,
 }
 
 impl RunRecorder {
@@ -75,11 +89,12 @@ impl RunRecorder {
     pub(super) fn start(lead: Lead, request: &CandidateRequest, elector: &Elector) -> Self {
         let slot = request.slot.as_ref().map_or("", |slot| slot.as_str());
         let run = Run::start(slot, 1, request.id.as_str(), lead.token(), clock::wall_time());
+        let (was_job_tx, was_job) = oneshot::channel();
         if request.wait_timeout.is_some() {
             let run = request.reports_run.then(|| run.clone());
-            tokio::spawn(record_start(elector.clone(), lead.clone(), run, request.job));
+            tokio::spawn(record_start(elector.clone(), lead.clone(), run, request.job, was_job_tx));
         }
-        Self { lead, run, options: request.job, is_resumed: request.ticket.is_some() }
+        Self { lead, run, options: request.job, is_resumed: request.ticket.is_some(), was_job }
     }
 
     /// Records the end of the run. Call this before the tenure is released. A run whose tenure ends
@@ -90,47 +105,87 @@ impl RunRecorder {
         elector: &Elector,
         results: &PendingResults,
     ) {
-        let Self { lead, mut run, options, is_resumed } = self;
+        let Self { lead, mut run, options, is_resumed, was_job } = self;
         let Some(result) = result else { return };
         let pending = results.add(&lead);
-        let ended_at = clock::wall_time();
+        let (ended_at, deadline) = (clock::wall_time(), Instant::now() + READ_TIMEOUT);
+        let mut is_job = options.creates_job;
+        if !is_job && let Ok(Ok(was_job)) = timeout_at(deadline, was_job).await {
+            if !was_job {
+                return;
+            }
+            is_job = true;
+        }
         if is_resumed || !options.creates_job {
-            match timeout(READ_TIMEOUT, elector.job(lead.election().as_str())).await {
-                Ok(Ok(Some(job))) => run = find_run(&job, run.token).cloned().unwrap_or(run),
+            match timeout_at(deadline, elector.job(lead.election().as_str())).await {
+                Ok(Ok(Some(job))) => {
+                    (is_job, run) = (true, find_run(&job, run.token).cloned().unwrap_or(run));
+                }
                 Ok(Ok(None)) if !options.creates_job => return,
                 _ => {}
             }
         }
         let report = options.end_report(run, result, ended_at);
-        let Err(error) = driver::record(elector, &lead, report.clone()).await else { return };
-        let (elector, is_retried) =
-            (elector.clone(), matches!(error, StoreError::Unavailable { .. }));
-        tracing::warn!(election = %lead.election(), %error, is_retried, "could not record the result of a run");
-        if is_retried {
-            tokio::spawn(async move {
-                let _pending = pending;
-                match driver::record_late(&elector, &lead, report).await {
-                    Ok(()) => tracing::info!(election = %lead.election(), "recorded the result"),
-                    Err(error) => {
-                        tracing::warn!(election = %lead.election(), %error, "gave up recording the result");
-                    }
-                }
-            });
+        if is_job {
+            let Err(error) = driver::record(elector, &lead, report.clone()).await else { return };
+            let is_retried = matches!(error, StoreError::Unavailable { .. });
+            tracing::warn!(election = %lead.election(), %error, is_retried, "could not record the result of a run");
+            if !is_retried {
+                return;
+            }
         }
+        let elector = elector.clone();
+        tokio::spawn(async move {
+            let _pending = pending;
+            if !is_job && !turns_out_to_be_job(&elector, lead.election()).await {
+                return;
+            }
+            match driver::record_late(&elector, &lead, report).await {
+                Ok(()) => tracing::info!(election = %lead.election(), "recorded the result"),
+                Err(error) => {
+                    tracing::warn!(election = %lead.election(), %error, "gave up recording the result");
+                }
+            }
+        });
     }
 }
 
-async fn record_start(elector: Elector, lead: Lead, run: Option<Run>, options: JobOptions) {
+/// Reads the election's record until the store responds. False if it refuses, or never does.
+async fn turns_out_to_be_job(elector: &Elector, election: &ElectionName) -> bool {
+    let (mut backoff, deadline) = (LATE_READ_BACKOFF, Instant::now() + LATE_READ_TIME);
+    loop {
+        let error = match elector.job(election.as_str()).await {
+            Ok(job) => return job.is_some(),
+            Err(error) => error,
+        };
+        if matches!(error, Error::Work(StoreError::Refused { .. })) || Instant::now() >= deadline {
+            tracing::warn!(%election, %error, "gave up recording the result");
+            return false;
+        }
+        sleep(backoff.next_delay()).await;
+    }
+}
+
+async fn record_start(
+    elector: Elector,
+    lead: Lead,
+    run: Option<Run>,
+    options: JobOptions,
+    was_job: oneshot::Sender<bool>,
+) {
     let mut report = WorkReport::Lock;
     if let Some(run) = run {
         let mut deadline = options.deadline;
         let mut is_job = options.creates_job;
-        if !is_job || options.next_run.is_some() {
-            match timeout(READ_TIMEOUT, elector.job(lead.election().as_str())).await {
-                Ok(Ok(Some(_))) => is_job = true,
-                // A first run that hangs must become overdue, too.
-                Ok(Ok(None)) => deadline = options.deadline_after(Duration::ZERO),
-                _ => {}
+        if (!is_job || options.next_run.is_some())
+            && let Ok(Ok(job)) = timeout(READ_TIMEOUT, elector.job(lead.election().as_str())).await
+        {
+            // The tenure may have ended without a result.
+            let _ = was_job.send(job.is_some());
+            is_job |= job.is_some();
+            // A first run that hangs must become overdue, too.
+            if job.is_none() {
+                deadline = options.deadline_after(Duration::ZERO);
             }
         }
         if is_job {

@@ -133,6 +133,8 @@ pub(super) struct ServerState {
     pub(super) waiter_permits: Semaphore,
     pub(super) id_turns: Turns<(ElectionName, CandidateId)>,
     pub(super) election_turns: Turns<ElectionName>,
+    /// The elections of requests that have timed out, until the store has confirmed their withdrawal.
+    pub(super) abandoned: Turns<ElectionName>,
     pub(super) admission: Admission,
     shared_electors: Option<SharedElectors>,
     /// The node is this process's main purpose, so liveness depends on it.
@@ -207,6 +209,7 @@ impl ServerState {
             waiter_permits: Semaphore::new(max_candidates / 2),
             id_turns: Turns::new(1),
             election_turns: Turns::new(MAX_ATTEMPTS_AT_STORE),
+            abandoned: Turns::new(Semaphore::MAX_PERMITS),
             admission: Admission::new(drift),
             shared_electors,
             is_node,

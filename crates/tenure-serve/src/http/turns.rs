@@ -34,6 +34,10 @@ impl<K: Ord + Clone> Turns<K> {
         turn.permit = queue.acquire_owned().await.ok();
         turn
     }
+
+    pub(super) fn is_in_use(&self, key: &K) -> bool {
+        self.queues.lock().contains_key(key)
+    }
 }
 
 impl<K: Ord> Drop for Turn<K> {
