@@ -75,6 +75,8 @@ pub(crate) struct StoreState {
     /// Since when locked rows have kept the renewals of these sessions from succeeding.
     pub(crate) blocked_since: Mutex<BTreeMap<SessionId, Instant>>,
     pub(crate) slots_lock: tokio::sync::Mutex<()>,
+    /// The last statement on the slots table has failed, for example because that is locked.
+    pub(crate) slots_are_failing: AtomicBool,
     pub(crate) capabilities: Capabilities,
     /// The value for the server's `lock_timeout` setting.
     pub(crate) lock_timeout: String,

@@ -20,11 +20,14 @@ impl StoreState {
         params: &[SqlParam<'_>],
     ) -> Result<Vec<Row>, QueryError> {
         // Behind a pooler, a shared connection already sends one at a time, and renewals first. A second
-        // queue would let only one of these through for each round of all the others.
-        let is_queued = self.dialer.is_shared && !self.client.is_direct();
+        // queue lets only one of these through for each round of all the others, so keep it for when they fail.
+        let is_queued = self.dialer.is_shared
+            && !self.client.is_direct()
+            && !self.slots_are_failing.load(Ordering::Relaxed);
         let needs_lock = self.is_candidate.load(Ordering::Relaxed) && !is_queued;
         let _guard = if needs_lock { Some(self.slots_lock.lock().await) } else { None };
         let result = self.client.query(statement, params).await;
+        self.slots_are_failing.store(result.is_err(), Ordering::Relaxed);
         if result.as_ref().is_err_and(QueryError::is_missing_table) {
             self.has_slots.store(false, Ordering::Relaxed);
             return Err(self.dropped_slots_error().into());
