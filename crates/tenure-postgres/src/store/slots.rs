@@ -22,6 +22,7 @@ impl StoreState {
         // Behind a pooler, a shared connection already sends one at a time, and renewals first. A second
         // queue lets only one of these through for each round of all the others, so keep it for when they fail.
         let is_queued = self.dialer.is_shared
+            && self.client.is_connected()
             && !self.client.is_direct()
             && !self.slots_are_failing.load(Ordering::Relaxed);
         let needs_lock = self.is_candidate.load(Ordering::Relaxed) && !is_queued;
