@@ -275,7 +275,7 @@ def test_deploy_database_restart_and_failing_body(
 def test_the_guide_runs_as_printed(
     host: Host, database: Database, project: Path, programs: str
 ) -> None:
-    guide = (ROOT / "docs/postgres-or-redis.md").read_text()
+    guide = (ROOT / "docs/programs.md").read_text()
     (host.folder / "bill.py").write_text(example(guide, "python", "# bill.py"))
     line = example(guide, "sh", "tenure agent --")
     path = f"{project / programs}:{os.environ['PATH']}"

@@ -1,5 +1,5 @@
 # Lets the Prometheus Operator scrape the nodes of quorum.yaml. First give them the metrics port and the secret
-# tenure-http, as docs/kubernetes.md describes.
+# tenure-http, as README.md describes.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:

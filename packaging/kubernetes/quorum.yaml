@@ -1,5 +1,5 @@
 # A three-node cluster without certificates. The network policy below admits only the nodes and pods in the same
-# namespace with the label `elects-with: tenure`. See docs/kubernetes.md.
+# namespace with the label `elects-with: tenure`. See README.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:

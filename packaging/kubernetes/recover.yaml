@@ -1,5 +1,5 @@
 # Use this after most nodes have permanently lost their volumes: tenure-0 becomes a new cluster, which the others join.
-# See docs/kubernetes.md for the steps before and after.
+# See README.md for the steps before and after.
 apiVersion: v1
 kind: Pod
 metadata:

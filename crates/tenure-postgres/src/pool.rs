@@ -1,5 +1,8 @@
 //! Connections that the electors of one process share. Each elector keeps its own session.
 
+// The reads of `tenure cron` and an agent's shared connections time out after 2.5 s without a
+// response, even with a longer `--timeout`.
+
 use std::{
     collections::BTreeMap,
     io,

@@ -1,5 +1,20 @@
 //! Tests for a transaction pooler, whose sessions belong to the application.
 
+// Edge cases:
+// - Each connection needs a second one for a moment before it listens, to detect a pooler, and for
+//   up to ten seconds after a slow statement has held up a renewal or a release. On a full server
+//   Tenure does without it: slow statements time out after a quarter of the lease, and a process
+//   that starts then polls instead of listening. A heartbeat every 5 s keeps load balancers from
+//   dropping a connection.
+// - PgBouncer 1.18 can mix up the responses if a client pipelines transactions, which Tenure does
+//   only without a pooler.
+// - Tenure changes no setting of a pooled session, and only defines an empty one of its own,
+//   `tenure.SCHEMA_TABLE`. It almost always detects a transaction pooler before it sends `LISTEN`.
+//   Otherwise that start takes 5 s, and its `UNLISTEN` may reach another session. The `LISTEN` then
+//   stays until the pooler closes the connection, and PgBouncer logs a warning for each
+//   notification. A session pool ends the `LISTEN` with its `server_reset_query`. With `listen=no`
+//   Tenure never sends one, and neither do commands that read once, such as `tenure check`.
+
 use std::sync::atomic::Ordering;
 
 use tenure_core::backend::Hints;

@@ -1,5 +1,11 @@
 //! A client that reconnects on demand.
 
+// Edge cases:
+// - If the first host is silent, a new process tries the next after 0.6 s. Readers also leave a
+//   server that turns read-only, and report the leader as unknown once they have had no primary for
+//   a lease.
+// - If PgBouncer's connections to the server are dead, an agent tries one of them every 5 s.
+
 use std::{
     sync::{
         Arc, Weak,

@@ -1,6 +1,28 @@
 //! Finds, creates and validates the tables: the lease table, the slots table, and the one-row
 //! lineage table, which records the server's identity and timeline in order to detect a failover.
 
+// Edge cases:
+// - A new process, and the SQL that Tenure prints, tell dropped tables from their first use by the
+//   last statements of the other connections, and by that empty setting. They can miss a former
+//   leader that is disconnected, is of 0.1.8 or earlier, has another role, or has used only other
+//   sessions of a busy pool. The new process then leads at once, and overlaps with that leader
+//   until the leader's next renewal, or the end of its lease. Emptying only `tenure_lease` has the
+//   same effect, and so does SQL that was saved from 0.1.8 or earlier.
+// - The same check keeps a new process from creating tables in `public` after they have moved to
+//   `tenure`. If no other process with the old URL is connected, it creates them and warns. The
+//   manual's marker type prevents that.
+// - After a reset, a new process assumes that no lease was longer than its own or 15 s.
+// - A restore with psql is recognised only between its `CREATE TABLE` and its primary keys. Before
+//   that it looks like a dropped schema, which a new process repairs at once, and a running one
+//   after 5 to 10 s. A schema that still waits for a data-only restore, or for its subscription,
+//   looks like emptied tables. The row that Tenure then adds to `tenure_lease_line` collides with
+//   the one that arrives.
+// - A running process notices a new subscription within 5 s. A role that may not read
+//   `pg_subscription` never does.
+// - While `pg_restore` is connected, the tables are left to it. If they may have moved between
+//   `public` and `tenure`, a running process waits and logs which URL to use, because new tables
+//   would elect a second leader.
+
 mod columns;
 mod warnings;
 

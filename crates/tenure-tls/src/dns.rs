@@ -3,6 +3,12 @@
 //! A process has at most one lookup in flight for each name. It outlives the connection attempts
 //! that wait for it, so a retry gets its result. While it is slow or fails, the last addresses serve.
 
+// Edge cases:
+// - The Java package relies on the JVM's address cache. In the other packages, a single call can
+//   time out during the first DNS lookup.
+// - A starting process waits up to twice `--timeout` for its first DNS lookup. The jobs of `tenure
+//   cron` inherit its addresses.
+
 use std::{
     collections::BTreeMap,
     io,

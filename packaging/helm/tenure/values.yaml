@@ -9,7 +9,7 @@ replicas: 3
 # join. A new installation needs false, and a single lost volume needs no change. Changing it restarts nothing.
 founded: false
 
-# Use certificates. Each pod needs a secret with its own name, such as tenure-0: see docs/kubernetes.md.
+# Use certificates. Each pod needs a secret with its own name, such as tenure-0: see packaging/kubernetes/README.md.
 certificates: false
 
 storage:

@@ -6,7 +6,6 @@ use rustix::process::Signal;
 use tenure_testkit::assert_safe;
 
 use crate::support::{
-    command::tenure,
     dev::DevCluster,
     journal::Journal,
     process::{Process, program},
@@ -24,13 +23,15 @@ fn quick_start_lines() -> Vec<String> {
 #[test]
 fn quick_start_commands_work() {
     let lines = quick_start_lines();
-    let [export, service, dev, test, install, job, cron] = &lines[..] else { panic!("{lines:?}") };
+    let [export, service, dev, test] = &lines[..] else { panic!("{lines:?}") };
     // The guide's test runs these two lines on PostgreSQL. Below, the service runs on files.
     let guide = include_str!("../../../docs/postgres-or-redis.md");
     assert!([export, service].iter().all(|line| guide.contains(&format!("\n{line}\n"))));
-    assert!(install.contains(" --features stores "), "the first example needs PostgreSQL");
     assert!(include_str!("../../../.ci/run").contains(&format!("\n{test}\n")));
     // The `cargo install` line must name this package.
+    let page = include_str!("../../../docs/install.md");
+    let install = page.lines().find(|line| line.starts_with("cargo install")).unwrap();
+    assert!(install.contains(" --features stores "), "the first example needs PostgreSQL");
     let package = install.rsplit(' ').next().unwrap();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     assert_eq!(
@@ -47,11 +48,9 @@ fn quick_start_commands_work() {
 
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("log");
-    for (name, end) in [("serve", "exec sleep 1000\n"), ("job", "")] {
-        let program = dir.path().join(name);
-        fs::write(&program, format!("#!/bin/sh\necho works\n{end}")).unwrap();
-        fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
-    }
+    let serve = dir.path().join("serve");
+    fs::write(&serve, "#!/bin/sh\necho works\nexec sleep 1000\n").unwrap();
+    fs::set_permissions(&serve, fs::Permissions::from_mode(0o755)).unwrap();
     let journal = Arc::<Journal>::default();
     let start = |name: &str, command_line: &str| {
         let mut command = program();
@@ -60,14 +59,7 @@ fn quick_start_commands_work() {
         command.env("TENURE_ELECTIONS", dir.path().join("elections"));
         Process::start(name, command, &log, &journal)
     };
-    let today = || jiff::Timestamp::now().as_second() / 86_400;
-    let first_day = today();
-    for _ in 0..2 {
-        assert_eq!(start("job", job).exit_code(), 0);
-    }
-    let run_count = || journal.count_output("works");
-    assert_safe!(run_count() <= 1 || today() != first_day, "the job ran twice");
-    assert_eq!(run_count(), 1, "the job must run once per day");
+
     let from = journal.position();
     let first = start("first", service);
     journal.wait(from, "the service", |line| line.text("text") == "works");
@@ -76,16 +68,9 @@ fn quick_start_commands_work() {
     journal.wait(from, "the second to wait", |line| {
         line.pid == second.pid() && line.event == "standby"
     });
-    assert_safe!(run_count() <= 2, "the standby started the service");
+    assert_safe!(journal.count_output("works") <= 1, "the standby started the service");
     first.request_stop(Signal::TERM);
     journal.wait(from, "the service of the second", |line| line.text("text") == "works");
-
-    let mut command = program();
-    command.args(cron.split(' ').skip(1)).current_dir(root);
-    command.env("TENURE_ELECTIONS", dir.path().join("elections"));
-    let _scheduler = Process::start("cron", command, &log, &journal);
-    journal.wait(from, "a tick", |line| line.text("text").starts_with("heartbeat for "));
-    let _ = tenure("version").ok();
 }
 
 /// The library's crate-level example is compiled and run as a doc test.

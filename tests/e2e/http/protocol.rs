@@ -1,4 +1,4 @@
-//! The client protocol in `docs/client-protocol.md`. A "port" is a node's or agent's HTTP listener.
+//! The client protocol in `internals/client-protocol.md`. A "port" is a node's or agent's HTTP listener.
 
 use std::{
     fs,

@@ -41,7 +41,7 @@ fn readers_start_before_the_schema_exists() {
     let (_agent, web) = start_agent(&url("tenure_staging"), dir.path());
     wait_for_store_up(&web, 1);
     tenure("ls").url(&url("tenure")).ok();
-    tenure("doctor").url(&url("tenure")).run().expect(1);
+    assert_eq!(super::doctor::warnings(&url("tenure")), "");
     assert_eq!(
         server.sql("SELECT nspname FROM pg_namespace WHERE nspname ~ 'tenure'").unwrap(),
         ""
@@ -88,7 +88,7 @@ fn doctor_names_the_search_path_of_a_role() {
 
 /// The manual's scripts for the move out of `public`.
 fn move_steps() -> impl Iterator<Item = &'static str> {
-    let page = include_str!("../../../docs/stores/postgres.md");
+    let page = include_str!("../../../internals/move-out-of-public.md");
     let section = page.split("## Move out of").nth(1).unwrap();
     section.split("```sql").skip(1).map(|text| text.split("```").next().unwrap())
 }
@@ -219,7 +219,8 @@ fn fsync_may_be_off_only_on_neon() {
         let server =
             Postgres::start(&["fsync=off", &format!("synchronous_standby_names={standby}")])
                 .unwrap();
-        let report = tenure("doctor").url(&server.url()).run().expect(1).out;
+        let report = tenure("doctor").url(&server.url()).run().out;
+        assert!(report.contains("mutual exclusion"), "{report}");
         assert_eq!(report.contains("fsync is off"), !is_safe, "{report}");
     }
 }

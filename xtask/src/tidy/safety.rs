@@ -5,7 +5,7 @@ use std::path::Path;
 use super::pages::Files;
 
 /// The safety argument.
-pub(crate) const PAGE: &str = "docs/safety.md";
+pub(crate) const PAGE: &str = "internals/safety.md";
 /// The files that declare the simulator's mutants.
 const MUTANT_LISTS: [&str; 2] = ["tests/sim/src/mutant.rs", "tests/sim/src/stores/mutant.rs"];
 
@@ -13,6 +13,9 @@ const MUTANT_LISTS: [&str; 2] = ["tests/sim/src/mutant.rs", "tests/sim/src/store
 pub(super) fn rules(files: &Files) -> Vec<String> {
     let text_of = |path: &str| files.get(Path::new(path)).map_or("", String::as_str);
     let mut found = Vec::new();
+    if text_of(PAGE).is_empty() {
+        found.push(format!("{PAGE} is missing"));
+    }
     for span in text_of(PAGE).split('`').filter(|span| !span.contains(char::is_whitespace)) {
         let exists = if let Some(name) = span.strip_prefix("bug:") {
             MUTANT_LISTS.iter().any(|list| text_of(list).contains(&format!("\"{name}\" by")))

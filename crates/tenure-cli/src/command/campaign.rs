@@ -1,5 +1,8 @@
 //! `tenure campaign`: contend for an election, and lead until a signal.
 
+// On Kubernetes, with `--service`, `--label` or an HTTP port, `tenure campaign` waits for an API
+// server that is not up yet.
+
 mod health;
 
 use std::{

@@ -1,5 +1,9 @@
 //! Logs the start and the end of each outage of the store once, whichever part of a process notices.
 
+// An idle process can miss a short outage: between ticks, `tenure cron` reads the store every five
+// seconds, and logs the second failure in a row. The fence proxy logs each kind of rejection at
+// most once in five seconds; its metrics count all.
+
 use std::{
     convert::Infallible,
     sync::atomic::{AtomicU8, Ordering::Relaxed},

@@ -4,6 +4,12 @@
 //! after which a thread writes its lines. That thread starts with the first line, so a silent
 //! command does not pay for it.
 
+// Edge cases:
+// - The log lines that an exiting process loses are counted only for the jobs of `tenure cron`.
+//   Until its work begins, a command holds no lease, and waits for a slow reader like any program.
+// - If nobody reads the log, 4096 lines are queued and new ones then dropped, operator actions
+//   last. An exiting process waits about a second for the reader.
+
 use std::{
     io::{self, Write},
     sync::{

@@ -6,6 +6,11 @@
 //! **Invariant:** safety never depends on a mark. A mark can make a leader stop sooner, or keep a
 //! candidate from starting. It never shortens a lease.
 
+// On PostgreSQL and Redis, a pause does not undo a grant that is being committed at that moment. A
+// tenure's history entry says `expired` for the milliseconds between its release and the write of
+// its end, and for good if that write fails. When a listed standby leaves a full list, the next one
+// appears within half a minute.
+
 use alloc::{format, string::String, vec::Vec};
 use core::{fmt, time::Duration};
 

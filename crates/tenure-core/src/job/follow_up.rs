@@ -3,6 +3,16 @@
 //! **Invariant:** only [`RetryPolicy::retry_at`] decides whether a failure is final. If a retry that
 //! it has promised does not start, the run of the next slot reports that failure.
 
+// Edge cases:
+// - If a final failure does not reach the store although attempts were left, the next slot's host
+//   calls `--on-failure` for it again. If a retry did not come, and that host cannot read the
+//   record or dies, nobody calls it.
+// - With `--attempts`, another host may repeat a run before its late result arrives. The slot's
+//   success then decides the job's health, but a failed repetition still calls `--on-failure`, and
+//   the deadline keeps its previous interval.
+// - If a retry was due but never started, for example during a pause, the host that runs the next
+//   tick calls `--on-failure` for it afterwards.
+
 use alloc::vec::Vec;
 use core::time::Duration;
 

@@ -1,5 +1,9 @@
 //! Whether a surviving host reports a run that another host has lost.
 
+// A survivor reports a lost run only for a job with slots. If it dies during its 10 s wait, the
+// next survivor reports that run only if the first one had started a run too. A survivor also calls
+// the hook if the run's host is alive, but has 0.1.8 or stays cut off for 10 s longer.
+
 use alloc::vec::Vec;
 use core::time::Duration;
 

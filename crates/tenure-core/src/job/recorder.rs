@@ -3,6 +3,11 @@
 //! A result stays true after its lease is lost, so it is then still sent to the run record: a *late
 //! result*. The slot record belongs to the next leader, which copies the result from there.
 
+// Edge cases:
+// - If a run cannot be recorded, the job still runs, but is not retried.
+// - A crontab retries sending a result for five minutes, and other jobs for 30 s, or while their
+//   lease lasts. SIGTERM ends the retries, and so does a refusal, such as a missing privilege.
+
 use alloc::format;
 use core::{mem, time::Duration};
 

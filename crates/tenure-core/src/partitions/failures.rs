@@ -1,5 +1,13 @@
 //! Counts the failures of a participant's work, and times its quarantine.
 
+// Edge cases:
+// - Only its log shows that an instance is in quarantine. After an outage of a shared dependency
+//   all are, so one that starts within 30 s of the recovery can get most partitions, until the
+//   quarantine ends.
+// - If a partition fails everywhere and all other instances are at their maximum, each of them
+//   hands over one healthy partition to try the failing one. That happens once for each instance,
+//   ten minutes apart.
+
 use core::time::Duration;
 
 use crate::{Moment, work::FailureHistory};

@@ -1,5 +1,9 @@
 //! Assigns partitions to participants, given who is present and who leads now.
 
+// The plan does not know of bans, and instances of 0.1.7 do not see spares. After `evict --ban`, or
+// in a rolling upgrade with spares, a partition can stay vacant for about 30 s, or 46 s if only
+// 0.1.7 can take it.
+
 use alloc::{collections::BTreeMap, vec, vec::Vec};
 
 use crate::{CandidateId, hash};

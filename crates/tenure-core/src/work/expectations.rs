@@ -3,6 +3,14 @@
 //! **Invariant:** each field names the run or deadline that it refers to, and is ignored once that
 //! has been replaced. An older version adds runs to a store's record, and keeps these fields unchanged.
 
+// Edge cases:
+// - The record does not have the schedule. So acknowledging missed ticks advances the deadline by
+//   whole multiples of "expected every", which is inexact for a weekday job.
+// - `tenure cron` excuses the ticks of a pause. `tenure resume` postpones the deadline of any other
+//   job that is overdue by then, but the HTTP port and the library do not.
+// - `--acknowledge` changes no run: a tick that could not start still runs once it can, within its
+//   `--wait`.
+
 use alloc::boxed::Box;
 use core::time::Duration;
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,8 @@
 //! The count of a job's failed runs, which outlasts the runs themselves.
 
+// The count of failed runs falls by one if a lost run reports a success after all. While a node or
+// host of 0.1.6 remains, it may cover only the runs that the record keeps.
+
 use serde::{Deserialize, Serialize};
 
 use super::{Run, RunResult};

@@ -1,5 +1,12 @@
 //! The state of a service, as its leader reports it.
 
+// Edge cases:
+// - On Kubernetes, a service's state is written with its next renewal, so it can be two seconds
+//   old.
+// - A service's state comes from its leader. It is `running` during `--check-start-period`. An
+//   instance that failed when it last led counts as restarting for its first minute, unless the
+//   service has worked elsewhere since. One that is stopped during its backoff counts so for five.
+
 use core::time::Duration;
 use serde::{Deserialize, Serialize};
 

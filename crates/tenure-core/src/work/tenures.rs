@@ -3,6 +3,11 @@
 //! Each leader enters its start and its end. An entry without an end belongs to the current leader,
 //! or to one that vanished.
 
+// Edge cases:
+// - In the history, a leader that still resigns in good order has no cause, even if it lost its
+//   address's link or its front process.
+// - The history shows `tenure resign` as `transferred`. A gap keeps its cause during a later pause.
+
 use alloc::vec::Vec;
 use core::time::Duration;
 use serde::{Deserialize, Serialize};

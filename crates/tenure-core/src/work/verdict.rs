@@ -25,6 +25,13 @@
 //!
 //! **Invariant:** nothing here predicts a retry. The job machine decides that, and records it.
 
+// Edge cases:
+// - An external store does not know when a run was lost, so its retry counts as due from the run's
+//   start. A run of over a minute is therefore failed between the end of its lease and the start of
+//   its retry.
+// - A job is overdue, even without a deadline, if its last run or success is dated over a minute
+//   ahead of the reader's clock.
+
 use core::time::Duration;
 
 use super::{Job, JobHealth, JobUpdate, Run, RunResult};

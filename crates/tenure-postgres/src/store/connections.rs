@@ -1,5 +1,8 @@
 //! Keeps the main connection alive, and decides when a second one is needed.
 
+// The warning about `max_connections` counts the connections whose `application_name` is `tenure`
+// or the same as the command's own.
+
 use std::{
     pin::pin,
     sync::{Arc, Weak, atomic::Ordering},

@@ -1,5 +1,9 @@
 //! Acquires an election, and decides whether the response confirms a grant.
 
+// `status`, `check` and `doctor` compute an election's grace period from its previous lease. A
+// candidate with a longer one waits longer, and logs for how long. Processes of 0.1.8 and earlier
+// wait for the longest lease that the store has ever seen.
+
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,

@@ -4,6 +4,13 @@
 //! 64 of them, a process woke up to 0.8 s late at 0.5 CPU, and 4.3 s at 0.1. A higher priority did
 //! not bring that below a second.
 
+// Edge cases:
+// - A container that has used up its quota waits for the next period. The manual's table of CPU
+//   limits is for the usual period of 100 ms. A longer one adds its excess to the margin, under any
+//   limit: 2 CPUs with a period of 1 s get 1.15 s, and a lease of 7.1 s.
+// - Within a fixed lease, or the lower bound of a range, a CPU limit's wider kill margin leaves
+//   less time for outages: `--dry-run` prints both, while `tenure doctor` ignores the limit.
+
 use std::{cmp::Reverse, fmt, fs, path::Path, sync::OnceLock, time::Duration};
 
 use tenure_command::output::time::whole_millis;

@@ -1,5 +1,8 @@
 //! `@reboot` entries. They run without an election or a supervisor, as under cron.
 
+// The output of `@reboot` commands is not labelled, and the processes that they have started
+// survive a kill of `tenure cron`.
+
 use std::{
     collections::BTreeMap,
     convert::Infallible,

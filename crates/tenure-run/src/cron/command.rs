@@ -1,5 +1,8 @@
 //! What a shell command plainly shows, without parsing the shell's language.
 
+// In a crontab, a missing script leaves the slot free only if the command starts with the script's
+// path and has no `;` or `||`. Otherwise a shell does start, so its failure uses up an attempt.
+
 use std::path::{Path, PathBuf};
 
 const INTERPRETERS: [&str; 8] = ["sh", "bash", "php", "python", "node", "ruby", "perl", "Rscript"];

@@ -2,6 +2,9 @@
 //!
 //! It runs on the main thread, because a start's parent-death signal is tied to the thread that forked.
 
+// Each replica starts four jobs at a time, or twelve if they are slow to start, and keeps processes
+// only for the jobs that it runs.
+
 use std::{
     collections::BTreeMap,
     hash::{BuildHasher, RandomState},

@@ -2,6 +2,10 @@
 //!
 //! **Invariant:** Tenure changes no user, so an entry that names another one does not run.
 
+// An entry without a name is refused if its first word is an unknown command, since that could be a
+// user. `--dry-run` often runs on another host, so it only warns of that, and of a column with
+// another user.
+
 use std::{ffi::OsStr, path::Path};
 
 use nix::unistd::{Uid, User};

@@ -10,6 +10,9 @@
 //!
 //! A script that called `tenure run` misses the signal, too: see [`CtrlC::pass_to_caller`].
 
+// If the command handles Ctrl-C and exits normally, the script or `make` that called Tenure goes
+// on. With `--foreground` it stops too.
+
 use std::{
     ffi::OsString,
     io, iter,

@@ -1,6 +1,9 @@
 //! `--eligible-check`: when an instance joins the queue, leaves it, accepts a grant, and
 //! restarts its command.
 
+// An instance whose check fails appears in no queue, responds to `/readyz` with 503, and runs
+// `--on-standby` only once its check passes.
+
 use tenure_core::Moment;
 
 use super::{Effect, Phase, StateMachine, StopCause};

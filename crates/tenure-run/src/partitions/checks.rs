@@ -1,5 +1,12 @@
 //! Runs `--eligible-check` for `--partitions`.
 
+// Edge cases:
+// - If its `--eligible-check` has failed again, an instance takes a vacant partition as soon as the
+//   check passes, but one that has a leader only after 15 passes in a row. So a flapping check does
+//   not keep moving healthy work.
+// - An instance runs at most 16 eligibility checks at once, so many partitions or slow checks
+//   stretch `--check-interval`.
+
 use std::{
     collections::BTreeSet,
     io,

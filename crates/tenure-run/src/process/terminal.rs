@@ -5,6 +5,9 @@
 //! the front's group can need it. Otherwise, as in `tenure lock db -- report | less`, it goes to
 //! whichever group is suspended for using it.
 
+// On a terminal, the command can ask for a password although its input is redirected, and a pager
+// behind it gets its keys.
+
 use std::{
     io::{self, IsTerminal},
     os::fd::{AsFd, BorrowedFd, OwnedFd},

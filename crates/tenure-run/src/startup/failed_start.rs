@@ -3,6 +3,12 @@
 //! Only a leader may write the record. So this process lets the other hosts go first, contends,
 //! records the failure and withdraws. Then it calls `--on-failure`, once for each slot.
 
+// Edge cases:
+// - A start that the store refuses, as after a changed password, calls `--on-failure` but cannot be
+//   recorded.
+// - If a replica cannot start a job, for example because it lacks the script, it lets the others go
+//   first. If none takes the tick, each such host calls `--on-failure` once, and keeps trying.
+
 use std::{io, time::Duration};
 
 use nix::sys::signal::{SigSet, Signal};

@@ -4,6 +4,9 @@
 //! A start with `--wait` waits for that long instead. An outage does not count: its starts have no
 //! connection, and run in order afterwards.
 
+// After an outage, a `--once-per` start waits some seconds for starts of earlier periods, but their
+// order is not guaranteed. An overtaken one exits with 119, and counts as missed.
+
 use tenure::Elector;
 use tenure_core::{View, job::Mode};
 use tokio::{sync::watch::Receiver, time::timeout};

@@ -1,5 +1,12 @@
 //! `--preempt`: a waiting candidate replaces a leader of lower priority.
 
+// Edge cases:
+// - An instance whose `--eligible-check` has failed again preempts only after 15 passes in a row.
+// - After an operator has moved the leadership, any other instance with `--preempt` and a higher
+//   priority than the new leader still preempts.
+// - After `evict --ban`, an instance with `--preempt` leaves its successor alone for as long as the
+//   ban lasts.
+
 use std::time::Duration;
 
 use tenure::Elector;

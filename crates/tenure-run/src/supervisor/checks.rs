@@ -1,5 +1,8 @@
 //! Runs the health and ready checks, and waits for the link of an address.
 
+// A job, `tenure address` and `tenure campaign` contend again only when their failed `--check`
+// passes. A service cannot wait for that, because its command runs only on the leader.
+
 use std::io;
 
 use tenure_core::Moment;

@@ -1,5 +1,7 @@
 //! Calls `--on-failure` for runs whose own host could not, even while this instance's command runs.
 
+// The hook for a lost run is called again if the end of the job's next run interrupts it.
+
 use tenure_core::{
     Token,
     job::scheduler::Progress,

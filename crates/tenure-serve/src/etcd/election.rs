@@ -1,5 +1,12 @@
 //! The election and lock API, mapped to the same elections that native candidates use.
 
+// Edge cases:
+// - `Lock` and `Campaign` do not succeed in the two seconds by which a lease ends late, if you
+//   renew through the node that you call. If you move your renewals to another node, they may
+//   succeed, and one call may take three seconds longer.
+// - A name with characters other than letters, digits and `._:/@-`, or with more than 255 bytes,
+//   stays plain keys.
+
 use std::time::Duration;
 
 use tenure_core::{

@@ -1,5 +1,7 @@
 //! The KV API: range, put, delete, transactions and compaction.
 
+// Ranges with a limit and a sort target sort all keys first.
+
 use tenure_core::{
     Revision,
     ledger::records::{

@@ -1,6 +1,9 @@
 //! The lease API. A lease is a session without a known process, so it ends only by expiry or
 //! revocation.
 
+// `LeaseTimeToLive`, and the order of `LeaseLeases`, reflect only the renewals that passed through
+// the node you ask.
+
 use std::{sync::Arc, time::Duration};
 
 use tenure_core::{

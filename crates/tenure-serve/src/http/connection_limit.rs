@@ -1,6 +1,9 @@
 //! Limits the number of connections. At the limit, a new connection evicts an idle one, so idle
 //! connections can never lock out a probe.
 
+// A full port drops an idle connection, or else answers 503. It closes connections that idle for
+// two minutes or read nothing for 30 s.
+
 use std::{
     collections::BTreeMap,
     pin::Pin,

@@ -1,5 +1,8 @@
 //! A streaming response with one JSON object per line.
 
+// On the node's machine, a client can compare the events' `until_uptime` with `/proc/uptime`
+// instead of asking for `valid_ms`, unless its container has its own uptime.
+
 use hyper::{Response, body::Bytes};
 use serde_json::Value;
 use tokio::sync::mpsc;

@@ -1,5 +1,8 @@
 //! The `/metrics` endpoint.
 
+// If a scan outlasts a scrape, the agent finishes it in the background, and the next scrape within
+// 150 s gets its result.
+
 use std::time::Duration;
 
 use hyper::{Response, StatusCode, header::HeaderMap};

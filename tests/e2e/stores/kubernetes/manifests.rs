@@ -23,14 +23,46 @@ fn init_container_cronjob_and_chart_work_in_a_restricted_namespace() {
     server.kubectl(restricted, "").unwrap();
     the_chart_renders_the_shipped_quorum(&server);
     one_pod_on_postgres_works(&server);
-    if !Command::new("unshare").args(["-Urm", "true"]).status().is_ok_and(|exit| exit.success()) {
-        return skip_test(
-            "no pod can be given the files of its service account: unshare -Urm fails",
-        );
+    if !can_start_pods() {
+        return;
     }
     one_pod_with_a_copied_entrypoint_works(&server);
     two_pods_of_the_cronjob_run_it_once(&server);
     two_pods_share_the_crontab(&server);
+}
+
+#[test]
+fn manifest_in_the_manual_hands_over() {
+    if !can_start_pods() {
+        return;
+    }
+    let server = Kubernetes::start().unwrap();
+    let page = include_str!("../../../../docs/kubernetes.md");
+    let text = page.split("```").find_map(|block| block.strip_prefix("yaml")).unwrap();
+    let text = text
+        .replace("[tenure,", concat!("[", env!("CARGO_BIN_EXE_tenure"), ","))
+        .replace("/srv/work", "sh, -c, 'echo works; exec sleep 1000'");
+    let spec = apply(&server, "", &text)["Deployment"]["spec"]["template"]["spec"].take();
+    let wait_for_work = |pod: &str| {
+        let output = server.dir().join(pod).join("out");
+        wait_until("work", || fs::read_to_string(&output).is_ok_and(|it| it.contains("works")));
+        assert!(server.kubectl("get lease worker", "").unwrap().contains(pod));
+    };
+    let first = start_pod(&server, &spec, "first", "");
+    wait_for_work("first");
+    let _second = start_pod(&server, &spec, "second", "");
+    first.request_stop(Signal::TERM);
+    wait_for_work("second");
+}
+
+/// Marks the test as skipped if not.
+fn can_start_pods() -> bool {
+    let unshare = Command::new("unshare").args(["-Urm", "true"]).status();
+    let works = unshare.is_ok_and(|exit| exit.success());
+    if !works {
+        skip_test("no pod can be given the files of its service account: unshare -Urm fails");
+    }
+    works
 }
 
 fn manifest(name: &str) -> String {
@@ -92,12 +124,14 @@ fn start_pod(server: &Kubernetes, spec: &Value, name: &str, address: &str) -> Pr
     fs::write(account.join("namespace"), "default").unwrap();
     fs::copy(server.dir().join("certs/apiserver.crt"), account.join("ca.crt")).unwrap();
     let arguments = |container: &Value, key: &str| -> Vec<String> {
-        let mount = container["volumeMounts"][0]["mountPath"].as_str().unwrap();
+        let mount = container["volumeMounts"][0]["mountPath"].as_str().unwrap_or("/no-volume");
         let volume = dir.join("volume").display().to_string();
         let words = container[key].as_array().unwrap().iter().filter_map(Value::as_str);
         words.map(|word| word.replace(mount, &volume).replace("[::]:4040", address)).collect()
     };
-    tenure(&arguments(&spec["initContainers"][0], "args").join(" ")).ok();
+    if let Some(container) = spec["initContainers"].get(0) {
+        tenure(&arguments(container, "args").join(" ")).ok();
+    }
 
     let mut command = Command::new("unshare");
     command.args(["-Urm", "sh", "-c", "mount --bind \"$0\" /var/run && exec \"$@\" >>\"$0/out\""]);

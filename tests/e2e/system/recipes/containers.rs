@@ -121,6 +121,27 @@ fn with_tenure_inside_the_work_ends_with_the_container() {
     wait_for_sole_successor(&sandbox, token);
 }
 
+#[test]
+fn dockerfile_builds_an_image_that_hands_over() {
+    let Some(mut sandbox) = sandbox_with_podman() else { return };
+    // The program under test is too large to copy into each layer, so it is mounted, and the image
+    // that `cargo xtask dist` would build has only a script that runs it.
+    sandbox.write("ops/program/tenure", "#!/bin/sh\nexec /under-test \"$@\"\n");
+    let image = concat!("tenure:", env!("CARGO_PKG_VERSION"));
+    sandbox.ok(&format!("tar -C program -c . | podman import --quiet - localhost/{image}"));
+    let mut recipe = Recipe::from_page(PAGE, "Build an image");
+    sandbox.write("ops/Dockerfile", recipe.take_file("Dockerfile"));
+    sandbox.ok(recipe.next_block());
+    let line = recipe.next_block().replace("--rm", "--rm -v /usr/local/bin/.tenure:/under-test");
+    sandbox.start("a", &line);
+    let token = wait_for_successor(&sandbox, 0);
+    let leader = sandbox.ok("podman ps --quiet");
+    sandbox.start("b", &line);
+    sandbox.wait_until("a standby", has_standby);
+    sandbox.ok(&format!("kill $(podman inspect -f {{{{.State.Pid}}}} {})", leader.trim()));
+    wait_for_sole_successor(&sandbox, token);
+}
+
 fn compose_services(sandbox: &Sandbox, name: &str) -> Value {
     let compose = Path::new(ROOT).join("target/servers/deployment/bin/docker-compose");
     let file = Path::new(ROOT).join("examples/compose").join(name);

@@ -60,13 +60,15 @@ fn a_node_that_lost_its_disk_votes_again() {
 
 #[test]
 fn monitoring_snippet_enables_metrics() {
-    let Some(sandbox) = Sandbox::without_nodes() else { return };
-    let lines = blocks(include_str!("../../../../docs/monitoring.md"))[0];
-    let output = sandbox.ok(&format!("{CLEAN_ENV}\n{{\n{lines}\n}} >said 2>&1; cat said"));
+    let Some(mut sandbox) = Sandbox::without_nodes() else { return };
+    sandbox.start_redis();
+    let page = include_str!("../../../../docs/monitoring.md");
+    let lines = Recipe::from_page(page, "Get metrics and alerts").next_block();
+    let environment = format!("{CLEAN_ENV}; export TENURE_URL=redis://10.0.0.9/5");
+    let output = sandbox.ok(&format!("{environment}\n{{\n{lines}\n}} >said 2>&1; cat said"));
     assert!(output.contains("tenure_"), "{output}");
-    sandbox.wait_until("the metrics that the page names", |sandbox| {
+    sandbox.wait_until("the metric that the page names", |sandbox| {
         let output = sandbox.sh(lines.lines().last().unwrap()).unwrap_or_default();
-        output.contains("tenure_raft_has_leader 1")
-            && output.contains("tenure_quorum_failure_tolerance 0")
+        output.lines().any(|line| line.starts_with("tenure_store_up") && line.ends_with(" 1"))
     });
 }

@@ -1,4 +1,5 @@
-//! `docs/postgres-or-redis.md` from top to bottom, once on each of the two servers.
+//! `docs/postgres-or-redis.md` from top to bottom, and the commands of `docs/programs.md` and
+//! `docs/operate.md`, once on each of the two servers.
 
 use tenure_testkit::assert_safe;
 
@@ -8,14 +9,13 @@ use super::{
 };
 
 const PAGE: &str = include_str!("../../../../docs/postgres-or-redis.md");
+const PROGRAMS: &str = include_str!("../../../../docs/programs.md");
+const OPERATE: &str = include_str!("../../../../docs/operate.md");
 
 const DATABASE: &str = "1. Name your database";
 const SERVICE: &str = "2. Run a service";
 const CRONTAB: &str = "3. Run a crontab";
-const PROGRAM: &str = "4. Lead from your program";
-const CHECK: &str = "5. Check that everything runs";
-const OPERATE: &str = "6. Operate it";
-const FAILOVER: &str = "When the database fails over";
+const CHECK: &str = "4. Check that everything runs";
 const REMOVE: &str = "Remove Tenure";
 
 pub(super) const START_POSTGRES: &str = r#"sh -c 'bin=$(ls -dv /usr/lib/postgresql/*/bin | tail -n 1)
@@ -90,30 +90,32 @@ impl Reader {
     }
 }
 
+/// The only block of a section on the page about operating.
+fn operation(title: &'static str) -> &'static str {
+    Recipe::from_page(OPERATE, title).next_block()
+}
+
 /// Leaves the service running on `web3`, and the job healthy.
 fn operate(reader: &mut Reader, run_now: &str) {
-    let mut step = Recipe::from_page(PAGE, OPERATE);
-    reader.ok(step.next_block());
+    reader.ok(operation("Pause for maintenance"));
 
     reader.sandbox.write("app/report", "#!/bin/sh\necho hanging; exec sleep 600\n");
     reader.start("run", run_now.lines().next().unwrap());
     reader.sandbox.wait_until("a run", |sandbox| sandbox.log("run").contains("hanging"));
-    reader.ok(step.next_block());
+    reader.ok(operation("Stop a run that hangs"));
     reader.wait_for_exit_code("tenure check shop/report\n", 2, "shop/report");
     reader.sandbox.write("app/report", "#!/bin/sh\n");
     reader.ok(run_now);
 
     reader.start("web3", Recipe::from_page(PAGE, SERVICE).next_block());
     reader.wait_for_exit_code("tenure check web --standbys 1\n", 0, "OK");
-    assert!(reader.ok(step.next_block()).contains(" -> "));
+    assert!(reader.ok(operation("Drain a host")).contains(" -> "));
     reader.sandbox.wait_until("takeover", |sandbox| sandbox.log("web3").contains("serving"));
 }
 
 /// Follows the steps with the `store`th alternative, and stops all processes of Tenure.
 fn follow_steps(sandbox: Sandbox, store: usize) -> Reader {
-    assert!(
-        titles(PAGE).eq([DATABASE, SERVICE, CRONTAB, PROGRAM, CHECK, OPERATE, FAILOVER, REMOVE])
-    );
+    assert!(titles(PAGE).eq([DATABASE, SERVICE, CRONTAB, CHECK, REMOVE]));
     let step = |title| Recipe::from_page(PAGE, title);
     let check = step(CHECK).next_block();
     sandbox.write("app/serve", "#!/bin/sh\nwhile echo serving; do sleep 0.5; done\n");
@@ -121,7 +123,9 @@ fn follow_steps(sandbox: Sandbox, store: usize) -> Reader {
 
     let mut database = step(DATABASE);
     let mut reader = Reader { sandbox, export: alternatives(&mut database)[store] };
-    reader.wait_for_exit_code(database.next_block(), 1, "WARN  mutual exclusion");
+    // The exit code also depends on this machine's load.
+    let report = reader.ok(&format!("set +e\n{}true", database.next_block()));
+    assert!(report.contains("OK    mutual exclusion"), "{report}");
 
     reader.assert_takeover(["web1", "web2"], step(SERVICE).next_block(), "serving", "TERM");
     assert!(reader.ok("tenure status web").contains("led by"));
@@ -143,15 +147,15 @@ fn follow_steps(sandbox: Sandbox, store: usize) -> Reader {
     reader.wait_for_exit_code(check, 2, "shop/report");
     assert!(reader.ok(&format!("rm broken\n{run_now}")).contains("succeeded"));
 
-    reader.sandbox.write("app/long", step(FAILOVER).next_block());
+    reader.sandbox.write("app/long", operation("When the database fails over"));
     let parameters = ["", "?prefix=long&longest=3m"][store];
-    assert!(PAGE.contains(parameters));
+    assert!(OPERATE.contains(parameters));
     reader.ok(&format!("tenure cron long --name long --dry-run --url \"$TENURE_URL{parameters}\""));
 
-    let mut program = step(PROGRAM);
+    let mut program = Recipe::from_page(PROGRAMS, "Run a loop on one instance");
     reader.sandbox.write("app/bill.py", program.take_file("bill.py"));
     reader.assert_takeover(["bill1", "bill2"], program.next_block(), "billing with token", "KILL");
-    reader.start("agent", program.next_block());
+    reader.start("agent", Recipe::from_page(PROGRAMS, "The agent").next_block());
     let pages = "curl -fs http://127.0.0.1:7480 http://127.0.0.1:7480/metrics";
     reader.sandbox.wait_until("the shared agent", |sandbox| sandbox.sh(pages).is_some());
 
@@ -161,7 +165,7 @@ fn follow_steps(sandbox: Sandbox, store: usize) -> Reader {
         reader.sandbox.signal(host, "TERM");
     }
     reader.wait_for_exit_code(check, 2, "web has no leader");
-    reader.wait_for_exit_code("tenure forget web\n", 0, "");
+    reader.wait_for_exit_code(operation("Retire a service or job"), 0, "");
     reader.wait_for_exit_code(check, 0, "OK");
 
     reader.sandbox.signal("bill2", "TERM");

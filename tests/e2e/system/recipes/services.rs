@@ -279,7 +279,7 @@ fn redis_has_the_documented_keys() {
     let page = include_str!("../../../../docs/stores/redis.md");
     let keys = Recipe::from_page(page, "What to watch").next_block();
     sandbox.start_redis();
-    let url = "env TENURE_URL=redis://10.0.0.9 tenure run billing";
+    let url = "env TENURE_URL=redis://10.0.0.9/5 tenure run billing";
     if !sandbox.ok("tenure run billing --dry-run --url redis://10.0.0.9 2>&1 || :").contains("ttl")
     {
         return crate::support::skip_test("this build of tenure has no Redis support");

@@ -1,6 +1,6 @@
 //! A real systemd sees `tenure run` as it would see the command, on a leader and on a standby.
 
-use super::machines::Machines;
+use super::{machines::Machines, page::Recipe, postgres_or_redis::START_POSTGRES};
 
 const HOST: &str = "host1";
 const RUN: &str = "/usr/lib/tenure-under-test run --url file:///var/lib/elections";
@@ -92,4 +92,36 @@ fn systemd_sees_the_wrapper_as_it_would_see_the_command() {
     stop_is_not_a_failure(&machines);
     socket_reaches_the_command(&machines);
     watchdog_follows_the_command_and_spares_a_standby(&machines);
+}
+
+/// Regression: the manual's unit named no store, so each machine elected its own leader.
+#[test]
+fn unit_in_the_manual_runs_on_one_machine_at_a_time() {
+    // This host has the address of the manual's database.
+    const DATABASE: &str = "prometheus";
+    let Some(machines) = Machines::only(&[HOST, "host2", DATABASE]) else { return };
+    machines.run_lines(DATABASE, &format!("cd /tmp; {START_POSTGRES} >log 2>&1 &"));
+    let create = "psql postgres://app:secret@10.0.0.9/postgres -c 'CREATE DATABASE app'";
+    machines.wait_until("PostgreSQL", || machines.sh(DATABASE, create).ok());
+    let worker = "#!/bin/sh\necho works on $(hostname)\nexec sleep 1000";
+    machines.run_lines(HOST, &format!("mkdir /srv/app; echo '{worker}' >/srv/app/worker"));
+    machines.run_lines(HOST, "chmod 755 /srv /srv/app /srv/app/worker");
+
+    let start = |host| {
+        let mut step = Recipe::from_page(include_str!("../../../../docs/run.md"), "Under systemd");
+        machines.run_lines(host, "id app || useradd --system app");
+        machines.run_lines(host, "ln -sf /usr/lib/tenure-under-test /usr/local/bin/tenure");
+        machines.save(host, step.take_file("/etc/billing.env"));
+        machines.save(host, step.take_file("/etc/systemd/system/billing.service"));
+        machines.run_lines(host, step.next_block());
+    };
+    let wait_for_log = |text| machines.wait_until(text, || machines.log().find(text));
+    start(HOST);
+    wait_for_log("works on host1");
+    start("host2");
+    let check = "env $(grep URL /etc/billing.env) tenure check billing --standbys 1";
+    machines.wait_until("a standby", || machines.sh(HOST, check).ok());
+    machines.run_lines(HOST, "systemctl stop billing");
+    wait_for_log("works on host2");
+    assert_eq!(show(&machines, "Result", "billing"), "success");
 }

@@ -1,6 +1,6 @@
 //! Acknowledged outcomes are permanent: a successful request stays applied, a refused one never
 //! takes effect, and retries get the same response. Nothing is asserted about a request without a
-//! response. Source: docs/safety.md; the oracle of openraft's tests-turmoil.
+//! response. Source: internals/safety.md; the oracle of openraft's tests-turmoil.
 
 use std::collections::{BTreeMap, BTreeSet};
 

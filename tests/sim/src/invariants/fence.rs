@@ -1,5 +1,5 @@
 //! A fenced resource never accepts a write under a lower token than one it has accepted, nor
-//! the same token from two processes. Source: docs/safety.md; M. Kleppmann, "How to do distributed
+//! the same token from two processes. Source: internals/safety.md; M. Kleppmann, "How to do distributed
 //! locking", 2016.
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! No tenure ends in the ledger while its holder's lease is still valid locally. This is stronger
 //! than `one_holder` and fails earlier, because the successor need not have been notified yet.
 //! Nor does a process accept a tenure that has already ended.
-//! Source: docs/safety.md, steps 3 to 9.
+//! Source: internals/safety.md, steps 3 to 9.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! An operator's request reaches only the tenure that it names. Source: docs/safety.md.
+//! An operator's request reaches only the tenure that it names. Source: internals/safety.md.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
 //! At any instant of true time, at most one process holds a locally valid lease on an election.
-//! Source: docs/safety.md; C. Gray, D. Cheriton, "Leases", SOSP 1989.
+//! Source: internals/safety.md; C. Gray, D. Cheriton, "Leases", SOSP 1989.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
 //! Tokens strictly increase across all grants of a store, each has one owner, and processes receive
-//! them in that order. Source: docs/safety.md; M. Burrows, "The Chubby lock service", OSDI 2006
+//! them in that order. Source: internals/safety.md; M. Burrows, "The Chubby lock service", OSDI 2006
 //! (sequencers).
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! A holder gives up its tenure only after its work has stopped. Source: docs/safety.md, step 9;
+//! A holder gives up its tenure only after its work has stopped. Source: internals/safety.md, step 9;
 //! client-go #139991.
 
 use tenure_core::{ElectionName, Token, ledger::EndReason};

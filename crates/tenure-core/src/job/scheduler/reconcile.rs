@@ -5,6 +5,12 @@
 //!
 //! **Invariant:** only a living replica removes a job. If all are down, their jobs become overdue.
 
+// Edge cases:
+// - A replica that still has a removed job restores it at its next tick, or after ten minutes.
+// - A replica looks for removed jobs only when it loads its file, and only with `--name`. If you
+//   stop a canary that had a new job, send SIGHUP to another replica. After a rollback, the ticks
+//   in between count as missed, which raises no alarm.
+
 use alloc::boxed::Box;
 use core::time::Duration;
 

@@ -9,6 +9,22 @@
 //! 3. A new failure is compared with a partition that should pass. If that fails too, the whole
 //!    instance is unready until any check passes.
 
+// Edge cases:
+// - In each `--check-interval`, `--ready-check` is asked about four vacant partitions and two
+//   others at most, and about all at the start or when an answer changes. So a change for a single
+//   partition that runs elsewhere can go unnoticed until that partition moves. These checks run one
+//   after another, and until one fails, the others are assumed to pass. So with a slow check, a
+//   partition can move to an instance that then turns out not to be ready for it, and move on. Its
+//   command does not start there.
+// - If the check begins to hang for most partitions, the instance counts as unready until it
+//   reaches one that passes.
+// - When a failing check passes again, the instance tries all vacant partitions. It does not
+//   rebalance until each has started or failed its check. With a flaky check beside a backend that
+//   hangs, that can take minutes.
+// - After a vacant partition has become ready, an instance postpones handovers for up to 8 s, so
+//   that the others can catch up. With checks that need longer, healthy partitions can move and
+//   return.
+
 use std::cmp::Reverse;
 
 /// The most vacant partitions in one sample.

@@ -1,4 +1,4 @@
-//! The eight rules of docs/jobs.md, judged from what each tenure really did.
+//! The rules of docs/reference/jobs.md, judged from what each tenure really did.
 //!
 //! | rule | invariants |
 //! |---|---|
