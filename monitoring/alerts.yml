@@ -1,4 +1,4 @@
-# Prometheus alerting rules. docs/monitoring.md explains how to respond to each.
+# Prometheus alerting rules. Each description says how to respond, and must stay on one line for `tenure explain`.
 # `job` names a cluster: give each its own scrape job.
 # Maintenance raises no alert: a host may take ten minutes to reboot, and an upgrade may move each leader several times.
 groups:
@@ -15,14 +15,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No leader for {{ $labels.election }}"
-          description: "No process is doing this work. List the candidates: tenure status {{ $labels.election }}"
+          description: "No process is doing this work. Start the application, fix its health check, or end its ban with tenure unban. If it is retired, remove it with tenure forget. List the candidates: tenure status {{ $labels.election }}"
       - alert: ElectionTwoLeaders
         expr: sum by (job, election) (tenure_is_leader) > 1
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} processes claim leadership of {{ $labels.election }}"
-          description: "Only one process may lead. Stop all but the one with the highest token, and keep their logs."
+          description: "Only one process may lead. Check whether two clusters share a scrape job, or the scrape interval is long. If not, stop all but the one with the highest token, and keep their logs."
       - alert: ElectionsNotWatched
         expr: max by (job) (tenure_elections_left_out) == 1
         for: 10m
@@ -41,14 +41,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.election }} changed leader {{ $value | humanize }} times in 15 minutes"
-          description: "Check the cause of each change: tenure history {{ $labels.election }}"
+          description: "If the tenures expired, reduce the load or lengthen --ttl. If the leaders resigned, fix the cause that the history shows in brackets, or read the log of tenure run. See each change: tenure history {{ $labels.election }}"
       - alert: ElectionPausedTooLong
         expr: max by (job, election) (tenure_election_paused) == 1
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "An operator paused {{ $labels.election }} more than an hour ago"
-          description: "There will be no failover while it is paused. Resume it: tenure resume {{ $labels.election }}"
+          description: "There will be no failover while it is paused. Resume it when the maintenance is over: tenure resume {{ $labels.election }}"
       - alert: LeaseTight
         # Even a late renewal resets the lease, so the rule measures how often the remaining lease is short.
         # A single late renewal does not fire, even with a long scrape interval.
@@ -57,7 +57,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.candidate }} renews its lease on {{ $labels.election }} late"
-          description: "The leader of {{ $labels.election }} is about to lose its lease. Check its host's load and the network."
+          description: "The leader of {{ $labels.election }} is about to lose its lease. Check its host's load and the network: run tenure doctor there."
 
       - alert: StoreUnreachable
         expr: tenure_store_up == 0
@@ -65,7 +65,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot reach its store"
-          description: "This process stops its work when its lease expires. Check the store: tenure doctor --url URL"
+          description: "This process stops its work when its lease expires. Check the store from that machine: tenure doctor --url URL"
 
   - name: tenure-work
     rules:
@@ -81,7 +81,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The last run of {{ $labels.election }} did not succeed: {{ $labels.result }}"
-          description: "See where and when it ran, and read its log there: tenure jobs {{ $labels.election }}"
+          description: "The next success ends this alert, and so does tenure jobs {{ $labels.election }} --acknowledge. See where and when it ran, and read its log there: tenure jobs {{ $labels.election }}"
       - alert: JobFailingOften
         # JobFailed misses a job whose next run succeeds within a minute. A job that it reported needs no second alert.
         # Unlike increase(), changes() is not misled when a lost run turns out to have succeeded.
@@ -107,14 +107,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.election }} is overdue by {{ $value | humanizeDuration }}"
-          description: "No run has succeeded within --expect-every, or a wrong clock dated one in the future. See whether one hangs, or none was started: tenure jobs {{ $labels.election }}"
+          description: "No run has succeeded within --expect-every, or a wrong clock dated one in the future. If no run hangs or is in the future, check the scheduler. If the job is retired, remove it with tenure forget. See its runs: tenure jobs {{ $labels.election }}"
       - alert: CrontabRejected
         expr: tenure_cron_last_reload_successful == 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has rejected its new crontab"
-          description: "It still runs the previous jobs, and would not start again. Correct the file, and reload it. See the errors: tenure cron FILE --dry-run"
+          description: "It still runs the previous jobs, and would not start again. Correct the lines that it logged, and reload the file. Only a scrape of tenure cron --http raises this alert. See the errors: tenure cron FILE --dry-run"
       - alert: ServiceRestarting
         # A single crash counts for one minute, so it does not fire. The range spans the handovers of a crash loop.
         expr: max by (job, election) (max_over_time(tenure_service_restarting[1m])) == 1
@@ -138,7 +138,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.election }} runs both with and without --partitions"
-          description: "The two forms do not exclude each other, so the work is done twice. Stop all instances of one: tenure status {{ $labels.election }}"
+          description: "The two forms do not exclude each other, so the work is done twice (see docs/partitions.md). Stop all instances of one: tenure status {{ $labels.election }}"
       - alert: JobsNotWatched
         expr: max by (job) (tenure_jobs_left_out or tenure_job_last_result{result="unreadable"}) == 1
         for: 10m
@@ -155,7 +155,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is down"
-          description: "Restart the process. If a node's host is permanently lost, add another node: tenure cluster add"
+          description: "Restart the process. If a node's host is permanently lost, replace the node as docs/recovery.md describes, or add another: tenure cluster add"
       # Three cases: no node has had recent quorum contact; none has had any since it started, so none reports an age; all
       # nodes are down and the remaining workers cannot connect. Workers of other jobs may use another store.
       # A target that is down says nothing about the store, unless it is a node. After ten minutes without any target, this
@@ -172,7 +172,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has lost its quorum"
-          description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store. If the store works, no agent can be scraped: start one."
+          description: "No leader can be elected, and every leader stops when its lease expires. Start the external store, or the nodes that tenure cluster status cannot reach. If most nodes are lost for good, follow docs/recovery.md. If the store works, check that an agent runs, and check Prometheus's route and access token."
       - alert: QuorumOneFailureFromLoss
         expr: max by (job) (tenure_quorum_failure_tolerance) == 0 and max by (job) (tenure_quorum_voters) > 1
         for: 10m
@@ -206,21 +206,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }}{{ if ge $value 1.0 }} or more{{ end }} for a write"
-          description: "Every change waits until a majority of the voters has written it. Give the data directory a faster disk, or one of its own."
+          description: "Writes are slow, or one hangs (tenure_disk_slow). Every change waits until a majority of the voters has written it. Give the data directory a faster disk, or one of its own."
       - alert: CertificateEndsSoon
         # A certificate valid for less than five weeks counts only in the last fifth of its lifetime.
         expr: tenure_cert_expiry_timestamp_seconds - time() < 7 * 86400 unless tenure_cert_ends_soon == 0
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          description: "The other nodes and the clients will then reject this node. Renew the certificate: tenure certs issue --renew NAME"
+          description: "The other nodes and the clients will then reject this node. Renew the certificate as docs/security.md describes: tenure certs issue --renew NAME"
       - alert: ClientCertificateEndsSoon
         # Nodes report only certificates in their last month, or in the last fifth of their lifetime.
         expr: min by (job, client) (tenure_client_cert_expiry_timestamp_seconds) - time() < 7 * 86400
         labels: {severity: warning}
         annotations:
           summary: "The certificate of client {{ $labels.client }} expires in {{ $value | humanizeDuration }}"
-          description: "Every service that uses it will then stop. Renew the certificate, and copy it to their hosts: tenure certs issue --renew --client {{ $labels.client }}"
+          description: "Every service that uses it will then stop. Renew the certificate as docs/security.md describes, and copy it to their hosts: tenure certs issue --renew --client {{ $labels.client }}"
       - alert: ConnectionsRefused
         # A probe that only checks whether the port is open counts as "vanished".
         expr: sum by (job, instance, reason) (increase(tenure_refused_connections_total{reason!="vanished"}[10m])) > 10

@@ -23,7 +23,7 @@ tests:
           - exp_labels: {severity: critical, job: t, election: a}
             exp_annotations:
               summary: No leader for a
-              description: "No process is doing this work. List the candidates: tenure status a"
+              description: "No process is doing this work. Start the application, fix its health check, or end its ban with tenure unban. If it is retired, remove it with tenure forget. List the candidates: tenure status a"
       - {eval_time: 150s, alertname: ElectionLeaderless, exp_alerts: []}
 
   - name: a pause silences the leaderless and overdue alerts until any node has seen its end
@@ -112,7 +112,7 @@ tests:
           - exp_labels: {severity: critical, job: t, election: a}
             exp_annotations:
               summary: 2 processes claim leadership of a
-              description: "Only one process may lead. Stop all but the one with the highest token, and keep their logs."
+              description: "Only one process may lead. Check whether two clusters share a scrape job, or the scrape interval is long. If not, stop all but the one with the highest token, and keep their logs."
 
   - name: changes are counted once, however many nodes saw them
     interval: 1m
@@ -145,7 +145,7 @@ tests:
           - exp_labels: {severity: warning, job: t, election: b}
             exp_annotations:
               summary: b changed leader 30 times in 15 minutes
-              description: "Check the cause of each change: tenure history b"
+              description: "If the tenures expired, reduce the load or lengthen --ttl. If the leaders resigned, fix the cause that the history shows in brackets, or read the log of tenure run. See each change: tenure history b"
       - {eval_time: 60m, alertname: ElectionFlapping, exp_alerts: []}
 
   - name: elections without numbers of their own
@@ -201,7 +201,7 @@ tests:
           - exp_labels: {severity: critical, job: t}
             exp_annotations:
               summary: "t has lost its quorum"
-              description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store. If the store works, no agent can be scraped: start one."
+              description: "No leader can be elected, and every leader stops when its lease expires. Start the external store, or the nodes that tenure cluster status cannot reach. If most nodes are lost for good, follow docs/recovery.md. If the store works, check that an agent runs, and check Prometheus's route and access token."
 
   - name: nodes that have heard no quorum since they were started
     interval: 15s
@@ -229,7 +229,7 @@ tests:
           - exp_labels: {severity: critical, job: t}
             exp_annotations:
               summary: "t has lost its quorum"
-              description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store. If the store works, no agent can be scraped: start one."
+              description: "No leader can be elected, and every leader stops when its lease expires. Start the external store, or the nodes that tenure cluster status cannot reach. If most nodes are lost for good, follow docs/recovery.md. If the store works, check that an agent runs, and check Prometheus's route and access token."
       - eval_time: 2m
         alertname: NodeCutOff
         exp_alerts:
@@ -271,11 +271,11 @@ tests:
           - exp_labels: {severity: critical, job: tenure-a}
             exp_annotations:
               summary: "tenure-a has lost its quorum"
-              description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store. If the store works, no agent can be scraped: start one."
+              description: "No leader can be elected, and every leader stops when its lease expires. Start the external store, or the nodes that tenure cluster status cannot reach. If most nodes are lost for good, follow docs/recovery.md. If the store works, check that an agent runs, and check Prometheus's route and access token."
           - exp_labels: {severity: critical, job: tenure-b}
             exp_annotations:
               summary: "tenure-b has lost its quorum"
-              description: "No leader can be elected, and every leader stops when its lease expires. Start the missing nodes, or restore the external store. If the store works, no agent can be scraped: start one."
+              description: "No leader can be elected, and every leader stops when its lease expires. Start the external store, or the nodes that tenure cluster status cannot reach. If most nodes are lost for good, follow docs/recovery.md. If the store works, check that an agent runs, and check Prometheus's route and access token."
 
   - name: each renewal comes late, and one did
     interval: 5s
@@ -295,7 +295,7 @@ tests:
           - exp_labels: {severity: warning, job: t, instance: n1, election: a, candidate: n1}
             exp_annotations:
               summary: "n1 renews its lease on a late"
-              description: "The leader of a is about to lose its lease. Check its host's load and the network."
+              description: "The leader of a is about to lose its lease. Check its host's load and the network: run tenure doctor there."
       - {eval_time: 5m, alertname: LeaseTight, exp_alerts: []}
 
   - name: a lease that is renewed late, a long pause, a certificate, a node that is gone
@@ -340,21 +340,21 @@ tests:
           - exp_labels: {severity: warning, job: t, instance: n1, election: a, candidate: n1}
             exp_annotations:
               summary: "n1 renews its lease on a late"
-              description: "The leader of a is about to lose its lease. Check its host's load and the network."
+              description: "The leader of a is about to lose its lease. Check its host's load and the network: run tenure doctor there."
       - eval_time: 61m
         alertname: ElectionPausedTooLong
         exp_alerts:
           - exp_labels: {severity: warning, job: t, election: a}
             exp_annotations:
               summary: "An operator paused a more than an hour ago"
-              description: "There will be no failover while it is paused. Resume it: tenure resume a"
+              description: "There will be no failover while it is paused. Resume it when the maintenance is over: tenure resume a"
       - eval_time: 0m
         alertname: CertificateEndsSoon
         exp_alerts:
           - exp_labels: {severity: warning, job: t, instance: n1}
             exp_annotations:
               summary: The certificate of n1 expires in 1d 0h 0m 0s
-              description: "The other nodes and the clients will then reject this node. Renew the certificate: tenure certs issue --renew NAME"
+              description: "The other nodes and the clients will then reject this node. Renew the certificate as docs/security.md describes: tenure certs issue --renew NAME"
       - {eval_time: 9m, alertname: NodeDown, exp_alerts: []}
       - eval_time: 11m
         alertname: NodeDown
@@ -362,7 +362,7 @@ tests:
           - exp_labels: {severity: warning, job: my-tenure, instance: n2}
             exp_annotations:
               summary: n2 is down
-              description: "Restart the process. If a node's host is permanently lost, add another node: tenure cluster add"
+              description: "Restart the process. If a node's host is permanently lost, replace the node as docs/recovery.md describes, or add another: tenure cluster add"
       - {eval_time: 1m, alertname: StoreUnreachable, exp_alerts: []}
       - eval_time: 2m
         alertname: StoreUnreachable
@@ -370,7 +370,7 @@ tests:
           - exp_labels: {severity: warning, job: t, instance: w1}
             exp_annotations:
               summary: w1 cannot reach its store
-              description: "This process stops its work when its lease expires. Check the store: tenure doctor --url URL"
+              description: "This process stops its work when its lease expires. Check the store from that machine: tenure doctor --url URL"
       - eval_time: 25m
         alertname: QuorumLeaderFlapping
         exp_alerts:
@@ -391,7 +391,7 @@ tests:
           - exp_labels: {severity: warning, job: t, instance: n1}
             exp_annotations:
               summary: The disk of n1 takes 199ms for a write
-              description: "Every change waits until a majority of the voters has written it. Give the data directory a faster disk, or one of its own."
+              description: "Writes are slow, or one hangs (tenure_disk_slow). Every change waits until a majority of the voters has written it. Give the data directory a faster disk, or one of its own."
 
   - name: a hung disk is slow, although it finishes no write
     interval: 1m
@@ -407,7 +407,7 @@ tests:
           - exp_labels: {severity: warning, job: t, instance: n1}
             exp_annotations:
               summary: The disk of n1 takes 1s or more for a write
-              description: "Every change waits until a majority of the voters has written it. Give the data directory a faster disk, or one of its own."
+              description: "Writes are slow, or one hangs (tenure_disk_slow). Every change waits until a majority of the voters has written it. Give the data directory a faster disk, or one of its own."
 
   - name: a client's certificate is named once, however many nodes have seen it, and only in its last week
     interval: 1m
@@ -425,7 +425,7 @@ tests:
           - exp_labels: {severity: warning, job: t, client: web}
             exp_annotations:
               summary: The certificate of client web expires in 1d 0h 0m 0s
-              description: "Every service that uses it will then stop. Renew the certificate, and copy it to their hosts: tenure certs issue --renew --client web"
+              description: "Every service that uses it will then stop. Renew the certificate as docs/security.md describes, and copy it to their hosts: tenure certs issue --renew --client web"
 
   - name: an outage of the store does not resolve a failed job, but forgetting it does
     interval: 1m
@@ -458,7 +458,7 @@ tests:
           - exp_labels: {severity: critical, job: t, election: bad, result: timed_out}
             exp_annotations:
               summary: "The last run of bad did not succeed: timed_out"
-              description: "See where and when it ran, and read its log there: tenure jobs bad"
+              description: "The next success ends this alert, and so does tenure jobs bad --acknowledge. See where and when it ran, and read its log there: tenure jobs bad"
 
   - name: a job is overdue by the node that knows its latest success
     interval: 5s
@@ -475,7 +475,7 @@ tests:
           - exp_labels: {severity: critical, job: t, election: a}
             exp_annotations:
               summary: a is overdue by 2m 0s
-              description: "No run has succeeded within --expect-every, or a wrong clock dated one in the future. See whether one hangs, or none was started: tenure jobs a"
+              description: "No run has succeeded within --expect-every, or a wrong clock dated one in the future. If no run hangs or is in the future, check the scheduler. If the job is retired, remove it with tenure forget. See its runs: tenure jobs a"
 
   - name: a crash loop alerts through its hand-overs, and a single crash does not
     interval: 15s
@@ -563,4 +563,4 @@ tests:
           - exp_labels: {severity: warning, job: t, instance: a}
             exp_annotations:
               summary: a has rejected its new crontab
-              description: "It still runs the previous jobs, and would not start again. Correct the file, and reload it. See the errors: tenure cron FILE --dry-run"
+              description: "It still runs the previous jobs, and would not start again. Correct the lines that it logged, and reload the file. Only a scrape of tenure cron --http raises this alert. See the errors: tenure cron FILE --dry-run"
