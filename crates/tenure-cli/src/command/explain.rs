@@ -12,8 +12,8 @@ use crate::explain::{self, Entry};
 /// Explain a word, code or message that tenure printed
 ///
 /// Explains words like token, lease and fence, exit codes, events, reasons, refused connections,
-/// fence proxy responses, HTTP error codes, metrics, alerts, and the first line of any error
-/// message. Without a word, it lists them all.
+/// fence proxy responses, HTTP error codes, metrics, alerts, logged warnings, and the first line of
+/// any error message. Without a word, it lists them all.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
@@ -73,7 +73,9 @@ fn format_entry(entry: &Entry, styler: Styler) -> String {
         kind => kind,
     };
     let words = match entry.kind {
-        "error" => entry.words.iter().map(|word| format!("... {word} ...")).collect::<Vec<_>>(),
+        "error" | "warning" => {
+            entry.words.iter().map(|word| format!("... {word} ...")).collect::<Vec<_>>()
+        }
         _ => entry.words.clone(),
     };
     let mut text = format!("{}   {}\n", styler.strong(words.join(", ")), styler.dim(kind));
@@ -108,7 +110,7 @@ fn format_index(entries: &[Entry], styler: Styler) -> String {
 }
 
 /// Wraps `text` to the terminal width, with `prefix` before the first line and a hanging indent.
-fn wrap(text: &str, prefix: &str, styler: Styler) -> String {
+pub(super) fn wrap(text: &str, prefix: &str, styler: Styler) -> String {
     let width = styler.columns.unwrap_or(100).clamp(40, 100);
     let mut lines = String::new();
     let mut line = String::from(prefix);

@@ -1,18 +1,19 @@
 //! The glossary behind `tenure explain`. Metrics and alerts carry their own descriptions.
-//! Everything else is in `words.txt`, which documents its format at the top and which tests check
-//! against the code.
+//! Everything else is in `warnings.txt` and `words.txt`, which documents the format at its top.
+//! Tests check both against the code.
 
 use serde::Serialize;
 use tenure_serve::metrics;
 
-const TEXT: &str = include_str!("words.txt");
+const TEXT: &str = concat!(include_str!("warnings.txt"), "\n", include_str!("words.txt"));
 
 /// A glossary entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Entry {
-    /// `word`, `exit`, `event`, `reason`, `refusal`, `answer`, `http`, `metric`, `alert` or `error`.
+    /// `word`, `exit`, `event`, `reason`, `refusal`, `answer`, `http`, `metric`, `alert`, `error`
+    /// or `warning`.
     pub(crate) kind: &'static str,
-    /// The term and its synonyms. For an error, fragments of the message's first line.
+    /// The term and its synonyms. For a message, fragments of its first line.
     pub(crate) words: Vec<String>,
     /// The explanation.
     pub(crate) means: String,
@@ -24,7 +25,7 @@ impl Entry {
     fn parse(block: &'static str) -> Option<Self> {
         let (first, rest) = block.trim().split_once('\n')?;
         let (kind, words) = first.split_once(' ')?;
-        let separator = if kind == "error" { " | " } else { ", " };
+        let separator = if is_message(kind) { " | " } else { ", " };
         let (next, means): (Vec<_>, Vec<_>) = rest.lines().partition(|line| line.starts_with("> "));
         let next: Vec<_> = next.into_iter().filter_map(|line| line.strip_prefix("> ")).collect();
         Some(Self {
@@ -34,6 +35,11 @@ impl Entry {
             next: (!next.is_empty()).then(|| next.join("\n")),
         })
     }
+}
+
+/// Whether entries of this kind are found by fragments of a message.
+fn is_message(kind: &str) -> bool {
+    matches!(kind, "error" | "warning")
 }
 
 /// All entries, in file order.
@@ -111,7 +117,7 @@ pub(crate) fn find(query: &str) -> Vec<Entry> {
             return find(name);
         }
     }
-    all().filter(|entry| entry.kind == "error" && entry.matches_message(&query)).collect()
+    all().filter(|entry| is_message(entry.kind) && entry.matches_message(&query)).collect()
 }
 
 impl Entry {
@@ -129,7 +135,7 @@ pub(crate) fn similar_words(query: &str) -> Vec<String> {
         !query.is_empty() && (word.contains(&query) || query.contains(&word) && word.len() > 3)
     };
     all()
-        .filter(|entry| entry.kind != "error")
+        .filter(|entry| !is_message(entry.kind))
         .flat_map(|entry| entry.words)
         .filter(is_similar)
         .collect()

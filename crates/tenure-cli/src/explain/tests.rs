@@ -58,6 +58,7 @@ fn assert_explained(kind: &str, terms: impl IntoIterator<Item = impl AsRef<str>>
 fn glossary_is_well_formed() {
     let kinds = [
         "word", "exit", "event", "reason", "refusal", "answer", "http", "metric", "alert", "error",
+        "warning",
     ];
     for entry in all() {
         assert!(kinds.contains(&entry.kind), "{entry:?}");
@@ -80,7 +81,8 @@ fn basic_terms_are_explained() {
 #[test]
 fn common_queries_are_explained() {
     let queries = "fence, fencing token, split-brain, Leases, failover, idle, --once-per, hand-over, node, \
-                 quorum leader, store, drift, deadline, partition, certificates, standby, raft, zone";
+                 quorum leader, store, drift, deadline, partition, certificates, standby, raft, zone, \
+                 service, jobs, instance, record, run history, clock";
     let unexplained = |query: &&str| find(query).iter().all(|entry| entry.kind != "word");
     let missing: Vec<_> = queries.split(", ").filter(unexplained).collect();
     assert!(missing.is_empty(), "explain {missing:?} in src/explain/words.txt");
@@ -158,6 +160,10 @@ fn every_proxy_error_code_is_explained() {
 
 /// The source files of the CLI and of the crates that print messages for it.
 fn sources() -> Vec<PathBuf> {
+    sources_in(&["src", "../tenure-command/src", "../tenure-run/src", "../tenure-serve/src"])
+}
+
+fn sources_in(dirs: &[&str]) -> Vec<PathBuf> {
     fn walk(dir: &Path, found: &mut Vec<PathBuf>) {
         for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
             let path = entry.path();
@@ -169,7 +175,7 @@ fn sources() -> Vec<PathBuf> {
         }
     }
     let mut found = Vec::new();
-    for dir in ["src", "../tenure-command/src", "../tenure-run/src", "../tenure-serve/src"] {
+    for dir in dirs {
         walk(&Path::new(env!("CARGO_MANIFEST_DIR")).join(dir), &mut found);
     }
     found.retain(|path| !path.ends_with("tests.rs") && !path.to_string_lossy().contains("/tests/"));
@@ -247,6 +253,30 @@ fn every_message_is_explained() {
         missing.is_empty(),
         "add a part of each to an `error` in src/explain/words.txt: {missing:#?}"
     );
+}
+
+/// The format string among the arguments of a logging macro: the first literal that is no field.
+fn log_message(arguments: &str) -> Option<String> {
+    let parts: Vec<_> = arguments.split('"').collect();
+    let is_argument = |before: &str| before.is_empty() || before.ends_with(',');
+    let literal = parts.chunks_exact(2).find(|pair| is_argument(pair[0].trim()))?[1];
+    Some(literal.split("\\\n").map(str::trim_start).collect())
+}
+
+/// Regression: `tenure explain` did not know the lines that an outage logs.
+#[test]
+fn every_logged_warning_is_explained() {
+    let mut logged = Vec::new();
+    for path in sources_in(&[".."]).iter().filter(|path| path.iter().any(|part| part == "src")) {
+        let text = source(path.to_str().unwrap());
+        let calls =
+            [" warn!(", ":warn!(", " error!(", ":error!("].map(|name| text.split(name).skip(1));
+        logged.extend(calls.into_iter().flatten().filter_map(log_message));
+    }
+    assert!(logged.len() > 100, "only {} were found", logged.len());
+    // A message that has only placeholders is composed elsewhere.
+    logged.retain(|text| text.split(' ').any(|word| !word.contains('{')) && find(text).is_empty());
+    assert!(logged.is_empty(), "add a part of each to src/explain/warnings.txt: {logged:#?}");
 }
 
 #[test]
