@@ -15,5 +15,6 @@ mod operators;
 mod readme;
 mod settings;
 mod terminal_escapes;
+mod tutorial;
 mod users;
 pub(crate) mod work_views;
