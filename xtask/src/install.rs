@@ -28,7 +28,7 @@ pub const NO_CLIENT_ENV: (&str, &str) = ("TENURE_CLIENT_ENV", "/dev/null");
 
 /// What the tiers install below `target/`.
 const LOCAL_INSTALLS: [(&[Tier], &str); 8] = [
-    (&[Lint], "cargo-deny and ShellCheck, from conda-forge"),
+    (&[Lint], "cargo-deny, ShellCheck and mdBook, from conda-forge"),
     (&[Unit, E2e, Stores, System, Compat], "nextest, from conda-forge"),
     (SERVER_TIERS, "etcd, from a crate"),
     (&[Stores, System, Compat], "store servers and Kubernetes tools, from conda-forge"),
@@ -192,6 +192,13 @@ pub fn shellcheck() -> Outcome<PathBuf> {
     let prefix = workspace().join("target/tools/shellcheck");
     conda::install(&prefix, &["shellcheck=0.11.0"], "the linter of shell scripts")?;
     Ok(prefix.join("bin/shellcheck"))
+}
+
+/// Installs mdBook and returns its path.
+pub fn mdbook() -> Outcome<PathBuf> {
+    let prefix = workspace().join("target/tools/mdbook");
+    conda::install(&prefix, &["mdbook=0.5.2"], "the builder of the book")?;
+    Ok(prefix.join("bin/mdbook"))
 }
 
 /// A cargo command for another Rust version, such as `1.88`: rustup's toolchain if it is installed,

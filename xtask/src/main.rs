@@ -2,6 +2,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod bench;
+mod book;
 mod dist;
 mod explore;
 mod faults;
@@ -50,6 +51,8 @@ enum Task {
     Msrv,
     /// Build the packages, the container image and the Kubernetes manifests
     Dist(dist::DistArgs),
+    /// Build the manual as a searchable site in target/book, and check its links
+    Book,
     /// Record the README's picture from a real failover
     Picture(picture::PictureArgs),
     /// Run a benchmark
@@ -69,6 +72,7 @@ fn main() -> ExitCode {
         Task::Fuzz(args) => fuzz::run(&args),
         Task::Msrv => msrv::run(),
         Task::Dist(args) => dist::run(&args),
+        Task::Book => book::run(),
         Task::Picture(args) => picture::run(&args),
         Task::Bench(args) => bench::run(&args),
     };

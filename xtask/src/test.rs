@@ -126,7 +126,8 @@ fn install_tools(selection: &mut Selection, in_ci: bool) -> Outcome<(Tools, Vec<
     println!("==> tools");
     selection.require(&[Tier::Lint, Tier::Clients], install::git);
     selection.require(&[Tier::Lint], install::components);
-    let mut tools = Tools { nextest: true, openssl: true, deny: true, shellcheck: true };
+    let mut tools =
+        Tools { nextest: true, openssl: true, deny: true, shellcheck: true, mdbook: true };
     let mut notes = Vec::new();
     let mut need_nextest = vec![Tier::E2e, Tier::Stores, Tier::System, Tier::Compat];
     if in_ci {
@@ -153,6 +154,7 @@ fn install_tools(selection: &mut Selection, in_ci: bool) -> Outcome<(Tools, Vec<
     if selection.includes_any(&[Tier::Lint]) {
         tools.deny = is_installed(install::cargo_deny(), "`cargo deny`")?;
         tools.shellcheck = is_installed(install::shellcheck().map(drop), "ShellCheck")?;
+        tools.mdbook = is_installed(install::mdbook().map(drop), "the book")?;
     }
     Ok((tools, notes))
 }

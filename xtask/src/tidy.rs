@@ -4,7 +4,7 @@
 //! workspace's crates, is rewritten by `cargo xtask tidy --write-edges`.
 
 mod basic_tests;
-mod pages;
+pub(crate) mod pages;
 pub(crate) mod safety;
 mod shared_build;
 

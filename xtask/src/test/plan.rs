@@ -38,6 +38,7 @@ pub(super) struct Tools {
     pub(super) openssl: bool,
     pub(super) deny: bool,
     pub(super) shellcheck: bool,
+    pub(super) mdbook: bool,
 }
 
 /// The steps of a run, in order.
@@ -129,6 +130,9 @@ impl Plan {
         self.alone.push(cargo("format", &[], &["fmt", "--all", "--check"]));
         self.alone.push(cargo("format", &[], &["fmt", EXAMPLE, "--check"]));
         self.alone.push(Step::new("tidy", "cargo xtask tidy", Action::Tidy));
+        if tools.mdbook {
+            self.alone.push(Step::new("book", "cargo xtask book", Action::Book));
+        }
         if tools.deny {
             let deny = ["deny", "check", "bans", "licenses", "sources"];
             self.alone.push(cargo("dependencies", &[], &deny));
@@ -262,7 +266,8 @@ mod tests {
         keep_going: false,
         jobs: 2,
     };
-    const TOOLS: Tools = Tools { nextest: true, openssl: true, deny: true, shellcheck: true };
+    const TOOLS: Tools =
+        Tools { nextest: true, openssl: true, deny: true, shellcheck: true, mdbook: true };
 
     fn names<'a>(steps: impl IntoIterator<Item = &'a Step>) -> Vec<&'a str> {
         steps.into_iter().map(|step| step.name.as_str()).collect()

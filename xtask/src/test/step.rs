@@ -8,7 +8,7 @@ use std::{fs, io};
 use xtask::{install, violations};
 
 use super::shell;
-use crate::tidy;
+use crate::{book, tidy};
 
 /// Hidden from the steps: many tools and libraries change their output when it is set, and a step
 /// must behave the same in CI as on a developer's machine.
@@ -46,6 +46,7 @@ pub(super) enum Action {
         profile: &'static str,
     },
     Tidy,
+    Book,
     Shellcheck,
 }
 
@@ -96,6 +97,7 @@ impl Action {
         let mut cargo = install::cargo();
         match self {
             Self::Tidy => tidy::check(),
+            Self::Book => book::run().map_err(|failure| failure.to_string()),
             Self::Shellcheck => execute(&mut shell::shellcheck()?),
             Self::Cargo { args, env } => execute(cargo.args(args).envs(env.iter().copied())),
             Self::Tests { args, profile } => {

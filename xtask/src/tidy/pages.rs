@@ -50,7 +50,7 @@ fn mentioned_pages(text: &str) -> impl Iterator<Item = &str> {
         .filter(|word| word.contains(".md") && !word.contains(char::is_uppercase))
 }
 
-fn resolved(folder: &Path, path: &str) -> PathBuf {
+pub(crate) fn resolved(folder: &Path, path: &str) -> PathBuf {
     let mut target = folder.to_owned();
     for part in Path::new(path).components() {
         match part {
