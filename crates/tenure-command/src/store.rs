@@ -203,6 +203,10 @@ pub fn to_failure(error: &Error) -> Failure {
     }
 }
 
+/// How the stores report wrong or missing credentials.
+const LOGIN_ERRORS: [&str; 4] =
+    ["password authentication failed", "invalid user ID or password", "-WRONGPASS", "-NOAUTH"];
+
 fn connect_failure(error: &ConnectError) -> Failure {
     match error {
         ConnectError::Url { .. } => Failure::usage("invalid store URL", error, "use another --url"),
@@ -212,8 +216,13 @@ fn connect_failure(error: &ConnectError) -> Failure {
             error,
             "check that it is running at the address of --url, and try again",
         ),
-        ConnectError::Unusable { .. } => {
-            Failure::new(Exit::Denied, "the store cannot be used", error, "fix that first")
+        ConnectError::Unusable { why, .. } => {
+            let advice = if LOGIN_ERRORS.iter().any(|text| why.contains(text)) {
+                "give the right user and password, and try again"
+            } else {
+                "correct the URL or the store's setup, and try again"
+            };
+            Failure::new(Exit::Denied, "the store cannot be used", error, advice)
         }
     }
 }

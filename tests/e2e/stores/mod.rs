@@ -5,6 +5,7 @@ mod blocking_work;
 mod conformance;
 mod cost;
 mod databases;
+mod doctor;
 pub(crate) mod failover;
 mod features;
 mod footprint;

@@ -75,7 +75,7 @@ fn deploy_and_read(url: &str) {
     for command in ["leader web", "status web", "check web", "ls --all", "jobs", "jobs report"] {
         tenure(command).url(url).ok();
     }
-    tenure("doctor").url(url).run().expect(1);
+    assert_eq!(super::doctor::warnings(url), "");
     new.into_iter().for_each(stop);
 }
 

@@ -133,9 +133,12 @@ fn missing_synchronous_standby_is_named() {
             wait_until("earlier commits", || server.sql(waiting).unwrap() == "0");
         }
         agents.iter().for_each(|(_, web)| wait_for_store_up(web, is_up.into()));
-        let doctor = tenure("doctor").url(&server.url()).run().expect(if is_up { 1 } else { 3 });
-        if !is_up {
-            doctor.assert_error(&["cannot commit", "synchronous standby", names]);
+        let doctor = tenure("doctor").url(&server.url()).run();
+        if is_up {
+            // A busy machine gets a warning.
+            assert!(matches!(doctor.code, Some(0 | 1)), "{doctor:?}");
+        } else {
+            doctor.expect(3).assert_error(&["cannot commit", "synchronous standby", names]);
         }
     }
     for (agent, _) in &agents {
@@ -175,7 +178,7 @@ fn unlisted_synchronous_standby_is_no_outage_until_it_is_lost() {
         wait_for_store_up(&web, 1);
     }
     let doctor = || tenure("doctor").url(&server.url()).run();
-    wait_until("a healthy store", || doctor().code == Some(1));
+    wait_until("a healthy store", || matches!(doctor().code, Some(0 | 1)));
 
     standby.stop();
     for _ in 0..2 {

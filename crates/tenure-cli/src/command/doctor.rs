@@ -28,6 +28,9 @@ use super::certs;
 /// For one lease length, the report shows when a holder renews, when it gives up, and how long a
 /// failover takes at worst. The doctor connects as a candidate would, so it finds what would stop
 /// one. It does not contend and changes nothing.
+///
+/// A warning is a risk that the doctor has found. The notes list what every store of this kind
+/// relies on, and the doctor cannot check.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
@@ -38,8 +41,8 @@ use super::certs;
         ("tenure doctor --url redis://db --ttl 2s --json", "for another ttl, as JSON"),
     ],
     &client_exits(&[
-        (Exit::Success, "no problems found"),
-        (Exit::Negative, "the report has a warning, or a guarantee has a condition"),
+        (Exit::Success, "no problems found; notes do not count"),
+        (Exit::Negative, "the report has a warning"),
         (Exit::Denied, "the store cannot be used"),
     ]),
 ))]
@@ -87,8 +90,16 @@ impl Diagnostic {
             None => styler.good("OK  "),
             Some(_) => styler.warning("WARN"),
         };
-        // The names in JSON are released.
-        let name = match self.name {
+        let mut text = format!("  {label}  {:<16}  {}", self.title(), self.finding);
+        if let Some(advice) = &self.advice {
+            text.push_str(&format!("\n        {}", styler.dim(advice)));
+        }
+        text
+    }
+
+    /// The names in JSON are released.
+    fn title(&self) -> &'static str {
+        match self.name {
             "proof of death" => "exit detection",
             "answers" => "latency",
             "sleep" => "suspend",
@@ -97,12 +108,7 @@ impl Diagnostic {
             "monotonic-token" => "monotonic tokens",
             "push" => "notifications",
             name => name,
-        };
-        let mut text = format!("  {label}  {name:<16}  {}", self.finding);
-        if let Some(advice) = &self.advice {
-            text.push_str(&format!("\n        {}", styler.dim(advice)));
         }
-        text
     }
 
     fn to_json(&self) -> serde_json::Value {

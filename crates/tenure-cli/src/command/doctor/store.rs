@@ -20,7 +20,7 @@ use tenure_core::{
 };
 
 use super::{Diagnostic, addresses, directory, is_risky};
-use crate::reader::grace_periods;
+use crate::{command::explain::wrap, reader::grace_periods};
 
 /// Number of timed requests.
 const LATENCY_SAMPLES: usize = 9;
@@ -30,6 +30,10 @@ const ENOUGH_SERVERS: usize = 5;
 const MAX_NAMES: usize = 100_000;
 const LOST_WRITES: &str = "if a failover or a restore loses the latest writes, a job's tick can run \
                            again, and a pause or resume can be undone";
+/// Begins the finding for a guarantee that has conditions.
+const CONDITIONAL: &str = "yes, as long as ";
+const FENCE_ADVICE: &str =
+    "if you cannot rely on that, let the resource check the token: tenure fence --help";
 
 /// The results for a store.
 pub(super) struct StoreReport {
@@ -183,7 +187,21 @@ impl StoreReport {
         let capabilities = &self.capabilities;
         let yes_no = |flag: bool| String::from(if flag { "yes" } else { "no" });
         let mut lines = vec![styler.strong(&capabilities.store)];
-        lines.extend(self.checks.iter().map(|check| check.to_text(styler)));
+        let mut notes = String::new();
+        for check in &self.checks {
+            match check.finding.strip_prefix(CONDITIONAL).filter(|_| check.advice.is_none()) {
+                Some(conditions) => {
+                    lines.push(Diagnostic::ok(check.name, "yes; see the notes").to_text(styler));
+                    notes += &format!("  this store guarantees {} as long as\n", check.title());
+                    notes.extend(clauses(conditions).map(|it| wrap(it, "    - ", styler)));
+                    notes.extend(
+                        (check.name == "one-holder").then(|| wrap(FENCE_ADVICE, "    ", styler)),
+                    );
+                }
+                None if check.finding == LOST_WRITES => notes += &wrap(LOST_WRITES, "  ", styler),
+                None => lines.push(check.to_text(styler)),
+            }
+        }
         let mut line =
             |label: &str, finding: String| lines.push(format!("        {label:<25}  {finding}"));
         line("lease", span(self.ttl.get()));
@@ -197,6 +215,9 @@ impl StoreReport {
         line("lease clock", capabilities.expired_by.clone());
         line("FIFO queue", yes_no(capabilities.queue));
         line("leader transfer (library)", yes_no(capabilities.transfer));
+        if !notes.is_empty() {
+            lines.extend([styler.strong("notes"), notes.trim_end().to_owned()]);
+        }
         lines.join("\n")
     }
 
@@ -231,6 +252,19 @@ impl StoreReport {
     }
 }
 
+/// Splits "a, b, and c" into its conditions. An alternative or an explanation stays with its own.
+fn clauses(conditions: &str) -> impl Iterator<Item = &str> {
+    let (mut depth, mut is_explanation, mut rest) = (0, false, conditions);
+    let is_separator = move |next: char| {
+        rest = &rest[next.len_utf8()..];
+        depth += i32::from(next == '(') - i32::from(next == ')');
+        is_explanation |= next == ':' && depth == 0;
+        let continues = rest.starts_with(" or ") || rest.starts_with(" as ");
+        next == ',' && depth == 0 && !is_explanation && !continues
+    };
+    conditions.split(is_separator).map(|clause| clause.trim().trim_start_matches("and "))
+}
+
 /// The guarantees, under the names by which a URL can require them.
 fn guarantees(capabilities: &Capabilities) -> [(&'static str, &Guarantee); 3] {
     let Capabilities { one_holder, monotonic_token, pushed, .. } = capabilities;
@@ -252,11 +286,11 @@ fn checks(
         match guarantee {
             Guarantee::Yes => Diagnostic::ok(name, "yes"),
             Guarantee::If(condition) => Diagnostic::warn_if(
-                // A directory has its own check; the remaining conditions are up to its owner.
-                capabilities.store != "file",
+                // Only this condition reports a finding. The others hold for every store of a kind.
+                capabilities.store == "postgres" && name == "push",
                 name,
-                format!("yes, as long as {condition}"),
-                "if you cannot rely on that, let the resource check the token: tenure fence --help",
+                format!("{CONDITIONAL}{condition}"),
+                "the server or this role may be out of connections: raise the limit, or use PgBouncer",
             ),
             Guarantee::No(reason) => Diagnostic::warn_if(
                 name != "push",
@@ -274,6 +308,17 @@ mod tests {
     use tenure::Elector;
 
     use super::*;
+
+    #[test]
+    fn conditions_are_split_only_where_all_must_hold() {
+        for (conditions, expected) in [
+            ("a (b: c, d), e, and f", "a (b: c, d)|e|f"),
+            ("a, or b", "a, or b"),
+            ("a, as designed, and b: c, and d", "a, as designed|b: c, and d"),
+        ] {
+            assert_eq!(Vec::from_iter(clauses(conditions)).join("|"), expected);
+        }
+    }
 
     #[tokio::test]
     async fn report_uses_the_ttl_that_the_store_grants() {
