@@ -141,6 +141,7 @@ fn print_clap_error(error: &clap::Error) -> Exit {
     let hint = unquoted_script_hint(error)
         .or_else(|| holder_count_hint(error))
         .or_else(|| retries_hint(error))
+        .or_else(|| dashboard_hint(error))
         .or_else(|| missing_dashes_hint(error))
         .or_else(|| missing_name_hint(error));
     if let Some(failure) = hint {
@@ -245,6 +246,20 @@ fn retries_hint(error: &clap::Error) -> Option<Failure> {
             format!("unexpected argument '{flag}' found"),
             "--attempts sets how often a job is tried, including its first run",
             format!("{command} NAME --once-per 1d --attempts 3 -- COMMAND"),
+        )
+    })
+}
+
+/// Detects `tenure dashboard`: the dashboard is a page of other commands.
+fn dashboard_hint(error: &clap::Error) -> Option<Failure> {
+    let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) else {
+        return None;
+    };
+    ["dashboard", "ui", "gui", "web"].contains(&name.as_str()).then(|| {
+        Failure::usage(
+            format!("unrecognized subcommand '{name}'"),
+            "the dashboard is a web page of tenure agent, tenure dev and tenure node --http",
+            "run tenure agent --url URL, and open the address that it prints; in a terminal, use tenure top",
         )
     })
 }

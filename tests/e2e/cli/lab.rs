@@ -277,7 +277,13 @@ fn compare_distinguishes_algorithms() {
     assert!(std::fs::read_to_string(&picture).unwrap().starts_with("<svg"));
 
     let table = tenure(args).ok().out;
-    for word in ["the leader stands still for 6 s", "Lease and fence", "overwrote", "two lead"] {
+    for word in [
+        "the leader stands still for 6 s",
+        "Lease and fence (Tenure)",
+        "overwrote",
+        "two lead",
+        "time without a leader",
+    ] {
         assert!(table.contains(word), "{word}: {table}");
     }
 }

@@ -1,5 +1,5 @@
-//! Which options a help text shows. `-h` has at most ten; `--help` has all of the command's own. Only
-//! `tenure --help` and the manual pages list every global option.
+//! Which options a help text shows. `-h` has at most ten; `--help` has all of the command's own,
+//! except for `lock`. Only `tenure --help` and the manual pages list every global option.
 
 use std::fmt::Write;
 
@@ -19,8 +19,12 @@ const BRIEF_OPTIONS: [(&str, &str); 9] = [
     ("tenure fence proxy", "upstream listen election token-header open follow url state"),
 ];
 
+/// What `tenure lock --help` shows. Its other options are for services and jobs, and `run` has them too.
+const LOCK_OPTIONS: &str = "url dir certs timeout json quiet id slots wait no-wait conflict-exit-code ttl \
+                            time-limit wait-children stop-signal stop-timeout shell cwd env dry-run";
+
 /// The commands, grouped by task.
-const GROUPS: [(&str, &str); 6] = [
+pub(super) const GROUPS: [(&str, &str); 6] = [
     ("Run work in one place", "run cron lock address campaign agent fence"),
     ("See what happens", "ls status jobs leader history watch top check"),
     ("Operate elections", "resign transfer evict unban pause resume forget config"),
@@ -93,6 +97,7 @@ fn filter_options(command: Command, path: &str, is_brief: bool) -> Command {
             _ if name == "help" => true,
             Some(brief_options) => is_listed(brief_options),
             None if is_root => true,
+            None if path == "tenure lock" => is_listed(LOCK_OPTIONS),
             None if option.is_global_set() => is_listed(global_options(path)),
             None => name != "version",
         };
@@ -124,10 +129,16 @@ fn help_footer(command: &Command, path: &str, is_brief: bool) -> String {
         let examples =
             full_text.lines().take_while(|line| !line.is_empty()).take(1 + MAX_BRIEF_EXAMPLES);
         let examples = examples.collect::<Vec<_>>().join("\n");
-        return format!("{examples}\n\nAll options, more examples and exit codes: {path} --help");
+        let extent = if path == "tenure lock" { "More" } else { "All" };
+        return format!(
+            "{examples}\n\n{extent} options, more examples and exit codes: {path} --help"
+        );
     }
     match path {
         "tenure" => full_text,
+        "tenure lock" => {
+            format!("{full_text}\nA lock also takes every option in: tenure run --help")
+        }
         _ => format!("{full_text}\nOptions that every command takes: tenure --help"),
     }
 }
@@ -188,7 +199,10 @@ mod tests {
         // Until the tree is built, only the root command has the global options.
         collect_visible_options(&tree(), "tenure", &mut plain);
         collect_visible_options(&for_help(tree(), false), "tenure", &mut full);
-        for ((path, own_options), (_, options)) in plain.iter().zip(&full) {
+        let shown = |path: &str| &full.iter().find(|(it, _)| it == path).expect(path).1;
+        assert_eq!(shown("tenure lock").len(), LOCK_OPTIONS.split(' ').count() + 1);
+        for (path, own_options) in &plain {
+            let options = shown(if path == "tenure lock" { "tenure run" } else { path });
             assert!(own_options.iter().all(|name| options.contains(name)), "{path}: {options:?}");
         }
     }

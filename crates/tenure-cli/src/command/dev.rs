@@ -30,9 +30,14 @@ const CONTROL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Run a cluster of real processes on this machine, with a live view
 ///
-/// Each node is a process and contends for one election. Kill some and watch. Commands in another
-/// terminal find the cluster by themselves: try `tenure leader demo --all`. The cluster stops with
+/// Each node is a process and contends for one election. Kill some and watch. The cluster stops with
 /// this command and keeps its data for the next start.
+///
+/// In another terminal, commands that show or operate elections find the cluster by themselves: try
+/// `tenure leader demo --all`. `tenure run`, `lock` and `cron` use it only if --dir or TENURE_DIR
+/// names its directory, which the live view shows in its first line.
+///
+/// For each handover, the view shows how soon the new leader was known to one node, and to all.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[

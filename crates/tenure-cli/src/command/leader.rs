@@ -15,11 +15,17 @@ use tenure_command::{
     store,
     targets::{self, Target},
 };
-use tenure_core::{ElectionName, NodeName, Observation, View};
+use tenure_core::{ElectionName, NodeName, Observation, View, backend::StoreProfile};
 use tenure_quorum::clock;
 
 use super::each_node;
-use crate::events::{ElectionView, ViewKind};
+use crate::{
+    events::{ElectionView, ViewKind},
+    reader::Reader,
+};
+
+/// The check only improves a message.
+const NAME_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Print who leads an election
 ///
@@ -69,13 +75,25 @@ pub(crate) async fn run(args: &LeaderArgs, global: &GlobalArgs, output: Output) 
     }
     if args.local {
         let observation = targets::connect(global).await?.view(&args.election).await?;
-        return show(&args.election, &observation, None, output);
+        return show(&args.election, &observation, observation.revision.get() > 0, None, output);
     }
     let (target, observation) = match args.wait {
         Some(time_limit) => wait_for_leader(&args.election, time_limit, global).await?,
         None => read_current(&args.election, global).await?,
     };
-    show(&args.election, &observation, target.json_label(global).as_deref(), output)
+    let prints_vacancy = observation.view == View::Vacant && !output.quiet && !output.json;
+    let may_exist = observation.revision.get() > 0
+        && !(prints_vacancy && is_unknown_name(&target, &args.election, global).await);
+    show(&args.election, &observation, may_exist, target.json_label(global).as_deref(), output)
+}
+
+/// Whether PostgreSQL or Redis has no trace of this name. They can report a revision for any name.
+async fn is_unknown_name(target: &Target, election: &ElectionName, global: &GlobalArgs) -> bool {
+    if !matches!(target, Target::Store(url) if StoreProfile::of(url).has_controls) {
+        return false;
+    }
+    let read = async { Reader::open(target, false, global).await?.read_own(election).await };
+    matches!(tokio::time::timeout(NAME_CHECK_TIMEOUT, read).await, Ok(Ok((_, None))))
 }
 
 /// Locates the election and reads its current state.
@@ -180,6 +198,7 @@ async fn watch_until_elected(
 fn show(
     election: &ElectionName,
     observation: &Observation,
+    may_exist: bool,
     target: Option<&str>,
     output: Output,
 ) -> CliResult {
@@ -206,7 +225,7 @@ fn show(
             Ok(Exit::Success)
         }
         View::Vacant => {
-            output.info(&format!("{election} is vacant: it has no leader"));
+            output.info(&vacancy_note(election, may_exist));
             Ok(Exit::Negative)
         }
         View::Unknown => {
@@ -215,6 +234,16 @@ fn show(
             Ok(Exit::Unavailable)
         }
     }
+}
+
+/// Not every store can tell a typo from a vacant election.
+fn vacancy_note(election: &ElectionName, may_exist: bool) -> String {
+    let finding = if may_exist {
+        "is vacant: it has no leader"
+    } else {
+        "has no leader, and no earlier one is recorded"
+    };
+    format!("{election} {finding}; check the name with: tenure ls --all")
 }
 
 /// One node's view of the election.
@@ -268,7 +297,9 @@ fn print_all(
     }
     match agreement_exit(views) {
         Exit::Success => {}
-        Exit::Negative => output.info(&format!("{election} is vacant: it has no leader")),
+        Exit::Negative => {
+            output.info(&vacancy_note(election, views.iter().any(|it| it.belief.revision > 0)));
+        }
         _ => {
             let message = "the nodes disagree on the leader of";
             output.info(&format!("{message} {election}, or do not know"));

@@ -217,7 +217,7 @@ fn draw_history(frame: &mut Frame<'_>, model: &ClusterModel, area: Rect) {
         (*used <= area.width + 2).then_some(Constraint::Length(width))
     };
     let widths = [15, 14, 10, 12, 12].into_iter().scan(0, fits);
-    let header = ["last handovers", "", "token", "first view", "last view"];
+    let header = ["last handovers", "", "token", "known to one", "known to all"];
     let table = Table::new(rows, widths).header(Row::new(header).style(Theme::dim()));
     frame.render_widget(table.column_spacing(2), area);
 }

@@ -14,6 +14,16 @@ use tenure_lab::{
     picture,
 };
 
+const LEGEND: &str = "\
+agree        time until all nodes knew the first leader
+messages     messages sent until then
+at rest      messages per second while nothing fails
+nobody       time without a leader
+two lead     how often two nodes led at once, and the longest total in a run
+overwrote    writes of an old leader over those of a newer one
+refused      writes that the fence rejected
+agree again  runs in which all nodes agreed on a leader after the fault";
+
 /// Compare elections: the same faults, from the same seeds, for each
 ///
 /// Each row shows one algorithm under one fault. `agree` and `messages` are the cost of the first
@@ -98,6 +108,8 @@ pub(crate) fn run(args: &CompareArgs, output: Output) -> CliResult {
     }
     if output.json {
         output.data(&json::text(&rows))?;
+    } else if !rows.is_empty() {
+        output.data(LEGEND)?;
     }
     if let Some(path) = &args.svg {
         super::write_svg(path, &picture::bars(&rows))?;
@@ -120,7 +132,10 @@ fn format_group(nodes: usize, fault: Fault, rows: &[Row], output: Output) -> Str
         "agree again",
     ];
     let cells = rows.iter().map(|row| {
-        let algorithm = row.way.parse::<Algorithm>().map_or("", Algorithm::title).to_owned();
+        let algorithm = match row.way.parse() {
+            Ok(own @ (Algorithm::Lease | Algorithm::Fence)) => format!("{} (Tenure)", own.title()),
+            other => other.map_or("", Algorithm::title).to_owned(),
+        };
         let overlap = match row.two_leaders {
             0 => String::from("no"),
             times => format!("{times}x, {}", span(row.two_leaders_ms)),

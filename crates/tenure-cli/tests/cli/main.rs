@@ -67,6 +67,20 @@ fn subcommand_help_matches_snapshots() {
 }
 
 #[test]
+fn help_of_lock_leaves_the_options_of_services_to_run() {
+    let text = help(&["lock", "--help"]);
+    assert!(text.contains("--slots") && text.contains("tenure run --help"), "{text}");
+    assert!(!text.contains("--etcd-users") && !text.contains("--on-promote"), "{text}");
+    help(&["lock", "a", "--on-promote", "true", "--dry-run"]);
+}
+
+#[test]
+fn guess_at_a_dashboard_command_is_pointed_to_the_agent() {
+    let text = failure(&["dashboard"]);
+    assert!(text.contains("tenure agent --url") && text.ends_with("exit code 2"), "{text}");
+}
+
+#[test]
 fn no_cluster_anywhere() {
     insta::assert_snapshot!(failure(&["leader", "demo"]));
 }
