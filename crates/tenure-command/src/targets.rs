@@ -18,12 +18,12 @@ pub mod files;
 use std::{
     collections::BTreeSet,
     fs,
-    os::unix::net::UnixStream,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Mutex, PoisonError},
     time::Duration,
 };
 
+use rustix::{io::Errno, net};
 use tenure::{Elector, ElectorBuilder, Observation};
 use tenure_core::{
     ElectionName,
@@ -37,6 +37,7 @@ use crate::{
     dirs,
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
+    log::NOTICE_TARGET,
     store,
 };
 
@@ -127,8 +128,38 @@ fn single_node_socket(global: &GlobalArgs) -> Option<PathBuf> {
     }
     let nodes = fs::read_dir(dirs::nodes_dir()).ok()?.flatten();
     let sockets = nodes.map(|node| node.path().join("node.sock"));
-    let mut running = sockets.filter(|socket| UnixStream::connect(socket).is_ok());
+    let mut running =
+        sockets.filter(|socket| matches!(try_connect(socket), Ok(()) | Err(Errno::AGAIN)));
     running.next().filter(|_| running.next().is_none())
+}
+
+/// Does not wait for a frozen node whose backlog is full.
+fn try_connect(path: &Path) -> Result<(), Errno> {
+    let flags = net::SocketFlags::NONBLOCK | net::SocketFlags::CLOEXEC;
+    let socket = net::socket_with(net::AddressFamily::UNIX, net::SocketType::STREAM, flags, None)?;
+    net::connect(socket, &net::SocketAddrUnix::new(path)?)
+}
+
+/// The flag that makes work elect in the cluster that runs on this machine, if no target is selected.
+pub fn local_cluster_flag(global: &GlobalArgs) -> Option<String> {
+    if is_explicit(global) {
+        None
+    } else if dev::has_live_node(global) {
+        Some(format!("--dir {}", dev::dev_dir(global).display()))
+    } else {
+        single_node_socket(global).map(|socket| format!("--url tenure+unix://{}", socket.display()))
+    }
+}
+
+/// Tells work that elects in files how to use the cluster beside it. This is no warning, because
+/// files may be what the user wants.
+pub fn log_local_cluster_hint(global: &GlobalArgs) {
+    if !global.quiet
+        && !global.json
+        && let Some(flag) = local_cluster_flag(global)
+    {
+        tracing::info!(target: NOTICE_TARGET, "electing in files, not in the cluster on this machine; add {flag} to use it");
+    }
 }
 
 fn no_cluster(global: &GlobalArgs) -> Failure {

@@ -92,6 +92,7 @@ pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
     hook?;
     let store = crate::settings::target::find(&defaults.member, global)?;
     store.check_ttl(defaults.timing.ttl)?;
+    tenure_command::targets::log_local_cluster_hint(global);
     let source = args.source(global);
     let rerun = args.rerun.first().map(|name| (name, Reason::Rerun(args.rerun.get(1).cloned())));
     let Some((name, reason)) = rerun.or(args.run.as_ref().map(|name| (name, Reason::Now))) else {

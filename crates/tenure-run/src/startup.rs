@@ -91,12 +91,13 @@ pub(crate) fn run_with_options(
         output.data(&dry_run::render(&settings, output.json))?;
         return Ok(Exit::Success.code());
     }
-    if !is_supervisor
-        && own_partition.is_none()
-        && settings.store.local_scope().is_some()
-        && let Some(warning) = targets::ambiguity_note(&settings.election, global)
-    {
-        tracing::warn!("{warning}");
+    if !is_supervisor && own_partition.is_none() && settings.store.local_scope().is_some() {
+        match targets::ambiguity_note(&settings.election, global) {
+            Some(warning) => tracing::warn!("{warning}"),
+            // The scheduler gives the hint once, for all its ticks.
+            None if settings.options.is_cron => {}
+            None => targets::log_local_cluster_hint(global),
+        }
     }
     let partition_count = settings.options.candidate.partitions.filter(|_| own_partition.is_none());
     let result = if let Some(partitions) = partition_count {

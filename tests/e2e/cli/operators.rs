@@ -26,6 +26,10 @@ fn common_mistakes_name_their_cause() {
     let http = crate::support::web::HttpClient::of(&cluster, "n1").0;
     let ls = |url: &str| tenure("ls --timeout 2s").url(url).run().expect(3);
     ls(&format!("tenure://{http}")).assert_error(&["this is an HTTP port"]);
+    for args in ["leader dmeo", "leader dmeo --all"] {
+        let typo = cluster.tenure(args).run().expect(1).err;
+        assert!(typo.contains("check the name") && !typo.contains("vacant"), "{typo}");
+    }
     tenure("logs").run().expect(2).assert_error(&["try history, jobs or watch"]);
 }
 
@@ -100,6 +104,37 @@ fn elections_are_found_in_both_files_and_dev_cluster() {
     assert!(vacant.contains("no leader") && vacant.contains("on this machine"), "{vacant}");
     worker.process.request_stop(Signal::TERM);
     second.process.request_stop(Signal::TERM);
+}
+
+/// Regression: the job was missing from the dashboard, and the advice was to run it the same way again.
+#[test]
+fn work_beside_a_local_cluster_says_how_to_use_it() {
+    let dev = DevCluster::start("--nodes 1 --ttl 15s");
+    let home = tempfile::tempdir().unwrap();
+    std::fs::create_dir(home.path().join("tenure")).unwrap();
+    symlink(dev.dir(), home.path().join("tenure/dev")).unwrap();
+    let local_tenure = |args: &str| {
+        let call = tenure(args).env("XDG_RUNTIME_DIR", home.path());
+        call.env("XDG_STATE_HOME", home.path()).elections_dir(&home.path().join("state"))
+    };
+    let flag = format!("--dir {}/tenure/dev", home.path().display());
+    let crontab = home.path().join("crontab");
+    std::fs::write(&crontab, "# tenure: daily\n0 3 * * * true\n").unwrap();
+    let cron = format!("cron {} --name app --run daily", crontab.display());
+    let hints = |args: &str| local_tenure(args).ok().err.matches(&flag).count();
+    for args in ["run nightly --once-per v1 -- true", "lock a -- true", &cron] {
+        assert_eq!(hints(args), 1, "{args}");
+    }
+    assert_eq!(local_tenure("lock a -q -- true").ok().err, "");
+    assert_eq!(hints("lock a --json -- true"), 0);
+    tenure_test_support::wait_until("advice for the cluster", || hints("jobs") == 1);
+    assert_eq!(hints(&format!("run report --once-per v1 {flag} -- true")), 0);
+    let jobs = local_tenure(&format!("jobs {flag}")).ok().out;
+    assert!(jobs.contains("report") && !jobs.contains("nightly"), "{jobs}");
+
+    dev.record_shutdown();
+    local_tenure("dev down").ok();
+    tenure_test_support::wait_until("no hint", || hints("lock a -- true") == 0);
 }
 
 #[test]

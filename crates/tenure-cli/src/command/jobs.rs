@@ -93,7 +93,12 @@ async fn show_all(prefix: &str, global: &GlobalArgs, output: Output) -> CliResul
         }
         target.announce(global);
         if jobs.is_empty() {
-            output.info("no jobs yet; run one with: tenure run NAME --once-per 1d -- COMMAND");
+            // Without the flag, the job would elect in files.
+            let flag = reader.client().and_then(|_| targets::local_cluster_flag(global));
+            let flag = flag.map_or_else(|| targets::dev::dir_hint(global), |it| format!(" {it}"));
+            output.info(&format!(
+                "no jobs yet; run one with: tenure run NAME --once-per 1d{flag} -- COMMAND"
+            ));
         } else {
             output.data(&jobs_table(&jobs, now, output.styler()))?;
         }

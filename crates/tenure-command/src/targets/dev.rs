@@ -102,6 +102,12 @@ pub(super) fn cluster(global: &GlobalArgs) -> CliResult<Option<Cluster>> {
     Ok(Some(Cluster { nodes: file.nodes, ..Cluster::new(endpoints, None) }))
 }
 
+/// Whether a node of the local cluster is alive. Contacts none.
+pub(super) fn has_live_node(global: &GlobalArgs) -> bool {
+    let file = ClusterFile::read(&dev_dir(global)).ok().flatten();
+    file.is_some_and(|file| file.nodes.iter().filter_map(|node| node.pid).any(is_running))
+}
+
 /// Whether this is the local cluster's election, even if the cluster is stopped.
 pub(super) fn is_dev_election(election: &ElectionName, global: &GlobalArgs) -> bool {
     let file = ClusterFile::read(&dev_dir(global)).ok().flatten();
