@@ -1,5 +1,6 @@
 //! An operator's commands do the same on Tenure's nodes, PostgreSQL and Redis.
 
+mod dashboard;
 mod pauses;
 
 use std::{
@@ -108,6 +109,7 @@ fn service_is_moved_and_paused(store: &Store<'_>) {
     for command in ["resign no", "transfer no --to a", "evict no --yes", "pause no", "history no"] {
         store.run(command).expect(EXIT_NOT_FOUND);
     }
+    wait_until("a typo to be noticed", || store.run("leader wbe").err.contains("no earlier one"));
     store.run("resign web").expect(EXIT_NEGATIVE).assert_error(&["no other eligible candidate"]);
     assert!(store.run("check web --standbys 1").expect(1).out.contains("no standby"));
 
@@ -386,7 +388,9 @@ fn dashboard_shows_standbys_history_and_a_pause_of_a_store() {
         a.process.signal(Signal::STOP);
         supervisor.signal(Signal::KILL);
         a.process.kill();
-        browser.wait_for_text("at most");
+        // Regression: the chart said that it had led for 0 ms.
+        browser.wait_until(r"/^a\s+at most/m.test(document.querySelector('.gantt')?.innerText)");
+        browser.wait_for_text("last failure: killed or cut off on a");
         assert_eq!(store.status("web")["history"][0]["ended"], Value::Null);
         store.run("pause web").expect(0);
         browser.wait_for_text("no new leader will be elected");

@@ -6,6 +6,7 @@
 //! is no longer in the log, or came from another process, the reader gets `resync` and the current
 //! state of all elections.
 
+mod last_leaders;
 mod throttle;
 
 use std::{
@@ -199,6 +200,7 @@ pub(crate) struct EventHub {
     id_prefix: String,
     init_once: OnceCell<()>,
     log: Mutex<EventLog>,
+    pub(super) last_leaders: last_leaders::LastLeaders,
     /// The id of the next event.
     next_id: watch::Sender<u64>,
     list_throttle: ListThrottle,
@@ -236,6 +238,7 @@ impl EventHub {
             id_prefix: format!("{:08x}", id_prefix >> 32),
             init_once: OnceCell::new(),
             log: Mutex::default(),
+            last_leaders: last_leaders::LastLeaders::default(),
             next_id: watch::Sender::new(0),
             list_throttle: ListThrottle::default(),
             heartbeat_interval: HEARTBEAT_INTERVAL,
@@ -345,6 +348,7 @@ impl EventHub {
 
     /// A lease-only store has no events, so a higher token counts as one change.
     pub(super) fn infer_leader_change(&self, election: &ElectionName, observation: &Observation) {
+        self.last_leaders.record(election, &observation.view);
         let has_changed = self.log.lock().record_token(election, observation);
         if has_changed {
             self.metrics.count_leader_change(election);
@@ -355,6 +359,8 @@ impl EventHub {
         self.metrics.count_events(&push.events);
         if render::known_candidate_count(push.candidates).is_none() {
             self.infer_leader_change(&push.election, &push.sighting);
+        } else {
+            self.last_leaders.record(&push.election, &push.sighting.view);
         }
         let mut log = self.log.lock();
         log.apply(push);

@@ -454,6 +454,7 @@ async fn get_election(
     election: ElectionName,
 ) -> HttpResult {
     target.allow_only(&["confirm", "from"])?;
+    let last_leaders = &state.event_hub.last_leaders;
     let client = match state.source.source()? {
         ElectionSource::Quorum(client) if reads_from_leader(target)? => {
             state.leader_reader.connect(client).await?
@@ -462,6 +463,7 @@ async fn get_election(
         ElectionSource::External(..) => {
             let (entry, detail) = state.source.assess(election).await?;
             let detail = detail.as_ref().map_or_else(|| json!({}), render::detail);
+            let detail = json::with(detail, last_leaders.to_json(entry.name(), None));
             return Ok(json_response(&json::with(detail, render::summary(&entry))));
         }
     };
@@ -471,7 +473,10 @@ async fn get_election(
             other => return Err(Problem::unexpected(&other)),
         }
     }
-    Ok(json_response(&render::detail(&detail(&client, &election).await?)))
+    let detail = detail(&client, &election).await?;
+    let confirmed_at = clock::wall_time().before(detail.line.sighting.age);
+    let last_leader = last_leaders.to_json(&election, Some(confirmed_at));
+    Ok(json_response(&json::with(render::detail(&detail), last_leader)))
 }
 
 /// Whether to read from the quorum leader, the only node that knows each lease's remaining time.

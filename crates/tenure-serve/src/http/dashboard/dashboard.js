@@ -105,7 +105,9 @@ async function loadDetail(name) {
     setTimeout(() => { pending.revision = -1; draw(); }, RETRY_DELAY_MS);
     return;
   }
-  model.details.set(name, response.ok ? { revision, detail: response.data } : { revision, loadError: response.data.title });
+  // A store that is down reports no history, so keep what it reported last.
+  const detail = response.data.view === 'vacant' && !model.storeError ? response.data : { ...pending.detail, ...response.data };
+  model.details.set(name, response.ok ? { revision, detail } : { revision, loadError: response.data.title });
   // Not every event carries the paused flag.
   const election = model.elections.get(name);
   if (response.ok && election && response.data.revision >= election.revision) election.paused = response.data.paused;
@@ -168,6 +170,8 @@ async function loadLeases() {
 }
 
 let isLoadingWork = false;
+/** When the last poll began that the store answered. */
+let confirmedAt = 0;
 
 /** Polls the state of jobs and services. Without a response, nothing is shown as current. */
 async function loadWork() {
@@ -175,13 +179,17 @@ async function loadWork() {
   isLoadingWork = true;
   const snapshot = () => JSON.stringify([[...model.jobs], [...model.conditions], model.jobsError, model.hasMoreJobs, model.storeError]);
   const [, page, name] = location.hash.split('/');
+  const sentAt = Date.now();
   const [jobs, conditions] = await Promise.all([get(`v1/jobs?limit=${MAX_JOBS}`), get('v1/conditions')]);
   /** @type {import('./model.js').Job[]} */
   const list = jobs?.ok ? jobs.data.jobs : [];
   if (page === 'election' && jobs?.data.more) list.push(...(await get(`v1/jobs?prefix=${name}`))?.data.jobs ?? []);
   isLoadingWork = false;
   const before = snapshot();
-  model.storeError = conditions?.status === 503 ? conditions.data.detail : null;
+  // During an outage, the request for the conditions can time out before the server gives up.
+  const response = conditions ?? jobs;
+  model.storeError = response?.status === 503 ? response.data.detail : null;
+  if (conditions?.ok) confirmedAt = sentAt;
   // While disconnected, the whole page is greyed out and shows its age.
   if (!jobs) {
     if (snapshot() !== before) draw();
@@ -190,7 +198,9 @@ async function loadWork() {
   model.jobs = new Map(list.map((job) => [job.election, job]));
   model.hasMoreJobs = Boolean(jobs.data.more);
   model.jobsError = jobs.ok ? null : `The state of the jobs is unknown: ${jobs.data.detail}`;
-  model.conditions = new Map(conditions?.ok ? conditions.data.elections.map((/** @type {any} */ entry) => [entry.election, entry]) : []);
+  // Without verdicts, partitions still belong to their service.
+  model.conditions = new Map(conditions?.ok ? conditions.data.elections.map((/** @type {any} */ entry) => [entry.election, entry])
+    : [...model.conditions].map(([election, { health }]) => [election, { health: { ...health, condition: 'unknown', label: 'unknown', severity: 'unknown' } }]));
   for (const election of model.runs.keys()) if (!model.jobs.has(election)) model.runs.delete(election);
   if (model.onlyLeases && conditions?.ok) updateMarks(conditions.data.elections, page === 'election' && decodeURIComponent(name ?? ''));
   if (snapshot() !== before) draw();
@@ -258,6 +268,14 @@ function onEvent(event) {
   const before = model.elections.get(event.election);
   // Ignore replayed events.
   if (before && event.revision < before.revision) return undefined;
+  const cached = model.details.get(event.election);
+  // An outage begins and ends without a new revision.
+  if (cached?.detail && (before ?? cached.detail).view !== event.view) {
+    // While an external store is down, each request would occupy one of the six connections for seconds.
+    if (model.onlyLeases && before && event.view === 'unknown') {
+      cached.detail.last_known_leader = before.leader && { ...before.leader, seen: new Date(Math.max(confirmedAt, Date.parse(before.leader.since))).toISOString() };
+    } else cached.revision = -1;
+  }
   if (OPERATOR_EVENT_LABELS[type]) loadOperators();
   if (type === 'ended') lastEnd = `${event.at} ${event.election}`;
   const paused = event.paused ?? { paused: true, resumed: false }[type] ?? before?.paused ?? false;

@@ -17,6 +17,7 @@
  * @typedef {Election & {
  *   handover: {to: string | null} | null, revoked: boolean, waiting: Candidate[], banned: string[], gap_ms: number | null, gap_cause?: string | null, idle_ms: number | null,
  *   history: PastTenure[], timings: Timing[], work: {kind: string} | null,
+ *   last_known_leader?: {id: string, token: number, since: string, seen: string} | null,
  * }} Detail
  */
 /** @typedef {{node: string, addr: string, role: string, zone: string | null, reachable: boolean, hears: string[] | null}} Member */
@@ -105,6 +106,22 @@ export function leaseOf(election) {
   const lease = model.leases.get(election.election);
   return lease && lease.token === election.leader?.token ? lease : null;
 }
+
+/** An election's cached details, with its latest state. @param {string} name @returns {Detail | undefined} */
+export function detailOf(name) {
+  const cached = model.details.get(name)?.detail;
+  if (!cached) return undefined;
+  const detail = { ...cached, ...model.elections.get(name), gap_ms: cached.gap_ms, idle_ms: cached.idle_ms };
+  const [last, previous] = [lastKnownLeader(cached), cached.history?.at(-1)];
+  if (!last || !previous?.ended || previous.unknown_ms || cached.gap_ms == null) return detail;
+  // A node without a quorum omits the leader, and so counts the failover before it as part of the previous tenure.
+  const since = Date.parse(last.since);
+  const ledUntil = new Date(Math.max(Date.parse(previous.started), since - cached.gap_ms)).toISOString();
+  return { ...detail, idle_ms: since - Date.parse(previous.ended), history: [...cached.history.slice(0, -1), { ...previous, led_until: ledUntil }] };
+}
+
+/** Who led before an outage, while it lasts. @param {Detail | undefined} detail */
+export const lastKnownLeader = (detail) => (detail?.view === 'unknown' ? detail.last_known_leader : null);
 
 /** Undefined until the next poll, for a new election. @param {string} name */
 export const healthOf = (name) => model.conditions.get(name)?.health;

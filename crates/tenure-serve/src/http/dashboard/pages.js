@@ -1,7 +1,7 @@
 // @ts-check
 // The elections, nodes and operators pages.
 
-import { commandLine, healthOf, isProblem, leaseOf, unreachableVoters, model } from './model.js';
+import { commandLine, detailOf, healthOf, isProblem, lastKnownLeader, leaseOf, unreachableVoters, model } from './model.js';
 import { timestamp, stat, gantt, ending, gapBefore, leaseStatus, lengthOf, electionUrl, longestGap, el, connectivityMatrix, historyTimeline, elapsed, formatDuration, failoverSteps, table, windowFor } from './pictures.js';
 import { jobStats, runCells, runsSection, workState } from './work.js';
 
@@ -14,6 +14,8 @@ import { jobStats, runCells, runsSection, workState } from './work.js';
 const MAX_TIMELINES = 60;
 /** Number of runs per job in the list. */
 const RUNS_IN_LIST = 12;
+/** How long PostgreSQL and Redis can list a standby that has died. */
+const STANDBY_LIFETIME_MS = 60_000;
 
 /** The order of the list. A late renewal may be `ok`. @type {(string | undefined)[]} */
 const SEVERITIES = ['critical', 'unknown', 'warning', 'ok'];
@@ -40,6 +42,12 @@ function leaderOf(election) {
   if (!leader) return el('span', { class: 'quiet' }, !model.conditions.size || healthOf(election.election)?.kind === 'service' ? '○ no leader' : ['○ idle', lastEnd(election)].flat());
   const value = leader.value && leader.value !== leader.id ? leader.value : null;
   return el('span', { title: `${leader.id}${value ? `: ${value}` : ''}, token ${leader.token}` }, el('span', { class: 'dot' }, '●'), ` ${leader.id}`, value && el('span', { class: 'value' }, ` ${value}`));
+}
+
+/** Who led before the outage, and when that was last confirmed. @param {string} name */
+function lastKnown(name) {
+  const last = lastKnownLeader(detailOf(name));
+  return last && el('span', { title: `token ${last.token}` }, last.id, el('span', { class: 'value' }, ' seen ', elapsed(last.seen), ' ago'));
 }
 
 const paused = () => el('span', { class: 'bad' }, '❚❚ paused');
@@ -108,19 +116,19 @@ function summary(names) {
   const cluster = model.cluster;
   const isKnown = names.length ? [...model.elections.values()].every((election) => election.view !== 'unknown') : model.isEmpty;
   return el('dl', {},
-    names.length > 0 && !model.conditions.size && stat('Work', el('span', { class: 'quiet' }, 'unknown')),
+    names.length > 0 && (!model.conditions.size || names.every((name) => healthOf(name)?.condition === 'unknown')) && stat('Work', el('span', { class: 'quiet' }, 'unknown')),
     failing > 0 && stat('Work failing', el('span', { class: 'bad' }, failing)),
     leaderless > 0 && stat('Waiting for a leader', el('span', { class: 'bad' }, leaderless)),
     warnings > 0 && stat('Warnings', el('span', { class: 'bad' }, warnings)),
     stat('With a leader', isKnown ? count(isLed) : el('span', { class: 'quiet' }, 'unknown')),
     idle > 0 && stat('Idle', el('span', { class: 'quiet' }, idle)),
     cluster && quorumStats(cluster),
-    cluster && stat('Processes', clusterValue(cluster.sessions, false)));
+    cluster && stat('Processes', (cluster.may_fail ?? 0) < 0 ? el('span', { class: 'quiet' }, 'unknown') : clusterValue(cluster.sessions, false)));
 }
 
 /** @param {Election[]} elections */
 const detailsOf = (elections) => elections.flatMap((election) => {
-  const detail = model.details.get(election.election)?.detail;
+  const detail = detailOf(election.election);
   return detail?.history ? [detail] : [];
 });
 
@@ -128,6 +136,7 @@ const detailsOf = (elections) => elections.flatMap((election) => {
 function partitionsRow(name, begin, draw) {
   const partitions = partitionsOf(name);
   const leaders = [...new Set(partitions.flatMap((partition) => partition.leader?.id ?? []))].sort();
+  const isKnown = partitions.every((partition) => partition.view !== 'unknown');
   const expand = (/** @type {Event} */ event) => {
     event.preventDefault();
     model.filter = `${name}/`;
@@ -136,8 +145,8 @@ function partitionsRow(name, begin, draw) {
   };
   return { kind: needsAttention(name) ? 'ill' : leaders.length ? undefined : 'quiet', cells: [
     el('a', { href: '#/', title: 'Show each partition', onclick: expand }, `${name}/…`),
-    leaders.length ? el('span', { title: leaders.join(', ') }, el('span', { class: 'dot' }, '●'), ` ${leaders.join(', ')}`) : el('span', { class: 'quiet' }, '○ no leader'),
-    workState(name), '–', '–', '–', null, longestGap(detailsOf(partitions), begin),
+    leaders.length ? el('span', { title: leaders.join(', ') }, el('span', { class: 'dot' }, '●'), ` ${leaders.join(', ')}`) : el('span', { class: 'quiet' }, isKnown ? '○ no leader' : '? unknown'),
+    isKnown && workState(name) || '–', '–', '–', '–', null, longestGap(detailsOf(partitions), begin),
   ] };
 }
 
@@ -148,9 +157,10 @@ function electionRow(election, window) {
   const isQuiet = election.view === 'unknown' || !election.leader && !election.candidates && !needsAttention(name);
   const isFresh = Date.now() - (election.changedAt ?? 0) < 1000;
   const isKnown = election.view !== 'unknown';
+  const last = lastKnownLeader(detailOf(name));
   return { kind: isQuiet ? 'quiet' : needsAttention(name) ? 'ill' : isFresh ? 'fresh' : undefined, cells: [
     el('a', { href: electionUrl(name), title: name }, name),
-    el('span', {}, election.paused && [paused(), ' '], leaderOf(election)),
+    el('span', {}, election.paused && [paused(), ' '], leaderOf(election), last && `, was ${last.id}`),
     isKnown && workState(name) || '–',
     election.leader ? elapsed(election.leader.since) : '–',
     leaseStatus(election),
@@ -195,26 +205,44 @@ export function electionsPage({ loadDetail, loadRuns, draw }) {
     rows.length ? table(headers, rows, 'elections') : el('p', { class: 'quiet' }, emptyMessage), more];
 }
 
+/** The entry of a leader that was just lost may date from before its tenure. @param {import('./model.js').Candidate} candidate @param {import('./model.js').Detail} detail */
+function eligibility(candidate, { history }) {
+  const tenure = history.filter(({ id }) => id === candidate.id).at(-1);
+  const mayBeDead = tenure && !tenure.ended && Date.now() - Date.parse(tenure.started) < STANDBY_LIFETIME_MS;
+  if (mayBeDead) return el('span', { class: 'quiet' }, '? lost as the leader, and may be down');
+  return candidate.eligible ? 'eligible' : el('span', { class: 'bad' }, 'not eligible');
+}
+
+/** @param {Election} election */
+function noStandbysText({ view, leader, paused: isPaused }) {
+  if (view === 'unknown') return 'The standbys are unknown.';
+  if (leader) return 'No other candidate: if the leader fails, the election stays without one.';
+  return model.onlyLeases && !isPaused ? 'The standbys are unknown while nobody leads.' : 'No candidates.';
+}
+
 /** @param {string} name @param {PageCallbacks} callbacks */
 export function electionPage(name, { loadDetail, loadRuns, confirmAction }) {
   loadDetail(name);
   loadRuns(name);
-  const cached = model.details.get(name);
+  const detail = detailOf(name);
   const title = el('h1', {}, name);
-  if (!cached?.detail) return [title, el('p', { class: 'quiet' }, cached?.loadError ?? 'Loading …')];
-  const detail = { ...cached.detail, ...model.elections.get(name), gap_ms: cached.detail.gap_ms, idle_ms: cached.detail.idle_ms };
-  const work = detail.view !== 'unknown' && workState(name);
+  if (!detail) return [title, el('p', { class: 'quiet' }, model.storeError ? 'The state of this election is unknown.' : model.details.get(name)?.loadError ?? 'Loading …')];
+  const isKnown = detail.view !== 'unknown';
+  const work = isKnown && workState(name);
+  const last = lastKnown(name);
   const job = model.jobs.get(name);
   const isBetweenRuns = isJob(name) && detail.view === 'vacant' && !detail.candidates;
   const facts = el('dl', {},
     work && stat('Work', work), job?.last_run && jobStats(job),
-    !isBetweenRuns && [stat('Leader', leaderOf(detail)), stat('Token', String(detail.leader?.token ?? '–')),
+    !isBetweenRuns && stat('Leader', leaderOf(detail)), last && stat('Last known leader', last),
+    !isBetweenRuns && isKnown && [stat('Token', String(detail.leader?.token ?? '–')),
       stat('For', detail.leader ? elapsed(detail.leader.since) : '–'), stat('Lease', leaseStatus(detail))],
     detail.paused && stat('Paused', el('span', { class: 'bad' }, '❚❚ no new leader will be elected')),
     detail.handover && stat('Asked', `to hand over${detail.handover.to ? ` to ${detail.handover.to}` : ''}`),
     detail.revoked && stat('Evicted', 'the successor waits until this leader has stopped'));
-  if (!detail.history) return [title, facts, runsSection(name), !job && el('p', { class: 'quiet' }, 'This store reports no standbys or history.')];
-  const waiting = detail.waiting.filter((candidate) => candidate.id !== detail.leader?.id);
+  if (!isKnown && !job && healthOf(name)?.kind === 'job') return [title, facts, el('p', { class: 'quiet' }, 'The runs are unknown.')];
+  if (!detail.history) return [title, facts, runsSection(name), !job && el('p', { class: 'quiet' }, isKnown && !model.storeError ? 'This store reports no standbys or history.' : 'The standbys and the history are unknown.')];
+  const waiting = isKnown ? detail.waiting.filter((candidate) => candidate.id !== detail.leader?.id) : [];
   const actionButton = (/** @type {ActionName} */ action, /** @type {string} */ text) => el('button', { onclick: () => confirmAction(action, name) }, text);
   const former = [...detail.history].reverse().map((tenure) => ({ cells: [
     tenure.id, tenure.token, timestamp(tenure.started),
@@ -222,26 +250,27 @@ export function electionPage(name, { loadDetail, loadRuns, confirmAction }) {
     ending(tenure), gapBefore(tenure),
   ] }));
   const row = (/** @type {import('./model.js').Candidate} */ candidate) => ({ cells: [
-    candidate.id, candidate.value === candidate.id ? '' : candidate.value, candidate.priority, candidate.rank, candidate.eligible ? 'eligible' : el('span', { class: 'bad' }, 'not eligible'),
+    candidate.id, candidate.value === candidate.id ? '' : candidate.value, candidate.priority, candidate.rank, eligibility(candidate, detail),
   ] });
   const head = [title, facts,
-    el('div', { class: 'tools' }, detail.leader && !detail.paused && waiting.length > 0 && actionButton('transfer', 'Hand over …'),
+    isKnown && el('div', { class: 'tools' }, detail.leader && !detail.paused && waiting.length > 0 && actionButton('transfer', 'Hand over …'),
       detail.paused ? actionButton('resume', 'Resume …') : actionButton('pause', 'Pause …'), detail.leader && actionButton('evict', 'Evict the leader …')),
     runsSection(name)];
   const queue = [el('h2', {}, 'Standbys'),
     waiting.length ? table([['Candidate', 'name'], ['Value', 'name'], ['Priority', 'short'], ['Rank', 'short'], ['', 'short']], waiting.map(row))
-      : el('p', { class: 'quiet' }, detail.leader ? 'No other candidate: if the leader fails, the election stays without one.' : 'No candidates.'),
+      : el('p', { class: 'quiet' }, noStandbysText(detail)),
+    model.onlyLeases && waiting.length > 0 && el('p', { class: 'quiet' }, 'On this store, a standby that has died stays listed for about a minute.'),
     detail.banned.length > 0 && el('p', {}, `Banned: ${detail.banned.join(', ')}`)];
   if (isJob(name)) return [...head, waiting.length + detail.banned.length > 0 && queue];
   return [...head, gantt(detail), failoverSteps(detail), queue,
     el('h2', {}, 'Previous leaders'),
     former.length ? table([['Leader', 'name'], ['Token', 'short'], ['From', 'short'], ['For', 'short'], ['Ended', 'short'], ['Gap before', 'short']], former)
-      : el('p', { class: 'quiet' }, detail.leader ? 'This is the first tenure.' : 'No candidate has led yet.')];
+      : el('p', { class: 'quiet' }, !isKnown || model.onlyLeases ? 'No earlier tenure is recorded.' : detail.leader ? 'This is the first tenure.' : 'No candidate has led yet.')];
 }
 
 export function nodesPage() {
   const cluster = model.cluster;
-  if (!cluster) return [el('h1', {}, 'Nodes'), el('p', { class: 'quiet' }, 'Loading …')];
+  if (!cluster) return [el('h1', {}, 'Nodes'), el('p', { class: 'quiet' }, model.onlyLeases ? 'This store has no Tenure nodes.' : model.isClusterStale ? 'The nodes are unknown.' : 'Loading …')];
   const seesVoters = cluster.voters_heard != null;
   const rows = cluster.members.map((node) => {
     // Voters connect to each other. A non-voter connects to one voter, and only that voter sees it.
@@ -251,7 +280,7 @@ export function nodesPage() {
     return { kind: isExpected && !node.reachable ? 'ill' : undefined, cells: [node.node, role, node.node === cluster.node ? el('span', { class: 'quiet' }, '● this node') : reachability, node.addr, node.zone ?? '–'] };
   });
   return [el('h1', {}, 'Nodes'),
-    el('dl', {}, quorumStats(cluster), stat('Quorum leader', cluster.quorum_leader ?? el('span', { class: 'bad' }, 'none')), stat('Term', String(cluster.term)),
+    el('dl', {}, quorumStats(cluster), stat('Quorum leader', cluster.quorum_leader ?? el('span', { class: 'bad' }, 'unknown')), stat('Term', String(cluster.term)),
       stat('Last contact with quorum', cluster.contact_age_ms == null ? 'never' : `${formatDuration(Math.ceil(cluster.contact_age_ms / 100) * 100)} ago`)),
     table([['Node', 'name'], ['Role', 'short'], ['Status', 'short'], ['Address', 'name'], ['Zone', 'short']], rows),
     connectivityMatrix(cluster.members.filter((node) => node.role === 'voter'))];
@@ -267,5 +296,5 @@ export function operatorsPage() {
   ] }));
   const from = begin && el('p', { class: 'quiet' }, 'This list begins at ', timestamp(begin), ', when the server started.');
   return [el('h1', {}, 'Operator actions'),
-    rows.length ? table([['When', 'short'], ['Election', 'name'], ['What', 'short'], ['Whom', 'name'], ['Token', 'short']], rows) : el('p', {}, 'No operator actions yet.'), from];
+    rows.length ? table([['When', 'short'], ['Election', 'name'], ['What', 'short'], ['Whom', 'name'], ['Token', 'short']], rows) : el('p', {}, begin && !model.onlyLeases ? 'No operator actions yet.' : 'The operator actions are unknown.'), !model.onlyLeases && from];
 }

@@ -1,11 +1,11 @@
 // @ts-check
 // UI components. Server data is always inserted as text, never as markup.
 
-import { leaseOf } from './model.js';
+import { lastKnownLeader, leaseOf } from './model.js';
 
 /** @typedef {import('./model.js').PastTenure} PastTenure */
 /** @typedef {import('./model.js').Detail} Detail */
-/** @typedef {PastTenure & {from: number, to: number, failover: number, gap: number}} Tenure */
+/** `bound` is set if the real length is not `to - from`. @typedef {PastTenure & {from: number, to: number, failover: number, gap: number, bound?: 'at least' | 'at most'}} Tenure */
 /** @typedef {Node | string | number | false | null | undefined} Child */
 
 const DAY = 24 * 3600 * 1000;
@@ -98,19 +98,30 @@ export function table(headers, rows, kind) {
  * @returns {Tenure[]}
  */
 function tenuresOf(detail) {
-  const leader = detail.leader;
+  const last = lastKnownLeader(detail);
+  const leader = detail.leader ?? (detail.history.some(({ token }) => token === last?.token) ? null : last);
+  const outage = last && { led_until: last.seen, unknown_ms: Math.max(1, Date.now() - Date.parse(last.seen)) };
   /** @type {PastTenure[]} */
-  const current = leader ? [{ id: leader.id, token: leader.token, started: leader.since, ended: null, reason: null, gap_ms: detail.gap_ms, gap_cause: detail.gap_cause, idle_ms: detail.idle_ms }] : [];
+  const current = leader ? [{ id: leader.id, token: leader.token, started: leader.since, ended: null, reason: null, gap_ms: detail.gap_ms, gap_cause: detail.gap_cause, idle_ms: detail.idle_ms, ...outage }] : [];
   const all = [...detail.history, ...current];
   return all.map((tenure, index) => {
     const from = Date.parse(tenure.started);
     const next = all[index + 1];
+    // An external store does not know when a leader was lost: at the latest, when the next one began.
+    if (tenure.reason && !tenure.ended) return { ...tenure, from, to: Math.max(from, next ? Date.parse(next.started) : Date.now()), unknown_ms: 0, gap: 0, failover: 0, bound: 'at most' };
     const end = tenure.led_until ?? tenure.ended;
     const to = end ? Date.parse(end) : Date.now();
     const unknown = tenure.unknown_ms ?? 0;
     const gap = Math.max(next?.gap_ms ?? 0, unknown);
-    return { ...tenure, from, to: Math.max(from, to), gap, failover: next?.idle_ms === 0 || next?.gap_cause ? gap - unknown : 0 };
+    return { ...tenure, from, to: Math.max(from, to), gap, failover: next?.idle_ms === 0 || next?.gap_cause ? gap - unknown : 0, bound: unknown ? 'at least' : undefined };
   });
+}
+
+/** The total length of these tenures since `begin`, as far as it is known. @param {Tenure[]} tenures @param {number} [begin] */
+function totalLength(tenures, begin = 0) {
+  const total = tenures.reduce((sum, tenure) => sum + Math.max(0, tenure.to - Math.max(begin, tenure.from)), 0);
+  const bounds = [...new Set(tenures.flatMap((tenure) => tenure.bound ?? []))];
+  return bounds.length > 1 || bounds.length && !total ? 'unknown' : [...bounds, formatDuration(total)].join(' ');
 }
 
 /** Why a tenure ended, in the words of `tenure history`. @param {PastTenure} tenure */
@@ -145,10 +156,10 @@ function timeline(bars, begin, label) {
 
 /** @param {Tenure} tenure */
 const ledBar = (tenure) => ({
-  kind: 'led',
+  kind: tenure.bound === 'at most' ? 'uncertain' : 'led',
   from: tenure.from,
   to: tenure.to,
-  title: `${tenure.id} led for ${tenure.reason && !tenure.ended ? 'an unknown time' : formatDuration(tenure.to - tenure.from)} with token ${tenure.token}${tenure.reason ? `: ${ending(tenure)}` : ''}`,
+  title: `${tenure.id} led for ${totalLength([tenure]).replace('unknown', 'an unknown time')} with token ${tenure.token}${tenure.reason ? `: ${ending(tenure)}` : ''}`,
 });
 
 /** When the gap after a tenure began. @param {Tenure} tenure */
@@ -187,6 +198,7 @@ export function historyTimeline(detail, { begin, name }) {
  */
 export function longestGap(details, begin) {
   const gaps = details.flatMap((detail) => {
+    if (detail.view === 'unknown') return [Infinity];
     const isContinuous = detail.work ? detail.work.kind === 'service' : detail.leader;
     const tenures = tenuresSince(detail, begin);
     return tenures.flatMap((tenure, index) => {
@@ -211,8 +223,8 @@ export function gantt(detail) {
   const recent = tenuresSince(detail, begin);
   const rows = [...new Set(recent.map((tenure) => tenure.id))].sort().map((id) => {
     const own = recent.filter((tenure) => tenure.id === id);
-    const led = own.reduce((sum, tenure) => sum + Math.max(0, tenure.to - Math.max(begin, tenure.from)), 0);
-    return { cells: /** @type {Child[]} */ ([id, formatDuration(led), timeline(own.map(ledBar), begin, `${id} led ${own.length} times, ${formatDuration(led)} in total`)]) };
+    const led = totalLength(own, begin);
+    return { cells: /** @type {Child[]} */ ([id, led, timeline(own.map(ledBar), begin, `${id} led ${own.length} times, ${led} in total`)]) };
   });
   for (const [name, bars] of Object.entries({ failovers: gapBars(recent), unknown: unknownBars(recent) })) {
     const total = formatDuration(bars.reduce((sum, bar) => sum + bar.to - bar.from, 0));

@@ -20,6 +20,9 @@ const RESULT_SYMBOLS = { succeeded: '', running: '▸', failed: '✕', timed_out
 /** The same for conditions. Other problems get a triangle. @type {Record<string, string>} */
 const CONDITION_SYMBOLS = { succeeded: '✓', restarting: '↻', restarted: '↻', retrying: '↻', failed: '✕', stopped: '✕', leaderless: '✕', unreadable: '✕' };
 
+/** Why a service failed, in the words of `tenure status`. @type {Record<string, string>} */
+const FAILURE_REASONS = { vanished: 'killed or cut off', check_failed: 'health check failed', promote_failed: '--on-promote failed', crashed: 'crashed' };
+
 /** @param {{exit_code?: number | null, signal?: number | null}} exit */
 const exitStatus = ({ exit_code: code, signal }) => (signal != null ? `signal ${signal}` : code != null ? `code ${code}` : null);
 
@@ -33,8 +36,11 @@ function resultText(run) {
 /** @param {Run} run */
 const hasFailed = (run) => run.result !== 'succeeded' && run.result !== 'running';
 
+/** Nobody knows when a lost run ended. @param {Run} run */
+const took = (run) => (run.duration_ms == null ? 'unknown' : formatDuration(run.duration_ms));
+
 /** @param {Run} run */
-const describe = (run) => `${new Date(run.started).toLocaleString()} on ${run.host}: ${resultText(run)}, ${formatDuration(run.duration_ms)}`;
+const describe = (run) => `${new Date(run.started).toLocaleString()} on ${run.host}: ${resultText(run)}, duration ${took(run)}`;
 
 /** @param {Run | null | undefined} run */
 const ago = (run) => (run ? el('span', {}, elapsed(run.ended ?? run.started), ' ago') : 'never');
@@ -45,7 +51,7 @@ const lastSuccess = (job) => (job.has_future_run && job.last_success ? new Date(
 /** The condition in a few words, and the details quietly beside it. @param {import('./model.js').Health} health @param {any[]} details */
 function state(health, details) {
   const symbol = CONDITION_SYMBOLS[health.condition] ?? (isProblem(health) ? '▲' : '');
-  const quiet = el('span', { class: 'value' }, details.filter(Boolean).flatMap((detail, index) => [index ? ', ' : ' ', detail]).flat());
+  const quiet = el('span', { class: 'value' }, details.filter(Boolean).flatMap((detail, index) => [index && detail[0] !== '(' ? ', ' : ' ', detail]).flat());
   return el('span', { title: `${health.label}${quiet.textContent}` }, el('span', { class: isProblem(health) ? 'bad' : 'quiet' }, `${symbol} ${health.label}`.trim()), quiet);
 }
 
@@ -67,7 +73,7 @@ function serviceDetails(service, health) {
   return [health.condition === 'led' && service.state, health.condition === 'restarting' && service.state === 'running' && 'running again',
     (isProblem(health) || service.state === 'exited') && exitStatus(service) && `last exit with ${exitStatus(service)}`,
     service.restarts && `${service.restarts} ${service.restarts === 1 ? 'restart' : 'restarts'}`,
-    failure && Date.now() - Date.parse(failure.at) < FAILURE_SHOWN_MS && `${failure.reason.replace('_', ' ')} on ${failure.id}`];
+    failure && Date.now() - Date.parse(failure.at) < FAILURE_SHOWN_MS && `(last failure: ${FAILURE_REASONS[failure.reason] ?? 'failed'} on ${failure.id})`];
 }
 
 /** The state of an election's work, or null if there is nothing to say beyond who leads. @param {string} name */
@@ -96,8 +102,9 @@ function durationBars(runs) {
     const height = Math.max(3, 100 * (run.duration_ms ?? 0) / longest);
     return el('rect', { class: run.result, x: 10 * index + 1, y: (100 - height).toFixed(1), width: 8, height: height.toFixed(1) }, el('title', {}, describe(run)));
   });
-  const chart = el('svg', { class: 'durations', viewBox: `0 0 ${10 * MAX_RUNS} 100`, preserveAspectRatio: 'none', role: 'img', 'aria-label': `Durations of ${runs.length} runs, up to ${formatDuration(longest)}` }, bars);
-  return { chart, longest };
+  const text = runs.some((run) => run.duration_ms != null) ? formatDuration(longest) : 'unknown';
+  const chart = el('svg', { class: 'durations', viewBox: `0 0 ${10 * MAX_RUNS} 100`, preserveAspectRatio: 'none', role: 'img', 'aria-label': `Durations of ${runs.length} runs, the longest: ${text}` }, bars);
+  return { chart, longest: text };
 }
 
 const legend = () => el('p', { class: 'quiet legend runs' }, Object.entries(RESULT_SYMBOLS).map(([result, symbol]) => el('span', {}, el('i', { class: result }, symbol), result.replace('_', ' '))));
@@ -107,7 +114,7 @@ export function jobsPage(loadRuns) {
   const title = el('h1', {}, 'Jobs');
   const jobs = [...model.jobs.values()];
   if (model.jobsError) return [title, el('p', { class: 'quiet' }, model.jobsError)];
-  if (!jobs.length) return [title, el('p', { class: 'quiet' }, 'No runs are recorded. Once all nodes and hosts have 0.1.3 or later, record one with: ', el('code', {}, `${commandLine('tenure run NAME --once-per 1d')} -- COMMAND`))];
+  if (!jobs.length) return [title, el('p', { class: 'quiet' }, 'No runs are recorded. Run a job with: ', el('code', {}, `${commandLine('tenure run NAME --once-per 1d')} -- COMMAND`))];
   jobs.slice(0, MAX_CHARTS).forEach((job) => loadRuns(job.election));
   const count = (/** @type {string} */ state) => jobs.filter((job) => job.state === state).length;
   // Problems are listed first, so a truncated list that reaches a success has all of them.
@@ -120,7 +127,7 @@ export function jobsPage(loadRuns) {
     return { kind: isProblem(job.health) ? 'ill' : undefined, cells: [
       el('a', { href: electionUrl(job.election), title: job.election }, job.election), state(job.health, [...jobDetails(job), job.failed_runs && run && !hasFailed(run) && !isProblem(job.health) && `${job.failed_runs} failed before`, job.missed_ticks && `${job.missed_ticks} missed`, job.paused && job.health.condition !== 'paused' && 'paused']),
       runs.length > 0 && el('div', { class: 'history' }, durationBars(runs).chart, runCells(job.election)),
-      run?.host ?? '–', run ? timestamp(run.started) : '–', formatDuration(run?.duration_ms), run ? lastSuccess(job) : '–',
+      run?.host ?? '–', run ? timestamp(run.started) : '–', run ? took(run) : '–', run ? lastSuccess(job) : '–',
     ] };
   });
   return [title,
@@ -143,11 +150,11 @@ export function runsSection(name) {
   if (!job || !runs.length) return [];
   const { chart, longest } = durationBars(runs);
   const rows = [...runs].reverse().map((run) => ({ cells: [
-    run.slot || '–', el('span', { class: hasFailed(run) ? 'bad' : null }, resultText(run)), run.attempt, run.host, run.token, timestamp(run.started), formatDuration(run.duration_ms),
+    run.slot || '–', el('span', { class: hasFailed(run) ? 'bad' : null }, resultText(run)), run.attempt, run.host, run.token, timestamp(run.started), took(run),
   ] }));
   const gaps = [...job.gaps ?? []].reverse().map((gap) => ({ cells: [gap.first, gap.last, gap.count] }));
   const missed = gaps.length ? [el('h2', {}, 'Missed ticks'), table([['First', 'name'], ['Last', 'name'], ['Ticks', 'short']], gaps)] : [];
   return [...missed, el('h2', {}, 'Runs'),
-    el('figure', { class: 'history' }, el('figcaption', { class: 'quiet' }, `Longest run: ${formatDuration(longest)}`), chart, runCells(name)),
+    el('figure', { class: 'history' }, el('figcaption', { class: 'quiet' }, `Longest run: ${longest}`), chart, runCells(name)),
     table([['Slot', 'name'], ['Result', 'short'], ['Attempt', 'short'], ['Host', 'name'], ['Token', 'short'], ['Started', 'short'], ['Took', 'short']], rows)];
 }

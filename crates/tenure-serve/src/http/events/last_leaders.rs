@@ -1,0 +1,49 @@
+//! Remembers who led, because neither a store nor a node says so during an outage.
+
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tenure_core::{ByName, CandidateId, ElectionName, Token, View, WallTime};
+use tenure_quorum::clock;
+
+use crate::json::rfc3339;
+
+/// An agent may never see the end of a lock, so the table starts afresh at this size.
+const MAX_ELECTIONS: usize = 1 << 16;
+
+#[derive(Debug)]
+struct LastLeader {
+    id: CandidateId,
+    token: Token,
+    since: WallTime,
+    seen: WallTime,
+}
+
+/// The leader of each election that had one when this process last knew its state.
+#[derive(Debug, Default)]
+pub(crate) struct LastLeaders(Mutex<ByName<LastLeader>>);
+
+impl LastLeaders {
+    pub(super) fn record(&self, election: &ElectionName, view: &View) {
+        let mut leaders = self.0.lock();
+        if leaders.len() >= MAX_ELECTIONS {
+            *leaders = ByName::default();
+        }
+        if let Some(leader) = view.leader() {
+            let (id, seen) = (leader.id.clone(), clock::wall_time());
+            let last = LastLeader { id, token: leader.token, since: leader.since, seen };
+            leaders.insert(election.clone(), last);
+        } else if *view == View::Vacant {
+            leaders.remove(election);
+        }
+    }
+
+    /// A node reports every change, so its leader still led at `confirmed_at`, the node's last
+    /// contact with a quorum.
+    pub(crate) fn to_json(&self, election: &ElectionName, confirmed_at: Option<WallTime>) -> Value {
+        let last = self.0.lock().get(election).map(|LastLeader { id, token, since, seen }| {
+            let seen = confirmed_at.map_or(*seen, |at| at.max(*seen));
+            json!({ "id": id, "token": token, "since": rfc3339(*since), "seen": rfc3339(seen) })
+        });
+        json!({ "last_known_leader": last })
+    }
+}
