@@ -162,6 +162,8 @@ pub(crate) fn tree() -> clap::Command {
 mod doc_examples;
 mod help_layout;
 #[cfg(test)]
+mod reference;
+#[cfg(test)]
 mod released;
 
 #[cfg(test)]

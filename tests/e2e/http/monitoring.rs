@@ -97,13 +97,11 @@ fn alert_rules_pass_promtool_and_are_documented() {
     let read = |path: &str| std::fs::read_to_string(format!("{MONITORING}/{path}")).unwrap();
     let rules = read("alerts.yml");
     let tests = read("alerts_test.yml");
-    let manual = read("../docs/monitoring.md");
+    let manual = read("../docs/reference/alerts.md");
     for rule in rules.split("- alert: ").skip(1) {
         let name = rule.lines().next().unwrap();
         assert!(tests.contains(&format!("alertname: {name}")), "{name} has no test");
-        assert!(
-            manual.contains(&format!("| `{name}` |")),
-            "docs/monitoring.md does not say what to do"
-        );
+        assert!(rule.contains("description: "), "{name} does not say what to do");
+        assert!(manual.contains(&format!("## {name}\n")), "{name} is not in the reference");
     }
 }

@@ -1,4 +1,4 @@
-//! Checks that every `tenure` command line in the README and under `docs/` parses.
+//! Checks that every `tenure` command line in the README and the hand-written pages parses.
 
 use std::{
     fs,
@@ -47,8 +47,12 @@ fn shell_split(line: &str) -> Vec<String> {
     let dir = tempfile::tempdir().unwrap();
     let args_file = dir.path().join("words");
     let script = format!("exec 3>'{}'\n{script}", args_file.display());
-    let output =
-        Command::new("bash").args(["-c", &script]).env("TENURE_TOKEN", "7").output().unwrap();
+    let output = Command::new("bash")
+        .args(["-c", &script])
+        .env("TENURE_TOKEN", "7")
+        .current_dir(&dir)
+        .output()
+        .unwrap();
     let text = fs::read_to_string(args_file).unwrap();
     assert!(!text.is_empty(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     text.split_terminator('\0').map(str::to_owned).collect()
@@ -62,7 +66,11 @@ fn every_command_line_in_the_docs_parses() {
     let mut errors = Vec::new();
     let mut command_count = 0;
     for page in pages {
-        for call in extract_commands(&fs::read_to_string(&page).unwrap()) {
+        let text = fs::read_to_string(&page).unwrap();
+        if text.starts_with(super::reference::MARKER) {
+            continue;
+        }
+        for call in extract_commands(&text) {
             let substitute = |call: String, (name, value): &(&str, &str)| call.replace(name, value);
             let args = shell_split(&PLACEHOLDERS.iter().fold(call.clone(), substitute));
             let parsed =
