@@ -3,7 +3,7 @@
 
 // Edge cases:
 // - A new process, and the SQL that Tenure prints, tell dropped tables from their first use by the
-//   last statements of the other connections, and by that empty setting. They can miss a former
+//   last statements of the other connections, and by the probe's setting. They can miss a former
 //   leader that is disconnected, is of 0.1.8 or earlier, has another role, or has used only other
 //   sessions of a busy pool. The new process then leads at once, and overlaps with that leader
 //   until the leader's next renewal, or the end of its lease. Emptying only `tenure_lease` has the

@@ -56,6 +56,6 @@ mod tests {
         for bad in ["a/b.rs::gran", "a/c.rs::grant", "bug:drift", "bug:fence"] {
             assert_eq!(count(bad), 1, "{bad}");
         }
-        assert!(rules(&Files::new()).is_empty());
+        assert_eq!(rules(&Files::new()).len(), 1, "a moved page must not go unchecked");
     }
 }

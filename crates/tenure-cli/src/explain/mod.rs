@@ -78,7 +78,8 @@ fn fill_placeholders(template: &str) -> String {
         let name = variable.split('|').next().unwrap_or_default().trim();
         match name.strip_prefix("$labels.") {
             Some(label) => text.push_str(&label.to_uppercase()),
-            None => text.push('N'),
+            None if name.contains("$value") && !name.starts_with("if ") => text.push('N'),
+            None => {}
         }
         text.push_str(rest);
     }

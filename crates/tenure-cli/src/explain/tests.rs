@@ -200,6 +200,7 @@ fn alerts_have_a_meaning_and_a_next_step() {
     let alert = &find("ElectionLeaderless")[0];
     assert_eq!((alert.kind, alert.means.as_str()), ("alert", "No leader for ELECTION."));
     assert!(alert.next.as_ref().unwrap().contains("tenure status ELECTION"), "{alert:?}");
+    assert_eq!(find("DiskSlow")[0].means, "The disk of INSTANCE takes N or more for a write.");
     for part in ["tenure_failover_seconds_bucket", "etcd_disk_wal_fsync_duration_seconds_sum"] {
         assert_eq!(find(part)[0].kind, "metric", "{part}");
     }

@@ -6,7 +6,7 @@
 //   disconnected. `tenure_downtime_seconds_total` is replicated, so it survives a restart. It
 //   covers only services, and omits an ordinary failover to a standby, which
 //   `tenure_failover_seconds` measures.
-// - It counts those changes only if some scrape names no elections.
+// - An agent counts leader changes only if some scrape names no elections.
 
 use tenure_core::View;
 

@@ -125,10 +125,8 @@ fn with_tenure_inside_the_work_ends_with_the_container() {
 fn dockerfile_builds_an_image_that_hands_over() {
     let Some(mut sandbox) = sandbox_with_podman() else { return };
     // The program under test is too large to copy into each layer, so it is mounted, and the image
-    // that `cargo xtask dist` would build has only a script that runs it.
-    sandbox.write("ops/program/tenure", "#!/bin/sh\nexec /under-test \"$@\"\n");
-    let image = concat!("tenure:", env!("CARGO_PKG_VERSION"));
-    sandbox.ok(&format!("tar -C program -c . | podman import --quiet - localhost/{image}"));
+    // has only a script that runs it.
+    sandbox.write("ops/tenure", "#!/bin/sh\nexec /under-test \"$@\"\n");
     let mut recipe = Recipe::from_page(PAGE, "Build an image");
     sandbox.write("ops/Dockerfile", recipe.take_file("Dockerfile"));
     sandbox.ok(recipe.next_block());

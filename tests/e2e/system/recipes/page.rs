@@ -98,7 +98,7 @@ fn every_recipe_is_tested_and_fits_on_a_screen() {
     assert_eq!(titles(RECIPES).collect::<BTreeSet<_>>(), known);
     for (title, text) in sections(RECIPES) {
         assert!(text.lines().count() <= 50, "{title} is longer than a screen");
-        assert!(text.contains("**Without it**"), "{title} does not say what it is for");
+        assert!(text.contains("**Without this recipe**"), "{title} does not say what it is for");
     }
     let export = format!("export TENURE_URL={} TENURE_CERTS={}\n", super::URL, super::CERTS);
     assert!(RECIPES.contains(&export));

@@ -124,4 +124,13 @@ fn unit_in_the_manual_runs_on_one_machine_at_a_time() {
     machines.run_lines(HOST, "systemctl stop billing");
     wait_for_log("works on host2");
     assert_eq!(show(&machines, "Result", "billing"), "success");
+
+    let jobs = include_str!("../../../../docs/jobs.md");
+    let settings = jobs.split("```").find_map(|block| block.strip_prefix("ini")).unwrap();
+    let unit = "/etc/systemd/system/billing.service";
+    machines.save(HOST, "# /srv/app/crontab\n@every 5s echo the job ran\n");
+    machines.run_lines(HOST, &format!("sed -i '/^Type=/d; /^ExecStart=/d' {unit}"));
+    machines.run_lines(HOST, &format!("echo '[Service]{settings}' >>{unit}"));
+    machines.run_lines(HOST, "systemctl daemon-reload; systemctl start billing");
+    wait_for_log("the job ran");
 }

@@ -71,6 +71,10 @@ pub(super) fn pages() -> impl Iterator<Item = (&'static str, String)> {
 
 fn list(kind: &str) -> String {
     let mut entries: Vec<_> = explain::all().filter(|entry| entry.kind == kind).collect();
+    for entry in &mut entries {
+        // Such a fragment matches only a format string in the source.
+        entry.words.retain(|word| !word.contains('{'));
+    }
     if !["exit", "warning", "error"].contains(&kind) {
         // Tenure's own metrics come before those that it exports under other programs' names.
         entries.sort_by_key(|entry| {
