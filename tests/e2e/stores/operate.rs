@@ -390,7 +390,7 @@ fn dashboard_shows_standbys_history_and_a_pause_of_a_store() {
         a.process.kill();
         // Regression: the chart said that it had led for 0 ms.
         browser.wait_until(r"/^a\s+at most/m.test(document.querySelector('.gantt')?.innerText)");
-        browser.wait_for_text("last failure: killed or cut off on a");
+        browser.wait_for_text("last failure on a: killed or cut off");
         assert_eq!(store.status("web")["history"][0]["ended"], Value::Null);
         store.run("pause web").expect(0);
         browser.wait_for_text("no new leader will be elected");

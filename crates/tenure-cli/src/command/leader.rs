@@ -238,12 +238,13 @@ fn show(
 
 /// Not every store can tell a typo from a vacant election.
 fn vacancy_note(election: &ElectionName, may_exist: bool) -> String {
-    let finding = if may_exist {
-        "is vacant: it has no leader"
-    } else {
-        "has no leader, and no earlier one is recorded"
-    };
-    format!("{election} {finding}; check the name with: tenure ls --all")
+    if may_exist {
+        return format!("{election} is vacant: it has no leader");
+    }
+    format!(
+        "{election} has no leader, and no earlier one is recorded; \
+         check the name, or see its partitions, with: tenure status {election}"
+    )
 }
 
 /// One node's view of the election.

@@ -107,6 +107,8 @@ fn lost_leader_is_neither_eligible_nor_credited_with_its_failover() {
         "view: 'unknown', last_known_leader: b, gap_ms: 4000, history: [{ ...a, ended: b.since }]",
     );
     assert!(text.contains("a led for 16 s") && text.contains("4.0 s without a leader"), "{text}");
+    let text = page("view: 'vacant', history: [a]");
+    assert!(text.contains("a led for an unknown time"), "{text}");
 }
 
 /// Regression: an external store does not know when a lost run ended, and the page said "1 ms".

@@ -25,11 +25,11 @@ $as $bin/initdb -D data -N -U app --pwfile password -A scram-sha-256
 echo "host all all 10.0.0.0/24 scram-sha-256" >>data/pg_hba.conf
 exec $as $bin/postgres -D data -h 10.0.0.9 -k ""'"#;
 
-/// Logs the body of each request.
-const WEBHOOK: &str = r#"python3 -u -c 'import http.server as h, urllib.parse as u
+/// Logs the text of each request.
+const WEBHOOK: &str = r#"python3 -u -c 'import http.server as h, json
 class Hook(h.BaseHTTPRequestHandler):
     def do_POST(self):
-        print(u.unquote_plus(self.rfile.read(int(self.headers["Content-Length"])).decode()))
+        print(json.loads(self.rfile.read(int(self.headers["Content-Length"])))["text"])
         self.send_response(204)
         self.end_headers()
 server = h.socketserver.TCPServer(("127.0.0.1", 9000), Hook)
@@ -142,7 +142,7 @@ fn follow_steps(sandbox: Sandbox, store: usize) -> Reader {
     let run_now = crontab.next_block();
     assert!(reader.sandbox.sh(&reader.script(&format!("touch broken\n{run_now}"))).is_none());
     reader.sandbox.wait_until("call of the webhook", |sandbox| {
-        sandbox.log("webhook").contains("text=shop/report failed with code 3")
+        sandbox.log("webhook").contains("shop/report failed with code 3")
     });
     reader.wait_for_exit_code(check, 2, "shop/report");
     assert!(reader.ok(&format!("rm broken\n{run_now}")).contains("succeeded"));

@@ -5,7 +5,7 @@ import { lastKnownLeader, leaseOf } from './model.js';
 
 /** @typedef {import('./model.js').PastTenure} PastTenure */
 /** @typedef {import('./model.js').Detail} Detail */
-/** `bound` is set if the real length is not `to - from`. @typedef {PastTenure & {from: number, to: number, failover: number, gap: number, bound?: 'at least' | 'at most'}} Tenure */
+/** `bound` is set if the real length is not `to - from`. @typedef {PastTenure & {from: number, to: number, failover: number, gap: number, bound?: 'at least' | 'at most' | 'unknown'}} Tenure */
 /** @typedef {Node | string | number | false | null | undefined} Child */
 
 const DAY = 24 * 3600 * 1000;
@@ -108,7 +108,7 @@ function tenuresOf(detail) {
     const from = Date.parse(tenure.started);
     const next = all[index + 1];
     // An external store does not know when a leader was lost: at the latest, when the next one began.
-    if (tenure.reason && !tenure.ended) return { ...tenure, from, to: Math.max(from, next ? Date.parse(next.started) : Date.now()), unknown_ms: 0, gap: 0, failover: 0, bound: 'at most' };
+    if (tenure.reason && !tenure.ended) return { ...tenure, from, to: Math.max(from, next ? Date.parse(next.started) : Date.now()), unknown_ms: 0, gap: 0, failover: 0, bound: next ? 'at most' : 'unknown' };
     const end = tenure.led_until ?? tenure.ended;
     const to = end ? Date.parse(end) : Date.now();
     const unknown = tenure.unknown_ms ?? 0;
@@ -121,7 +121,7 @@ function tenuresOf(detail) {
 function totalLength(tenures, begin = 0) {
   const total = tenures.reduce((sum, tenure) => sum + Math.max(0, tenure.to - Math.max(begin, tenure.from)), 0);
   const bounds = [...new Set(tenures.flatMap((tenure) => tenure.bound ?? []))];
-  return bounds.length > 1 || bounds.length && !total ? 'unknown' : [...bounds, formatDuration(total)].join(' ');
+  return bounds.length > 1 || bounds.includes('unknown') || bounds.length && !total ? 'unknown' : [...bounds, formatDuration(total)].join(' ');
 }
 
 /** Why a tenure ended, in the words of `tenure history`. @param {PastTenure} tenure */
@@ -156,7 +156,7 @@ function timeline(bars, begin, label) {
 
 /** @param {Tenure} tenure */
 const ledBar = (tenure) => ({
-  kind: tenure.bound === 'at most' ? 'uncertain' : 'led',
+  kind: tenure.bound === 'unknown' ? 'unknown' : tenure.bound === 'at most' ? 'uncertain' : 'led',
   from: tenure.from,
   to: tenure.to,
   title: `${tenure.id} led for ${totalLength([tenure]).replace('unknown', 'an unknown time')} with token ${tenure.token}${tenure.reason ? `: ${ending(tenure)}` : ''}`,

@@ -73,7 +73,7 @@ function serviceDetails(service, health) {
   return [health.condition === 'led' && service.state, health.condition === 'restarting' && service.state === 'running' && 'running again',
     (isProblem(health) || service.state === 'exited') && exitStatus(service) && `last exit with ${exitStatus(service)}`,
     service.restarts && `${service.restarts} ${service.restarts === 1 ? 'restart' : 'restarts'}`,
-    failure && Date.now() - Date.parse(failure.at) < FAILURE_SHOWN_MS && `(last failure: ${FAILURE_REASONS[failure.reason] ?? 'failed'} on ${failure.id})`];
+    failure && Date.now() - Date.parse(failure.at) < FAILURE_SHOWN_MS && `(last failure on ${failure.id}: ${FAILURE_REASONS[failure.reason] ?? 'failed'})`];
 }
 
 /** The state of an election's work, or null if there is nothing to say beyond who leads. @param {string} name */
