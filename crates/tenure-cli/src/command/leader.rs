@@ -243,7 +243,7 @@ fn vacancy_note(election: &ElectionName, may_exist: bool) -> String {
     }
     format!(
         "{election} has no leader, and no earlier one is recorded; \
-         check the name, or see its partitions, with: tenure status {election}"
+         check the name, or look for its partitions, with: tenure ls --all"
     )
 }
 
