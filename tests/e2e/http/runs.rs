@@ -65,6 +65,8 @@ fn file_store_election_is_served_with_available_fields() {
     let detail = standby.get("/v1/elections/jobs").ok();
     let mut listed = all["elections"][0].clone();
     listed["age_ms"] = detail["age_ms"].clone();
+    // Lists do not have this field.
+    listed["last_known_leader"] = detail["last_known_leader"].clone();
     assert_eq!(listed, detail);
     assert_eq!(
         (&detail["leader"]["id"], &detail["candidates"]),
