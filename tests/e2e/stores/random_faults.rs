@@ -95,8 +95,11 @@ impl Run {
         if let Some(spare) = self.store.spare().filter(|_| is_spare_lost) {
             let usual_time = self.replicas.time_of_read();
             self.network.disrupt(Disruption::Hang, &REPLICAS, Some(spare), 600.0);
-            let is_quick =
-                holds_within(30, || self.replicas.time_of_read() < usual_time + MAX_SPARE_DELAY);
+            let is_quick = holds_within(30, || {
+                let time = self.replicas.time_of_read();
+                log(format!("  a read takes {time:.1} s, after {usual_time:.1} s before"));
+                time < usual_time + MAX_SPARE_DELAY
+            });
             assert!(is_quick, "a silent server delays every connection");
         }
         // A failover can bring a pause of any earlier round back.
