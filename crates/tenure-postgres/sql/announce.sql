@@ -26,6 +26,15 @@ WITH here AS MATERIALIZED (
                 since = CASE WHEN standby.expires_at > EXCLUDED.since THEN standby.since ELSE EXCLUDED.since END
           WHERE standby.process = $3 AND standby.session = $4 OR standby.expires_at <= EXCLUDED.since
          RETURNING 1
+     ),
+     -- A standby that leaves gives up its turn. Otherwise, the lock would stay free while others wait in vain.
+     forfeited AS (
+         UPDATE {leases} SET reserved_until = here.now FROM here
+          WHERE election = (
+                SELECT election FROM {leases}, here
+                 WHERE $7 = 0 AND election = $2 AND expires_at = 'epoch' AND reserved_for = $5
+                   AND reserved_until BETWEEN here.now AND here.now + {turn_ms} * interval '1 millisecond'
+                   FOR NO KEY UPDATE SKIP LOCKED)
      )
 SELECT EXISTS (SELECT FROM chosen) AND NOT EXISTS (SELECT FROM written) AS has_collided,
        $7 > 0 AND EXISTS (

@@ -202,6 +202,7 @@ impl Statements {
                 .replace("{holding}", ELECTION_STATE_COLUMNS)
                 .replace("{floor}", FLOOR)
                 .replace("{eager_ms}", &Announcement::EAGER_LIFETIME.as_millis().to_string())
+                .replace("{turn_ms}", &Announcement::TURN.as_millis().to_string())
                 .replace("{max_for_turns}", &Announcement::MAX_STANDBYS_FOR_TURNS.to_string())
                 .replace("{usual_ms}", &Announcement::USUAL_LIFETIME.as_millis().to_string())
                 .replace("{own}", &held_by_process(from_upsert, "="))

@@ -21,8 +21,8 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(25);
 /// A lock that has not changed hands for this long is not worth frequent requests.
 const EAGER_TIME: Duration = Duration::from_secs(10);
 const EAGER_ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
-/// For an eager waiter that gets no notifications.
-const EAGER_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// For an eager waiter that gets no notifications. A reserved lock stays unused until its next poll.
+const EAGER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Behind a pooler, more would delay the other requests on their connection.
 const MAX_EAGER_WAITERS: usize = 8;
 /// With more elections than this, standbys poll together.

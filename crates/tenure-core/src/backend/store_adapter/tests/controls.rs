@@ -203,7 +203,7 @@ fn waiter_is_eager_only_while_the_lock_changes_hands() {
     let mut standby = Standby::start();
     standby.adapter.wait_for_lock(&standby.election, false, standby.now);
     for (token, expected_reads, expected_acquisitions) in
-        [(7, 85..100, 10..14), (7, 0..1, 4..7), (8, 80..100, 9..14)]
+        [(7, 170..200, 10..14), (7, 0..1, 4..7), (8, 160..200, 9..14)]
     {
         let (reads, acquisitions) = count_polls(&mut standby, token, 12);
         assert!(
