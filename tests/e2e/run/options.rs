@@ -77,16 +77,17 @@ fn standby_change_and_loss_hooks_run() {
     let plain = Wrapper::start(&cluster, "w1", "", SLEEPER);
     plain.wait_for_output("runs");
     let mut second = Wrapper::start(&cluster, "w2", &hooks, SLEEPER);
-    second.wait_for("standby");
+    let output = || std::fs::read_to_string(&log).unwrap_or_default();
+    // The end of the command would stop a hook that is still starting.
+    let standby_line = format!("standby standby {DEMO}");
+    wait_until("the standby hook", || output().lines().any(|line| line == standby_line));
     plain.process.request_stop(Signal::TERM);
     let token = second.wait_for("child_started").number("token");
+    wait_until("the change hook", || output().lines().any(|line| line.starts_with("change ")));
     cluster.tenure(&format!("evict {DEMO} --yes")).ok();
     assert_eq!(second.process.exit_code(), 120);
-    let output = std::fs::read_to_string(&log).unwrap();
-    let lines: Vec<_> = output.lines().collect();
-    assert!(lines.contains(&format!("standby standby {DEMO}").as_str()), "{output}");
-    assert!(lines.iter().any(|line| line.starts_with("change ")), "{output}");
-    assert!(lines.contains(&format!("loss standby {DEMO} {token} evicted").as_str()), "{output}");
+    let (output, loss_line) = (output(), format!("loss standby {DEMO} {token} evicted"));
+    assert!(output.lines().any(|line| line == loss_line), "{output}");
 }
 
 #[test]
