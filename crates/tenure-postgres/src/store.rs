@@ -78,6 +78,8 @@ pub(crate) struct StoreState {
     /// The last statement on the slots table has failed, for example because that is locked.
     pub(crate) slots_are_failing: AtomicBool,
     pub(crate) capabilities: Capabilities,
+    /// When it connected, if it serves one lock or job and so listens lazily.
+    pub(crate) lazy_since: Option<Moment>,
     /// The value for the server's `lock_timeout` setting.
     pub(crate) lock_timeout: String,
     /// The `GRANT` to advise when a read or a write of the slots table is denied.

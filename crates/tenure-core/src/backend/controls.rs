@@ -148,6 +148,8 @@ pub struct Marks {
     pub request: Option<LeaderRequest>,
     /// The announcements that have not expired.
     pub announced: Vec<(SessionId, CandidateId, Value)>,
+    /// Whether one of them has at least [`Announcement::USUAL_LIFETIME`], and so polls slowly.
+    pub has_slow_standby: bool,
 }
 
 /// What an operator's command writes.

@@ -29,6 +29,8 @@ fn add_row(all: &mut [Marks], row: &Row) -> Option<()> {
             let id = CandidateId::new(row.get::<_, &str>("candidate")).ok()?;
             let value = Value::new(row.get::<_, &str>("value")).ok()?;
             marks.announced.push((parse_session(row), id, value));
+            marks.has_slow_standby |=
+                row.get::<_, i64>("ttl_ms") >= millis(Announcement::USUAL_LIFETIME);
         }
         _ => {}
     }

@@ -10,19 +10,29 @@ use std::{
 };
 
 use tenure_core::{
-    ElectionName, Leader, SessionId, Span, WallTime,
+    ElectionName, Leader, Moment, SessionId, Span, WallTime,
     backend::{AcquireRequest, ElectionState, HeldLease, StoreError},
 };
 use tokio_postgres::{Row, types::Type};
 
 use super::{StoreState, millis, parse_election_state, process_id, to_unsigned};
+use crate::connection::NotifySupport;
 
 const GRACE_PERIOD: &str = "PostgreSQL was promoted, restored or reset, and may have lost a lease \
      whose holder still works";
 /// A statement does not see the grace period that it starts. The next one learns its length.
 const GRACE_POLL_DELAY: Duration = Duration::from_millis(100);
+const FIRST_POLL_DELAY: Duration = Duration::from_millis(250);
 
 impl StoreState {
+    /// Without notifications, a lock or a job doubles its delay until that reaches the usual interval. At that
+    /// interval alone, a wait of ten seconds would have only two more chances to find a busy lock free.
+    fn early_poll_delay(&self, now: Moment) -> Option<Duration> {
+        let is_notified = *self.dialer.notify_support.lock() == Some(NotifySupport::Working);
+        let since = self.lazy_since.filter(|_| !is_notified)?;
+        Some(now.since(since).max(FIRST_POLL_DELAY))
+    }
+
     pub(super) async fn acquire(
         self: Arc<Self>,
         acquire: AcquireRequest,
@@ -68,6 +78,7 @@ impl StoreState {
             self.confirm_grant(row, &acquire.election, free_since)?;
         } else {
             self.dialer.start_listening();
+            state.again = state.again.into_iter().chain(self.early_poll_delay(sent_at)).min();
         }
         if row.get("fresh") {
             self.notify_grant(acquire.election);

@@ -18,13 +18,16 @@ fn parse_marks(reply: Value) -> Marks {
     let parts = reply.into_sequence().unwrap_or_default().into_iter();
     let mut parts = parts.map(|part| optional::<String>(part).unwrap_or_default());
     let [token, paused, lease, request] = core::array::from_fn(|_| parts.next().flatten());
-    let standbys = parts.filter_map(|standby| parse_lease(&standby?));
+    let standbys: Vec<_> = parts.filter_map(|standby| parse_lease(&standby?)).collect();
     let mut marks = Marks::default();
     marks.exists = token.is_some() || lease.is_some();
     marks.is_paused = paused.is_some();
     marks.holder = lease.as_deref().and_then(parse_lease).map(|(session, it)| (session, it.token));
     marks.request = request.as_deref().map(LeaderRequest::from_text);
-    marks.announced = standbys.map(|(session, it)| (session, it.id, it.value)).collect();
+    marks.has_slow_standby =
+        standbys.iter().any(|(_, it)| it.ttl.get() >= Announcement::USUAL_LIFETIME);
+    marks.announced =
+        standbys.into_iter().map(|(session, it)| (session, it.id, it.value)).collect();
     marks.announced.sort();
     marks
 }

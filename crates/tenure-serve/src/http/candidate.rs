@@ -22,10 +22,11 @@ use serde_json::json;
 use tenure::{Campaign, Elector, Error, Leadership, Loss, ServiceEnd, ServiceRecorder};
 use tenure_core::{
     ElectionName, Moment, Token,
+    backend::Guarantee,
     work::{ServiceFailure, WorkReport},
 };
 use tenure_quorum::{clock, transport::this_host};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
 use super::{
     admission::Admitted,
@@ -193,6 +194,7 @@ impl CandidateTask {
         }
         self.lines.send(&first_line);
         let mut pending_leadership = initial_leadership;
+        let mut held_since = None;
         let next_step = loop {
             let leadership = match pending_leadership.take() {
                 Some(leadership) => leadership,
@@ -205,8 +207,9 @@ impl CandidateTask {
                     _ => break NextStep::Leave,
                 },
             };
+            held_since = Some(Instant::now());
             match self.lead(leadership, &elector).await {
-                NextStep::Contend if self.request.wait_timeout.is_none() => {}
+                NextStep::Contend if self.request.wait_timeout.is_none() => held_since = None,
                 next_step => break next_step,
             }
         };
@@ -214,6 +217,12 @@ impl CandidateTask {
         self.registration.lock().has_stopped = true;
         if !matches!(next_step, NextStep::Abandon) {
             campaign.withdraw(WITHDRAW_TIMEOUT).await;
+            if let Some(since) = held_since
+                && elector.has_controls()
+                && elector.capabilities().pushed != Guarantee::Yes
+            {
+                self.id_guard.state.vacancies.on_release(&self.request.election, since.elapsed());
+            }
             self.lines.send(&json!({ "event": "left" }));
         }
         if self.was_moved && elector.has_controls() {

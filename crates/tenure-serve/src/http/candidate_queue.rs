@@ -90,7 +90,16 @@ async fn wait_for_turn(
             return Err(request.not_elected());
         }
     }
+    // Most of the request's time is left for the store.
+    let limit = request.final_deadline().saturating_duration_since(Instant::now()) / 8;
+    let read = has_slow_standby(Arc::clone(state), request.election.clone());
+    state.vacancies.wait(&request.election, limit, read).await;
     Ok(id_guard)
+}
+
+async fn has_slow_standby(state: Arc<ServerState>, election: ElectionName) -> bool {
+    let Some(elector) = state.source.controls() else { return false };
+    matches!(elector.marks(vec![election]).await.as_deref(), Ok([marks]) if marks.has_slow_standby)
 }
 
 async fn register(

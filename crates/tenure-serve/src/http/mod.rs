@@ -39,6 +39,7 @@ mod target;
 mod token_file;
 mod turns;
 mod user;
+mod vacancies;
 
 pub use leads::Leads;
 pub(crate) use leads::OwnTenure;

@@ -26,6 +26,7 @@ use super::{
     problem::{Problem, to_problem},
     source::{ElectionSource, SharedSource},
     turns::Turns,
+    vacancies::Vacancies,
 };
 use crate::{local_node, metrics::Metrics};
 
@@ -133,6 +134,7 @@ pub(super) struct ServerState {
     pub(super) waiter_permits: Semaphore,
     pub(super) id_turns: Turns<(ElectionName, CandidateId)>,
     pub(super) election_turns: Turns<ElectionName>,
+    pub(super) vacancies: Vacancies,
     /// The elections of requests that have timed out, until the store has confirmed their withdrawal.
     pub(super) abandoned: Turns<ElectionName>,
     pub(super) admission: Admission,
@@ -209,6 +211,7 @@ impl ServerState {
             waiter_permits: Semaphore::new(max_candidates / 2),
             id_turns: Turns::new(1),
             election_turns: Turns::new(MAX_ATTEMPTS_AT_STORE),
+            vacancies: Vacancies::default(),
             abandoned: Turns::new(Semaphore::MAX_PERMITS),
             admission: Admission::new(drift),
             shared_electors,

@@ -1,10 +1,13 @@
 //! Waiters for a lock take turns, and are not told "busy" during an outage.
 
 use std::{
+    sync::Arc,
     thread::{scope, sleep},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
+use rustix::process::Signal;
+use tenure_core::backend::Announcement;
 use tenure_test_support::wait_until;
 use tenure_testkit::{
     proxy::Proxy,
@@ -12,7 +15,11 @@ use tenure_testkit::{
 };
 
 use super::{Agent, Client, TTL, pooler};
-use crate::support::{tenure, web::HttpClient};
+use crate::support::{
+    process::{Process, program},
+    tenure,
+    web::HttpClient,
+};
 
 fn wait_for_stock(web: &HttpClient, id: &str, wait_ms: u32) -> Client {
     Client::send(web, "stock", id, &format!("wait_ms={wait_ms}&timeout_ms=3000"))
@@ -70,6 +77,43 @@ fn eager_waiter_gives_way_while_a_command_waits_behind_a_pooler() {
         holder.release();
         waiter.elected().unwrap().release();
     });
+}
+
+/// The agent's caller releases a lock and asks again at once, while a standby that cannot react is listed.
+fn assert_lock_stays_free_for_a_slow_standby(url: &str) {
+    let agent = Agent::start(url);
+    let holder = wait_for_stock(&agent.web, "program", 20_000).elected().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = program();
+    command.args(["lock", "stock", "--ttl", "5s", "--id", "command", "--url", url, "--", "true"]);
+    let mut command = Process::start("lock", command, &dir.path().join("log"), &Arc::default());
+    wait_until("a standby", || {
+        holder.leads() && tenure("status stock").url(url).ok().out.contains("command")
+    });
+    command.signal(Signal::STOP);
+    sleep(2 * Announcement::TURN);
+    let released_at = Instant::now();
+    holder.release();
+    let holder = wait_for_stock(&agent.web, "program", 20_000).elected().unwrap();
+    assert!(released_at.elapsed() >= Announcement::TURN, "{:?}", released_at.elapsed());
+    holder.release();
+    command.signal(Signal::CONT);
+    assert_eq!(command.exit_code(), 0);
+}
+
+/// Regression: a program in a loop took its lock again within milliseconds, and starved `tenure lock`.
+#[test]
+fn busy_lock_stays_free_for_a_command_behind_a_pooler() {
+    let server = Postgres::start(&[]).unwrap();
+    assert_lock_stays_free_for_a_slow_standby(&pooler(&server).url());
+}
+
+#[test]
+fn busy_lock_stays_free_for_a_command_on_redis_without_channels() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Redis::start(dir.path(), &[]).unwrap();
+    server.cli(&["ACL", "SETUSER", "default", "resetchannels"]).unwrap();
+    assert_lock_stays_free_for_a_slow_standby(&server.url_for(TTL));
 }
 
 #[test]
