@@ -12,6 +12,7 @@ use std::{
 use tenure_core::{
     ElectionName, Leader, Moment, SessionId, Span, WallTime,
     backend::{AcquireRequest, ElectionState, HeldLease, StoreError},
+    timing::Ttl,
 };
 use tokio_postgres::{Row, types::Type};
 
@@ -25,11 +26,13 @@ const GRACE_POLL_DELAY: Duration = Duration::from_millis(100);
 const FIRST_POLL_DELAY: Duration = Duration::from_millis(250);
 
 impl StoreState {
-    /// Without notifications, a lock or a job doubles its delay until that reaches the usual interval. At that
-    /// interval alone, a wait of ten seconds would have only two more chances to find a busy lock free.
-    fn early_poll_delay(&self, now: Moment) -> Option<Duration> {
+    /// Programs have shorter leases than a lock or a job, so they poll more often, and may take the lock in
+    /// a loop. Without notifications, it therefore polls early while one holds it, and doubles that delay.
+    /// Behind other commands it does not, or loops of commands would leave the lock free for nobody else.
+    fn early_poll_delay(&self, state: &ElectionState, ttl: Ttl, now: Moment) -> Option<Duration> {
         let is_notified = *self.dialer.notify_support.lock() == Some(NotifySupport::Working);
-        let since = self.lazy_since.filter(|_| !is_notified)?;
+        let has_shorter_lease = state.holder.as_ref().is_some_and(|(_, leader)| leader.ttl < ttl);
+        let since = self.lazy_since.filter(|_| has_shorter_lease && !is_notified)?;
         Some(now.since(since).max(FIRST_POLL_DELAY))
     }
 
@@ -78,7 +81,8 @@ impl StoreState {
             self.confirm_grant(row, &acquire.election, free_since)?;
         } else {
             self.dialer.start_listening();
-            state.again = state.again.into_iter().chain(self.early_poll_delay(sent_at)).min();
+            let early_delay = self.early_poll_delay(&state, acquire.ttl, sent_at);
+            state.again = state.again.into_iter().chain(early_delay).min();
         }
         if row.get("fresh") {
             self.notify_grant(acquire.election);

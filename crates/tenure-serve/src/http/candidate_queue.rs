@@ -90,8 +90,11 @@ async fn wait_for_turn(
             return Err(request.not_elected());
         }
     }
-    // Most of the request's time is left for the store.
-    let limit = request.final_deadline().saturating_duration_since(Instant::now()) / 8;
+    // Most of the request's time is left for the store and for other holders.
+    let limit = match request.wait_timeout {
+        Some(_) => wait_end.saturating_duration_since(Instant::now()) / 2,
+        None => request.store_deadline.saturating_duration_since(Instant::now()) / 8,
+    };
     let read = has_slow_standby(Arc::clone(state), request.election.clone());
     state.vacancies.wait(&request.election, limit, read).await;
     Ok(id_guard)

@@ -16,7 +16,7 @@ use tenure_testkit::{
 
 use super::{Agent, Client, TTL, pooler};
 use crate::support::{
-    process::{Process, program},
+    process::{PidFd, Process, children, program},
     tenure,
     web::HttpClient,
 };
@@ -90,14 +90,17 @@ fn assert_lock_stays_free_for_a_slow_standby(url: &str) {
     wait_until("a standby", || {
         holder.leads() && tenure("status stock").url(url).ok().out.contains("command")
     });
-    command.signal(Signal::STOP);
+    // The child is the one that contends.
+    let contender = PidFd::new(children(command.pid())[0]);
+    contender.signal(Signal::STOP);
     sleep(2 * Announcement::TURN);
     let released_at = Instant::now();
     holder.release();
     let holder = wait_for_stock(&agent.web, "program", 20_000).elected().unwrap();
     assert!(released_at.elapsed() >= Announcement::TURN, "{:?}", released_at.elapsed());
+    assert!(command.is_running());
     holder.release();
-    command.signal(Signal::CONT);
+    contender.signal(Signal::CONT);
     assert_eq!(command.exit_code(), 0);
 }
 

@@ -30,6 +30,7 @@ struct LastReport {
 /// A wait for a lock, which may be free only for a moment between two holders.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LockWait {
+    pub(super) started_at: Moment,
     /// When the wait began, or the lock last changed hands.
     pub(super) changed_at: Moment,
     /// The store reports a release by itself.

@@ -5,7 +5,7 @@
 //! within [`Announcement::TURN`]. So the store can reserve the lock for it.
 //!
 //! Without notifications, eager waiters leave the lock free too briefly for an ordinary poll. So they *give
-//! way* while an ordinary standby waits too: they poll as slowly as it does.
+//! way* while an ordinary standby waits too: they double their delay until they poll as slowly as it does.
 
 use core::time::Duration;
 
@@ -70,7 +70,7 @@ impl StoreAdapter {
             .filter(|it| it.held_tenure.is_none() && it.eager_wait(now).is_some());
         if is_notified || eager.nth(MAX_EAGER_WAITERS - 1).is_none() {
             self.entry(election).lock_wait =
-                Some(LockWait { changed_at: now, is_notified, gives_way: false });
+                Some(LockWait { started_at: now, changed_at: now, is_notified, gives_way: false });
         }
     }
 
@@ -94,10 +94,11 @@ impl StoreAdapter {
 
     /// The longest time until the next poll. Reads are aligned to a quarter of their interval.
     pub(super) fn poll_delay(&self, election: &ElectionName, now: Moment) -> Duration {
-        let Some(interval) = self.entries.get(election).and_then(|it| self.read_interval(it))
-        else {
-            return self.poll_interval;
-        };
+        let Some(entry) = self.entries.get(election) else { return self.poll_interval };
+        if let Some(wait) = entry.eager_wait(now).filter(|it| it.gives_way) {
+            return now.since(wait.started_at).max(Announcement::TURN).min(self.poll_interval);
+        }
+        let Some(interval) = self.read_interval(entry) else { return self.poll_interval };
         let interval = interval.min(self.poll_interval);
         let step = u64::try_from(interval.as_nanos() / 4).unwrap_or(u64::MAX);
         interval.saturating_sub(Duration::from_nanos(now.as_nanos() % step))

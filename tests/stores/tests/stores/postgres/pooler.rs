@@ -55,17 +55,20 @@ async fn transaction_pooler_supports_elections_but_not_notifications() {
 
 /// Regression: `tenure lock --wait 10s` looked only twice more, and seldom found a busy lock free.
 #[tokio::test]
-async fn only_a_lock_or_job_without_notifications_polls_early() {
+async fn lock_polls_early_only_behind_a_shorter_lease_and_without_notifications() {
     const LEASE: Duration = Duration::from_secs(600);
     let server = server();
     let pooler = PgBouncer::start(&server, &["pool_mode = transaction"]).expect("PgBouncer");
     let holder = Elector::builder().ttl(LEASE).connect(&server.url()).await.expect("an elector");
     let mut campaign = holder.campaign("e", "holder").start().expect("a campaign");
     let _leadership = with_timeout(campaign.elected()).await.expect("a leader");
-    for (url, is_lazy, is_early) in
-        [(pooler.url(), true, true), (pooler.url(), false, false), (server.url(), true, false)]
-    {
-        let options = connect_options(&url, 2, TTL, Duration::from_secs(5));
+    for (url, is_lazy, ttl, is_early) in [
+        (pooler.url(), true, 2 * LEASE, true),
+        (pooler.url(), true, LEASE, false),
+        (pooler.url(), false, 2 * LEASE, false),
+        (server.url(), true, 2 * LEASE, false),
+    ] {
+        let options = connect_options(&url, 2, ttl, Duration::from_secs(5));
         let started_at = Instant::now();
         let backend = if is_lazy {
             tenure_postgres::connect_lazy(&options).await

@@ -227,6 +227,19 @@ fn waiter_polls_slowly_while_an_ordinary_standby_waits() {
     }
 }
 
+/// Regression: after a short command had taken the lock, it stayed unused for half a lease.
+#[test]
+fn waiter_that_gives_way_doubles_its_delay() {
+    let mut standby = Standby::start();
+    standby.adapter.wait_for_lock(&standby.election, false, standby.now);
+    standby.adapter.on_announced(&standby.election, true, standby.now);
+    let delays = [0, 250, 1000, 4000].map(|waited| {
+        let now = standby.now + Duration::from_millis(waited);
+        standby.adapter.poll_delay(&standby.election, now).as_millis()
+    });
+    assert_eq!(delays, [250, 250, 1000, 2500]);
+}
+
 #[test]
 fn campaign_needs_no_read_before_its_acquisition() {
     let mut standby = Standby::start();
