@@ -190,6 +190,12 @@ impl ElectionEntry {
             .is_some_and(|((it, _), own)| it.process != own.session.process)
     }
 
+    /// Whether the last report shows a holder with a longer lease than `ttl`.
+    pub(super) fn is_held_with_longer_lease(&self, ttl: Duration) -> bool {
+        let holder = self.last_report.as_ref().and_then(|it| it.state.holder.as_ref());
+        holder.is_some_and(|(_, leader)| leader.ttl.get() > ttl)
+    }
+
     fn is_led_by_other(&self, session: SessionId) -> bool {
         let holder =
             self.last_report.as_ref().and_then(|last_report| last_report.state.holder.as_ref());

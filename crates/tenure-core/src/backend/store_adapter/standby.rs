@@ -5,7 +5,7 @@
 //! within [`Announcement::TURN`]. So the store can reserve the lock for it.
 //!
 //! Without notifications, eager waiters leave the lock free too briefly for an ordinary poll. So they *give
-//! way* while an ordinary standby waits too: they double their delay until they poll as slowly as it does.
+//! way* while an ordinary standby waits too: they poll as slowly as it does.
 
 use core::time::Duration;
 
@@ -95,7 +95,11 @@ impl StoreAdapter {
     /// The longest time until the next poll. Reads are aligned to a quarter of their interval.
     pub(super) fn poll_delay(&self, election: &ElectionName, now: Moment) -> Duration {
         let Some(entry) = self.entries.get(election) else { return self.poll_interval };
-        if let Some(wait) = entry.eager_wait(now).filter(|it| it.gives_way) {
+        // By default, a longer lease is a command's, which has had its turn. Early polls behind other
+        // programs would fill the vacancies that slow waiters need.
+        if let Some(wait) = entry.eager_wait(now).filter(|it| it.gives_way)
+            && entry.is_held_with_longer_lease(self.ttl)
+        {
             return now.since(wait.started_at).max(Announcement::TURN).min(self.poll_interval);
         }
         let Some(interval) = self.read_interval(entry) else { return self.poll_interval };

@@ -229,15 +229,22 @@ fn waiter_polls_slowly_while_an_ordinary_standby_waits() {
 
 /// Regression: after a short command had taken the lock, it stayed unused for half a lease.
 #[test]
-fn waiter_that_gives_way_doubles_its_delay() {
-    let mut standby = Standby::start();
-    standby.adapter.wait_for_lock(&standby.election, false, standby.now);
-    standby.adapter.on_announced(&standby.election, true, standby.now);
-    let delays = [0, 250, 1000, 4000].map(|waited| {
-        let now = standby.now + Duration::from_millis(waited);
-        standby.adapter.poll_delay(&standby.election, now).as_millis()
-    });
-    assert_eq!(delays, [250, 250, 1000, 2500]);
+fn waiter_that_gives_way_polls_early_only_behind_a_longer_lease() {
+    let usual = (Ttl::DEFAULT.get() / 2).as_millis();
+    for (ttl, expected) in [(Ttl::OF_JOBS, [250, 250, 1000, usual]), (Ttl::DEFAULT, [usual; 4])] {
+        let mut standby = Standby::start();
+        standby.adapter.wait_for_lock(&standby.election, false, standby.now);
+        let mut state = held_state(SessionId { number: 99, ..standby.session }, TOKEN);
+        state.holder.as_mut().expect("a holder").1.ttl = ttl;
+        let (operation, response) = (standby.acquisition(), StoreResponse::Stood([state].into()));
+        standby.adapter.on_result(operation, Ok(response), standby.now);
+        standby.adapter.on_announced(&standby.election, true, standby.now);
+        let delays = [0, 250, 1000, 4000].map(|waited| {
+            let now = standby.now + Duration::from_millis(waited);
+            standby.adapter.poll_delay(&standby.election, now).as_millis()
+        });
+        assert_eq!(delays, expected);
+    }
 }
 
 #[test]
