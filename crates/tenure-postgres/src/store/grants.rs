@@ -26,9 +26,9 @@ const GRACE_POLL_DELAY: Duration = Duration::from_millis(100);
 const FIRST_POLL_DELAY: Duration = Duration::from_millis(250);
 
 impl StoreState {
-    /// Programs have shorter leases than a lock or a job, so they poll more often, and may take the lock in
-    /// a loop. Without notifications, it therefore polls early while one holds it, and doubles that delay.
-    /// Behind other commands it does not, or loops of commands would leave the lock free for nobody else.
+    /// By default, programs have shorter leases than commands, so they poll more often, and they may take a
+    /// lock in a loop. Without notifications, a command therefore polls early behind a shorter lease, and
+    /// doubles that delay. Behind other leases it does not, or loops of commands would starve programs.
     fn early_poll_delay(&self, state: &ElectionState, ttl: Ttl, now: Moment) -> Option<Duration> {
         let is_notified = *self.dialer.notify_support.lock() == Some(NotifySupport::Working);
         let has_shorter_lease = state.holder.as_ref().is_some_and(|(_, leader)| leader.ttl < ttl);

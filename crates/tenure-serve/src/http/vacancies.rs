@@ -1,7 +1,8 @@
 //! Leaves a busy lock free between two callers while a slow standby waits for it.
 //!
-//! Without notifications, as behind PgBouncer, an ordinary standby looks only twice in a lease. Callers in
-//! a loop would take the lock again within milliseconds, so it would hardly ever find the lock free.
+//! Without notifications, as behind PgBouncer, an ordinary standby looks only twice in a lease, apart from
+//! a few early polls. Callers in a loop would take the lock again within milliseconds, so it would hardly
+//! ever find the lock free.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

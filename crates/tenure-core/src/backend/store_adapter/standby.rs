@@ -5,7 +5,8 @@
 //! within [`Announcement::TURN`]. So the store can reserve the lock for it.
 //!
 //! Without notifications, eager waiters leave the lock free too briefly for an ordinary poll. So they *give
-//! way* while an ordinary standby waits too: they poll as slowly as it does.
+//! way* while an ordinary standby waits too: they poll at their usual interval, or earlier behind a holder
+//! with a longer lease.
 
 use core::time::Duration;
 
