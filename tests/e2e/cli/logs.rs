@@ -242,12 +242,22 @@ fn failures_are_logged_with_their_cause() {
     probed.expect("Connection refused", &json!({ "election": "c", "failures": 1 }));
 
     fs::write(dir.path().join("crontab"), "# tenure: tick\n@every 2s sleep 600\n").unwrap();
-    for args in ["run d -v -- sleep 600", "run h -v --partitions 1 -- sleep 600", "cron crontab"] {
+    for args in ["run d -v -- sleep 600", "cron crontab"] {
         let killed = start(args);
         killed.expect(" started", &json!({}));
         killed.signal(Signal::KILL);
         killed.expect("the main tenure process died", &json!({}));
     }
+
+    // A partition's holder gets SIGTERM when its parent's main thread exits, but has a new parent
+    // only after the last thread has. If it stops in between, it does not log the reason.
+    fs::write(dir.path().join("demote"), "until test -e reaped; do sleep 0.05; done\n").unwrap();
+    let mut parent = start("run h -v --partitions 1 --on-demote sh\tdemote -- sleep 600");
+    parent.expect("command started", &json!({}));
+    parent.signal(Signal::KILL);
+    parent.child.wait().unwrap();
+    File::create(dir.path().join("reaped")).unwrap();
+    parent.expect("the main tenure process died", &json!({}));
 
     let guarded = start("run i -v -- sleep 600");
     guarded.expect("command started", &json!({}));
