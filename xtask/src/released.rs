@@ -19,7 +19,7 @@ use xtask::{
 };
 
 /// The latest commit that counts as released.
-pub(crate) const LATEST: &str = "32f4e54d";
+pub(crate) const LATEST: &str = "435c4a1d";
 /// The tests that need the program of a release.
 pub(crate) const UPGRADE_TESTS: &str = "test(/^compat::rolling::/)";
 

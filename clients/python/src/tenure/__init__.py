@@ -11,7 +11,7 @@ from ._local import LocalNode
 from ._observe import Leader, aleader, aobserve, leader, observe
 from ._ports import Ports
 
-__version__ = "0.1.10"
+__version__ = "0.1.11"
 __all__ = [
     "Attempt",
     "Campaign",
