@@ -397,3 +397,9 @@ mod v0_1_8;
 #[rustfmt::skip]
 #[path = "released/released-0.1.9.rs"]
 mod v0_1_9;
+
+#[cfg(all(feature = "cron", feature = "quorum", target_os = "linux"))]
+#[allow(warnings, unused, deprecated, unreachable_patterns, clippy::all, clippy::pedantic)]
+#[rustfmt::skip]
+#[path = "released/released-0.1.10.rs"]
+mod v0_1_10;

@@ -159,7 +159,7 @@ fn check_each(file: &str, min: usize, check: impl Fn(&Recording) + Sync) {
 
 #[test]
 fn released_files_open() {
-    check_each("file.tar.gz", 10, |recording| {
+    check_each("file.tar.gz", 11, |recording| {
         recording.unpack("file.tar.gz");
         let url = format!("file://{}/elections", recording.dir().display());
         recording.assert_continues("file", &url);
@@ -168,7 +168,7 @@ fn released_files_open() {
 
 #[test]
 fn released_data_directories_open() {
-    check_each("quorum.tar.gz", 10, |recording| {
+    check_each("quorum.tar.gz", 11, |recording| {
         recording.unpack("quorum.tar.gz");
         let names = ["n1", "n2", "n3"];
         let addresses = names.map(|_| free_address());
@@ -195,7 +195,7 @@ fn released_backups_restore() {
     if !Command::new("unshare").args(["-Urn", "true"]).status().is_ok_and(|exit| exit.success()) {
         return skip_test("a restore cannot be isolated: unshare -Urn fails");
     }
-    check_each("backup", 9, |recording| {
+    check_each("backup", 10, |recording| {
         fs::copy(recording.source.join("backup"), recording.dir().join("backup")).unwrap();
         let restore = "cluster restore backup --id n1 --data-dir n1 --longest-lease 300ms --yes";
         recording.tenure(restore).env("TENURE_TIMEOUT", "1s").started_by("unshare -Urn").ok();
@@ -212,7 +212,7 @@ fn released_backups_restore() {
 
 #[test]
 fn cluster_remembered_by_a_release_is_not_confused_with_another() {
-    check_each("clusters.tar.gz", 8, |recording| {
+    check_each("clusters.tar.gz", 9, |recording| {
         recording.unpack("clusters.tar.gz");
         let address = free_address();
         let journal = Arc::new(Journal::default());
@@ -233,7 +233,7 @@ fn cluster_remembered_by_a_release_is_not_confused_with_another() {
 
 #[test]
 fn released_redis_data_opens() {
-    check_each("redis.rdb", 10, |recording| {
+    check_each("redis.rdb", 11, |recording| {
         fs::copy(recording.source.join("redis.rdb"), recording.dir().join("dump.rdb")).unwrap();
         let redis = Redis::start(recording.dir(), &["save", ""]).unwrap();
         recording.assert_continues("redis", &redis.url_for(Duration::from_secs(5)));
@@ -243,7 +243,7 @@ fn released_redis_data_opens() {
 // In etcd and ZooKeeper a token is a revision of the server, so releases cannot share one.
 #[test]
 fn released_etcd_data_opens() {
-    check_each("etcd.tar.gz", 10, |recording| {
+    check_each("etcd.tar.gz", 11, |recording| {
         recording.unpack("etcd.tar.gz");
         let etcd = Etcd::start(recording.dir(), 1).unwrap();
         recording.assert_continues("etcd", &etcd.url());
@@ -252,7 +252,7 @@ fn released_etcd_data_opens() {
 
 #[test]
 fn released_zookeeper_data_opens() {
-    check_each("zookeeper.tar.gz", 10, |recording| {
+    check_each("zookeeper.tar.gz", 11, |recording| {
         recording.unpack("zookeeper.tar.gz");
         let zookeeper =
             ZooKeeper::start_with(recording.dir(), 1, "maxSessionTimeout=60000").unwrap();
@@ -262,7 +262,7 @@ fn released_zookeeper_data_opens() {
 
 #[test]
 fn released_postgres_data_opens() {
-    check_each("postgres.sql", 10, |recording| {
+    check_each("postgres.sql", 11, |recording| {
         let postgres = Postgres::start(&[]).unwrap();
         postgres.sql(&recording.read("postgres.sql")).unwrap();
         recording.assert_continues("postgres", &postgres.url());
@@ -272,7 +272,7 @@ fn released_postgres_data_opens() {
 #[test]
 fn released_kubernetes_leases_open() {
     let cluster = Kubernetes::start().unwrap();
-    for recording in Recording::all_with("kubernetes.json", 8) {
+    for recording in Recording::all_with("kubernetes.json", 9) {
         cluster
             .kubectl("create --validate=false -f -", &recording.read("kubernetes.json"))
             .unwrap();

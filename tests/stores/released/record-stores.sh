@@ -44,6 +44,8 @@ counts_failed_runs() { [[ $("$tenure" run --help) == *--on-failure* ]]; }
 has_job_states() { [[ $("$tenure" jobs --help 2>&1) == *--acknowledge* ]]; }
 # Since 0.1.9, which also brought cluster version 9, the row `!failover`, and copies of leases on Redis.
 declares_jobs() { [[ $("$tenure" pause --help) == *--prefix* ]]; }
+# Since 0.1.10, which also brought cluster version 10, token floors, and eager standbys.
+forgets_locks() { [[ $("$tenure" forget --help) == *--unused-for* ]]; }
 archive() { tar --owner=0 --group=0 -Sczf "$out/$1.tar.gz" "${@:2}"; }
 
 # Notes a command's exit code and output. The tests repeat the commands of a store in reverse order,
@@ -134,6 +136,17 @@ record_marks() {
     wait $second || true
     "$tenure" resume moved
     note history moved
+}
+
+# Creates a token floor, by removing a lock that the given command makes a month old.
+record_floor() {
+    echo "$store $("$tenure" lock order/1 -- printenv TENURE_TOKEN) order/1" >>"$out/tokens"
+    "$@" >/dev/null
+    "$tenure" forget --unused-for 7d --prefix order/
+    if "$tenure" status order/1 &>/dev/null; then
+        echo "order/1 was not removed" >&2
+        exit 1
+    fi
 }
 
 # Creates a run record whose failures were trimmed, and so are only counted. Nodes keep 32 runs, other stores 8.
@@ -279,6 +292,10 @@ archive quorum quorum
 redis-server --port 27410 --dir "$work" --save "" >/dev/null &
 until_it_works redis-cli -p 27410 ping
 run_jobs redis "redis://127.0.0.1:27410?longest=5s"
+if forgets_locks; then
+    old=$(date -d '30 days ago' +%s)000000
+    record_floor redis-cli -p 27410 hset '{tenure}:record:order/1' token "$old" lease "$old"
+fi
 redis-cli -p 27410 save >/dev/null
 cp dump.rdb "$out/redis.rdb"
 
@@ -320,6 +337,11 @@ as_postgres=(setpriv --reuid postgres --regid postgres --clear-groups)
     -c unix_socket_directories= 2>/dev/null &
 until_it_works "$programs/psql" -h 127.0.0.1 -p 27440 -U postgres -c 'select 1'
 run_jobs postgres "postgres://postgres@127.0.0.1:27440/postgres?sslmode=disable"
+if forgets_locks; then
+    record_floor "$programs/psql" -h 127.0.0.1 -p 27440 -U postgres -c "UPDATE tenure_lease
+        SET since = since - interval '30 days', token = token - 2592e9, revision = revision - 2592e9
+        WHERE election = 'order/1'"
+fi
 if declares_jobs; then
     # Another lineage looks like a failover, which leaves the row `!failover`.
     "$programs/psql" -qh 127.0.0.1 -p 27440 -U postgres -c "UPDATE tenure_lease_line SET lineage = '1/1'"

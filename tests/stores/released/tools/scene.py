@@ -44,6 +44,8 @@ V0_1_7 = (0, 1, 7)
 V0_1_8 = (0, 1, 8)
 # Added jobs that have not run yet, and pauses by prefix.
 V0_1_9 = (0, 1, 9)
+# Added crash reports, and the removal of old lock names.
+V0_1_10 = (0, 1, 10)
 
 CRONTAB = r"""
 SHELL=/bin/sh
@@ -446,6 +448,14 @@ def eligibility(scene: Recorder) -> None:
     process.wait()
 
 
+def crash_report(scene: Recorder) -> None:
+    path = "{node}/v1/elections/crashing/candidates/a"
+    stream = scene.stream(f"PUT {path}?ttl_ms=60000&checks=true&service=true")
+    scene.placeholders["token"] = stream.expect("elected")["token"]
+    scene.request(f"POST {path}/check?crashed=true", {})
+    scene.request(f"DELETE {path}?token={{token}}")
+
+
 def service(scene: Recorder, version: Version) -> None:
     scene.placeholders.update(service=free_address(), api=free_address())
     arguments = f"run service --id a {TTL} --listen {{api}} --events-fd 1 --on-demote ./hook"
@@ -619,6 +629,10 @@ def play(scene: Recorder, version: Version) -> None:
         service_records(scene)
     if version >= V0_1_7:
         failure_hook(scene)
+    if version >= V0_1_10:
+        crash_report(scene)
+        for age in ("7d", "1s"):
+            scene.run(f"forget --unused-for {age}")
 
 
 def main(program: str, version: str = "999") -> None:
