@@ -209,3 +209,29 @@ fn node_warns_about_world_accessible_secrets() {
     set_mode("", 0o700);
     assert_eq!(warnings(), [""; 0]);
 }
+
+/// Regression: any `--http` let other users read, also the one that a token needs.
+#[test]
+fn private_agent_admits_other_users_only_with_its_token_or_at_a_fixed_port() {
+    let Some(shared) = SharedDir::new(0o755) else { return };
+    let token = shared.dir.path().join("token");
+    fs::write(&token, "0123456789abcdef").unwrap();
+    let with_token =
+        |address: &str| format!("--http {address} --http-token-file {}", token.display());
+    let fixed = format!("127.0.0.1:{}", tenure_test_support::free_port().unwrap());
+    let header = "-H 'Authorization: Bearer 0123456789abcdef'";
+    for (flags, header, status) in [
+        (String::new(), "", "403"),
+        (String::from("--http 127.0.0.1:0"), "", "403"),
+        (with_token("127.0.0.1:0"), "", "403"),
+        (with_token("127.0.0.1:0"), header, "200"),
+        (with_token(&fixed), "", "200"),
+    ] {
+        let script = format!(
+            "setpriv --reuid={FIRST_UID} --regid={FIRST_UID} --clear-groups \
+             curl -s -o /dev/null -w '%{{http_code}}' {header} http://$TENURE_HTTP/metrics"
+        );
+        let agent = tenure(&format!("agent {flags} -- sh -c")).arg(script);
+        assert_eq!(agent.url("tenure://127.0.0.1:1").ok().out, status, "{flags} {header}");
+    }
+}

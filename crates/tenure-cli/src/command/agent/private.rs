@@ -152,7 +152,9 @@ pub(super) async fn run_helper(role: &str, args: &AgentArgs, global: &GlobalArgs
     queue::enable();
     let target = resolve_target(global)?;
     let listener = io::stdin().as_fd().try_clone_to_owned().map_err(failed)?.into();
-    let is_private = args.web.http.is_none();
+    // Only the command learns a free port, whereas a fixed one is meant for dashboards and scrapers.
+    let port = args.web.http.as_deref().and_then(|address| address.rsplit(':').next());
+    let is_private = port.is_none_or(|port| port.parse() == Ok(0_u16));
     let server = BoundServer::inherit(listener, args.web.http_token_file.as_deref(), is_private);
     let server = server.map_err(|error| failed(io::Error::other(error)))?;
     let url = server.url();
