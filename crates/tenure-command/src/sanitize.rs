@@ -133,7 +133,16 @@ pub fn explain_blank_variable(error: clap::Error) -> clap::Error {
 /// URL can turn up anywhere, for example in `--listen` or as a stray argument.
 fn find_secret(value: &str) -> Option<(&str, String)> {
     let value = trimmed(value);
-    let Some(scheme_end) = value.find("://") else {
+    let scheme_end = value.find("://").filter(|end| !value[..*end].contains('@'));
+    // As in a connection string, JSON, or a URL whose :// is mistyped.
+    let head = value[..scheme_end.unwrap_or(value.len())].to_ascii_lowercase();
+    let keys = ["password=", "password\"", "pwd="];
+    if let Some(start) = keys.iter().filter_map(|key| head.find(key)).min()
+        && !value[..start].contains('@')
+    {
+        return Some((&value[start..], String::from("...")));
+    }
+    let Some(scheme_end) = scheme_end else {
         // As in user:password@host:port.
         let colon = value.find(':')?;
         let at_sign = value.rfind('@')?;
@@ -170,8 +179,7 @@ pub fn redact_error(error: &clap::Error) -> String {
     text
 }
 
-/// Detects libpq-style connection strings: `host=... password=...` would be printed unredacted
-/// wherever the store is named.
+/// Detects libpq-style connection strings, such as `host=... password=...`.
 pub(crate) fn is_connection_string(text: &str) -> bool {
     // If one of these keys precedes `://`, that is part of a password, not a scheme.
     let prefix = text.split("://").next().unwrap_or_default().to_ascii_lowercase();
@@ -319,6 +327,12 @@ mod tests {
             ("http://h:1/?token=W7zk", "http://h:1"),
             ("redis://:W7zk", "redis://..."),
             ("n1=joe:W7@zk@h:1", "n1=joe:...@h:1"),
+            ("joe:W7zk@redis://h", "joe:...@redis://h"),
+            ("postgres://h/app&password=W7zk", "postgres://h/app&..."),
+            ("postgres:/h/app?password=W7@zk", "postgres:/h/app?..."),
+            ("host=h password=W7zk", "host=h ..."),
+            (r#"{"password":"W7zk","url":"redis://h"}"#, r#"{"..."#),
+            ("--password-file", "--password-file"),
             ("http://h:1/a", "http://h:1/a"),
             ("10.0.0.5/24@eth0", "10.0.0.5/24@eth0"),
             ("1d@Mars/Base", "1d@Mars/Base"),

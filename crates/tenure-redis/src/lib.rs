@@ -85,7 +85,7 @@ async fn open(
     config: RedisConfig,
     client: Option<Client>,
 ) -> Result<Arc<dyn Backend>, ConnectError> {
-    let store = config.deployment.to_string();
+    let store = connect.url.redact(&config.deployment.to_string());
     let ttl = connect.ttl.get();
     let max_ttl = config.max_ttl;
     if ttl > max_ttl && !connect.only_looks {

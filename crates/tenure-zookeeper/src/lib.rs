@@ -21,7 +21,7 @@ use std::sync::Arc;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tenure_core::{
     Span,
-    backend::{Backend, Capabilities, Connect, ConnectError, Guarantee, StoreError},
+    backend::{Backend, Capabilities, Connect, ConnectError, Guarantee, StoreError, StoreUrl},
 };
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
@@ -91,7 +91,7 @@ async fn open(connect: &Connect, is_dry_run: bool) -> Result<Arc<dyn Backend>, C
             .await;
     match result {
         Ok(Ok(())) => {
-            warn_of_ignored_server(&config);
+            warn_of_ignored_server(&config, &connect.url);
             Ok(Arc::new(store))
         }
         Ok(Err(StoreError::Refused { why: reason })) => Err(unusable(reason)),
@@ -107,11 +107,11 @@ async fn open(connect: &Connect, is_dry_run: bool) -> Result<Arc<dyn Backend>, C
 }
 
 /// Only a warning, because such URLs have always worked, using just the first server.
-fn warn_of_ignored_server(config: &ZooKeeperConfig) {
+fn warn_of_ignored_server(config: &ZooKeeperConfig, url: &StoreUrl) {
     if let Some(server) = config.ignored_server() {
         tracing::warn!(
-            server,
-            node = %config.base,
+            server = url.redact(server),
+            node = %url.redact(&config.base),
             "the path must appear once, after the last server: this server is ignored, and \
              candidates that write the URL differently elect a separate leader"
         );

@@ -15,6 +15,7 @@ mod load;
 mod long_leases;
 mod maintenance;
 mod migration_tools;
+mod mistyped_urls;
 mod old_names;
 mod operate;
 pub(crate) mod outages;

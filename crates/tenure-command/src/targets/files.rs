@@ -209,7 +209,7 @@ pub fn refuse_ephemeral(url: &str) -> CliResult<()> {
         None => Ok(()),
         Some(dir) => Err(Failure::usage(
             "completed runs would be forgotten when this service stops",
-            format!("it has a private {} (PrivateTmp= or DynamicUser=)", dir.display()),
+            format!("it has a private {} (PrivateTmp= or DynamicUser=)", shown_dir(url, &dir)),
             "use a persistent directory: StateDirectory=NAME for the service, and --url \
              file:///var/lib/NAME",
         )),
@@ -231,12 +231,16 @@ pub(super) fn refuse_remote(url: &str) -> CliResult<()> {
     match directory_of(url).filter(|dir| is_remote(dir)) {
         None => Ok(()),
         Some(dir) => Err(Failure::usage(
-            format!("{} is on a network file system", dir.display()),
+            format!("{} is on a network file system", shown_dir(url, &dir)),
             "a network outage can drop its locks, and two candidates would lead",
             "name a directory on a disk of this machine, or another store; omit --url to elect among the \
              processes of this user on this machine",
         )),
     }
+}
+
+fn shown_dir(url: &str, dir: &Path) -> String {
+    StoreUrl::from(url).redact(&dir.to_string_lossy())
 }
 
 /// The directory that a `file://` URL names.

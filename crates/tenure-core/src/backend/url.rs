@@ -9,6 +9,8 @@ use core::fmt;
 
 use super::ConnectError;
 
+mod redact;
+
 /// The query parameters of all stores, sorted. After a question mark these are settings; anything
 /// else may be part of a password.
 const SETTINGS: [&str; 42] = [
@@ -90,8 +92,8 @@ impl fmt::Debug for Secret {
 
 /// A store URL, without the whitespace and quotes that copying may have added around it.
 ///
-/// `Display` and `Debug` show the scheme, hosts and path, or less if the URL is ambiguous. They
-/// never show the user, password or settings.
+/// `Display` and `Debug` show the scheme, hosts and path, as far as a typo cannot have put a password
+/// there. They never show the user, password or settings.
 #[derive(Clone, PartialEq, Eq)]
 pub struct StoreUrl(String);
 
@@ -193,30 +195,6 @@ impl From<String> for StoreUrl {
     }
 }
 
-impl fmt::Display for StoreUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let without_query = self.0.split('?').next().unwrap_or_default();
-        let scheme = self.scheme();
-        match self.split() {
-            _ if self.invalid_char().is_some() => match scheme {
-                "" => f.write_str("this URL"),
-                _ => write!(f, "{scheme}://..."),
-            },
-            _ if is_local(scheme) => f.write_str(without_query),
-            Some(RawParts { scheme, hosts, path: "", .. }) => {
-                write!(f, "{scheme}://{hosts}")
-            }
-            Some(RawParts { scheme, hosts, path, .. }) => write!(f, "{scheme}://{hosts}/{path}"),
-            // A quorum URL has no password, so it is hidden only if it seems to contain one.
-            None if matches!(scheme, "" | "tenure") && !self.0.contains('@') => {
-                f.write_str(without_query)
-            }
-            None if scheme.is_empty() => f.write_str("this URL"),
-            None => write!(f, "{scheme}://..."),
-        }
-    }
-}
-
 impl fmt::Debug for StoreUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "\"{self}\"")
@@ -243,7 +221,7 @@ impl StoreUrl {
     }
 
     /// The location of the elections, for other programs: the URL without credentials and unrelated
-    /// settings.
+    /// settings. Never use it in a message: it keeps a password that a typo has put into the path.
     #[must_use]
     pub fn without_secrets(&self) -> String {
         let query = self.query_start().map_or("", |index| &self.0[index + 1..]);
@@ -254,9 +232,9 @@ impl StoreUrl {
             None => Vec::new(),
         };
         if settings.is_empty() {
-            format!("{self}")
+            self.location()
         } else {
-            format!("{self}?{}", settings.join("&"))
+            format!("{}?{}", self.location(), settings.join("&"))
         }
     }
 
@@ -274,18 +252,18 @@ impl StoreUrl {
                 _ => "a control character",
             };
             let code = u32::from(invalid);
-            return Err(self.refused(format!("it contains {name}, U+{code:04X}; remove it")));
+            return Err(self.invalid(format!("it contains {name}, U+{code:04X}; remove it")));
         }
         if matches!(self.scheme(), "" | "tenure") && self.0.contains('@') {
             let reason = "there is an @ in it: a quorum of Tenure nodes (tenure://HOST:PORT) has no \
                        users and passwords, and other stores need their scheme, as in \
                        redis://user:password@host";
-            return Err(self.refused(reason.to_owned()));
+            return Err(self.invalid(reason.to_owned()));
         }
         if self.scheme() == "file" && Self::from(self.expose()) != *self {
             let reason = "it ends in an encoded space or quote, or is encoded twice, so programs \
                           would disagree about the directory; choose another name";
-            return Err(self.refused(reason.to_owned()));
+            return Err(self.invalid(reason.to_owned()));
         }
         Ok(())
     }
@@ -297,7 +275,7 @@ impl StoreUrl {
     pub fn parts(&self) -> Result<UrlParts, ConnectError> {
         self.check()?;
         let Some(raw) = self.split() else {
-            return Err(self.refused(if self.has_malformed_host_list() {
+            return Err(self.invalid(if self.has_malformed_host_list() {
                 String::from("its list of hosts has a space or an extra comma: write HOST,HOST")
             } else if self.0.contains('@') {
                 format!("it is unclear where its password ends: {ENCODING_HINT}")
@@ -309,14 +287,14 @@ impl StoreUrl {
             }));
         };
         if raw.login.is_some_and(is_repeated_login) {
-            return Err(self.refused(format!(
+            return Err(self.invalid(format!(
                 "several hosts have a login: write it once, as in USER:PASSWORD@HOST,HOST; \
                  {ENCODING_HINT}"
             )));
         }
         let decode = |decode: &str| {
             decode_utf8(decode)
-                .ok_or_else(|| self.refused(String::from("a %XX in it is not UTF-8")))
+                .ok_or_else(|| self.invalid(String::from("a %XX in it is not UTF-8")))
         };
         // An encoded space is intentional; an encoded line break never is.
         let decode_printable = |part: &str| {
@@ -326,7 +304,7 @@ impl StoreUrl {
                 Some(invalid) => {
                     let code = u32::from(invalid);
                     Err(self
-                        .refused(format!("it contains an encoded control character, U+{code:04X}")))
+                        .invalid(format!("it contains an encoded control character, U+{code:04X}")))
                 }
             }
         };
@@ -367,10 +345,27 @@ impl StoreUrl {
         (Self(url), values.collect())
     }
 
-    /// Creates an error for this URL.
-    #[must_use]
-    pub fn refused(&self, reason: String) -> ConnectError {
+    /// Creates an error whose reason quotes nothing of this URL.
+    fn invalid(&self, reason: String) -> ConnectError {
         ConnectError::Url { what: format!("{self}"), why: reason }
+    }
+
+    /// The scheme, hosts and path, or less if the URL is ambiguous.
+    fn location(&self) -> String {
+        let without_query = self.0.split('?').next().unwrap_or_default();
+        let scheme = self.scheme();
+        let is_printable = self.invalid_char().is_none();
+        match self.split().filter(|_| is_printable) {
+            _ if is_printable && is_local(scheme) => without_query.to_owned(),
+            Some(RawParts { hosts, path: "", .. }) => format!("{scheme}://{hosts}"),
+            Some(RawParts { hosts, path, .. }) => format!("{scheme}://{hosts}/{path}"),
+            // A quorum URL has no password, so it is hidden only if it seems to contain one.
+            None if is_printable && matches!(scheme, "" | "tenure") && !self.0.contains('@') => {
+                without_query.to_owned()
+            }
+            None if scheme.is_empty() => String::from("this URL"),
+            None => format!("{scheme}://..."),
+        }
     }
 
     /// The first control or zero-width character.

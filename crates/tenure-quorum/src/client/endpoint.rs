@@ -3,7 +3,10 @@
 use std::{fmt, net::IpAddr, path::PathBuf};
 
 use percent_encoding::percent_decode_str;
-use tenure_core::{ClusterId, backend::StoreUrl};
+use tenure_core::{
+    ClusterId,
+    backend::{ConnectError, StoreUrl},
+};
 
 use super::ClientError;
 use crate::tls::Files;
@@ -68,6 +71,23 @@ impl QuorumUrl {
     /// # Errors
     /// [`ClientError::Url`] with what is wrong and an example.
     pub fn parse(url: &str) -> Result<Self, ClientError> {
+        let parsed = Self::parse_parts(url)?;
+        // Later errors would quote these paths, with any password that a typo has appended.
+        let sockets = parsed.endpoints.iter().filter_map(|endpoint| match endpoint {
+            Endpoint::Unix(path) => Some(path),
+            Endpoint::Tcp(_) => None,
+        });
+        let files = parsed.certificates.iter().flat_map(|it| [&it.ca, &it.cert, &it.key]);
+        for path in sockets.chain(files) {
+            let text = path.to_string_lossy();
+            if StoreUrl::from(url).redact(&text) != text && !path.exists() {
+                return Err(url_error(url, format!("{text} does not exist")));
+            }
+        }
+        Ok(parsed)
+    }
+
+    fn parse_parts(url: &str) -> Result<Self, ClientError> {
         match url.split_once('?') {
             Some((base_url, query))
                 if base_url.starts_with(TCP_SCHEME) || base_url.starts_with(UNIX_SCHEME) =>
@@ -130,7 +150,10 @@ fn parse_cluster_id(text: &str) -> Result<ClusterId, String> {
 
 /// Builds a URL error with any password redacted.
 fn url_error(url: &str, reason: String) -> ClientError {
-    ClientError::Url { url: StoreUrl::from(url).to_string(), why: reason }
+    let (ConnectError::Url { what: url, why }
+    | ConnectError::Unavailable { store: url, why }
+    | ConnectError::Unusable { store: url, why }) = StoreUrl::from(url).refused(reason);
+    ClientError::Url { url, why }
 }
 
 /// Parses the endpoints of a URL without a query; see [`QuorumUrl::parse`].

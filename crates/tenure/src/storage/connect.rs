@@ -85,6 +85,18 @@ pub(crate) async fn connect(
     opener: Option<StoreOpener>,
 ) -> Result<ConnectedStore, ConnectError> {
     connect.url.check()?;
+    connect_unredacted(connect, opener).await.map_err(|error| match error {
+        // `StoreUrl::refused` has redacted it.
+        ConnectError::Url { .. } => error,
+        // Servers and libraries quote the names that they were given.
+        _ => connect.url.redact_error(error),
+    })
+}
+
+async fn connect_unredacted(
+    connect: &Connect,
+    opener: Option<StoreOpener>,
+) -> Result<ConnectedStore, ConnectError> {
     let (url, required_guarantees) = connect.url.without("require");
     let connect = Connect { url, ..connect.clone() };
     let opened = match (opener, connect.url.scheme()) {
@@ -180,7 +192,10 @@ fn unsupported_url(url: &StoreUrl) -> ConnectError {
         format!("there is no store of that kind in this build; supported schemes: {supported}")
     };
     // Do not echo the URL: it may contain secrets.
-    let what = if scheme.is_empty() { String::from("this URL") } else { format!("{scheme}://...") };
+    let what = match url.to_string().split_once("://") {
+        Some((scheme, _)) => format!("{scheme}://..."),
+        None => String::from("this URL"),
+    };
     ConnectError::Url { what, why }
 }
 

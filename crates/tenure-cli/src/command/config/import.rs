@@ -144,7 +144,8 @@ fn parse_source(args: &ImportArgs) -> CliResult<EtcdSource> {
     if is_file(args.etcd.expose()) {
         let reason = "it is a file, and this command copies keys from a running etcd";
         let advice = "to store a file as one setting: tenure config set NAME < FILE";
-        return Err(Failure { advice: String::from(advice), ..invalid_url(&reason) });
+        let message = format!("{} is not an etcd endpoint", args.etcd.expose());
+        return Err(Failure::usage(message, reason, advice));
     }
     let url = match (args.etcd.scheme(), args.etcd_certs.is_some()) {
         ("", true) => StoreUrl::from(format!("https://{}", args.etcd.expose())),
@@ -155,7 +156,7 @@ fn parse_source(args: &ImportArgs) -> CliResult<EtcdSource> {
     let uses_tls = match parts.scheme.as_str() {
         "https" | "etcds" => true,
         "http" | "etcd" => false,
-        other => return Err(invalid_url(&format!("{other}:// is not an etcd scheme"))),
+        _ => return Err(invalid_url(&"its scheme is not http, https, etcd or etcds")),
     };
     // Any member has all keys, so use the first.
     let host = parts.hosts.first().filter(|_| parts.path.is_empty());

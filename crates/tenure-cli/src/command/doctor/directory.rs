@@ -13,6 +13,7 @@ use rustix::{
     process::geteuid,
 };
 use tenure_command::targets::files::{directory_of, is_remote};
+use tenure_core::backend::StoreUrl;
 
 use super::Diagnostic;
 
@@ -27,8 +28,9 @@ pub(super) fn check(url: &str) -> Option<Diagnostic> {
         None => format!("{} is local and writable", path.display()),
         Some((finding, _)) => finding.clone(),
     };
-    let advice = problem.map(|(_, advice)| advice);
-    Some(Diagnostic { name: "directory", finding, advice })
+    let url = StoreUrl::from(url);
+    let advice = problem.map(|(_, advice)| url.redact(&advice));
+    Some(Diagnostic { name: "directory", finding: url.redact(&finding), advice })
 }
 
 /// Returns the error that writing a record would hit: a full disk, a quota or an I/O error. Uses

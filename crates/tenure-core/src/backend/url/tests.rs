@@ -156,3 +156,101 @@ fn directory_that_changes_when_parsed_again_is_rejected() {
     }
     assert_eq!(StoreUrl::from("file:///a%20b/100%25").check(), Ok(()));
 }
+
+/// Regression: the path, the scheme and any text without a scheme were shown in full.
+#[test]
+fn only_the_harmless_start_of_a_url_is_shown() {
+    for (url, shown) in [
+        ("postgres://h/app&user=u&password=W7zk", "postgres://h/app&..."),
+        ("postgres://h/app;W7zk", "postgres://h/app;..."),
+        ("postgres://h/app/W7zk", "postgres://h/app/..."),
+        ("postgres://h/app%3Fpassword%3DW7zk", "postgres://h/app%3Fpassword%..."),
+        ("postgres://%2Frun;password=W7zk/app", "postgres://%2Frun;..."),
+        ("postgres://h;password=Qxv@W7zk/app", "postgres://..."),
+        ("redis://h:1/0&password=Qxv@W7zk", "redis://..."),
+        ("redis://h/W7zk", "redis://h/..."),
+        ("etcd://h/W7zk", "etcd://h/..."),
+        ("zk://h/jobs password=W7zk", "zk://h/jobs ..."),
+        ("tenure://joe:W7zk", "tenure://joe:..."),
+        ("tenure://h:1;password=W7zk", "tenure://h:1;..."),
+        ("file:///d&token=W7zk", "file:///d&token=..."),
+        ("file://joe:W7zk@h/d", "file://joe:..."),
+        ("redis-cli -a W7zk -u redis://h", "this URL"),
+        ("redis-cli -h h -a W7zk", "this URL"),
+        (r#"{"password":"W7zk"}"#, "this URL"),
+        ("W7zk", "this URL"),
+    ] {
+        assert_eq!(format!("{}", StoreUrl::from(url)), shown);
+    }
+    for url in [
+        "postgres://a:1,[::1]/my%20app",
+        "postgres://%2Fcloudsql%2Fproject%3Aregion%3Adb/app",
+        "redis://h/15",
+        "redis+sentinel://a,b/main/2",
+        "redis+unix:///run/redis.sock",
+        "http://a:2379/,b:2379/",
+        "zk://a:1/x/y,b:1/x/y",
+        "k8s://prod/shop",
+        "tenure://a:1, [fe80::1]:2/",
+        "file:///srv/stage=prod/{jobs}",
+        "mem://a b",
+        "a:1,b:2",
+    ] {
+        assert_eq!(format!("{}", StoreUrl::from(url)), url);
+    }
+}
+
+/// Commands must reach the same store, however unusual its name is.
+#[test]
+fn hidden_parts_stay_valid_and_are_passed_on() {
+    for url in ["postgres://h/a&b=c?schema=s", "zk://h/a b;c", "etcd://h?prefix=a;b=c"] {
+        assert!(StoreUrl::from(url).parts().is_ok(), "{url}");
+        assert_eq!(StoreUrl::from(url).without_secrets(), url);
+    }
+}
+
+#[test]
+fn quoted_parts_are_removed_from_a_reason() {
+    let long = format!("postgres://u%3A{}@h/app", "W7zk".repeat(20));
+    for (url, reason, expected) in [
+        ("postgres://h/app&user=app&pw=W7zk", "no app&user=app&pw=W7zk", Some("no app&...")),
+        ("postgres://h/app&password=W7zk", "connection refused", Some("connection refused")),
+        ("postgres://h/app?user=u;password=W7%20zk", "no u;password=W7 zk", Some("no u;...")),
+        ("postgres://u%3AW7zk@h/app", "no role u:W7zk", Some("no role u:...")),
+        (&long, "no role u:W7zkW7zk", None),
+        ("postgres://h/app;password=Qxv\"W7zk", r#"no "app;password=Qxv\"W7zk""#, None),
+        ("postgres:///app?host=h;password=Qxv,W7zk", "cannot resolve W7zk", None),
+        ("redis://h;password=Qxv@W7zk", "cannot resolve W7zk:6379", None),
+        ("redis+sentinel://h/0?sentinel_password=Qxv#W7zk#main", "no W7zk#main", None),
+        ("redis://h?require=push,password=Qxv#W7zk", "no =Qxv#W7zk", Some("no =...#...")),
+        ("redis+sentinel://h/0?sentinel_password=Qxv#main", "no main", Some("no main")),
+        ("postgres://h/app?password=p&timeout=1", "a timeout", Some("a timeout")),
+        ("etcds://h?ca=/my certs/ca.pem", "no /my certs/ca.pem", Some("no /my certs/ca.pem")),
+        ("file:///srv/app@prod/locks", "no /srv/app@prod", Some("no /srv/app@prod")),
+    ] {
+        let error = ConnectError::Unusable { store: "s".into(), why: reason.into() };
+        let redacted = format!("{}", StoreUrl::from(url).redact_error(error));
+        let expected = expected.unwrap_or("the reason is hidden");
+        assert!(
+            redacted.starts_with(&format!("s cannot be used: {expected}")),
+            "{url}: {redacted}"
+        );
+    }
+}
+
+#[test]
+fn unknown_setting_is_named_unless_it_may_be_part_of_a_password() {
+    for (query, name, is_named) in [
+        ("shema=x", "shema", true),
+        ("shema=x&password=p", "shema", true),
+        ("password=p&sslfactory=x", "sslfactory", true),
+        ("password=Qxv&W7zk", "W7zk", false),
+        ("sentinel_password=Qxv&W7zk=1", "W7zk", false),
+        ("user=u;pw=Qxv&W7zk=1", "W7zk", false),
+        ("password:W7zk", "password:W7zk", false),
+        ("W7zk==", "W7zk", false),
+    ] {
+        let error = StoreUrl::from(format!("redis://h?{query}")).refused(format!("no {name:?}"));
+        assert_eq!(format!("{error}").contains(name), is_named, "{query}: {error}");
+    }
+}

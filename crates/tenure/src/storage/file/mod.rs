@@ -192,8 +192,10 @@ fn parse_directories(url: &str) -> Result<(PathBuf, Vec<PathBuf>), String> {
         match pair.strip_prefix("also=").map(names::decode_path) {
             Some(path) if path.is_absolute() => legacy.push(path),
             _ => {
+                // The value may be a password.
+                let name = pair.split_inclusive('=').next().unwrap_or_default();
                 return Err(format!(
-                    "{pair:?} is not a valid setting: only also=/DIRECTORY is supported"
+                    "{name:?} is not a valid setting: only also=/DIRECTORY is supported"
                 ));
             }
         }
