@@ -10,6 +10,10 @@ use crate::environment::Environment;
 /// The values of `ssl_min_protocol_version`, in the order of their minor versions.
 const VERSIONS: [&str; 4] = ["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"];
 
+/// What `StoreUrl` makes of JDBC's `ssl=false`. It prefers TLS, but an operator who wrote it expects
+/// no error about TLS, so the settings that cannot be used are ignored.
+const JDBC_DEFAULT: &str = "jdbc-default";
+
 /// Where the trusted certificates are.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Roots {
@@ -21,6 +25,7 @@ pub(crate) enum Roots {
 #[derive(Default)]
 pub(crate) struct SslParameters {
     mode: Option<(&'static [SslMode], Verification)>,
+    is_best_effort: bool,
     roots: Option<Roots>,
     cert: Option<PathBuf>,
     key: Option<PathBuf>,
@@ -35,6 +40,8 @@ pub(crate) struct SslParameters {
 pub(crate) struct SslSettings {
     /// The modes to try, in order.
     pub(crate) modes: &'static [SslMode],
+    /// The mode is [`JDBC_DEFAULT`].
+    pub(crate) is_best_effort: bool,
     pub(crate) verification: Verification,
     pub(crate) roots: Roots,
     /// The client certificate and its key.
@@ -51,7 +58,10 @@ impl SslParameters {
             minor.ok_or_else(|| format!("{name}= must be one of {}", VERSIONS.join(", ")))
         };
         match (name, value) {
-            ("sslmode", _) => self.mode = Some(parse_mode(value)?),
+            ("sslmode", _) => {
+                self.mode = Some(parse_mode(value)?);
+                self.is_best_effort = value == JDBC_DEFAULT;
+            }
             ("sslrootcert", "system") => self.roots = Some(Roots::System),
             ("sslrootcert", _) => self.roots = Some(Roots::File(parse_file_path(name, value)?)),
             ("sslcert", _) => self.cert = Some(parse_file_path(name, value)?),
@@ -80,7 +90,7 @@ impl SslParameters {
         let uses_system_roots = self.roots == Some(Roots::System);
         let roots = self.roots.or_else(|| environment.default_file("root.crt").map(Roots::File));
         let (modes, mut verification) = match self.mode {
-            Some((modes, _)) if uses_system_roots && modes.len() > 1 => {
+            Some((modes, _)) if uses_system_roots && modes.len() > 1 && !self.is_best_effort => {
                 return Err(String::from(
                     "sslrootcert=system (or PGSSLROOTCERT) would verify nothing with sslmode=allow \
                      or prefer: use sslmode=verify-full",
@@ -113,6 +123,7 @@ impl SslParameters {
         }
         Ok(SslSettings {
             modes,
+            is_best_effort: self.is_best_effort,
             verification,
             roots: roots.unwrap_or(Roots::System),
             identity: identity.filter(|_| !self.no_cert),
@@ -127,7 +138,7 @@ fn parse_mode(value: &str) -> Result<(&'static [SslMode], Verification), String>
     Ok(match value {
         "disable" => (&[Disable], Verification::Disabled),
         "allow" => (&[Disable, Require], Verification::Disabled),
-        "prefer" => (&[Prefer, Disable], Verification::Disabled),
+        "prefer" | JDBC_DEFAULT => (&[Prefer, Disable], Verification::Disabled),
         "require" => (&[Require], Verification::Disabled),
         "verify-ca" => (&[Require], Verification::Issuer),
         "verify-full" => (&[Require], Verification::Host),

@@ -8,6 +8,17 @@ use crate::{address::ConnectionSettings, ssl_settings::Roots};
 
 /// Creates the TLS client, and checks its files.
 pub(crate) fn client(settings: &ConnectionSettings) -> Result<TlsClient, String> {
+    match configured_client(settings) {
+        Err(_) if settings.ssl.is_best_effort => TlsClient::with_options(
+            TlsFiles::default(),
+            verification(settings),
+            rustls::DEFAULT_VERSIONS,
+        ),
+        result => result,
+    }
+}
+
+fn configured_client(settings: &ConnectionSettings) -> Result<TlsClient, String> {
     let ssl = &settings.ssl;
     let versions = [(2, &rustls::version::TLS12), (3, &rustls::version::TLS13)].into_iter();
     let versions: Vec<_> = versions
@@ -18,20 +29,23 @@ pub(crate) fn client(settings: &ConnectionSettings) -> Result<TlsClient, String>
             "ssl_min_protocol_version and ssl_max_protocol_version must allow TLS 1.2 or 1.3",
         ));
     }
-    let verification = match settings.config.get_channel_binding() {
-        // The login is bound to the certificate, which is public: the server must have its key.
-        ChannelBinding::Require => ssl.verification.max(Verification::Signature),
-        _ => ssl.verification,
-    };
     let ca = match &ssl.roots {
         Roots::System => None,
         Roots::File(path) => Some(path.clone()),
     };
     TlsClient::with_options(
         TlsFiles { ca, identity: ssl.identity.clone() },
-        verification,
+        verification(settings),
         &versions,
     )
+}
+
+fn verification(settings: &ConnectionSettings) -> Verification {
+    match settings.config.get_channel_binding() {
+        // The login is bound to the certificate, which is public: the server must have its key.
+        ChannelBinding::Require => settings.ssl.verification.max(Verification::Signature),
+        _ => settings.ssl.verification,
+    }
 }
 
 /// The connector for one connection.

@@ -382,12 +382,14 @@ impl StoreUrl {
             || (hosts.contains(',') && hosts.split(',').any(str::is_empty))
     }
 
-    /// Spells out JDBC's `ssl=true`, which verifies the certificate. That of libpq does not.
+    /// Spells out JDBC's `ssl=`, whose meaning differs from that of other clients: `true` verifies the
+    /// certificate, and `false` still prefers TLS.
     fn with_jdbc_ssl(self) -> Self {
         let Some(index) = self.query_start() else { return self };
         let (head, query) = self.0.split_at(index + 1);
         let settings = query.split('&').map(|setting| match &*setting.to_ascii_lowercase() {
             "ssl" | "ssl=" | "ssl=true" => "ssl=verify-full",
+            "ssl=false" => "ssl=jdbc-default",
             _ => setting,
         });
         Self(format!("{head}{}", Vec::from_iter(settings).join("&")))

@@ -229,3 +229,28 @@ fn ssl_means_what_the_client_means_and_sslmode_overrides_it() {
         assert_eq!((ssl.modes, ssl.verification), (&[SslMode::Require][..], verification), "{url}");
     }
 }
+
+/// Regression: `ssl=false` in a JDBC URL turned TLS off, whereas pgjdbc prefers it.
+#[test]
+fn jdbc_ssl_false_prefers_tls_and_is_never_refused() {
+    let prefer = &[SslMode::Prefer, SslMode::Disable][..];
+    for (query, variables, modes) in [
+        ("ssl=false", &[][..], prefer),
+        ("ssl=FALSE", &[], prefer),
+        ("ssl=false&sslmode=", &[], prefer),
+        ("ssl=false&sslrootcert=system", &[], prefer),
+        ("ssl=false&sslrootcert=/missing", &[], prefer),
+        ("ssl=false&sslcert=/missing&sslkey=/missing.pk8", &[], prefer),
+        ("ssl=false&ssl_max_protocol_version=TLSv1.1", &[], prefer),
+        ("ssl=false", &[("PGSSLROOTCERT", "system"), ("PGSSLMODE", "verify-full")], prefer),
+        ("sslmode=disable&ssl=false", &[], &[SslMode::Disable]),
+        ("sslmode=require&ssl=false", &[], &[SslMode::Require]),
+    ] {
+        let settings = parse_with(&format!("jdbc:postgresql://db/app?{query}"), variables).unwrap();
+        assert_eq!(settings.ssl.modes, modes, "{query}");
+        assert_eq!(crate::tls::client(&settings).err(), None, "{query}");
+    }
+    assert_eq!(parse_valid("postgres://db/app?ssl=false").ssl.modes, [SslMode::Disable]);
+    let explicit = "jdbc:postgresql://db/app?ssl=false&sslmode=prefer&sslcert=/no&sslkey=/no";
+    assert!(crate::tls::client(&parse_valid(explicit)).is_err());
+}

@@ -121,6 +121,7 @@ async fn postgres_over_tls() {
     let tls_required = plain.url().replace("sslmode=disable", "sslmode=require");
     let tls_required = connect_error(&tls_required).await;
     assert!(tls_required.contains("TLS") || tls_required.contains("SSL"), "{tls_required}");
+    assert_can_lead(&format!("jdbc:{}", plain.url().replace("sslmode=disable", "ssl=false"))).await;
 }
 
 /// A certificate as in PostgreSQL's manual: self-signed, with the host name only in the CN.
