@@ -95,6 +95,11 @@ impl LeaderState {
         self.outage.is_some() && !self.has_applied_own_term
     }
 
+    /// Whether a member has been removed for a node that has not joined yet.
+    pub(super) fn is_replacing_member(&self) -> bool {
+        self.member_requests.iter().any(|request| request.removal_proposed_at.is_some())
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Moment> {
         let timers = self.timers.next_deadline().filter(|_| self.has_applied_own_term);
         timers.into_iter().chain(self.close_queue.next_deadline()).min()
@@ -386,23 +391,27 @@ impl Replica {
         }
         let change = match member_request.clone() {
             MemberRequest::Add { name, address, directory, zone, speaks } => {
+                let version_check = self.check_join_version(&name, speaks);
                 match members.find(&name) {
                     // A retry by an existing member whose response was lost.
                     Some((known_id, member)) if member.directory == Some(directory) => {
                         Ok(MemberChange::Seen { id: known_id, directory })
                     }
-                    Some((previous, _)) => match self.check_rejoin(previous, received_at, now) {
-                        Some(Err(refusal)) => Err(refusal),
-                        permission => {
-                            return self.remove_previous_member(
-                                request,
-                                previous,
-                                permission.is_some(),
-                                now,
-                            );
-                        }
-                    },
-                    _ => self.check_join_version(&name, speaks).map(|()| {
+                    // A refusal must change nothing, so every check precedes the removal of the
+                    // previous member, and none is repeated while that is under way.
+                    Some((previous, _)) => {
+                        let is_recent = |at| now.moment.since(at) < self.config.election_timeout;
+                        let permission = match version_check {
+                            _ if request.removal_proposed_at.is_some_and(is_recent) => None,
+                            Ok(()) => self.check_rejoin(previous, received_at, now),
+                            refusal => Some(refusal),
+                        };
+                        let Some(Err(refusal)) = permission else {
+                            return self.requeue_join(request, permission.map(|_| previous), now);
+                        };
+                        Err(refusal)
+                    }
+                    None => version_check.map(|()| {
                         let id = members.next_id();
                         let role = self.role_for_new_member();
                         MemberChange::Add { id, name, address, directory, role, zone }
@@ -448,19 +457,14 @@ impl Replica {
         }
     }
 
-    /// Removes the member that has the joining node's name, if that is allowed now, and requeues
-    /// the join.
-    fn remove_previous_member(
+    /// Requeues a join. `to_remove` is the member with the same name, once it may be removed.
+    fn requeue_join(
         &mut self,
         mut request: QueuedMemberRequest,
-        previous: NodeId,
-        may_remove: bool,
+        to_remove: Option<NodeId>,
         now: Now,
     ) {
-        let timeout = self.config.election_timeout;
-        let removal_pending =
-            request.removal_proposed_at.is_some_and(|at| now.moment.since(at) < timeout);
-        if may_remove && !removal_pending {
+        if let Some(previous) = to_remove {
             request.removal_proposed_at = Some(now.moment);
             self.propose_member(None, now.wall, MemberChange::Remove { id: previous }, now);
         }

@@ -7,6 +7,7 @@ mod handover;
 mod lag;
 mod leases;
 mod records;
+mod refusals;
 mod removal;
 mod revocations;
 mod snapshots;

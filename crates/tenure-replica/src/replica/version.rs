@@ -57,6 +57,10 @@ impl Replica {
         else {
             return;
         };
+        // The node has passed the version check, and must not be refused after the removal.
+        if leader_state.is_replacing_member() {
+            return;
+        }
         let peer_versions = &mut leader_state.peer_versions;
         let max_version = |id| peer_versions.get(id, now.moment).unwrap_or_default().most;
         let common_version =

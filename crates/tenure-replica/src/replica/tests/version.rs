@@ -19,7 +19,7 @@ pub(super) fn outcome(cluster: &mut Cluster, at: u64, write: WriteRequest) -> Ou
     outcome.clone()
 }
 
-fn add(number: u64, speaks: Versions) -> WriteRequest {
+pub(super) fn add(number: u64, speaks: Versions) -> WriteRequest {
     let name = name(number);
     let address = String::from("a:1");
     WriteRequest::Member(MemberRequest::Add {
