@@ -34,6 +34,7 @@ fn main() -> ExitCode {
     if let Some(code) = tenure_run::dispatch_helper() {
         return code;
     }
+    tenure_command::pins::inherit();
     let cli = match Cli::parse_args() {
         Ok(cli) => cli,
         Err(error) => return handle_clap_error(&error).into(),

@@ -7,49 +7,36 @@ use std::{
     fs,
     io::{self, Read},
     path::{Path, PathBuf},
-    process::Command,
     sync::OnceLock,
 };
 
 use clap::error::ErrorKind;
 use tenure_core::backend::{StoreUrl, decode_text};
+use tenure_tls::pins;
 
 use crate::{args, global::GlobalArgs, sanitize};
 
 const DEFAULT_PATH: &str = "/etc/tenure/client.env";
 /// Names another file, or none with `/dev/null`.
 const PATH_VAR: &str = "TENURE_CLIENT_ENV";
-/// The text that the parent process has read; empty if there was no file.
-const INHERITED_VAR: &str = "TENURE_RUN_CLIENT_ENV";
+/// The file's text is pinned under this key; empty if there was no file.
+const PIN_KEY: &str = "client.env";
 const MAX_SIZE: u64 = 32 << 10;
 
 static APPLIED: OnceLock<ClientEnv> = OnceLock::new();
 
 /// A file whose defaults are in effect.
+#[derive(Debug)]
 pub struct ClientEnv {
     /// Where it is.
     pub path: PathBuf,
     /// Its `TENURE_CERTS`.
     pub certs: Option<PathBuf>,
-    text: String,
-}
-
-impl std::fmt::Debug for ClientEnv {
-    // The text may contain a password.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ClientEnv").field("path", &self.path).finish_non_exhaustive()
-    }
 }
 
 /// The file that gave this process its URL, if any.
 pub fn applied() -> Option<&'static ClientEnv> {
     APPLIED.get()
-}
-
-/// Makes a process that parses the same command line use the same store, even if the file has been
-/// created, edited or removed meanwhile.
-pub fn pass_on(command: &mut Command) {
-    command.env(INHERITED_VAR, applied().map_or("", |file| &file.text));
 }
 
 /// The flag or variable that names a local directory, and so turns the file off.
@@ -71,15 +58,16 @@ pub fn apply(global: &mut GlobalArgs) -> Result<(), clap::Error> {
         );
         clap::Error::raw(ErrorKind::InvalidValue, text)
     };
-    let text = match std::env::var(INHERITED_VAR) {
-        Ok(text) => Some(text).filter(|text| !text.is_empty()),
-        Err(_) => read(&path).map_err(|error| to_error(error.to_string()))?,
+    let text = match pins::get(PIN_KEY) {
+        Some(text) => Some(text).filter(|text| !text.is_empty()),
+        None => read(&path).map_err(|error| to_error(error.to_string()))?,
     };
+    pins::pin(PIN_KEY, text.as_deref().unwrap_or_default());
     let Some(text) = text else { return Ok(()) };
     let (url, certs) = parse(&text).map_err(to_error)?;
     global.url = Some(url);
     global.certs = global.certs.take().or_else(|| certs.clone());
-    APPLIED.get_or_init(|| ClientEnv { path, certs, text });
+    APPLIED.get_or_init(|| ClientEnv { path, certs });
     Ok(())
 }
 

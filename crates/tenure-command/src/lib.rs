@@ -18,6 +18,7 @@ pub mod log;
 pub mod name;
 pub mod node;
 pub mod output;
+pub mod pins;
 pub mod process;
 pub mod realtime;
 pub mod runtime;

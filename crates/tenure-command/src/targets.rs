@@ -30,6 +30,7 @@ use tenure_core::{
     backend::{StoreProfile, StoreUrl},
 };
 use tenure_quorum::client::Endpoint;
+use tenure_tls::pins;
 
 use crate::{
     cluster::Cluster,
@@ -114,10 +115,15 @@ fn find_cluster(global: &GlobalArgs) -> CliResult<Cluster> {
             "docs/stores.md lists what works on each store",
         )),
         Some(url) => Cluster::parse(url, global.certificates()),
-        None => match single_node_socket(global) {
-            Some(socket) => Ok(Cluster::new(vec![Endpoint::Unix(socket)], None)),
-            None => dev::cluster(global)?.ok_or_else(|| no_cluster(global)),
-        },
+        None => local_cluster(single_node_socket(global), global),
+    }
+}
+
+/// The node at this socket, or else `tenure dev`.
+fn local_cluster(socket: Option<PathBuf>, global: &GlobalArgs) -> CliResult<Cluster> {
+    match socket {
+        Some(socket) => Ok(Cluster::new(vec![Endpoint::Unix(socket)], None)),
+        None => dev::cluster(global)?.ok_or_else(|| no_cluster(global)),
     }
 }
 
@@ -189,12 +195,21 @@ pub fn for_job(global: &GlobalArgs) -> CliResult<Target> {
     };
     // `TENURE_ELECTIONS` may name any directory, too.
     files::refuse_remote(url.expose())?;
+    tenure::pin_store(&url);
     Ok(Target::Store(url))
 }
 
-/// The target of `tenure campaign`.
+/// The target of `tenure campaign` and `tenure agent`.
 pub fn for_campaign(global: &GlobalArgs) -> CliResult<Target> {
-    explicit_target(global)?.map_or_else(|| cluster(global).map(Target::Cluster), Ok)
+    store_url(global).inspect(|url| tenure::pin_store(url));
+    if let Some(target) = explicit_target(global)? {
+        return Ok(target);
+    }
+    let socket = single_node_socket(global).unwrap_or_default();
+    let socket = socket.to_str().map_or(socket.clone(), |path| pins::pin("node", path).into());
+    let cluster = local_cluster(Some(socket).filter(|path| path != Path::new("")), global)?;
+    print_once(global, &describe_dev(global));
+    Ok(Target::Cluster(cluster))
 }
 
 /// The target given on the command line, if any.

@@ -13,6 +13,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use hyper::Uri;
 use serde_json::Value as Json;
 use tenure_core::backend::{Secret, decode_text};
+use tenure_tls::pins;
 
 use crate::url::KubernetesUrl;
 
@@ -20,7 +21,7 @@ use crate::url::KubernetesUrl;
 #[derive(Debug, Default)]
 pub(crate) struct Environment {
     /// The files that `KUBECONFIG` lists.
-    kubeconfigs: Vec<PathBuf>,
+    pub(crate) kubeconfigs: Vec<PathBuf>,
     /// In a pod: the API server's host and port.
     server: Option<(String, String)>,
     /// Where a pod has the files of its service account.
@@ -91,6 +92,8 @@ pub(crate) struct Plugin {
 pub(crate) struct ClusterConfig {
     /// Where this was found, for messages.
     pub(crate) origin: String,
+    /// None in a pod.
+    pub(crate) context: Option<String>,
     pub(crate) server: Uri,
     pub(crate) namespace: String,
     /// The trusted CAs. Defaults to those of the system.
@@ -106,24 +109,41 @@ pub(crate) struct ClusterConfig {
 }
 
 impl ClusterConfig {
-    /// Takes the credentials from a later version of the kubeconfig, unless that selects another
-    /// context or server, or is incomplete.
+    /// Takes the credentials from a later version of the kubeconfig, unless that is incomplete.
     pub(crate) fn update_credentials(&mut self, newer: Self) {
-        if (&newer.origin, &newer.server) == (&self.origin, &self.server) {
-            self.ca_certs = newer.ca_certs.or(self.ca_certs.take());
-            if newer.token.is_some() || newer.identity.is_some() {
-                self.token = newer.token;
-                self.identity = newer.identity;
-            }
+        self.ca_certs = newer.ca_certs.or(self.ca_certs.take());
+        if newer.token.is_some() || newer.identity.is_some() {
+            self.token = newer.token;
+            self.identity = newer.identity;
         }
     }
 }
 
-/// Precedence: the URL's kubeconfig, `KUBECONFIG`, the pod, `~/.kube/config`.
-pub(crate) fn find(
+/// The present credentials for the context, server and namespace that this process found first.
+pub(crate) fn find_pinned(
     target: &KubernetesUrl,
     environment: &Environment,
 ) -> Result<ClusterConfig, String> {
+    let source = (&target.kubeconfig, &environment.kubeconfigs, &target.context);
+    let key = |part: &str| format!("kubernetes {part} {source:?}");
+    let context = pins::get(&key("context")).or_else(|| target.context.clone());
+    let config = find(&KubernetesUrl { context, ..target.clone() }, environment)?;
+    config.context.as_ref().inspect(|name| drop(pins::pin(&key("context"), name)));
+    let server = config.server.to_string();
+    let first_server = pins::pin(&key("server"), &server);
+    // The credentials are now those of another server, and must not go to the first one.
+    if server != first_server {
+        return Err(format!(
+            "{} now names the server {server}, but this process elects at {first_server}: undo \
+             that change, or restart all instances",
+            config.origin
+        ));
+    }
+    Ok(ClusterConfig { namespace: pins::pin(&key("namespace"), &config.namespace), ..config })
+}
+
+/// Precedence: the URL's kubeconfig, `KUBECONFIG`, the pod, `~/.kube/config`.
+fn find(target: &KubernetesUrl, environment: &Environment) -> Result<ClusterConfig, String> {
     let paths = match (&target.kubeconfig, &environment.server) {
         (Some(path), _) => vec![path.clone()],
         _ if !environment.kubeconfigs.is_empty() => environment.kubeconfigs.clone(),
@@ -266,6 +286,7 @@ fn from_context(files: &[Kubeconfig], context_name: Option<&str>) -> Result<Clus
     }
     let mut config = ClusterConfig {
         origin: format!("the context {name:?}"),
+        context: Some(name),
         server: parse_server(&address)?,
         namespace: context.text("namespace").unwrap_or_else(|| String::from("default")),
         ca_certs,

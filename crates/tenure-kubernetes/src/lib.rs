@@ -28,7 +28,9 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use hyper::StatusCode;
-use tenure_core::backend::{Backend, Capabilities, Connect, ConnectError, Guarantee, StoreError};
+use tenure_core::backend::{
+    Backend, Capabilities, Connect, ConnectError, Guarantee, StoreError, StoreUrl,
+};
 use tokio::time::{Instant, sleep};
 
 use api::{Api, STARTUP_GRACE};
@@ -52,7 +54,7 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
     let target = KubernetesUrl::parse(&connect.url)?;
     let unusable =
         |reason| ConnectError::Unusable { store: String::from("Kubernetes"), why: reason };
-    let cluster = config::find(&target, &Environment::current()).map_err(unusable)?;
+    let cluster = config::find_pinned(&target, &Environment::current()).map_err(unusable)?;
     let pod_namespace = cluster.namespace.clone();
     let namespace = target.namespace.clone().unwrap_or_else(|| pod_namespace.clone());
     names::validate_label("the namespace", &namespace).map_err(unusable)?;
@@ -74,6 +76,20 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
         publishers.push(Publisher::new(resource.map_err(unusable)?, connect.ttl.get()));
     }
     Ok(Arc::new(Kubernetes::new(leases, publishers, capabilities())))
+}
+
+/// Fixes the context, server and namespace that the URL means in this process. Errors are left to
+/// [`connect`].
+#[doc(hidden)]
+pub fn pin(url: &StoreUrl) {
+    let (Ok(target), environment) = (KubernetesUrl::parse(url), Environment::current()) else {
+        return;
+    };
+    // A pipe can be read only once, and the connection needs its content.
+    let mut paths = target.kubeconfig.iter().chain(&environment.kubeconfigs);
+    if paths.all(|path| path.is_file() || !path.exists()) {
+        drop(config::find_pinned(&target, &environment));
+    }
 }
 
 /// Sends a discovery request, which every authenticated user is allowed to do. Permissions can be

@@ -112,7 +112,7 @@ fn loader(
 ) -> impl FnMut() -> Result<Credentials, String> {
     let environment = Environment::current();
     move || {
-        if let Ok(newer) = config::find(&url, &environment) {
+        if let Ok(newer) = config::find_pinned(&url, &environment) {
             cluster.update_credentials(newer);
         }
         let sources = plugin_output.lock().clone();

@@ -404,7 +404,7 @@ impl Coordinator {
         // Make the holders distinguishable in `ps`.
         command.arg0(format!("tenure[{}/{partition}]", self.base_election));
         command.args(std::env::args_os().skip(1));
-        tenure_command::client_env::pass_on(&mut command);
+        tenure_command::pins::pass_on(&mut command);
         command.env("TENURE_ID", self.id.as_str());
         // The id comes from this process, so the holder must not consider itself nested.
         command.env_remove(crate::children::environment::EVENT_VAR);

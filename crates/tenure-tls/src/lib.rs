@@ -1,6 +1,6 @@
 //! Client TLS for the external stores: loads certificates, reads them again for each connection,
-//! and verifies servers. Without the feature `tls` only [`dns`] remains, which the nodes and their
-//! clients use too.
+//! and verifies servers. Without the feature `tls` only [`dns`] and [`pins`] remain, which the
+//! nodes and their clients use too.
 //!
 //! This is an inner crate of Tenure, without a stable API.
 
@@ -11,6 +11,7 @@ pub mod dns;
 mod p521;
 #[cfg(feature = "tls")]
 mod pem;
+pub mod pins;
 #[cfg(feature = "tls")]
 mod reloading;
 #[cfg(feature = "tls")]

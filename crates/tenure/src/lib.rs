@@ -200,6 +200,8 @@ pub use campaign::{ServiceEnd, ServiceRecorder};
 #[doc(hidden)]
 pub use compat::root::*;
 #[doc(hidden)]
+pub use storage::pin_store;
+#[doc(hidden)]
 pub use tenure_core::candidate::Ticket;
 pub use tenure_core::{
     CandidateId, ClusterId, ElectionName, Leader, NameError, Observation, Revision, SessionId,

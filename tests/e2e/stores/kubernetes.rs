@@ -1,6 +1,7 @@
 //! Runs the commands against a real API server, and the shipped manifests with the RBAC permissions
 //! that they grant.
 
+mod contexts;
 mod manifests;
 mod pods;
 

@@ -19,6 +19,7 @@ use rustix::{
     process::geteuid,
 };
 use tenure_core::backend::StoreUrl;
+use tenure_tls::pins;
 
 use crate::{
     args, dirs,
@@ -131,6 +132,7 @@ fn find_dirs() -> CliResult<ElectionDirs> {
         ));
     }
     let dir = default_dir(home, uid, |home| is_writable(home) && !is_remote(home));
+    let dir = dir.to_str().map_or(dir.clone(), |dir| pins::pin("elections", dir).into());
     let is_legacy = |legacy: &PathBuf| {
         *legacy != dir
             && fs::metadata(legacy).is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == uid)

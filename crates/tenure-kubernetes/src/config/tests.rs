@@ -147,22 +147,62 @@ fn a_pod_needs_its_service_account() {
 }
 
 #[test]
-fn credentials_are_updated_only_from_the_same_context_and_server() {
-    let config = |origin: &str, server, token: Option<&str>| ClusterConfig {
-        origin: origin.to_owned(),
-        server: Uri::from_static(server),
+fn incomplete_kubeconfig_does_not_replace_credentials() {
+    let config = |token: Option<&str>| ClusterConfig {
         token: token.map(|token| Source::Inline("token", token.to_owned().into())),
         ..ClusterConfig::default()
     };
-    let mut current = config("prod", "https://a", Some("old"));
-    let renewed = config("prod", "https://a", Some("new"));
-    for newer in [
-        renewed.clone(),
-        config("prod", "https://a", None),
-        config("test", "https://a", Some("other")),
-        config("prod", "https://b", Some("other")),
+    let mut current = config(Some("old"));
+    for newer in [Some("new"), None] {
+        current.update_credentials(config(newer));
+        assert_eq!(current, config(Some("new")));
+    }
+}
+
+#[test]
+fn changed_kubeconfig_renews_credentials_and_moves_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("config");
+    let target = KubernetesUrl { kubeconfig: Some(path.clone()), ..KubernetesUrl::default() };
+    let other = "- name: other\n  context: {cluster: two, user: me, namespace: test}\nclusters:\n\
+                 - name: two\n  cluster: {server: 'https://two.example'}";
+    let original = KUBECONFIG_YAML.replace("clusters:", other);
+    let load = |text: &str, target: &KubernetesUrl| {
+        fs::write(&path, text).unwrap();
+        find_pinned(target, &Environment::default())
+    };
+    let first = load(&original, &target).unwrap();
+    let token = Some(Source::Inline("token", String::from("renewed").into()));
+    let renewed = ClusterConfig { token, ..first };
+    for (from, to, error) in [
+        ("current-context: 2024", "current-context: other", None),
+        ("current-context: 2024", "", None),
+        ("namespace: shop", "namespace: test", None),
+        (", namespace: shop", "", None),
+        ("cluster: one,", "cluster: two,", Some("now names the server https://two.example")),
+        ("k8s/c-1", "k8s/c-2", Some("elects at https://one.example:6443/k8s/c-1")),
+        ("2024", "2025", Some("there is no context")),
+        ("# Mine.", "", None),
     ] {
-        current.update_credentials(newer);
-        assert_eq!(current, renewed);
+        match (load(&original.replace(from, to).replace("hunter2", "renewed"), &target), error) {
+            (Err(reason), Some(error)) => assert!(reason.contains(error), "{to}: {reason}"),
+            (result, _) => assert_eq!((result, error), (Ok(renewed.clone()), None), "{to}"),
+        }
+    }
+    let explicit = KubernetesUrl { context: Some(String::from("other")), ..target };
+    assert_eq!(load(&original, &explicit).unwrap().namespace, "test");
+}
+
+#[test]
+fn pod_keeps_its_first_namespace() {
+    let dir = tempfile::tempdir().unwrap();
+    let pod = Environment {
+        server: Some((String::from("10.0.0.1"), String::from("443"))),
+        service_account_dir: dir.path().to_owned(),
+        ..Environment::default()
+    };
+    for namespace in ["shop", "test"] {
+        fs::write(dir.path().join("namespace"), namespace).unwrap();
+        assert_eq!(find_pinned(&KubernetesUrl::default(), &pod).unwrap().namespace, "shop");
     }
 }

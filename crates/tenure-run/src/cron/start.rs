@@ -9,10 +9,10 @@ use std::{
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use tenure_command::{
-    client_env,
     error::{CliResult, Failure},
     log,
     output::SUBJECT,
+    pins,
     process::die_with_parent,
 };
 use tenure_core::{ElectionName, Token, WallTime, job::SlotRequest};
@@ -157,7 +157,7 @@ pub(super) fn self_command(title: &str, variable: &str, task: &impl Serialize) -
     command.arg0(format!("tenure[{title}]")).args(std::env::args_os().skip(1));
     command.env(variable, serde_json::json!(task).to_string());
     NOTIFY_VARS.iter().for_each(|variable| _ = command.env_remove(variable));
-    client_env::pass_on(&mut command);
+    pins::pass_on(&mut command);
     command
 }
 

@@ -99,7 +99,7 @@ fn spawn_supervisor(
     if let Some(loss) = loss {
         command.env(LOST_VAR, loss);
     }
-    tenure_command::client_env::pass_on(&mut command);
+    tenure_command::pins::pass_on(&mut command);
     manager.prepare(&mut command);
     Ok(command.spawn()?.id())
 }

@@ -137,6 +137,15 @@ async fn connect_unredacted(
     Ok(opened)
 }
 
+/// For Tenure's commands: fixes which store the URL means, as the first connection would. A process
+/// may start others before it connects, or never connect itself.
+pub fn pin_store(url: &StoreUrl) {
+    if StoreProfile::of(url).kind == Some(StoreKind::Kubernetes) {
+        #[cfg(has = "kubernetes")]
+        tenure_kubernetes::pin(&url.without("require").0);
+    }
+}
+
 /// Connects to an external store.
 async fn open(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
     // No wildcard, so that a forgotten store does not compile.

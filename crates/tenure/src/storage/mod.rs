@@ -14,6 +14,7 @@ pub(crate) mod runs;
 pub(crate) mod services;
 pub(crate) mod views;
 
+pub use connect::pin_store;
 pub(crate) use connect::{ConnectMode, ConnectedStore, StoreOpener, connect};
 pub(crate) use file::Locks;
 pub(crate) use handle::StoreHandle;

@@ -117,6 +117,7 @@ fn helper(role: &str, omitted: usize) -> Command {
     let args: Vec<OsString> = std::env::args_os().collect();
     let mut command = Command::new("/proc/self/exe");
     command.arg0(&args[0]).args(&args[1..args.len() - omitted]).env(ROLE_VAR, role);
+    tenure_command::pins::pass_on(&mut command);
     command
 }
 
