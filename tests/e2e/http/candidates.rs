@@ -150,3 +150,40 @@ fn slow_quorum_does_not_drop_candidate() {
     let lease = web.post("/v1/elections/jobs/candidates/a/check", "").ok();
     assert_eq!(lease["leads"], true, "{lease}");
 }
+
+/// Regression: the port kept renewing for a client that had reported a crash and could never work
+/// again.
+#[test]
+fn client_that_lingers_after_its_crash_report_is_withdrawn_at_its_deadline() {
+    let cluster = ClusterSpec::new(1).without_candidates().with_args("--http=127.0.0.1:0").start();
+    let web = HttpClient::of(&cluster, "n1");
+    let check = |id: &str, query: &str| {
+        web.post(&format!("/v1/elections/jobs/candidates/{id}/check{query}"), "")
+    };
+    for query in ["checks=true&service=true", "checks=true&resumable=true", "service=true"] {
+        let journal = Arc::new(Journal::default());
+        let start = |id, query: &str| {
+            let client = curl(&web, id, query, cluster.path(), &journal);
+            wait(&journal, id, "contends");
+            client
+        };
+        let _leader = start("a", &format!("{query}&ttl_ms=3000"));
+        wait(&journal, "a", "elected");
+        let _standbys = [start("b", ""), start("c", "")];
+        check("b", "?crashed=true").ok();
+        wait(&journal, "b", "left");
+
+        let checked_at = now();
+        let valid_ms = check("a", "").ok()["valid_ms"].as_u64().unwrap();
+        assert_eq!(check("a", "?crashed=true").ok()["leads"], false);
+        let elected = poll_until("a successor", || {
+            assert_ne!(check("a", "").json()["leads"], true, "{query}");
+            journal.lines().into_iter().find(|line| line.node == "c" && line.event == "elected")
+        });
+        assert_safe!(elected.mono_ns >= checked_at + valid_ms * 1_000_000, "two leaders: {query}");
+        let release =
+            format!("DELETE /v1/elections/jobs/candidates/c?token={}", elected.number("token"));
+        web.request(&release, "", "").ok();
+        wait(&journal, "c", "left");
+    }
+}

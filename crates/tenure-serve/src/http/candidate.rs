@@ -154,6 +154,8 @@ enum Wakeup {
     WorkStopped,
     /// The connection is gone.
     Disconnected,
+    /// The client has reported a crash, and lingers beyond its last deadline.
+    Crashed,
     /// The client has stopped sending checks.
     ChecksStopped,
     /// The client has reconnected with its ticket.
@@ -336,9 +338,10 @@ impl CandidateTask {
         next_step
     }
 
-    /// Whether the client died or disconnected without a release, and no operator had asked it to stop.
+    /// Whether the client died, crashed or disconnected without a release, and no operator had asked
+    /// it to stop.
     fn has_vanished(&self, end_reason: &Wakeup) -> bool {
-        matches!(end_reason, Wakeup::WorkStopped | Wakeup::Disconnected)
+        matches!(end_reason, Wakeup::WorkStopped | Wakeup::Disconnected | Wakeup::Crashed)
             && !self.was_moved
             && !self.registration.lock().has_stopped
     }
@@ -379,8 +382,7 @@ impl CandidateTask {
         status.lead = None;
         status.ticket = None;
         status.is_closing = false;
-        status.has_crashed = false;
-        if is_lost && !has_stopped && !status.has_stopped {
+        if is_lost && !has_stopped && !status.has_stopped && !status.has_crashed {
             NextStep::Contend
         } else {
             NextStep::Leave
@@ -430,7 +432,7 @@ async fn wait_for_quorum_loss(state: &ServerState, request: &CandidateRequest) {
     }
 }
 
-/// Returns when the client has released, died, disconnected, reconnected or stopped checking.
+/// Returns when the client has released, died, crashed, disconnected, reconnected or stopped checking.
 async fn wait_for_client_exit(
     request: &CandidateRequest,
     registration: &Registration,
@@ -458,6 +460,7 @@ async fn wait_for_client_exit(
         () = registration.wait_for_stop(request.process.as_ref()) => Wakeup::WorkStopped,
         () = registration.replace_notify.notified() => Wakeup::Replaced,
         () = lines.wait_for_disconnect() => Wakeup::Disconnected,
+        () = registration.wait_for_crash() => Wakeup::Crashed,
         () = checks_stopped => Wakeup::ChecksStopped,
     }
 }

@@ -89,6 +89,8 @@ pub(super) struct Registration {
     state: Mutex<CandidateState>,
     /// Notified when the client reports that its work has stopped.
     stop_notify: Notify,
+    /// Notified when the client reports a crash.
+    crash_notify: Notify,
     /// Notified when the client reconnects with the ticket of this tenure. A ticket lets a client
     /// resume its tenure on a new connection.
     pub(super) replace_notify: Notify,
@@ -174,6 +176,16 @@ impl Registration {
             },
             None => self.stop_notify.notified().await,
         }
+    }
+
+    /// Returns when the client has reported a crash, and its last deadline has passed. Until then its
+    /// exit or release may still end the tenure sooner.
+    pub(super) async fn wait_for_crash(&self) {
+        if !self.lock().has_crashed {
+            self.crash_notify.notified().await;
+        }
+        let remaining = self.lock().promised_until.since(clock::moment());
+        tokio::time::sleep(remaining).await;
     }
 
     pub(super) async fn wait_until_unregistered(&self) {
@@ -424,15 +436,16 @@ impl Candidates {
         Ok(response)
     }
 
-    /// Makes the coming end of the client a failure of its service. Releases nothing.
+    /// Makes the coming end of the client a failure of its service. It gets no more time, and is
+    /// withdrawn at its last deadline.
     pub(super) fn mark_crashed(
         &self,
         election: &ElectionName,
         id: &CandidateId,
     ) -> Result<(), Problem> {
         let registration = self.find(election, id)?;
-        let mut status = registration.lock();
-        status.has_crashed = status.lead.is_some();
+        registration.lock().has_crashed = true;
+        registration.crash_notify.notify_one();
         Ok(())
     }
 

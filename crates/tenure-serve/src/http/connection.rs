@@ -121,9 +121,14 @@ async fn serve_http(
             request.extensions_mut().insert(name.clone());
         }
         let listener_state = Arc::clone(&listener_state);
-        let active = permit.begin_request();
+        let is_candidate =
+            !request.method().is_safe() && request.uri().path().contains("/candidates/");
+        let active = permit.begin_request(is_candidate);
         async move {
             let response = routes::handle(&listener_state, caller, request).await;
+            if !response.status().is_success() {
+                active.mark_refused();
+            }
             Ok(response.map(|body| TrackedBody::new(body, active)))
         }
     })

@@ -312,6 +312,10 @@ async fn accept(
         let is_reserved = descriptors::is_reserved(&stream);
         if let Some(permit) = limiter.acquire(is_reserved) {
             tokio::spawn(connection::serve(stream, peer, Arc::clone(&listener_state), permit));
+            // A burst would otherwise evict this connection before its request is read.
+            if limiter.is_full() {
+                tokio::task::yield_now().await;
+            }
         } else if !is_reserved && listener_state.certificates.is_none()
             // A TLS handshake just to reject the client would cost more than most responses.
             && let Ok(permit) = Arc::clone(&rejections).try_acquire_owned()

@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 use super::{
     admission::Admission,
     candidates::Candidates,
-    connection_limit::max_connections,
+    connection_limit::{max_candidates, max_connections, max_streams},
     electors::{Claim, SharedElectors},
     events::EventHub,
     leader_reader::LeaderReader,
@@ -30,8 +30,6 @@ use super::{
 };
 use crate::{local_node, metrics::Metrics};
 
-/// Maximum number of event streams, so that connections remain for other requests.
-const MAX_STREAMS: usize = 1536;
 /// So many single attempts hold or await one election at PostgreSQL or Redis. Others wait at this port.
 const MAX_ATTEMPTS_AT_STORE: usize = 4;
 /// Initial and maximum delay between attempts to connect to the store.
@@ -195,8 +193,7 @@ impl ServerState {
             event_hub.start().await;
         });
         let shared_electors = candidate_store.shared_electors();
-        // Each candidate needs two connections. Its own elector adds threads and eight file descriptors.
-        let max_candidates = max_connections() * if shared_electors.is_some() { 5 } else { 4 } / 12;
+        let max_candidates = max_candidates(max_connections(), shared_electors.is_some());
         Arc::new(Self {
             source,
             leader_reader: LeaderReader::new(certificates),
@@ -206,7 +203,7 @@ impl ServerState {
             drift,
             own_candidates,
             metrics,
-            stream_permits: Arc::new(Semaphore::new(MAX_STREAMS.min(max_connections() * 3 / 4))),
+            stream_permits: Arc::new(Semaphore::new(max_streams(max_connections()))),
             candidate_permits: Arc::new(Semaphore::new(max_candidates)),
             waiter_permits: Semaphore::new(max_candidates / 2),
             id_turns: Turns::new(1),
