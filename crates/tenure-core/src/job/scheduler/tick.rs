@@ -3,8 +3,7 @@
 // Edge cases:
 // - A scheduler remembers a lost tick only if it has made its start, or read it, which takes about
 //   a second. An entry that has `--attempts`, and also `--priority`, `--delay` or a check,
-//   remembers nothing. If attempts remain, they count from what the store still has. It forgets the
-//   tick if a replica whose clock is behind runs an earlier one after the loss.
+//   remembers nothing. If attempts remain, they count from what the store still has.
 // - A rollback of a crontab does not repeat the ticks that the edited entry has run.
 
 use alloc::string::ToString;

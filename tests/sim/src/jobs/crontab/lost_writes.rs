@@ -25,6 +25,7 @@ impl Simulation<'_> {
         }
         let Some(standby) = self.standby.take() else {
             self.standby = Some(self.store.values().map(|it| it.view.clone()).collect());
+            self.rules.on_replication_stopped();
             return;
         };
         self.trace.line(self.now, || "crontab: the store loses writes".into());

@@ -100,6 +100,7 @@ impl Simulation<'_> {
         let history = self.rules.tick(&name, process.tick);
         if process.token.is_some() {
             history.has_succeeded = self.rng.percent(70);
+            history.unreplicated.has_success |= history.has_succeeded;
             let result =
                 if history.has_succeeded { RunResult::Succeeded } else { RunResult::Failed(None) };
             drive(&mut process.machine.finish(result.into(), wall), &name, view, now);
@@ -114,8 +115,8 @@ impl Simulation<'_> {
         let token = *view.holder.insert(Token::new(self.last_token));
         election.expires_at = self.now + TTL;
         process.machine.on_elected(token, Duration::from_nanos(TTL));
-        // A scheduler recognises a loss by the record's token. A replica whose clock is behind can
-        // raise that again, by running an earlier tick.
+        // The exception that `core/job/scheduler.rs` states: a replica whose clock is behind has run an
+        // earlier tick, and so raised the token by which a scheduler recognises a loss.
         let is_loss_hidden = view.job.as_ref().and_then(|job| job.last_run()).is_some_and(|run| {
             run.took_slot()
                 && run.started < process.tick
@@ -130,6 +131,7 @@ impl Simulation<'_> {
                     replica.knowledge.exhausted.insert((name.clone(), process.tick));
                 }
                 history.attempts += 1;
+                history.unreplicated.has_attempt = true;
                 history.is_repeated |= history.has_succeeded;
                 let is_long = name.as_str() == "job0" && history.attempts == 1;
                 process.busy_until =

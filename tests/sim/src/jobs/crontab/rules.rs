@@ -17,6 +17,13 @@ use crate::{
 /// Under overload, each job gets a turn this often. A round of all jobs takes about ten seconds.
 const MAX_TURN_INTERVAL: Duration = Duration::from_secs(50);
 
+/// The writes that keep a tick from running again.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Writes {
+    pub(super) has_attempt: bool,
+    pub(super) has_success: bool,
+}
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct TickHistory {
     pub(super) processes: usize,
@@ -27,8 +34,10 @@ pub(super) struct TickHistory {
     pub(super) final_attempt: Option<Token>,
     /// It ran again under a scheduler that had seen that attempt.
     pub(super) is_knowingly_repeated: bool,
-    /// The store may have lost its runs, so any other scheduler may repeat them.
-    may_be_lost: bool,
+    /// What has happened since the standby last received a write.
+    pub(super) unreplicated: Writes,
+    /// What a failover has lost. A scheduler that did not see it may repeat the tick.
+    lost: Writes,
     /// A process has logged why it did not run the tick.
     pub(super) is_skipped: bool,
     pub(super) given_up_by: Vec<usize>,
@@ -46,8 +55,16 @@ impl Rules {
         self.ticks.entry((name.clone(), at)).or_default()
     }
 
+    /// The standby has every write so far, and gets no more.
+    pub(super) fn on_replication_stopped(&mut self) {
+        self.ticks.values_mut().for_each(|history| history.unreplicated = Writes::default());
+    }
+
     pub(super) fn on_lost_writes(&mut self) {
-        self.ticks.values_mut().for_each(|history| history.may_be_lost |= history.attempts > 0);
+        for TickHistory { lost, unreplicated, .. } in self.ticks.values_mut() {
+            lost.has_attempt |= unreplicated.has_attempt;
+            lost.has_success |= unreplicated.has_success;
+        }
     }
 
     pub(super) fn on_interruption(&mut self, replica: usize, at: WallTime) {
@@ -100,8 +117,11 @@ impl Simulation<'_> {
             }
             let is_silent = || self.rules.has_silent_witness(&history, at, job.schedule.next(at));
             let rules = [
-                ("success_is_final", history.is_repeated && !history.may_be_lost),
-                ("attempts_bounded", history.attempts > job.max_attempts && !history.may_be_lost),
+                ("success_is_final", history.is_repeated && !history.lost.has_success),
+                (
+                    "attempts_bounded",
+                    history.attempts > job.max_attempts && !history.lost.has_attempt,
+                ),
                 ("attempts_bounded", history.is_knowingly_repeated),
                 ("missed_reported", !has_run && !history.is_skipped && is_silent()),
                 ("true_record", is_calm && has_run && !history.given_up_by.is_empty()),
@@ -120,5 +140,27 @@ impl Simulation<'_> {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: a failover excused the repetition of every earlier tick.
+    #[test]
+    fn failover_excuses_only_what_the_standby_has_missed() {
+        let (mut rules, name) = (Rules::default(), ElectionName::new("job").expect("a name"));
+        let [replicated, running, new] = [1, 2, 3].map(WallTime::from_micros);
+        let complete = Writes { has_attempt: true, has_success: true };
+        rules.tick(&name, replicated).unreplicated = complete;
+        rules.tick(&name, running).unreplicated.has_attempt = true;
+        rules.on_replication_stopped();
+        rules.tick(&name, running).unreplicated.has_success = true;
+        rules.tick(&name, new).unreplicated = complete;
+        rules.on_lost_writes();
+        let lost = [replicated, running, new].map(|at| rules.tick(&name, at).lost);
+        let lost = lost.map(|it| (it.has_attempt, it.has_success));
+        assert_eq!(lost, [(false, false), (false, true), (true, true)]);
     }
 }
