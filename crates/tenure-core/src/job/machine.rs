@@ -364,8 +364,12 @@ impl JobMachine {
             if let Plan::Skip(skip @ Skip { reason: SkipReason::Done, .. }) = plan {
                 return Phase::Decided(Decision::Skip(skip));
             }
-            let writes = self.restore_as_lost(&planner, &plan, (slot, job), now.wall);
-            self.tenure.requests = Requests::new(writes.into_iter().flatten(), self.tenure.ttl);
+            if let Some((run, text)) = self.erased_run(&planner, &plan, (slot, job), now.wall) {
+                let writes = [self.report(run.clone(), now.wall), Request::TakeSlot(text)];
+                self.tenure.requests = Requests::new(writes, self.tenure.ttl);
+                self.tenure.lost_run =
+                    Some(LostRun { run, had_attempts_left: false, is_inherited: false });
+            }
             return Phase::Decided(Decision::Skip(Skip { reason: SkipReason::Unfinished, holder }));
         }
         let records = (slot, job.as_ref().ok().copied().flatten());
@@ -427,15 +431,15 @@ impl JobMachine {
         self.start(start, Some(records), now)
     }
 
-    /// The writes for a tick that has started, although the store no longer knows that. The same failover
-    /// has probably stopped the run, so it counts as lost, unless its host has reported a result since.
-    fn restore_as_lost(
+    /// The run and the slot record of a tick that has started, although the store no longer knows that. The
+    /// same failover has probably stopped the run, so it counts as lost, unless its host has reported a result.
+    fn erased_run(
         &self,
         planner: &Planner<'_>,
         plan: &Plan,
         (slot, job): (&Slot, Option<&Job>),
         now: WallTime,
-    ) -> Option<[Request; 2]> {
+    ) -> Option<(Run, String)> {
         let Plan::New(start, names) = plan else { return None };
         if job.is_some_and(|job| job.runs().iter().any(|run| run.is_for(&start.slot))) {
             return None;
@@ -450,7 +454,7 @@ impl JobMachine {
             (&names.0, &names.1),
             host,
         );
-        Some([self.report(run, now), Request::TakeSlot(records.failed)])
+        Some((run, records.failed))
     }
 
     /// Waits once for each cause, so that another host's wall clock cannot prolong the wait.

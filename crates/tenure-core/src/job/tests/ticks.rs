@@ -163,13 +163,18 @@ fn run_that_the_store_has_forgotten_is_lost_unless_its_result_has_arrived() {
             store.lease_requests = None;
         }
         let final_attempt = Some(Token::new(former.token));
-        for _replica in 0..2 {
+        for replica in 0..2 {
             let options = RunOptions { final_attempt, ..RunOptions::default() };
             let mut witness = JobMachine::new(noon(NOON), None).with_options(options);
             let Decision::Skip(skip) = store.elect(&mut witness) else { panic!("no skip") };
             assert_eq!(skip.reason == SkipReason::Done, late_result == Some(OK));
             let [run] = store.job().runs() else { panic!("{:?}", store.job()) };
             assert_eq!(run.result, late_result.unwrap_or(RunResult::Lost));
+            // Regression: the replica that recorded the run as lost called no failure hook.
+            let reported = witness.lost_runs();
+            assert_eq!(reported.len(), usize::from(replica == 0 && late_result.is_none()));
+            assert!(reported.iter().all(|it| it.run.token == run.token));
+            assert!(reported.iter().all(|it| !it.is_settled_by(store.job())));
         }
         if late_result.is_none() {
             assert_eq!(store.run(&noon(NOON), NOON, OK).err(), Some(SkipReason::Unfinished));
