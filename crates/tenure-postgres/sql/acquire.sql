@@ -15,7 +15,7 @@ WITH here AS MATERIALIZED ({here}),
      -- leaves no trace of its length, so nothing caps the wait for the contender's own.
      grace AS MATERIALIZED (
          SELECT greatest({grace_end}, {grace_start} + $2 * interval '1 millisecond') AS until,
-                line.lineage, lease.expires_at AS previous_expiry
+                line.lineage
            FROM {line} AS line LEFT JOIN {leases} AS lease ON lease.election = $3
      ),
      may AS (
@@ -27,9 +27,9 @@ WITH here AS MATERIALIZED ({here}),
      granted AS (
          INSERT INTO {leases} AS lease
                 (election, revision, token, process, session, candidate, value, ttl_ms,
-                 since, expires_at, reserved_for)
+                 since, expires_at, reserved_for, reserved_until)
          SELECT $3, may.micros, may.micros, $4, $5, $6, $7, $2,
-                may.now, may.now + $2 * interval '1 millisecond', ''
+                may.now, may.now + $2 * interval '1 millisecond', '', 'epoch'
            FROM may
           -- A refusal writes nothing and locks nothing. The decision itself is made below, on
           -- the row as it is once it is locked.
@@ -54,7 +54,14 @@ WITH here AS MATERIALIZED ({here}),
                 expires_at = clock_timestamp() + $2 * interval '1 millisecond',
                 -- While the lease is held, this is the request for its leader: see request.sql.
                 reserved_for = CASE WHEN {own} THEN lease.reserved_for ELSE '' END,
-                reserved_until = NULL
+                -- A step of the clock can end a lease whose holder still works, and later tenures would hide that.
+                -- So the row keeps the end of the last lease that was not released: here while it is held, and in
+                -- since after a release. Releases up to 0.1.10 leave the time of their grant, which is no earlier.
+                reserved_until = least(EXCLUDED.since, CASE
+                    WHEN lease.token = 0 THEN 'epoch'
+                    WHEN lease.expires_at = 'epoch' THEN lease.since
+                    WHEN lease.expires_at <= EXCLUDED.since THEN lease.expires_at
+                    ELSE coalesce(lease.reserved_until, lease.since) END)
           WHERE {own} OR ({older} OR {free}) AND NOT EXISTS (SELECT FROM paused)
          RETURNING *
      ),
@@ -67,6 +74,6 @@ WITH here AS MATERIALIZED ({here}),
 SELECT {holding}, EXISTS (SELECT FROM granted WHERE granted.since = here.now) AS fresh,
        EXISTS (SELECT FROM granted) AS is_granted, NOT EXISTS (SELECT FROM may) AS in_grace_period,
        EXISTS (SELECT FROM marked) OR grace.lineage <> here.lineage AS is_grace_outdated, here.lineage,
-       (extract(epoch FROM least(lease.since, greatest(grace.until, grace.previous_expiry))) * 1000000)::bigint AS free_micros
+       (extract(epoch FROM least(lease.since, greatest(grace.until, lease.reserved_until))) * 1000000)::bigint AS free_micros
   FROM here CROSS JOIN {line} AS line CROSS JOIN grace LEFT JOIN stands AS lease ON true,
        LATERAL (SELECT greatest(grace.until, lease.reserved_until) AS until) AS vacancy

@@ -1,5 +1,6 @@
 -- Lists a standby in its own row, or else in the first free one. A lost announcement costs no safety, so the commit
 -- does not wait for the disk. Returns whether another standby took that row first, and whether an ordinary one waits too.
+-- A row is its own only with the same id, because the clients of an agent share a session.
 -- $1 longest wait for a lock, $2 election, $3 process, $4 session, $5 candidate, $6 value,
 -- $7 lifetime in ms, or 0 to withdraw, $8 number of rows
 WITH here AS MATERIALIZED (
@@ -10,9 +11,9 @@ WITH here AS MATERIALIZED (
          SELECT $2 || '!standby' || number AS election
            FROM here CROSS JOIN generate_series(1, $8) AS number
                 LEFT JOIN {leases} AS standby ON standby.election = $2 || '!standby' || number
-          WHERE standby.process = $3 AND standby.session = $4
+          WHERE (standby.process, standby.session, standby.candidate) = ($3, $4, $5)
              OR $7 > 0 AND coalesce(standby.expires_at <= here.now, true)
-          ORDER BY coalesce(standby.process = $3 AND standby.session = $4, false) DESC, number
+          ORDER BY coalesce((standby.process, standby.session, standby.candidate) = ($3, $4, $5), false) DESC, number
           LIMIT 1
      ),
      written AS (
@@ -24,7 +25,7 @@ WITH here AS MATERIALIZED (
          ON CONFLICT (election) DO UPDATE SET
                 (process, session, candidate, value, ttl_ms, expires_at) = ($3, $4, $5, $6, $7, EXCLUDED.expires_at),
                 since = CASE WHEN standby.expires_at > EXCLUDED.since THEN standby.since ELSE EXCLUDED.since END
-          WHERE standby.process = $3 AND standby.session = $4 OR standby.expires_at <= EXCLUDED.since
+          WHERE (standby.process, standby.session, standby.candidate) = ($3, $4, $5) OR standby.expires_at <= EXCLUDED.since
          RETURNING 1
      ),
      -- A standby that leaves gives up its turn. Otherwise, the lock would stay free while others wait in vain.

@@ -3,7 +3,9 @@
 WITH here AS MATERIALIZED ({here}),
      released AS (
          UPDATE {leases} AS lease
-            SET expires_at = 'epoch', revision = lease.revision + 1
+            SET expires_at = 'epoch', revision = lease.revision + 1,
+                -- As in release.sql.
+                since = coalesce(lease.reserved_until, lease.since), reserved_until = NULL
            FROM here
           WHERE lease.process = $2 AND lease.session = $3 AND lease.expires_at > here.now
             AND (lease.token > 0 AND extract(epoch FROM lease.since) * 1000000 >= $5) IS NOT TRUE

@@ -15,6 +15,8 @@ WITH here AS MATERIALIZED ({here}),
          UPDATE {leases} AS lease
             SET expires_at = 'epoch',
                 revision = lease.revision + 1,
+                -- The end of the last lease that was not released: see acquire.sql.
+                since = coalesce(lease.reserved_until, lease.since),
                 reserved_for = successor.id,
                 reserved_until = CASE WHEN successor.id IS NOT NULL THEN here.now + $7 * interval '1 millisecond' END
            FROM here, successor

@@ -4,8 +4,8 @@
 //! response carries the server's time, which, with the local send and receive times, bounds the
 //! offset between the two clocks. If the offset changes faster than drift can explain, the server's
 //! clock was stepped. A forward step shortens a lease by at most its own size. So a grant is accepted
-//! only once the previous lease has been expired for that long, and until then reads report it as
-//! held. This lasts until the longest TTL of any candidate has passed since the step.
+//! only once the last lease that was not released has been expired for that long, and until then reads
+//! report it as held. This lasts until the longest TTL of any candidate has passed since the step.
 
 // Edge cases:
 // - If PostgreSQL's clock is set back and a job's host then dies before its next renewal, that job
@@ -14,7 +14,7 @@
 //   lease as held for the length of the jump.
 // - A clock that is set back delays the next leader by one lease at most. One that is set forward
 //   delays the successor of an expired lease by that step, until the longest lease ever used has
-//   passed. A released lease costs no wait.
+//   passed. A released lease costs no wait, unless 0.1.10 or earlier took it after the step.
 
 use core::time::Duration;
 
@@ -40,7 +40,6 @@ pub(crate) struct ClockJumpDetector {
     grace_until: Moment,
     /// A forward jump whose grace period is not known yet, because no response had the longest TTL.
     pending_jump_at: Option<Moment>,
-    last_jump_at: Option<Moment>,
     /// The server's time in the last response before the current or next grace period.
     trusted_micros: i64,
     /// An upper bound on the sum of the forward steps since then.
@@ -91,11 +90,6 @@ impl ClockJumpDetector {
         (self.stepped_micros > 0).then(|| self.server_micros.saturating_sub(self.stepped_micros))
     }
 
-    /// Whether a response since this moment has shown a forward jump.
-    pub(crate) fn has_jumped_since(&self, moment: Moment) -> bool {
-        self.last_jump_at >= Some(moment)
-    }
-
     fn update_offset(
         &mut self,
         server_micros: i64,
@@ -120,7 +114,6 @@ impl ClockJumpDetector {
             self.offset = Some(sample);
             if forward > 0 {
                 self.pending_jump_at = Some(received_at);
-                self.last_jump_at = Some(received_at);
                 let max_step = sample.max.saturating_sub(previous.min).saturating_add(drift);
                 self.stepped_micros = self.stepped_micros.saturating_add(max_step);
                 return Some(forward);

@@ -33,6 +33,7 @@ use tokio_postgres::{
     types::{ToSql, Type},
 };
 
+pub(crate) use self::transaction::ServerTimeouts;
 use self::transaction::{Usage, in_transaction};
 use crate::{
     address::{ConnectionSettings, Endpoint, is_balanced},

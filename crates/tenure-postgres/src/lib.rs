@@ -204,6 +204,7 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         renewal_queue: (idle_timeout > SLOW_RESPONSE).then(RenewalQueue::default),
         blocked_since: Mutex::default(),
         slots_lock: tokio::sync::Mutex::default(),
+        records_lock: tokio::sync::Mutex::default(),
         slots_are_failing: AtomicBool::new(false),
         lock_timeout: format!("{}ms", lock_timeout.as_millis()),
         read_grant: schema::grant_statement(&dialer, connect.only_looks, true),

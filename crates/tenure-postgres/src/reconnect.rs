@@ -19,7 +19,7 @@ use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio_postgres::Row;
 
 use crate::{
-    connection::{Dialer, NotifySupport, PgConnection, SqlParam},
+    connection::{Dialer, NotifySupport, PgConnection, ServerTimeouts, SqlParam},
     error::QueryError,
     probe,
 };
@@ -33,6 +33,22 @@ const RECENT: Duration = Duration::from_millis(500);
 
 /// On a direct connection that electors share, a renewal waits for at most this many other statements.
 const MAX_PIPELINED: u32 = 8;
+
+/// How a statement waits for its turn on a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lane {
+    /// Renewals and heartbeats. They go first, and are not part of the [backlog](ReconnectingClient::backlog):
+    /// if they are slow, so is the server, and more connections would not help.
+    Renewal,
+    /// The claim of a slot, which is left in doubt if it times out. It goes first too, so its caller must
+    /// send one at a time.
+    Claim,
+    /// A statement on the slots table that may overlap with others. It waits only briefly for a lock on
+    /// that table, so that a full pipeline holds a renewal up for no longer than one other statement can.
+    Record,
+    /// All others.
+    Ordinary,
+}
 
 /// Runs statements in order over one connection.
 #[derive(Debug)]
@@ -48,7 +64,7 @@ pub(crate) struct ReconnectingClient {
     /// transactions, and that client then receives the other responses. A session pool does so when
     /// we disconnect.
     statement_lock: Mutex<()>,
-    /// All statements of a shared connection but renewals and heartbeats queue here first.
+    /// On a shared connection, all statements but renewals, heartbeats and claims queue here first.
     places: Semaphore,
     /// The sequence numbers of the last statement that was queued, and of the last that finished.
     /// A cancelled statement still runs on the server, so it counts until a later one finishes.
@@ -186,28 +202,27 @@ impl ReconnectingClient {
         statement: &str,
         params: &[SqlParam<'_>],
     ) -> Result<Vec<Row>, QueryError> {
-        self.query_with_retry(statement, params, true).await
+        self.query_in(Lane::Ordinary, statement, params).await
     }
 
-    /// Like [`Self::query`], but not part of the [backlog](Self::backlog). For renewals and
-    /// heartbeats: if they are slow, so is the server, and more connections would not help.
+    /// Like [`Self::query`], in [`Lane::Renewal`].
     pub(crate) async fn query_untracked(
         &self,
         statement: &str,
         params: &[SqlParam<'_>],
     ) -> Result<Vec<Row>, QueryError> {
-        self.query_with_retry(statement, params, false).await
+        self.query_in(Lane::Renewal, statement, params).await
     }
 
-    async fn query_with_retry(
+    pub(crate) async fn query_in(
         &self,
+        lane: Lane,
         statement: &str,
         params: &[SqlParam<'_>],
-        is_tracked: bool,
     ) -> Result<Vec<Row>, QueryError> {
         let started_at = Instant::now();
         loop {
-            match self.query_once(statement, params, is_tracked).await {
+            match self.query_once(lane, statement, params).await {
                 Err(QueryError { error: StoreError::Unavailable { .. }, .. })
                     if started_at.elapsed() < self.idle_timeout =>
                 {
@@ -229,16 +244,18 @@ impl ReconnectingClient {
 
     pub(crate) async fn query_once(
         &self,
+        lane: Lane,
         statement: &str,
         params: &[SqlParam<'_>],
-        is_tracked: bool,
     ) -> Result<Vec<Row>, QueryError> {
-        let increment = u64::from(is_tracked);
+        let increment = u64::from(lane != Lane::Renewal);
         let sequence = self.last_queued.fetch_add(increment, Ordering::Relaxed) + increment;
-        let _place =
-            if is_tracked && self.dialer.is_shared { self.wait_for_place().await } else { None };
+        let needs_place = matches!(lane, Lane::Record | Lane::Ordinary) && self.dialer.is_shared;
+        let _place = if needs_place { self.wait_for_place().await } else { None };
         let guard = self.statement_lock.lock().await;
-        let limit = self.dialer.statement_timeout;
+        let statement_timeout = self.dialer.statement_timeout;
+        let table_lock = (lane == Lane::Record).then(|| statement_timeout / MAX_PIPELINED);
+        let limit = ServerTimeouts { statement: statement_timeout, table_lock };
         let comment = if self.dialer.read_only { "" } else { &self.dialer.sql.writer_comment };
         let result = match self.connection().await {
             Ok(connection) if connection.is_direct.load(Ordering::Relaxed) => {

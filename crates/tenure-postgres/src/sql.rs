@@ -179,9 +179,14 @@ impl Statements {
         let lineage_table = format!("{schema}.{table}_line");
         let slots_table = format!("{schema}.{table}_slots");
         let writer_comment = format!("/* {leases_table} */ ");
-        let from_upsert =
-            ("EXCLUDED.since", "EXCLUDED.process", "EXCLUDED.session", "EXCLUDED.candidate");
-        let from_parameters = ("may.now", "$4", "$5", "$6");
+        let from_upsert = [
+            "EXCLUDED.since",
+            "EXCLUDED.process",
+            "EXCLUDED.session",
+            "EXCLUDED.candidate",
+            "EXCLUDED.value",
+        ];
+        let from_parameters = ["may.now", "$4", "$5", "$6", "$7"];
         let revoke =
             |tables: &str| include_str!("../sql/revoke.sql").trim_end().replace("{tables}", tables);
         let substitute = |text: &str| {
@@ -205,11 +210,11 @@ impl Statements {
                 .replace("{turn_ms}", &Announcement::TURN.as_millis().to_string())
                 .replace("{max_for_turns}", &Announcement::MAX_STANDBYS_FOR_TURNS.to_string())
                 .replace("{usual_ms}", &Announcement::USUAL_LIFETIME.as_millis().to_string())
-                .replace("{own}", &held_by_process(from_upsert, "="))
-                .replace("{older}", &held_by_process(from_upsert, "<"))
+                .replace("{own}", &is_own(from_upsert))
+                .replace("{older}", &is_of_older_session(from_upsert))
                 .replace("{free}", &is_free(from_upsert))
-                .replace("{own_seen}", &held_by_process(from_parameters, "="))
-                .replace("{older_seen}", &held_by_process(from_parameters, "<"))
+                .replace("{own_seen}", &is_own(from_parameters))
+                .replace("{older_seen}", &is_of_older_session(from_parameters))
                 .replace("{free_seen}", &is_free(from_parameters))
                 .replace("{writer_setting}", &format!("tenure.{schema}_{table}"))
                 .replace("{is_standby}", IS_STANDBY)
@@ -283,24 +288,32 @@ impl Statements {
     }
 }
 
-/// SQL expressions for an acquire request's current time, process, session and candidate.
-type AcquireExpressions = (&'static str, &'static str, &'static str, &'static str);
+/// SQL expressions for an acquire request's current time, process, session, candidate and value.
+type AcquireExpressions = [&'static str; 5];
 
-/// An SQL condition: the lease is held by this session (`=`), or by an older session of the same
-/// process (`<`).
-fn held_by_process((now, process, session, _): AcquireExpressions, operator: &str) -> String {
+/// An SQL condition: the lease is held by this candidate. The session alone does not show that,
+/// because an agent's clients share one, and the request of a former client can arrive late.
+fn is_own([now, process, session, candidate, value]: AcquireExpressions) -> String {
     format!(
-        "(lease.process = {process} AND lease.session {operator} {session} \
-          AND lease.expires_at > {now})"
+        "(lease.process = {process} AND lease.session = {session} AND lease.candidate = {candidate} \
+          AND lease.value = {value} AND lease.expires_at > {now})"
     )
 }
 
-/// An SQL condition: the lease has expired, and is not reserved for another candidate. A
-/// reservation is shorter than a lease; if it appears longer, the clock was set back.
-fn is_free((now, _, _, candidate): AcquireExpressions) -> String {
+/// An SQL condition: the lease is held by an older session of the same process.
+fn is_of_older_session([now, process, session, ..]: AcquireExpressions) -> String {
+    format!(
+        "(lease.process = {process} AND lease.session < {session} AND lease.expires_at > {now})"
+    )
+}
+
+/// An SQL condition: the lease has ended, and was not released with a reservation for another
+/// candidate. A reservation is shorter than a lease; if it appears longer, the clock was set back.
+fn is_free([now, _, _, candidate, _]: AcquireExpressions) -> String {
     format!(
         "(lease.expires_at <= {now} \
-          AND (lease.reserved_until IS NULL OR lease.reserved_until <= {now} \
+          AND (lease.expires_at <> 'epoch' \
+               OR lease.reserved_until IS NULL OR lease.reserved_until <= {now} \
                OR lease.reserved_until > {now} + lease.ttl_ms * interval '1 millisecond' \
                OR lease.reserved_for = {candidate}))"
     )

@@ -39,7 +39,7 @@ use tokio_postgres::{Row, types::Type};
 use crate::{
     clock_jump::ClockJumpDetector,
     connection::{Dialer, SqlParam},
-    reconnect::ReconnectingClient,
+    reconnect::{Lane, ReconnectingClient},
     sql::Statements,
 };
 
@@ -75,6 +75,8 @@ pub(crate) struct StoreState {
     /// Since when locked rows have kept the renewals of these sessions from succeeding.
     pub(crate) blocked_since: Mutex<BTreeMap<SessionId, Instant>>,
     pub(crate) slots_lock: tokio::sync::Mutex<()>,
+    /// Statements that claim no slot queue here before `slots_lock`, so a claim waits for only one of them.
+    pub(crate) records_lock: tokio::sync::Mutex<()>,
     /// The last statement on the slots table has failed, for example because that is locked.
     pub(crate) slots_are_failing: AtomicBool,
     pub(crate) capabilities: Capabilities,
@@ -281,8 +283,8 @@ impl StoreState {
                 RELEASE_HEDGE_DELAY,
                 || true,
                 |client| async move {
-                    let release = client.query_once(&self.sql.release, params, true);
-                    let notify = client.query_once(&self.sql.notify, notify_params, true);
+                    let release = client.query_once(Lane::Ordinary, &self.sql.release, params);
+                    let notify = client.query_once(Lane::Ordinary, &self.sql.notify, notify_params);
                     // `biased` ensures that the statements are sent in order.
                     tokio::join!(biased; release, notify).0
                 },

@@ -44,13 +44,15 @@ end
 
 local lease, left = lease_of(lease_key, record_key)
 if lease then
-  local token, holder, its, its_ttl = string.match(lease, '^(%d+) (%d+) (%d+) (%d+) ')
+  local token, holder, its, its_ttl, id_and_value = string.match(lease, '^(%d+) (%d+) (%d+) (%d+) %d+ (.*)')
   last = math.max(last or 0, tonumber(token))
+  -- An agent's clients share a session, and the request of a former client can arrive late.
+  local is_own = its == session and id_and_value == candidate .. '\n' .. ARGV[5]
   -- Nothing runs under an older session of a process that contends under a later one.
-  if holder == process and tonumber(its) <= tonumber(session) then
+  if holder == process and (is_own or tonumber(its) < tonumber(session)) then
     -- What a former start of the server knew of it may be out of date.
     if wait > 0 then return { 'quiet', wait } end
-    if its == session then
+    if is_own then
       extend(lease_key, record_key, lease, ttl, now)
       return { 'stands', now, last, lease, ttl }
     end

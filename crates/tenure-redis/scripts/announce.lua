@@ -1,7 +1,8 @@
 -- Lists a standby in the form of a lease, with its expiry in place of the token. Returns 1 if an ordinary standby waits too.
 -- KEYS: record; ARGV: process, session, candidate, value, lifetime in ms or 0 to withdraw, most standbys,
 -- and the shortest lifetime of an ordinary standby
-local own, lifetime = 'standby ' .. ARGV[1] .. ' ' .. ARGV[2], tonumber(ARGV[5])
+-- The field includes the id, because the clients of an agent share a session.
+local own, lifetime = table.concat({ 'standby', ARGV[1], ARGV[2], ARGV[3] }, ' '), tonumber(ARGV[5])
 if lifetime == 0 then
   redis.call('HDEL', KEYS[1], own)
   return 0

@@ -99,7 +99,8 @@ pub trait Backend: fmt::Debug + Send + Sync {
 
     /// Acquires the election if it is free, and joins its queue if the store has one. If the
     /// session already holds it, returns the same token and extends the lease to at least one ttl
-    /// from receipt of the request.
+    /// from receipt of the request. A store with [`Controls`] may leave a lease unchanged that the
+    /// session holds under another id or value. The caller then withdraws, and tries again.
     fn acquire(&self, request: AcquireRequest) -> StoreFuture<'_, ElectionState>;
 
     /// Leaves the queue of an election that this session does not hold.
@@ -356,6 +357,16 @@ impl ElectionState {
             .as_ref()
             .filter(|(holder, _)| *holder == session)
             .map(|(_, leader)| leader.token)
+    }
+
+    /// Whether the holder has the session, the id and the value of this request.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_held_for(&self, request: &AcquireRequest) -> bool {
+        self.holder.as_ref().is_some_and(|(session, leader)| {
+            (session, &leader.id, &leader.value)
+                == (&request.session, &request.candidate, &request.value)
+        })
     }
 }
 

@@ -17,6 +17,14 @@ use crate::{
     sql,
 };
 
+/// When the server aborts a statement.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ServerTimeouts {
+    pub(crate) statement: Duration,
+    /// Tables are locked before a statement runs, so its own `lock_timeout` covers only rows.
+    pub(crate) table_lock: Option<Duration>,
+}
+
 /// How often a connection has sent a [frequent](sql::FREQUENT) statement.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Usage {
@@ -63,7 +71,8 @@ impl PgConnection {
         params: &[SqlParam<'_>],
         idle_timeout: Duration,
     ) -> Result<Vec<Row>, QueryError> {
-        self.transact(idle_timeout * 9 / 10, "", statement, params, idle_timeout).await
+        let timeouts = ServerTimeouts { statement: idle_timeout * 9 / 10, table_lock: None };
+        self.transact(timeouts, "", statement, params, idle_timeout).await
     }
 
     /// Like [`Self::query`], with a shorter limit on the server. Every statement needs one: a
@@ -73,13 +82,17 @@ impl PgConnection {
     /// aborted transaction has changed nothing and is retried.
     pub(crate) async fn transact(
         &self,
-        statement_timeout: Duration,
+        timeouts: ServerTimeouts,
         comment: &str,
         statement: &str,
         params: &[SqlParam<'_>],
         idle_timeout: Duration,
     ) -> Result<Vec<Row>, QueryError> {
-        let begin = self.commit_timeout.is_some().then(|| self.begin(statement_timeout));
+        let table_lock =
+            timeouts.table_lock.map(|it| format!("; SET LOCAL lock_timeout = {}", it.as_millis()));
+        let begin = self
+            .commit_timeout
+            .map(|_| self.begin(timeouts.statement) + &table_lock.unwrap_or_default());
         let begin = begin.as_deref();
         let started_at = Instant::now();
         loop {

@@ -20,7 +20,7 @@ use crate::{
     Mode,
     connection::NotifySupport,
     error::{QueryError, ignore_denial},
-    reconnect::ReconnectingClient,
+    reconnect::{Lane, ReconnectingClient},
     schema,
 };
 
@@ -168,7 +168,7 @@ impl StoreState {
         }
         let params = [(&self.lock_timeout as _, Type::TEXT)];
         // If it hangs, it must not hold up the reads on the main connection.
-        let commit = self.spare_client.query_once(&self.sql.test_commit, &params, false);
+        let commit = self.spare_client.query_once(Lane::Renewal, &self.sql.test_commit, &params);
         let result = tokio::time::timeout(self.dialer.timeout / 4, commit).await;
         let has_committed = matches!(result, Ok(Ok(_)));
         *self.test_commits.lock() =

@@ -71,14 +71,8 @@ impl StoreState {
                 self.log_grace_period(&acquire.election, state.again.filter(|_| is_waiting));
             }
         }
-        if let Some((_, leader)) = state.holder.as_ref().filter(|it| it.0 == acquire.session) {
-            // The statement's snapshot can miss a lease only if the clock was stepped while it ran.
-            let free_since = if self.clock_jumps.lock().has_jumped_since(sent_at) {
-                leader.since
-            } else {
-                WallTime::from_micros(to_unsigned(row.get("free_micros")))
-            };
-            self.confirm_grant(row, &acquire.election, free_since)?;
+        if state.is_held_for(&acquire) {
+            self.confirm_grant(row, &acquire.election)?;
         } else {
             self.dialer.start_listening();
             let early_delay = self.early_poll_delay(&state, acquire.ttl, sent_at);
@@ -90,14 +84,9 @@ impl StoreState {
         Ok(state)
     }
 
-    /// Fails if the row names this session as the holder, but the session must not lead yet. The
+    /// Fails if the row names this candidate as the holder, but it must not lead yet. The
     /// messages are constant, so that each is reported only once.
-    fn confirm_grant(
-        &self,
-        row: &Row,
-        election: &ElectionName,
-        free_since: WallTime,
-    ) -> Result<(), StoreError> {
+    fn confirm_grant(&self, row: &Row, election: &ElectionName) -> Result<(), StoreError> {
         if row.get("in_grace_period") {
             return Err(StoreError::Refused { why: GRACE_PERIOD.into() });
         }
@@ -106,7 +95,7 @@ impl StoreState {
             let why = format!("{election} changed during the request");
             return Err(StoreError::Unavailable { why });
         }
-        if self.may_be_early(free_since) {
+        if self.may_be_early(WallTime::from_micros(to_unsigned(row.get("free_micros")))) {
             // The row keeps the grant, and a later request confirms it.
             return Err(StoreError::Refused {
                 why: format!(

@@ -8,6 +8,7 @@ use tenure_core::{
 use tokio_postgres::types::Type;
 
 use super::StoreState;
+use crate::reconnect::Lane;
 
 /// Maximum number of records in one response.
 const PAGE_SIZE: usize = 1000;
@@ -28,7 +29,7 @@ impl StoreState {
         prefix: String,
     ) -> Result<RunRecords, StoreError> {
         let mut records = Vec::new();
-        if !self.has_slots_table().await? {
+        if !self.has_slots_table(Lane::Ordinary).await? {
             return Ok(records);
         }
         let query = format!("{} LIMIT {PAGE_SIZE}", self.sql.list_run_records);
@@ -40,7 +41,7 @@ impl StoreState {
                 (&cursor as _, Type::TEXT),
                 (&suffix as _, Type::TEXT),
             ];
-            let rows = self.query_slots(&query, &params).await;
+            let rows = self.query_slots(Lane::Ordinary, &query, &params).await;
             let rows = match rows.map_err(|error| self.slots_error(error, &self.read_grant)) {
                 // To a user who may read only the leases, any election may have a record.
                 Err(error @ StoreError::Refused { .. }) => {
@@ -73,13 +74,13 @@ impl StoreState {
             (&expected as _, Type::TEXT),
         ];
         let statement = if let Some(record) = &record {
-            self.ensure_slots_table().await?;
+            self.ensure_slots_table(Lane::Ordinary).await?;
             params.insert(2, (record as _, Type::TEXT));
             &self.sql.replace_run_record
         } else {
             &self.sql.remove_run_record
         };
-        let rows = self.query_slots(statement, &params).await;
+        let rows = self.query_slots(Lane::Ordinary, statement, &params).await;
         Ok(!rows.map_err(|error| self.slots_error(error, &self.write_grant))?.is_empty())
     }
 }

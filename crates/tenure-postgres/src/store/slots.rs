@@ -9,25 +9,29 @@ use tenure_core::{
 use tokio_postgres::{Row, types::Type};
 
 use super::{StoreState, to_unsigned, token_to_sql};
-use crate::{connection::SqlParam, error::QueryError, sql::on_one_line};
+use crate::{connection::SqlParam, error::QueryError, reconnect::Lane, sql::on_one_line};
 
 impl StoreState {
-    /// Runs a statement on the slots table. A candidate sends one at a time: if the table is locked
-    /// and the server is full, a renewal waits for the timeout of each statement ahead of it.
+    /// Runs a statement on the slots table. If that is locked and the server is full, a renewal waits
+    /// for the timeout of each statement ahead of it. So a candidate sends one at a time, and claims first.
+    ///
+    /// At a distant server, that is too slow for the records of an agent's many jobs. While they succeed,
+    /// those go together in [`Lane::Record`].
     pub(super) async fn query_slots(
         &self,
+        lane: Lane,
         statement: &str,
         params: &[SqlParam<'_>],
     ) -> Result<Vec<Row>, QueryError> {
-        // Behind a pooler, a shared connection already sends one at a time, and renewals first. A second
-        // queue lets only one of these through for each round of all the others, so keep it for when they fail.
-        let is_queued = self.dialer.is_shared
+        let may_overlap = self.dialer.is_shared
             && self.client.is_connected()
-            && !self.client.is_direct()
             && !self.slots_are_failing.load(Ordering::Relaxed);
-        let needs_lock = self.is_candidate.load(Ordering::Relaxed) && !is_queued;
+        let lane = if lane == Lane::Ordinary && may_overlap { Lane::Record } else { lane };
+        let needs_lock = self.is_candidate.load(Ordering::Relaxed) && lane != Lane::Record;
+        let gives_way = needs_lock && lane == Lane::Ordinary;
+        let _turn = if gives_way { Some(self.records_lock.lock().await) } else { None };
         let _guard = if needs_lock { Some(self.slots_lock.lock().await) } else { None };
-        let result = self.client.query(statement, params).await;
+        let result = self.client.query_in(lane, statement, params).await;
         self.slots_are_failing.store(result.is_err(), Ordering::Relaxed);
         if result.as_ref().is_err_and(QueryError::is_missing_table) {
             self.has_slots.store(false, Ordering::Relaxed);
@@ -48,10 +52,10 @@ impl StoreState {
             && !self.dialer.is_statement_pool.load(Ordering::Relaxed)
     }
 
-    pub(super) async fn has_slots_table(&self) -> Result<bool, StoreError> {
+    pub(super) async fn has_slots_table(&self, lane: Lane) -> Result<bool, StoreError> {
         let params =
             [(&self.lock_timeout as _, Type::TEXT), (&self.sql.slots_table as _, Type::TEXT)];
-        let rows = self.query_slots(&self.sql.has_slots, &params).await;
+        let rows = self.query_slots(lane, &self.sql.has_slots, &params).await;
         let rows = rows.map_err(|error| self.slots_error(error, &self.read_grant))?;
         let exists = rows.iter().any(|row| row.get("there"));
         self.has_slots.store(exists, Ordering::Relaxed);
@@ -60,8 +64,8 @@ impl StoreState {
 
     /// A leader adds the slots table to those of version 0.1.0, even with `migrate=no`. One that has
     /// disappeared is left to the heartbeat's repair, which waits for a restore.
-    pub(super) async fn ensure_slots_table(&self) -> Result<(), StoreError> {
-        if self.may_skip_slots_check() || self.has_slots_table().await? {
+    pub(super) async fn ensure_slots_table(&self, lane: Lane) -> Result<(), StoreError> {
+        if self.may_skip_slots_check() || self.has_slots_table(lane).await? {
             return Ok(());
         }
         if !self.predates_slots {
@@ -76,9 +80,10 @@ impl StoreState {
     }
 
     pub(super) async fn take_slot(&self, slot: Slot) -> Result<Slot, StoreError> {
-        self.ensure_slots_table().await?;
+        self.ensure_slots_table(Lane::Claim).await?;
         let rows = self
             .query_slots(
+                Lane::Claim,
                 &self.sql.take_slot,
                 &[
                     (&self.lock_timeout, Type::TEXT),
@@ -102,10 +107,11 @@ impl StoreState {
     }
 
     pub(super) async fn slots_row(&self, key: &str) -> Result<Option<Row>, StoreError> {
-        if !self.may_skip_slots_check() && !self.has_slots_table().await? {
+        if !self.may_skip_slots_check() && !self.has_slots_table(Lane::Ordinary).await? {
             return Ok(None);
         }
-        let rows = self.query_slots(&self.sql.read_slot, &[(&key, Type::TEXT)]).await;
+        let rows =
+            self.query_slots(Lane::Ordinary, &self.sql.read_slot, &[(&key, Type::TEXT)]).await;
         let row = rows.map_err(|error| self.slots_error(error, &self.read_grant))?.pop();
         Ok(row.filter(|row| row.get("there")))
     }

@@ -9,7 +9,11 @@ use tenure_core::{
 use tokio_postgres::{Row, types::Type};
 
 use super::{StoreState, millis};
-use crate::{connection::SqlParam, reconnect::to_query_error, schema::quoted};
+use crate::{
+    connection::SqlParam,
+    reconnect::{Lane, to_query_error},
+    schema::quoted,
+};
 
 /// Longer than any name can have been unused, and short enough for an `interval`.
 const MAX_AGE: Duration = Duration::from_secs(1 << 32);
@@ -42,7 +46,7 @@ impl StoreState {
         let (mut survey, mut cursor) = (Survey::default(), Some(prefix.to_owned()));
         while let Some(first) = cursor.take() {
             let params: &[SqlParam<'_>] = &[(&prefix, Type::TEXT), (&first, Type::TEXT)];
-            for row in self.client.query_once(statement, params, true).await? {
+            for row in self.client.query_once(Lane::Ordinary, statement, params).await? {
                 survey.names.extend(parse_names(row.get::<_, Vec<&str>>("names")));
                 survey.total += count(&row, "total");
                 cursor = row.get("cursor");

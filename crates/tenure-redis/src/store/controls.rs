@@ -1,5 +1,5 @@
-//! An operator's marks, stored as the fields `paused`, `request` and `standby PROCESS SESSION` of an
-//! election's record, so that they need no further permission.
+//! An operator's marks, stored as the fields `paused`, `request` and `standby PROCESS SESSION ID` of
+//! an election's record, so that they need no further permission.
 
 use redis::{ScriptInvocation, Value};
 use tenure_core::{

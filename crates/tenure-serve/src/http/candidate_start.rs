@@ -18,6 +18,8 @@ use super::{
 
 /// Maximum time between two reads of the slot record by a waiting candidate.
 const MAX_SLOT_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a job waits for a renewal before its slot is taken. Clients allow only a few seconds for both.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Waits until the response may start. Also returns the leadership if the candidate has won by then.
 pub(super) async fn start_candidate(
@@ -67,8 +69,11 @@ pub(super) async fn start_candidate(
                 elected.map_err(|_| request.not_elected())?.map_err(|error| to_problem(&error))?
             }
         };
-        if request.slot.is_some() && !registration.start_taking_slot() {
-            return Err(request.not_elected());
+        if request.slot.is_some() {
+            wait_for_time_to_start(leadership.ttl(), || leadership.remaining()).await?;
+            if !registration.start_taking_slot() {
+                return Err(request.not_elected());
+            }
         }
         if let Some(earliest) = &request.earliest_slot
             && let SlotOutcome::Before(taken) = take_slot(&leadership, earliest).await?
@@ -106,6 +111,24 @@ async fn wait_until_registered(campaign: &mut Campaign) -> Result<Option<Leaders
         }
     }
     Ok(None)
+}
+
+/// After a stall, a grant can arrive with a lease that ends before its job could start, and nobody can
+/// take that slot again. So a slot is taken only with half the lease left, or right after a renewal,
+/// which is the most that a slow store can give.
+async fn wait_for_time_to_start(
+    ttl: Duration,
+    remaining: impl Fn() -> Option<Duration>,
+) -> Result<(), Problem> {
+    let (deadline, mut previous) = (Instant::now() + RENEWAL_TIMEOUT, Duration::MAX);
+    while let Some(current) = remaining().filter(|_| Instant::now() < deadline) {
+        if current >= ttl / 2 || current > previous {
+            return Ok(());
+        }
+        previous = current;
+        sleep(POLL_INTERVAL).await;
+    }
+    Err(store_timed_out())
 }
 
 /// Checks that the ticket for resuming a tenure states that tenure's real TTL. A longer TTL would
@@ -207,6 +230,33 @@ async fn take_slot(leadership: &Leadership, slot: &Value) -> Result<SlotOutcome,
         Ok(Err(error)) => Err(unknown_outcome(error.to_string())),
         Err(_) => {
             Err(unknown_outcome(format!("the store did not respond within {STORE_TIMEOUT:?}")))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn slot_is_taken_only_with_time_to_start_the_job() {
+        let ms = Duration::from_millis;
+        // With a lease of 10 s: when it ends, when a renewal arrives with which new end, and the outcome.
+        for (end, (renewed_at, new_end), expected) in [
+            (5000, (900, 9000), Ok(0)),
+            (4999, (900, 9000), Ok(900)),
+            (1000, (900, 3000), Ok(900)),
+            (500, (900, 9000), Err((500, "no_quorum"))),
+            (4000, (3000, 9000), Err((2000, "no_quorum"))),
+        ] {
+            let start = Instant::now();
+            let remaining = || {
+                let end = if start.elapsed() < ms(renewed_at) { end } else { new_end };
+                Some(ms(end).saturating_sub(start.elapsed())).filter(|it| !it.is_zero())
+            };
+            let result = wait_for_time_to_start(ms(10_000), remaining).await;
+            let waited = start.elapsed().as_millis();
+            assert_eq!(result.map(|()| waited).map_err(|it| (waited, it.code)), expected, "{end}");
         }
     }
 }

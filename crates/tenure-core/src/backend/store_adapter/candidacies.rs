@@ -12,6 +12,7 @@ use super::{
 use crate::{
     CandidateId, ElectionName, Moment, RequestId, SessionId, Token,
     ledger::{Outcome, Refusal},
+    timing::Ttl,
 };
 
 impl StoreAdapter {
@@ -123,13 +124,15 @@ impl StoreAdapter {
         true
     }
 
-    /// Whether a grant of this operation would keep a renewal of other tenures from being acknowledged.
-    /// That hardly shortens a long lease, and its store may be too slow for further renewals.
-    pub(super) fn holds_back_renewal(&self, operation_id: u64) -> bool {
-        self.has_controls
-            && self.ttl <= crate::timing::Ttl::OF_JOBS.get()
-            && self.renewals.has_pending_after(operation_id)
-            && self.holds_any_tenure()
+    /// A grant keeps the renewals that were requested after its own request from being acknowledged.
+    /// It must be renewed before it counts if that leaves it less than half a lease, or shortens the
+    /// short lease of other tenures.
+    pub(super) fn should_extend_grant(&self, operation_id: u64) -> bool {
+        let Some(session) = self.session.filter(|_| self.has_controls) else { return false };
+        let held_back = self.renewals.count_pending_after(operation_id);
+        let lost_time = session.ttl.for_intervals(true).renew_interval() * held_back;
+        lost_time >= session.ttl.get() / 2
+            || held_back > 0 && self.ttl <= Ttl::OF_JOBS.get() && self.holds_any_tenure()
     }
 
     fn holds_any_tenure(&self) -> bool {
@@ -148,7 +151,7 @@ impl StoreAdapter {
         let election = &acquire.election;
         // A later renewal that did not include this tenure was already acknowledged.
         let must_extend = self.renewals.acknowledged_operation() > operation_id;
-        let poll_interval = self.poll_interval;
+        let (poll_interval, has_controls) = (self.poll_interval, self.has_controls);
         let entry = self.entry(election);
         debug_assert!(entry.is_in_flight, "an entry has one operation in flight at a time");
         entry.is_in_flight = false;
@@ -167,6 +170,14 @@ impl StoreAdapter {
         };
         let Some(state) = states.pop() else { return self.retry_later(election, now) };
         let (token, holder_ttl) = (state.token_of(acquire.session), holder_ttl(&state));
+        if has_controls && token.is_some() && !state.is_held_for(acquire) {
+            // The request of a former candidate of this session has arrived late, and won. No work
+            // runs under that grant, and adopting it would publish the wrong id and value.
+            entry.is_in_flight = true;
+            let withdrawal =
+                StoreOperation::Withdraw { session: acquire.session, election: election.clone() };
+            return self.start_operation(withdrawal, PendingOperation::Discard(acquire.clone()));
+        }
         if let Some(token) = token.filter(|_| must_extend || should_extend) {
             return self.extend_grant(acquire.clone(), token, state, now);
         }

@@ -334,7 +334,7 @@ impl StoreAdapter {
             }
             PendingOperation::Acquire(acquire) => {
                 self.acquisitions_in_flight -= 1;
-                let should_extend = self.holds_back_renewal(operation_id);
+                let should_extend = self.should_extend_grant(operation_id);
                 self.on_acquire_result(operation_id, &acquire, result, should_extend, now);
                 self.start_queued_acquisitions(now);
             }
@@ -343,6 +343,10 @@ impl StoreAdapter {
                 let result =
                     result.map(|_| StoreResponse::Stood(Vec::from_iter(is_held.then_some(grant))));
                 // On a slow store, each further extension would hold back a renewal too.
+                self.on_acquire_result(operation_id, &acquire, result, false, now);
+            }
+            // The response is no grant, so the acquisition is tried again.
+            PendingOperation::Discard(acquire) => {
                 self.on_acquire_result(operation_id, &acquire, result, false, now);
             }
             PendingOperation::EndCandidacy(acquire) => self.on_end_result(&acquire, &result, now),

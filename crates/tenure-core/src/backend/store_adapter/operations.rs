@@ -104,6 +104,8 @@ pub(super) enum PendingOperation {
     Acquire(AcquireRequest),
     /// The renewal of a grant that the contender has not been told of yet.
     Confirm(AcquireRequest, ElectionState),
+    /// The withdrawal of a grant that the session holds under another id or value than in this request.
+    Discard(AcquireRequest),
     /// A withdrawal or release requested by the candidate.
     EndCandidacy(AcquireRequest),
     Read(Vec<ElectionName>),

@@ -44,9 +44,9 @@ impl RenewalTracker {
         self.pending.iter().any(|it| it.is_skipped && it.operation_id <= operation_id)
     }
 
-    /// Whether a renewal was requested after this operation was sent, and is still pending.
-    pub(super) fn has_pending_after(&self, operation_id: u64) -> bool {
-        self.pending.back().is_some_and(|it| it.operation_id > operation_id)
+    /// The number of pending renewals that were requested after this operation was sent.
+    pub(super) fn count_pending_after(&self, operation_id: u64) -> u32 {
+        self.pending.iter().map(|it| u32::from(it.operation_id > operation_id)).sum()
     }
 
     /// Records that every held tenure was confirmed by this operation or a later one. Returns the

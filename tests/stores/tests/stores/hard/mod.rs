@@ -1,5 +1,6 @@
 //! Stress tests for the stores: network faults, lost responses, and many concurrent candidates.
 
+mod late_requests;
 mod turns;
 mod withdrawals;
 

@@ -1,9 +1,12 @@
 //! Leases expire by the server's wall clock. These tests make that clock jump.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use rustix::process::Signal;
-use tenure_core::{Incarnation, backend::Connect};
+use tenure_core::{
+    Incarnation,
+    backend::{AcquireRequest, Backend, Connect, HeldLease},
+};
 use tenure_testkit::{assert_safe, candidate::monotonic_nanos, servers::Postgres};
 
 use super::candidate;
@@ -156,5 +159,73 @@ async fn forward_jump_delays_only_an_election_whose_lease_it_may_have_ended() {
         let state = backend.acquire(request.clone()).await;
         let token = state.ok().and_then(|state| state.token_of(request.session));
         assert_eq!(token.is_some(), is_granted, "{election}");
+    }
+}
+
+/// A process with a lease that outlasts the test.
+struct Process {
+    backend: Arc<dyn Backend>,
+    connect: Connect,
+}
+
+impl Process {
+    async fn start(server: &Postgres, number: u64) -> Self {
+        let connect = connect_options(&server.url(), number, Duration::from_secs(300), TTL);
+        Self { backend: tenure_postgres::connect(&connect).await.expect("a database"), connect }
+    }
+
+    async fn acquire(&self, election: &str) -> Option<HeldLease> {
+        let request = first_request(&self.connect, election);
+        let AcquireRequest { session, election, ttl, .. } = request.clone();
+        let token = self.backend.acquire(request).await.ok()?.token_of(session)?;
+        Some(HeldLease { session, election, token, ttl })
+    }
+
+    async fn acquire_and_release(&self, election: &str) {
+        let hold = self.acquire(election).await.unwrap_or_else(|| panic!("{election} is refused"));
+        assert!(self.backend.release(hold, None).await.expect("a release"));
+    }
+}
+
+/// Regression: a new process took the row and freed it, and the standby then started beside the leader.
+#[tokio::test]
+async fn standby_outlasts_a_forward_jump_although_another_process_frees_the_row() {
+    let server = server();
+    let (leader, standby) = (Process::start(&server, 1).await, Process::start(&server, 2).await);
+    let elections = ["released", "released-twice", "closed", "released-by-0.1.10"];
+    for election in elections {
+        leader.acquire(election).await.expect("a grant");
+        assert_eq!(standby.acquire(election).await, None);
+    }
+    server.set_clock("+1h").expect("a clock");
+    let newcomer = Process::start(&server, 3).await;
+    for election in ["released", "released-twice", "released-twice"] {
+        newcomer.acquire_and_release(election).await;
+    }
+    let hold = newcomer.acquire("closed").await.expect("a grant");
+    newcomer.backend.close(hold.session).await.expect("a response");
+    let old_release = "UPDATE tenure_lease SET process = 4, since = now(), expires_at = 'epoch', \
+                       reserved_until = NULL WHERE election = 'released-by-0.1.10'";
+    server.sql(old_release).expect("a row");
+    // The second request finds the grant that the first one has left.
+    for election in elections.repeat(2) {
+        assert_safe!(standby.acquire(election).await.is_none(), "{election} has two leaders");
+    }
+}
+
+#[tokio::test]
+async fn lock_that_is_always_released_stays_usable_after_a_forward_jump() {
+    let server = server();
+    let (first, second) = (Process::start(&server, 1).await, Process::start(&server, 2).await);
+    first.acquire_and_release("idle").await;
+    let hold = first.acquire("busy").await.expect("a grant");
+    assert_eq!(second.acquire("busy").await, None);
+    server.set_clock("+1h").expect("a clock");
+    first.backend.release(hold, None).await.expect("a release");
+    let newcomer = Process::start(&server, 3).await;
+    for election in ["new", "idle", "busy"] {
+        for process in [&second, &second, &first, &newcomer, &second] {
+            process.acquire_and_release(election).await;
+        }
     }
 }

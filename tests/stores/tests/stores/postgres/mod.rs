@@ -1,5 +1,6 @@
 //! Elections on PostgreSQL from Debian's packages, including server failures.
 
+mod claims;
 mod clock;
 mod connections;
 mod forms;

@@ -313,3 +313,42 @@ fn election_that_is_behind_ends_other_tenures_only_if_its_holder_outlasts_a_leas
         assert_eq!(effects(&mut leader.adapter).contains(&end), ends, "{holder_ttl:?}");
     }
 }
+
+/// Regression: after a stall, a job took its slot under a lease that ended before its first renewal.
+#[test]
+fn grant_with_less_than_half_its_lease_left_counts_only_once_it_is_renewed() {
+    let half_lease = Ttl::DEFAULT.get() / 2;
+    let interval = Ttl::DEFAULT.for_intervals(true).renew_interval();
+    for renewals in 0..10 {
+        let mut standby = Standby::start();
+        let acquisition = standby.acquisition();
+        (1..=renewals).for_each(|number| _ = standby.renew(number.into()));
+        let is_reported = !outcomes(&standby.respond(acquisition, true)).is_empty();
+        assert_eq!(is_reported, interval * renewals < half_lease, "after {renewals} renewals");
+    }
+}
+
+/// Regression: a client led under the id and the address of one that had left.
+#[test]
+fn late_grant_to_a_former_candidate_is_given_back_instead_of_adopted() {
+    for (id, value) in [("former", ""), ("p", "http://former")] {
+        let mut standby = Standby::start();
+        let acquisition = standby.acquisition();
+        let mut state = held_state(standby.session, TOKEN);
+        let (_, leader) = state.holder.as_mut().expect("a holder");
+        leader.id = CandidateId::new(id).expect("a name of letters");
+        leader.value = Value::new(value).expect("a short value");
+        let response = Ok(StoreResponse::Stood(Vec::from([state])));
+        standby.adapter.on_result(acquisition, response, standby.now);
+        let responded = effects(&mut standby.adapter);
+        assert_eq!(outcomes(&responded), [], "the lock is neither won nor busy");
+        let withdrawal =
+            find_operation(&responded, |step| matches!(step, StoreOperation::Withdraw { .. }));
+        // A withdrawal ends whatever the session holds, so no acquisition may overlap with it.
+        standby.adapter.changed(Change::Everything, standby.now);
+        assert_eq!(effects(&mut standby.adapter), []);
+        standby.adapter.on_result(withdrawal, Ok(StoreResponse::Done), standby.now);
+        standby.poll_after(1, true);
+        assert_eq!(standby.renew(1), Some(1));
+    }
+}
