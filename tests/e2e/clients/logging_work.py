@@ -1,14 +1,17 @@
 """Work that logs its token and the time 20 times a second, for the random store faults.
 
 With a number of seconds, it is a command. Without one, it campaigns through its agent: for one
-service, for many tenants that log less often, and for a stream of locks.
+service, for many tenants that log less often, for a stream of locks, and for one lock under
+changing ids.
 """
 
 import contextlib
 import functools
+import itertools
 import os
 import signal
 import sys
+import threading
 import time
 
 INTERVAL = 0.05
@@ -16,6 +19,7 @@ STOP_TIME = 1
 TENANT_INTERVAL = 2
 TENANT_TTL = 10
 ORDERS = 5000
+SHIFT_TIME = 0.3
 LOG = os.open("work.log", os.O_WRONLY | os.O_APPEND)
 
 
@@ -45,6 +49,25 @@ def hold(election, leadership):
             log(election, leadership.token, now)
 
 
+def log_identity(election, own_id, leadership):
+    leadership.sleep(SHIFT_TIME)
+    stored = tenure.leader(election)
+    if stored and stored.token == leadership.token:
+        with open(f"{os.environ['REPLICA']}.identities", "a") as file:
+            file.write(f"{own_id} http://{own_id} is stored as {stored.id} {stored.value}\n")
+
+
+def work_in_shifts():
+    # Successive clients share the agent's session, so the request of one can arrive while another leads.
+    election = f"shift/{os.environ['REPLICA']}"
+    for number in itertools.count():
+        own_id = f"client-{os.getpid()}-{number}"
+        campaign = tenure.campaign(election, id=own_id, value=f"http://{own_id}")
+        with contextlib.suppress(tenure.Error):
+            campaign.try_lead(functools.partial(log_identity, election, own_id), timeout=1)
+        time.sleep(SHIFT_TIME)
+
+
 if len(sys.argv) > 1:
     run_command(float(sys.argv[1]))
 else:
@@ -55,6 +78,7 @@ else:
         name = f"tenant/{tenant}"
         campaign = tenure.campaign(name, service=False, ttl=TENANT_TTL)
         campaign.start(functools.partial(lead, name, TENANT_INTERVAL))
+    threading.Thread(target=work_in_shifts, daemon=True).start()
     while True:
         # The replicas want the same order at the same time.
         name = f"order/{int(time.time()) % ORDERS + 1}"

@@ -5,6 +5,7 @@
 
 mod faults;
 mod history;
+mod identities;
 mod network;
 mod postgres;
 mod redis;
@@ -129,6 +130,7 @@ impl Run {
         }
         log(format!("all work is back after {:.1} s", now() - start));
         self.history.check();
+        identities::check(&self.replicas);
     }
 
     /// A restart is a warning for a minute. Repeated kills are one for ten, which is too long to wait.
@@ -173,7 +175,9 @@ fn run<D: Deployment + 'static>(start_store: impl FnOnce(&Path, &mut Network) ->
         run.recover(rng.percent(50));
     }
     run.assert_alarms_end();
-    log(format!("{faults} faults, {}", run.history.check()));
+    let identities = identities::check(&run.replicas);
+    assert!(identities > 0, "no leader has read its own id");
+    log(format!("{faults} faults, {}, {identities} ids and values", run.history.check()));
 }
 
 #[test]

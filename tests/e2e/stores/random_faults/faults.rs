@@ -4,7 +4,7 @@ use tenure_world::Rng;
 
 use super::{
     Run, holds_within, log,
-    network::Disruption::{self, Forget, Hang, LoseResponses, Reset, Slow},
+    network::Disruption::{self, Forget, Hang, Late, LoseResponses, Reset, Slow},
     now,
     replicas::{LONG_JOB, REPLICAS},
     sleep,
@@ -26,6 +26,7 @@ enum Fault {
     OfThisStore,
     FailoverDuringRun,
     Failback,
+    LateRequests,
 }
 
 /// A fault that is listed twice is twice as likely.
@@ -34,6 +35,7 @@ const FAULTS: &[Fault] = &[
     Fault::Network(Reset, &[0.3, 3.0, 12.0]),
     Fault::Network(LoseResponses, &[0.5, 2.0, 6.0, 16.0]),
     Fault::Network(Forget, &[600.0]),
+    Fault::Network(Late, &[4.0, 6.0, 9.0]),
     Fault::Network(Slow, &[10.0, 20.0]),
     Fault::SilentServer,
     Fault::Outage,
@@ -49,7 +51,7 @@ const FAULTS: &[Fault] = &[
 ];
 
 /// These need running work, so they can only begin a round.
-const OPENING_FAULTS: &[Fault] = &[Fault::FailoverDuringRun, Fault::Failback];
+const OPENING_FAULTS: &[Fault] = &[Fault::FailoverDuringRun, Fault::Failback, Fault::LateRequests];
 
 impl Run {
     /// Returns the number of faults.
@@ -98,6 +100,12 @@ impl Run {
             }
             Fault::FailoverDuringRun => self.fail_over_during_run(rng),
             Fault::Failback => self.fail_back(rng),
+            // By then, each agent has a new connection and its next client.
+            Fault::LateRequests => {
+                let seconds = rng.pick(&[7.0, 9.0]);
+                self.network.disrupt(Late, &REPLICAS, None, seconds);
+                sleep(seconds + 2.0);
+            }
         }
     }
 

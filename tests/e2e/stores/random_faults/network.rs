@@ -25,6 +25,8 @@ pub(super) enum Disruption {
     LoseResponses,
     /// A firewall has forgotten the existing connections.
     Forget,
+    /// The requests on the existing connections arrive at the end, after those on new connections.
+    Late,
     Slow,
 }
 
@@ -38,6 +40,7 @@ impl Disruption {
             }
             Self::LoseResponses => proxy.cut(Direction::Down),
             Self::Forget => proxy.cut_connections(0..proxy.connection_count()),
+            Self::Late => proxy.hold_requests(),
             Self::Slow => proxy.set_delay(Duration::from_millis(50)),
         }
     }
@@ -50,6 +53,7 @@ impl Disruption {
                 proxy.disconnect_all();
                 proxy.heal(Direction::Down);
             }
+            Self::Late => proxy.release_held(),
             Self::Slow => proxy.set_delay(Duration::ZERO),
         }
     }

@@ -48,7 +48,7 @@ struct Replica {
 }
 
 pub(super) struct Replicas {
-    dir: PathBuf,
+    pub(super) dir: PathBuf,
     replicas: [Replica; 3],
 }
 
