@@ -58,11 +58,12 @@ def log_identity(election, own_id, leadership):
 
 
 def work_in_shifts():
-    # Successive clients share the agent's session, so the request of one can arrive while another leads.
+    # The request of one client can arrive while the next leads. Among the tenants' sessions, which
+    # no other lock uses, the agent gives them all the same one.
     election = f"shift/{os.environ['REPLICA']}"
     for number in itertools.count():
         own_id = f"client-{os.getpid()}-{number}"
-        campaign = tenure.campaign(election, id=own_id, value=f"http://{own_id}")
+        campaign = tenure.campaign(election, id=own_id, value=f"http://{own_id}", ttl=TENANT_TTL)
         with contextlib.suppress(tenure.Error):
             campaign.try_lead(functools.partial(log_identity, election, own_id), timeout=1)
         time.sleep(SHIFT_TIME)

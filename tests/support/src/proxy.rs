@@ -43,10 +43,20 @@ pub enum Direction {
 struct Blocks {
     /// Client data is held on connections with a number below this.
     hold_below: u32,
+    /// The next request with this text is held, with all that follows on its connection.
+    hold_text: Option<&'static str>,
+    /// The connection of that request.
+    held: Option<u32>,
     /// The connections that are cut, by direction.
     cut: [Range<u32>; 2],
     /// Whether a cut has blocked any traffic, by direction.
     has_blocked: [bool; 2],
+}
+
+impl Blocks {
+    fn is_held(&self, number: u32) -> bool {
+        number < self.hold_below || self.held == Some(number)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -88,8 +98,12 @@ impl LinkState {
         clients.into_iter().find(|(name, _)| request.contains(name)).map(|(_, link)| link)
     }
 
-    fn wait_while_held(&self, number: u32) {
-        drop(self.released.wait_while(lock(&self.blocks), |blocks| number < blocks.hold_below));
+    fn wait_while_held(&self, number: u32, request: &[u8]) {
+        let mut blocks = lock(&self.blocks);
+        if blocks.hold_text.take_if(|it| String::from_utf8_lossy(request).contains(*it)).is_some() {
+            blocks.held = Some(number);
+        }
+        drop(self.released.wait_while(blocks, |blocks| blocks.is_held(number)));
     }
 
     fn wait_while_cut(&self, number: u32, direction: Direction) {
@@ -238,9 +252,14 @@ impl Proxy {
         self.link.update_blocks(|blocks| blocks.hold_below = self.connection_count());
     }
 
+    /// Like [`Proxy::hold_requests`], for one connection, from the next request that contains `text`.
+    pub fn hold_request_with(&self, text: &'static str) {
+        self.link.update_blocks(|blocks| blocks.hold_text = Some(text));
+    }
+
     /// Delivers the held data.
     pub fn release_held(&self) {
-        self.link.update_blocks(|blocks| blocks.hold_below = 0);
+        self.link.update_blocks(|it| (it.hold_below, it.hold_text, it.held) = (0, None, None));
     }
 
     /// Delays every further chunk by `delay`, in both directions.
@@ -350,7 +369,10 @@ impl Connection {
                 Direction::Up => self.send_request(link, &buffer[..length]),
                 Direction::Down => self.send_response(link, &buffer[..length]),
             };
-            if sent.is_err() {
+            // A notification for a client that has gone must not discard its held requests.
+            let is_held =
+                || direction == Direction::Down && lock(&link.blocks).is_held(self.number);
+            if sent.is_err() && !is_held() {
                 // The sender must not learn of the failure across a cut.
                 link.wait_while_cut(self.number, reverse);
                 break;
@@ -362,7 +384,7 @@ impl Connection {
     }
 
     fn send_request(&self, link: &LinkState, chunk: &[u8]) -> io::Result<()> {
-        link.wait_while_held(self.number);
+        link.wait_while_held(self.number, chunk);
         if link.blackhole.load(SeqCst) {
             return Ok(());
         }

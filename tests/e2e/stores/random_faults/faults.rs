@@ -4,7 +4,7 @@ use tenure_world::Rng;
 
 use super::{
     Run, holds_within, log,
-    network::Disruption::{self, Forget, Hang, Late, LoseResponses, Reset, Slow},
+    network::Disruption::{self, Forget, Hang, Late, LateCampaign, LoseResponses, Reset, Slow},
     now,
     replicas::{LONG_JOB, REPLICAS},
     sleep,
@@ -100,12 +100,7 @@ impl Run {
             }
             Fault::FailoverDuringRun => self.fail_over_during_run(rng),
             Fault::Failback => self.fail_back(rng),
-            // By then, each agent has a new connection and its next client.
-            Fault::LateRequests => {
-                let seconds = rng.pick(&[7.0, 9.0]);
-                self.network.disrupt(Late, &REPLICAS, None, seconds);
-                sleep(seconds + 2.0);
-            }
+            Fault::LateRequests => self.deliver_requests_late(rng),
         }
     }
 
@@ -149,6 +144,16 @@ impl Run {
         self.network.disrupt(Hang, &[rng.pick(&REPLICAS)], None, 8.0);
         self.store.fail_over(true, rng);
         self.history.on_lost_writes(start);
+    }
+
+    /// Holds requests until each agent has a new connection and its next client. A late request may
+    /// find that client leading, or find the lock free, so this is repeated.
+    fn deliver_requests_late(&mut self, rng: &mut Rng) {
+        for _ in 0..2 {
+            let seconds = rng.pick(&[6.0, 7.0, 8.0]);
+            self.network.disrupt(LateCampaign, &REPLICAS, None, seconds);
+            sleep(seconds + 2.0);
+        }
     }
 
     /// Two failovers, a little more than a lease apart. One replica cannot reach the first primary.

@@ -27,6 +27,9 @@ pub(super) enum Disruption {
     Forget,
     /// The requests on the existing connections arrive at the end, after those on new connections.
     Late,
+    /// The same for one connection, from a client's request to contend. An agent tests an idle
+    /// connection first, so `Late` seldom catches such a request.
+    LateCampaign,
     Slow,
 }
 
@@ -41,6 +44,7 @@ impl Disruption {
             Self::LoseResponses => proxy.cut(Direction::Down),
             Self::Forget => proxy.cut_connections(0..proxy.connection_count()),
             Self::Late => proxy.hold_requests(),
+            Self::LateCampaign => proxy.hold_request_with("http://client-"),
             Self::Slow => proxy.set_delay(Duration::from_millis(50)),
         }
     }
@@ -53,7 +57,7 @@ impl Disruption {
                 proxy.disconnect_all();
                 proxy.heal(Direction::Down);
             }
-            Self::Late => proxy.release_held(),
+            Self::Late | Self::LateCampaign => proxy.release_held(),
             Self::Slow => proxy.set_delay(Duration::ZERO),
         }
     }
