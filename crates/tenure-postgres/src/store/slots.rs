@@ -16,7 +16,7 @@ impl StoreState {
     /// for the timeout of each statement ahead of it. So a candidate sends one at a time, and claims first.
     ///
     /// At a distant server, that is too slow for the records of an agent's many jobs. While they succeed,
-    /// those go together in [`Lane::Record`].
+    /// those go together in [`Lane::Record`]. A caller in [`Lane::Claim`] already holds `slots_lock`.
     pub(super) async fn query_slots(
         &self,
         lane: Lane,
@@ -27,10 +27,11 @@ impl StoreState {
             && self.client.is_connected()
             && !self.slots_are_failing.load(Ordering::Relaxed);
         let lane = if lane == Lane::Ordinary && may_overlap { Lane::Record } else { lane };
-        let needs_lock = self.is_candidate.load(Ordering::Relaxed) && lane != Lane::Record;
-        let gives_way = needs_lock && lane == Lane::Ordinary;
-        let _turn = if gives_way { Some(self.records_lock.lock().await) } else { None };
-        let _guard = if needs_lock { Some(self.slots_lock.lock().await) } else { None };
+        let _guards = if lane == Lane::Ordinary && self.is_candidate.load(Ordering::Relaxed) {
+            Some((self.records_lock.lock().await, self.slots_lock.lock().await))
+        } else {
+            None
+        };
         let result = self.client.query_in(lane, statement, params).await;
         self.slots_are_failing.store(result.is_err(), Ordering::Relaxed);
         if result.as_ref().is_err_and(QueryError::is_missing_table) {
@@ -80,6 +81,8 @@ impl StoreState {
     }
 
     pub(super) async fn take_slot(&self, slot: Slot) -> Result<Slot, StoreError> {
+        // In a statement pool, a claim is two statements, and must not queue for each.
+        let _guard = self.slots_lock.lock().await;
         self.ensure_slots_table(Lane::Claim).await?;
         let rows = self
             .query_slots(
