@@ -1,4 +1,4 @@
-//! Passes the [pins](tenure_tls::pins) to the processes that repeat this command line, such as a
+//! Passes the [pins] to the processes that repeat this command line, such as a
 //! tick, a partition or a restarted supervisor. They must elect where their parent does.
 
 use std::{collections::BTreeMap, process::Command};

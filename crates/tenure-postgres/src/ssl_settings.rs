@@ -11,7 +11,7 @@ use crate::environment::Environment;
 const VERSIONS: [&str; 4] = ["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"];
 
 /// What `StoreUrl` makes of JDBC's `ssl=false`. It prefers TLS, but an operator who wrote it expects
-/// no error about TLS, so the settings that cannot be used are ignored.
+/// no error about TLS, so roots, key files and versions that cannot be used are ignored.
 const JDBC_DEFAULT: &str = "jdbc-default";
 
 /// Where the trusted certificates are.

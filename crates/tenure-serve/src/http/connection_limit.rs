@@ -37,9 +37,9 @@ pub(super) fn max_candidates(connections: usize, shares_electors: bool) -> usize
     connections * if shares_electors { 5 } else { 4 } / 12
 }
 
-/// Further event streams are refused, so that few have to be evicted.
+/// Further event streams are refused, so that a port without candidates has room for other requests.
 pub(super) fn max_streams(connections: usize) -> usize {
-    connections / 4
+    (connections * 3 / 4).min(MAX_CONNECTIONS / 4)
 }
 
 /// Hands out the connection permits of a port.
@@ -117,6 +117,16 @@ impl ConnectionLimiter {
 
     pub(super) fn is_full(&self) -> bool {
         self.lock().by_id.len() >= self.capacity
+    }
+
+    /// Clients keep their connections after a candidate has left. Each present candidate needs only one
+    /// idle connection, for its checks, so older ones beyond their number count as those of readers.
+    pub(super) fn forget_former_candidates(&self, candidates: usize) {
+        let mut table = self.lock();
+        let entries = table.by_id.values_mut();
+        let mut idle = Vec::from_iter(entries.filter(|it| it.is_candidate && it.is_idle()));
+        idle.sort_unstable_by_key(|entry| entry.since_tick);
+        idle.into_iter().rev().skip(candidates).for_each(|entry| entry.is_candidate = false);
     }
 
     /// Takes a free permit, or evicts a reader, or else the connection that has been idle longest.
@@ -283,13 +293,13 @@ mod tests {
     #[test]
     fn readers_leave_candidates_their_connections_at_any_file_limit() {
         for (files, shares_electors, candidates, streams) in [
-            (128, false, 21, 16),
-            (256, true, 26, 16),
-            (1024, false, 85, 64),
-            (1024, true, 106, 64),
-            (2048, true, 213, 128),
-            (4096, true, 426, 256),
-            (10_500, true, 1093, 656),
+            (128, false, 21, 48),
+            (256, true, 26, 48),
+            (1024, false, 85, 192),
+            (1024, true, 106, 192),
+            (2048, true, 213, 384),
+            (4096, true, 426, 768),
+            (10_500, true, 1093, 1536),
             (24_576, false, 2048, 1536),
             (u64::MAX, true, 2560, 1536),
         ] {
@@ -330,6 +340,25 @@ mod tests {
                 assert!(is_kept, "{files} files, {reader} readers");
             }
         }
+    }
+
+    /// Regression: the idle connections of workers that had released their locks displaced observers.
+    #[test]
+    fn former_candidates_give_way_before_observers_and_present_candidates() {
+        let limiter = ConnectionLimiter::new(64);
+        let observer = limiter.acquire(false).unwrap();
+        let _stream = observer.begin_request(false);
+        let worker = || {
+            limiter.forget_former_candidates(1);
+            let permit = limiter.acquire(false).unwrap();
+            drop(permit.begin_request(true));
+            permit
+        };
+        let former: Vec<_> = (0..200).map(|_| worker()).collect();
+        let leader = worker();
+        limiter.forget_former_candidates(1);
+        let _silent: Vec<_> = (0..200).map(|_| limiter.acquire(false).unwrap()).collect();
+        assert!(is_open(&observer) && is_open(&leader) && !former.iter().any(is_open));
     }
 
     #[test]

@@ -310,6 +310,10 @@ async fn accept(
     loop {
         let (stream, peer) = crate::accept::next_connection(|| listener.accept()).await;
         let is_reserved = descriptors::is_reserved(&stream);
+        if let Some(state) = listener_state.state.get().filter(|_| is_reserved || limiter.is_full())
+        {
+            limiter.forget_former_candidates(state.candidates.count());
+        }
         if let Some(permit) = limiter.acquire(is_reserved) {
             tokio::spawn(connection::serve(stream, peer, Arc::clone(&listener_state), permit));
             // A burst would otherwise evict this connection before its request is read.

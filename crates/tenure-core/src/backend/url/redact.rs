@@ -5,7 +5,7 @@
 //! harmless only up to the first character that is unusual in it, and the rest is never shown.
 
 use alloc::{borrow::ToOwned, format, string::String, vec::Vec};
-use core::fmt;
+use core::{fmt, net::IpAddr};
 
 use super::{ConnectError, SETTINGS, StoreUrl, decode_utf8, is_local, parse_host};
 
@@ -14,8 +14,8 @@ const VALUE_PUNCTUATION: &str = " /\\:,()[]";
 
 /// Replaces a reason that cannot be redacted.
 const HIDDEN_REASON: &str = "the reason is hidden, because it quotes a part of the URL that may be a \
-    password. Write settings as ?NAME=VALUE&NAME=VALUE with any password last, and percent-encode \
-    / ? # @ & in a password";
+    password, such as an unknown setting after password=. Write settings as ?NAME=VALUE&NAME=VALUE \
+    with any password last, and percent-encode / ? # @ & in a password";
 
 /// A URL, divided by what may be quoted.
 #[derive(Default)]
@@ -82,7 +82,7 @@ impl Redaction {
             Some((scheme, rest)) if is_scheme(scheme) => {
                 format!("{scheme}://{}", redaction.cut_location(scheme, rest))
             }
-            _ => String::from("this URL"),
+            _ => String::from("..."),
         };
         redaction.cut(login.split(':').next().unwrap_or_default(), |_| false);
         let query = url.query_start().map_or("", |index| &url.0[index + 1..]);
@@ -207,9 +207,11 @@ fn is_scheme(text: &str) -> bool {
     text.trim_start_matches("jdbc:").chars().all(|c| c.is_ascii_alphanumeric() || "+-".contains(c))
 }
 
-/// Whether text without a scheme is `HOST:PORT`. A word without a port may be a password.
+/// Whether text without a scheme is `HOST:PORT`, an IP address or `localhost`. Any other word may be a password.
 fn is_address(text: &str) -> bool {
-    parse_host("", text).is_some_and(|host| host.port.is_some())
+    text == "localhost"
+        || text.parse::<IpAddr>().is_ok()
+        || parse_host("", text).is_some_and(|host| host.port.is_some())
 }
 
 /// Whether the text after a colon starts with a port, or with a group of an IPv6 address.

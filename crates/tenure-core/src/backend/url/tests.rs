@@ -175,10 +175,12 @@ fn only_the_harmless_start_of_a_url_is_shown() {
         ("tenure://h:1;password=W7zk", "tenure://h:1;..."),
         ("file:///d&token=W7zk", "file:///d&token=..."),
         ("file://joe:W7zk@h/d", "file://joe:..."),
-        ("redis-cli -a W7zk -u redis://h", "this URL"),
-        ("redis-cli -h h -a W7zk", "this URL"),
-        (r#"{"password":"W7zk"}"#, "this URL"),
-        ("W7zk", "this URL"),
+        ("redis-cli -a W7zk -u redis://h", "..."),
+        ("redis-cli -h h -a W7zk", "..."),
+        (r#"{"password":"W7zk"}"#, "..."),
+        ("W7zk", "..."),
+        ("localhost", "localhost"),
+        ("10.0.0.1,db:7001", "10.0.0.1,db:7001"),
     ] {
         assert_eq!(format!("{}", StoreUrl::from(url)), shown);
     }
