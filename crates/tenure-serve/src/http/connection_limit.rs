@@ -1,5 +1,5 @@
-//! Limits the number of connections. At the limit, a new connection evicts one that no candidate
-//! needs, so neither readers nor idle connections can lock out a leader's check or a probe.
+//! Limits the number of connections. At the limit, a new connection evicts a reader's or an idle
+//! one, so that neither can lock out a leader's check or a probe.
 
 // A port that can evict nothing answers 503. It closes connections that idle for two minutes or
 // read nothing for 30 s.
@@ -121,6 +121,7 @@ impl ConnectionLimiter {
 
     /// Clients keep their connections after a candidate has left. Each present candidate needs only one
     /// idle connection, for its checks, so older ones beyond their number count as those of readers.
+    /// If that hits a present candidate, its next check gets a new connection.
     pub(super) fn forget_former_candidates(&self, candidates: usize) {
         let mut table = self.lock();
         let entries = table.by_id.values_mut();
@@ -344,7 +345,7 @@ mod tests {
 
     /// Regression: the idle connections of workers that had released their locks displaced observers.
     #[test]
-    fn former_candidates_give_way_before_observers_and_present_candidates() {
+    fn only_the_newest_idle_connections_of_candidates_are_protected() {
         let limiter = ConnectionLimiter::new(64);
         let observer = limiter.acquire(false).unwrap();
         let _stream = observer.begin_request(false);

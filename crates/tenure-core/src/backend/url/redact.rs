@@ -82,7 +82,7 @@ impl Redaction {
             Some((scheme, rest)) if is_scheme(scheme) => {
                 format!("{scheme}://{}", redaction.cut_location(scheme, rest))
             }
-            _ => String::from("..."),
+            _ => String::from("<hidden: it may contain a password>"),
         };
         redaction.cut(login.split(':').next().unwrap_or_default(), |_| false);
         let query = url.query_start().map_or("", |index| &url.0[index + 1..]);

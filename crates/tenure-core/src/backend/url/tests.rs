@@ -11,6 +11,8 @@ fn password(url: &str) -> String {
     login.password.map(|password| password.0).unwrap_or_default()
 }
 
+const HIDDEN: &str = "<hidden: it may contain a password>";
+
 #[test]
 fn settings_are_sorted() {
     assert!(SETTINGS.is_sorted());
@@ -175,10 +177,10 @@ fn only_the_harmless_start_of_a_url_is_shown() {
         ("tenure://h:1;password=W7zk", "tenure://h:1;..."),
         ("file:///d&token=W7zk", "file:///d&token=..."),
         ("file://joe:W7zk@h/d", "file://joe:..."),
-        ("redis-cli -a W7zk -u redis://h", "..."),
-        ("redis-cli -h h -a W7zk", "..."),
-        (r#"{"password":"W7zk"}"#, "..."),
-        ("W7zk", "..."),
+        ("redis-cli -a W7zk -u redis://h", HIDDEN),
+        ("redis-cli -h h -a W7zk", HIDDEN),
+        (r#"{"password":"W7zk"}"#, HIDDEN),
+        ("W7zk", HIDDEN),
         ("localhost", "localhost"),
         ("10.0.0.1,db:7001", "10.0.0.1,db:7001"),
     ] {
