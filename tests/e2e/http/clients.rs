@@ -277,7 +277,7 @@ fn clients_and_dashboard_pass_type_check() {
     for (checker, arguments) in [
         ("mypy", String::from("--strict --cache-dir=/dev/null clients/tenure.py")),
         javascript("clients/tenure.mjs"),
-        javascript("crates/tenure-serve/src/http/dashboard/dashboard.js"),
+        javascript("crates/tenure-serve/src/http/api/dashboard/dashboard.js"),
     ] {
         let local_path = Path::new(ROOT).join(checker);
         let mut command = Command::new(if local_path.exists() {

@@ -1,0 +1,318 @@
+//! Access control for the HTTP port.
+//!
+//! Any web page can make a local browser send requests to this port, and any local user can connect
+//! to it. So a request without a token is accepted only
+//!
+//! - if it comes from this host, and its `Host` is an IP address or `localhost` (a web site's name
+//!   could be rebound to this host),
+//! - and, for a write, if it comes from this process's user or root, is not cross-origin, and has
+//!   a form that browsers do not send cross-origin without a CORS preflight.
+
+use std::net::SocketAddr;
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use hyper::{
+    Method, StatusCode,
+    header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, ORIGIN},
+    http::request::Parts,
+};
+use subtle::ConstantTimeEq;
+
+use crate::http::{access::user, wire::problem::Problem};
+use crate::local_node::is_ip_or_localhost;
+
+/// The addresses and TLS identity of a connection.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Caller {
+    /// The remote address.
+    pub(crate) peer: SocketAddr,
+    /// The local address.
+    pub(crate) local: SocketAddr,
+    /// The caller presented a certificate that this port trusts.
+    pub(crate) has_client_cert: bool,
+    /// The port belongs to one application, so other users may not read either.
+    pub(crate) is_private: bool,
+}
+
+impl Caller {
+    fn is_local(&self) -> bool {
+        self.peer.ip().to_canonical().is_loopback()
+    }
+}
+
+/// The secrets that grant access to this port.
+#[derive(Clone)]
+pub(crate) struct AuthToken {
+    /// The accepted `Authorization` schemes, each with its credentials.
+    accepted_credentials: Vec<(&'static str, String)>,
+}
+
+impl std::fmt::Debug for AuthToken {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Token")
+    }
+}
+
+impl AuthToken {
+    /// Creates the token. If the secret is quoted, it is accepted with or without its quotes:
+    /// people omit them when typing, but `$(cat FILE)` keeps them.
+    fn new(secret: &str) -> Self {
+        let unquoted = |quote| secret.strip_prefix(quote)?.strip_suffix(quote);
+        let secrets = ['"', '\''].into_iter().filter_map(unquoted).chain([secret]);
+        let to_credentials = |secret: &str| {
+            let basic = BASE64_STANDARD.encode(format!("tenure:{secret}"));
+            [("Bearer", secret.to_owned()), ("Basic", basic)]
+        };
+        Self { accepted_credentials: secrets.flat_map(to_credentials).collect() }
+    }
+
+    /// Accepts each of the secrets.
+    pub(crate) fn any_of(secrets: &[String]) -> Self {
+        let credentials = secrets.iter().flat_map(|secret| Self::new(secret).accepted_credentials);
+        Self { accepted_credentials: credentials.collect() }
+    }
+
+    pub(crate) fn accepts(&self, authorization: &[u8]) -> bool {
+        let space = authorization.iter().position(|byte| *byte == b' ').unwrap_or(0);
+        let (scheme, credentials) = authorization.split_at(space);
+        self.accepted_credentials.iter().any(|(name, accepted)| {
+            scheme.eq_ignore_ascii_case(name.as_bytes())
+                && credentials.trim_ascii().ct_eq(accepted.as_bytes()).into()
+        })
+    }
+}
+
+/// Authorizes a request.
+pub(crate) fn check(
+    request: &Parts,
+    caller: &Caller,
+    token: Option<&AuthToken>,
+) -> Result<(), Problem> {
+    let is_write = !matches!(request.method, Method::GET | Method::HEAD | Method::OPTIONS);
+    if is_write {
+        check_origin(request)?;
+    }
+    if caller.has_client_cert {
+        return Ok(());
+    }
+    let authorization = request.headers.get(AUTHORIZATION);
+    match (token, authorization) {
+        (Some(token), Some(authorization)) if token.accepts(authorization.as_bytes()) => {
+            return Ok(());
+        }
+        (Some(_), Some(_)) => return Err(unauthorized("invalid token")),
+        _ => {}
+    }
+    if !caller.is_local() {
+        return Err(unauthorized(
+            "the request came to an address other than 127.0.0.1 or localhost",
+        ));
+    }
+    check_host(&request.headers)?;
+    if (is_write || caller.is_private) && !user::is_same_user_or_root(caller.peer, caller.local) {
+        return Err(Problem::new(
+            StatusCode::FORBIDDEN,
+            "other_user",
+            "request refused",
+            "only root and the user of this process may contend or operate here",
+            "send the request as that user, or with a certificate; or start the server with \
+             --http-token-file, and give the client package a copy of that file in \
+             TENURE_HTTP_TOKEN_FILE",
+        ));
+    }
+    Ok(())
+}
+
+fn unauthorized(reason: &str) -> Problem {
+    Problem::new(
+        StatusCode::UNAUTHORIZED,
+        "unauthorized",
+        "this request needs a token",
+        reason,
+        "send Authorization: Bearer TOKEN, with the contents of --http-token-file, or present a \
+         certificate from the CA in --http-certs; a client package reads the token from \
+         TENURE_HTTP_TOKEN_FILE, and a browser asks for a name and a password: tenure, and the \
+         token",
+    )
+}
+
+fn check_host(headers: &HeaderMap) -> Result<(), Problem> {
+    let Some(host) = headers.get(HOST) else { return Ok(()) };
+    let host = host.to_str().unwrap_or_default();
+    if is_ip_or_localhost(host) {
+        return Ok(());
+    }
+    Err(Problem::new(
+        StatusCode::MISDIRECTED_REQUEST,
+        "other_host",
+        "this server does not accept that host name",
+        format!("{host:?} may be the name of a web site that points here"),
+        "connect to 127.0.0.1 or localhost, or use a token",
+    ))
+}
+
+/// Refuses cross-site writes.
+fn check_origin(request: &Parts) -> Result<(), Problem> {
+    let header = |name: &str| request.headers.get(name).map(|value| value.as_bytes());
+    let is_same_origin = |origin: &[u8]| {
+        let host = request.headers.get(HOST).map(|host| host.as_bytes()).unwrap_or_default();
+        [&b"http://"[..], b"https://"]
+            .iter()
+            .any(|scheme| origin.strip_prefix(*scheme) == Some(host))
+    };
+    let is_cross_site = header(ORIGIN.as_str()).is_some_and(|origin| !is_same_origin(origin))
+        || header("sec-fetch-site").is_some_and(|site| site != b"same-origin" && site != b"none");
+    if is_cross_site {
+        return Err(Problem::new(
+            StatusCode::FORBIDDEN,
+            "other_origin",
+            "request refused",
+            "the request comes from a page of another site",
+            "use the dashboard of this port, or a program",
+        ));
+    }
+    let content_type = request
+        .headers
+        .get(CONTENT_TYPE)
+        .map(|content_type| content_type.as_bytes())
+        .unwrap_or_default();
+    // Forms can post other types anywhere. JSON needs a CORS preflight, which this server never
+    // grants.
+    let media_type =
+        content_type.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
+    if request.method == Method::POST && !media_type.eq_ignore_ascii_case(b"application/json") {
+        return Err(Problem::new(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            "not_json",
+            "request refused",
+            "the request's content type is not JSON",
+            "add the header Content-Type: application/json (curl --json '{}')",
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hyper::Request;
+
+    fn request(method: &str, headers: &[(&str, &str)]) -> Parts {
+        let mut request = Request::builder().method(method).uri("/v1/elections/e/pause");
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        request.body(()).unwrap().into_parts().0
+    }
+
+    fn caller_at(ip: &str) -> Caller {
+        let address = |port| SocketAddr::new(ip.parse().unwrap(), port);
+        Caller { peer: address(1), local: address(2), has_client_cert: false, is_private: false }
+    }
+
+    fn code(request: &Parts, ip: &str, token: Option<&AuthToken>) -> &'static str {
+        check(request, &caller_at(ip), token).err().map_or("ok", |problem| problem.code)
+    }
+
+    /// Generated clients omit a body that the specification does not require.
+    #[test]
+    fn openapi_requires_a_body_for_every_post() {
+        let spec: serde_json::Value =
+            serde_json::from_str(include_str!("../api/openapi.json")).unwrap();
+        for (path, methods) in spec["paths"].as_object().unwrap() {
+            if let Some(post) = methods.get("post") {
+                assert_eq!(post["requestBody"]["required"], true, "{path}");
+            }
+        }
+        assert_eq!(code(&request("POST", &[("host", "127.0.0.1")]), "127.0.0.1", None), "not_json");
+    }
+
+    #[test]
+    fn cross_site_writes_are_refused() {
+        let json = ("content-type", "application/json");
+        let host = ("host", "127.0.0.1:7480");
+        for (headers, expected) in [
+            (vec![host, json, ("origin", "http://evil.example")], "other_origin"),
+            (vec![host, json, ("origin", "null")], "other_origin"),
+            (vec![host, json, ("origin", "http://127.0.0.1:8080")], "other_origin"),
+            (vec![host, json, ("sec-fetch-site", "same-site")], "other_origin"),
+            (vec![host, ("content-type", "text/plain")], "not_json"),
+            (vec![host], "not_json"),
+            (vec![("host", "evil.example"), json], "other_host"),
+            (vec![("host", "evil.example"), json, ("origin", "http://evil.example")], "other_host"),
+            // This request passes the other checks, but has no real connection and therefore no
+            // uid.
+            (vec![host, json, ("origin", "http://127.0.0.1:7480")], "other_user"),
+        ] {
+            assert_eq!(
+                code(&request("POST", &headers), "127.0.0.1", None),
+                expected,
+                "{headers:?}"
+            );
+        }
+        let put = request("PUT", &[host, ("origin", "http://evil.example")]);
+        assert_eq!(code(&put, "127.0.0.1", None), "other_origin");
+    }
+
+    #[test]
+    fn remote_callers_need_a_token_or_certificate() {
+        let token = AuthToken::new("secret");
+        let with_authorization = |authorization| {
+            request("GET", &[("host", "n1.example"), ("authorization", authorization)])
+        };
+        assert_eq!(code(&with_authorization("Bearer secret"), "192.0.2.1", Some(&token)), "ok");
+        assert_eq!(
+            code(&with_authorization("Basic dGVudXJlOnNlY3JldA=="), "192.0.2.1", Some(&token)),
+            "ok"
+        );
+        for authorization in ["bearer secret", "BEARER  secret", "basic dGVudXJlOnNlY3JldA=="] {
+            assert_eq!(
+                code(&with_authorization(authorization), "192.0.2.1", Some(&token)),
+                "ok",
+                "{authorization}"
+            );
+        }
+        for authorization in ["secret", "Bearer", "Bearer ", "Basic secret", "Token secret"] {
+            assert_eq!(
+                code(&with_authorization(authorization), "192.0.2.1", Some(&token)),
+                "unauthorized",
+                "{authorization}"
+            );
+        }
+        assert_eq!(
+            code(&with_authorization("Bearer secreT"), "192.0.2.1", Some(&token)),
+            "unauthorized"
+        );
+        assert_eq!(code(&with_authorization("Bearer secret"), "192.0.2.1", None), "unauthorized");
+        assert_eq!(code(&request("GET", &[]), "192.0.2.1", Some(&token)), "unauthorized");
+        assert_eq!(code(&request("GET", &[]), "127.0.0.1", Some(&token)), "ok");
+        assert_eq!(code(&request("GET", &[("host", "[::1]:7480")]), "::1", None), "ok");
+        // A certificate also grants access, but not to cross-site requests.
+        let certified = Caller { has_client_cert: true, ..caller_at("192.0.2.1") };
+        let page = ("origin", "http://evil.example");
+        assert!(check(&request("PUT", &[]), &certified, None).is_ok());
+        assert!(check(&request("PUT", &[page]), &certified, None).is_err());
+    }
+
+    #[test]
+    fn quotes_around_a_token_may_be_left_out() {
+        for secret in ["\"secret\"", "'secret'"] {
+            let token = AuthToken::new(secret);
+            assert!(
+                token.accepts(b"Bearer secret")
+                    && token.accepts(format!("Bearer {secret}").as_bytes())
+            );
+        }
+        assert!(!AuthToken::new("\"secret").accepts(b"Bearer secret"));
+    }
+
+    /// Regression: the node's own user was told that the request came from another machine.
+    #[test]
+    fn non_loopback_refusal_suggests_the_loopback_address() {
+        let refused = check(&request("GET", &[]), &caller_at("192.0.2.1"), None).unwrap_err();
+        assert!(
+            refused.detail.contains("127.0.0.1") && !refused.detail.contains("machine"),
+            "{refused:?}"
+        );
+    }
+}

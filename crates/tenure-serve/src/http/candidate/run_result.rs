@@ -1,0 +1,133 @@
+//! What an HTTP client says about its run: the job's options, and the result.
+
+use std::time::Duration;
+
+use tenure::ServiceEnd;
+use tenure_core::{
+    ElectionName, Token, WallTime,
+    work::{Deadline, Job, Run, RunReason, RunResult, WorkReport},
+};
+use tenure_quorum::wire::ElectionDetail;
+
+use crate::http::{wire::problem::Problem, wire::target::RequestTarget};
+
+/// How a client says that its work ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReportedResult {
+    Ok,
+    Failed,
+    /// The work took place, which meets the deadline. Its outcome is hidden from the client.
+    Unknown,
+}
+
+impl ReportedResult {
+    pub(crate) fn service_end(self) -> ServiceEnd {
+        match self {
+            Self::Ok | Self::Unknown => ServiceEnd::Finished,
+            Self::Failed => ServiceEnd::Failed,
+        }
+    }
+}
+
+/// Parses the `result` parameter. The record has no room for `error`, so that is logged.
+pub(crate) fn read_result(
+    target: &RequestTarget,
+    election: &ElectionName,
+) -> Result<Option<ReportedResult>, Problem> {
+    match (target.text("result"), target.text("error")) {
+        (None, None) => Ok(None),
+        (Some("ok"), None) => Ok(Some(ReportedResult::Ok)),
+        (Some("unknown"), None) => Ok(Some(ReportedResult::Unknown)),
+        (Some("failed"), error) => {
+            let error: String = error.unwrap_or_default().chars().take(200).collect();
+            tracing::info!(%election, ?error, "client reported a failed run");
+            Ok(Some(ReportedResult::Failed))
+        }
+        _ => Err(Problem::bad_request(
+            "invalid result",
+            "a result is ok, failed or unknown, and only a failed run has an error",
+            "send result=ok, or result=failed&error=TEXT",
+        )),
+    }
+}
+
+/// What a request says about the job that its run belongs to.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct JobOptions {
+    pub(crate) deadline: Deadline,
+    /// The time from this run's tick to the next one.
+    pub(crate) next_run: Option<Duration>,
+    /// If false, the run is recorded only if the election is a job already.
+    pub(crate) creates_job: bool,
+}
+
+impl JobOptions {
+    pub(crate) fn parse(target: &RequestTarget) -> Result<Self, Problem> {
+        let deadline = match target.value("expect_every_ms")? {
+            None => Deadline::Unchanged,
+            Some(0) => Deadline::Never,
+            Some(millis) => Deadline::Every(Duration::from_millis(millis)),
+        };
+        let next_run = target.value("next_run_ms")?.map(Duration::from_millis);
+        Ok(Self {
+            deadline,
+            next_run: next_run.filter(|_| deadline == Deadline::Unchanged),
+            creates_job: target.value("create_job")?.unwrap_or(true),
+        })
+    }
+
+    pub(crate) fn deadline_after(self, duration: Duration) -> Deadline {
+        self.next_run.map_or(self.deadline, |interval| Deadline::for_next_tick(interval, duration))
+    }
+
+    /// A deadline counts from the last success, so only a success moves it to the next tick.
+    /// Otherwise a weekday job would be overdue while it runs on Monday.
+    pub(crate) fn end_report(self, run: Run, result: ReportedResult, at: WallTime) -> WorkReport {
+        if result == ReportedResult::Failed {
+            let run = run.finish(RunResult::Failed(None), at);
+            return WorkReport::JobRun { run, deadline: self.deadline };
+        }
+        let mut run = run.finish(RunResult::Succeeded, at);
+        run.reason = (result == ReportedResult::Unknown).then_some(RunReason::OutcomeUnknown);
+        WorkReport::JobRun { deadline: self.deadline_after(at.since(run.started)), run }
+    }
+}
+
+pub(crate) fn find_run(job: &Job, token: Token) -> Option<&Run> {
+    job.runs().iter().find(|run| run.token == token)
+}
+
+/// When a current or recent tenure was granted.
+pub(crate) fn granted_at(detail: &ElectionDetail, token: Token) -> Option<WallTime> {
+    let current = detail.line.sighting.view.leader().filter(|leader| leader.token == token);
+    let past = detail.history.iter().find(|past| past.token == token);
+    current.map(|leader| leader.since).or(past.map(|past| past.started))
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_core::work::Work;
+
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    #[test]
+    fn weekday_job_is_overdue_only_after_a_missed_weekday() {
+        let hour = |hours: u64| WallTime::from_micros(hours * HOUR_MS * 1000);
+        let mut work = Work::default();
+        let mut overdue_after = |start: u64, query: String, result| {
+            let target = RequestTarget::from_uri(&format!("/?{query}").parse().unwrap()).unwrap();
+            let run = Run::start("", 1, "a", Token::new(start + 1), hour(start));
+            let options = JobOptions::parse(&target).unwrap();
+            work.apply(options.end_report(run, result, hour(start + 1)), Job::MAX_RUNS);
+            work.job.as_ref().unwrap().overdue_at()
+        };
+        let next_in = |hours: u64| format!("next_run_ms={}", hours * HOUR_MS);
+        assert_eq!(overdue_after(0, next_in(72), ReportedResult::Ok), Some(hour(76)));
+        assert_eq!(overdue_after(72, next_in(24), ReportedResult::Failed), Some(hour(76)));
+        assert_eq!(overdue_after(96, next_in(24), ReportedResult::Unknown), Some(hour(124)));
+        let never = next_in(24) + "&expect_every_ms=0";
+        assert_eq!(overdue_after(120, never, ReportedResult::Ok), None);
+    }
+}

@@ -1,0 +1,243 @@
+//! Serves one connection, with optional TLS and with timeouts for idle and slow clients.
+
+use std::{
+    convert::Infallible,
+    io::{self, IoSlice},
+    net::SocketAddr,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use hyper::{Request, StatusCode, body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use rustix::net::sockopt;
+use tenure_quorum::tls::Certificate;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+    time::{Instant, Sleep, timeout},
+};
+use tokio_rustls::TlsAcceptor;
+
+use crate::accept::serve_http1;
+use crate::http::{
+    access::auth::Caller,
+    api::operator::CertificateName,
+    api::routes::{self, ListenerState},
+    listener::connection_limit::{ConnectionPermit, TrackedBody},
+    wire::body::READ_TIMEOUT,
+    wire::problem::Problem,
+};
+
+/// Maximum time between requests. Load balancers keep idle connections for a minute, so a shorter
+/// timeout would race with their next request.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time limit for sending an overload response. It is short, because other clients are waiting for
+/// their overload responses too.
+const REJECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A connection is closed when writes make no progress for this long.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The kernel's send buffer, in bytes. It is small, because there may be many stalled readers.
+const SEND_BUFFER_SIZE: usize = 64 << 10;
+/// Idle time before TCP keepalive probes start. A host that crashes does not close its connections.
+const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
+/// The first byte of a TLS connection.
+const TLS_HANDSHAKE_RECORD: u8 = 22;
+
+/// Serves a connection until it ends or is evicted.
+pub(crate) async fn serve(
+    stream: TcpStream,
+    peer: SocketAddr,
+    listener_state: Arc<ListenerState>,
+    permit: ConnectionPermit,
+) {
+    let first_request_timeout = async {
+        tokio::time::sleep(READ_TIMEOUT).await;
+        if permit.has_requested() {
+            std::future::pending::<()>().await;
+        }
+    };
+    tokio::select! {
+        () = handle(stream, peer, listener_state, &permit) => {}
+        () = first_request_timeout => {}
+        () = permit.evicted() => {}
+    }
+}
+
+async fn handle(
+    stream: TcpStream,
+    peer: SocketAddr,
+    listener_state: Arc<ListenerState>,
+    permit: &ConnectionPermit,
+) {
+    let Ok(local) = stream.local_addr() else { return };
+    let _ = stream.set_nodelay(true);
+    let _ = set_socket_options(&stream);
+    let is_private = listener_state.is_private;
+    let caller = Caller { peer, local, has_client_cert: false, is_private };
+    let Some(certificates) = &listener_state.certificates else {
+        return serve_http(WriteTimeoutStream::new(stream), caller, None, listener_state, permit)
+            .await;
+    };
+    let mut first_byte = [0];
+    match timeout(READ_TIMEOUT, stream.peek(&mut first_byte)).await {
+        Ok(Ok(1)) if first_byte == [TLS_HANDSHAKE_RECORD] => {}
+        Ok(Ok(1)) => {
+            // Tell a plaintext client to use TLS.
+            let problem = Problem::bad_request(
+                "this port accepts only encrypted connections",
+                "it was started with --http-certs",
+                "use https:// instead of http://",
+            );
+            return refuse(stream, &problem).await;
+        }
+        _ => return,
+    }
+    let mut config = (*certificates.current()).clone();
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    let handshake = TlsAcceptor::from(Arc::new(config)).accept(WriteTimeoutStream::new(stream));
+    if let Ok(Ok(stream)) = timeout(READ_TIMEOUT, handshake).await {
+        // The handshake has already rejected untrusted certificates.
+        let der = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let caller = Caller { has_client_cert: der.is_some(), ..caller };
+        let name = der.and_then(|der| Certificate::read(der).ok()).map(|certificate| {
+            CertificateName(certificate.bearer.map_or(certificate.subject, |name| name.to_string()))
+        });
+        serve_http(stream, caller, name, listener_state, permit).await;
+    }
+}
+
+async fn serve_http(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    caller: Caller,
+    name: Option<CertificateName>,
+    listener_state: Arc<ListenerState>,
+    permit: &ConnectionPermit,
+) {
+    serve_http1(stream, IDLE_TIMEOUT, |mut request| {
+        if let Some(name) = &name {
+            request.extensions_mut().insert(name.clone());
+        }
+        let listener_state = Arc::clone(&listener_state);
+        let is_candidate =
+            !request.method().is_safe() && request.uri().path().contains("/candidates/");
+        let active = permit.begin_request(is_candidate);
+        async move {
+            let response = routes::handle(&listener_state, caller, request).await;
+            if !response.status().is_success() {
+                active.mark_refused();
+            }
+            Ok(response.map(|body| TrackedBody::new(body, active)))
+        }
+    })
+    .await;
+}
+
+/// Responds with 503 when the connection limit is reached.
+pub(crate) async fn reject_overloaded(stream: TcpStream) {
+    let problem = Problem::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "full",
+        "too many open connections",
+        "each uses memory and a file descriptor of this process",
+        "try again in a moment, or try another node",
+    );
+    let _ = timeout(REJECT_TIMEOUT, refuse(stream, &problem)).await;
+}
+
+/// Responds to any request with this problem.
+async fn refuse(stream: TcpStream, problem: &Problem) {
+    let service = service_fn(|_: Request<Incoming>| {
+        let response = problem.response();
+        async move { Ok::<_, Infallible>(response) }
+    });
+    let mut builder = http1::Builder::new();
+    let builder =
+        builder.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT).keep_alive(false);
+    let _ = builder.serve_connection(TokioIo::new(WriteTimeoutStream::new(stream)), service).await;
+}
+
+/// Makes the kernel detect dead peers, and limits its buffer for slow ones.
+fn set_socket_options(stream: &TcpStream) -> rustix::io::Result<()> {
+    sockopt::set_socket_send_buffer_size(stream, SEND_BUFFER_SIZE)?;
+    sockopt::set_socket_keepalive(stream, true)?;
+    sockopt::set_tcp_keepidle(stream, TCP_KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(stream, TCP_KEEPALIVE_IDLE / 2)?;
+    sockopt::set_tcp_user_timeout(
+        stream,
+        u32::try_from(WRITE_TIMEOUT.as_millis()).unwrap_or(u32::MAX),
+    )
+}
+
+/// A stream whose writes fail when the peer stops reading for too long.
+struct WriteTimeoutStream {
+    stream: TcpStream,
+    /// Runs while a write is blocked.
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl WriteTimeoutStream {
+    fn new(stream: TcpStream) -> Self {
+        Self { stream, timer: None }
+    }
+
+    fn apply_timeout<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        write_result: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        if write_result.is_ready() {
+            self.timer = None;
+            return write_result;
+        }
+        let start_timer = || Box::pin(tokio::time::sleep_until(Instant::now() + WRITE_TIMEOUT));
+        match self.timer.get_or_insert_with(start_timer).as_mut().poll(context) {
+            Poll::Ready(()) => Poll::Ready(Err(io::ErrorKind::TimedOut.into())),
+            Poll::Pending => Poll::Pending,
+        }
+    }
+}
+
+impl AsyncRead for WriteTimeoutStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for WriteTimeoutStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let write_result = Pin::new(&mut self.stream).poll_write(context, bytes);
+        self.apply_timeout(context, write_result)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let write_result = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
+        self.apply_timeout(context, write_result)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
