@@ -417,7 +417,9 @@ fn standby_is_quiet_and_still_reports_an_outage() {
     store.wait_for_work("web", "a");
     let standby = store.start("web", "b", "", SLEEPER);
     store.wait_for_standbys("web", &["b"]);
-    store.run("pause web").expect(0);
+    // Regression: every pause on a database also warned of old releases.
+    let message = "web is paused: no new leader until tenure resume web";
+    assert_eq!(store.run("pause web").expect(0).err.trim_end(), message);
     stop(leader);
 
     let started_at = Instant::now();

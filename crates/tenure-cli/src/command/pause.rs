@@ -9,7 +9,6 @@ use tenure_command::{
     global::GlobalArgs,
     help::{client_exits, epilogue},
     output::{Output, json},
-    targets,
 };
 use tenure_core::{ElectionName, ledger::Command};
 
@@ -65,11 +64,7 @@ pub(crate) async fn pause(args: &PauseArgs, global: &GlobalArgs, output: Output)
     let was_paused = execute(election, command, global).await?;
     let state_text = if was_paused { "was already paused" } else { "is paused" };
     let text = format!("{election} {state_text}: no new leader until tenure resume {election}");
-    let exit = print_result(election, true, was_paused, &text, output)?;
-    if targets::store_url(global).is_some() {
-        output.info("processes of Tenure 0.1.7 or earlier ignore the pause");
-    }
-    Ok(exit)
+    print_result(election, true, was_paused, &text, output)
 }
 
 /// Runs `tenure resume`.
