@@ -88,9 +88,8 @@ fn doctor_names_the_search_path_of_a_role() {
 
 /// The manual's scripts for the move out of `public`.
 fn move_steps() -> impl Iterator<Item = &'static str> {
-    let page = include_str!("../../../internals/move-out-of-public.md");
-    let section = page.split("## Move out of").nth(1).unwrap();
-    section.split("```sql").skip(1).map(|text| text.split("```").next().unwrap())
+    let page = include_str!("../../../docs/move-out-of-public.md");
+    page.split("```sql").skip(1).map(|text| text.split("```").next().unwrap())
 }
 
 /// Follows the manual while `program` leads under the old URL.
