@@ -22,7 +22,7 @@ use xtask::failure::Outcome;
 
 #[derive(Parser)]
 #[command(name = "cargo xtask bench", about = "Benchmarks Tenure against other systems")]
-#[command(after_help = "Also hosts, kubernetes and client-go: see CONTRIBUTING.md")]
+#[command(after_help = "Also hosts, kubernetes and client-go: see internals/benchmarks.md")]
 struct Arguments {
     #[command(subcommand)]
     task: Task,

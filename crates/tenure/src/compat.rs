@@ -1,4 +1,4 @@
-//! Aliases for released names that were renamed: see "Compatibility" in CONTRIBUTING.md.
+//! Aliases for released names that were renamed: see `internals/compatibility.md`.
 
 pub(crate) mod root {
     #[doc(hidden)]
