@@ -174,8 +174,9 @@ pub fn to_failure(error: &Error) -> Failure {
             ),
             format!(
                 "if a node has lost its data and created this cluster by mistake: move that \
-                 node's data directory aside, and start it with --join\nif you intend to use the \
-                 new cluster: add ?cluster={found} to the URL; once is enough"
+                 node's data directory aside, and start it with --join, and with its former \
+                 address as --listen\nif you intend to use the new cluster: add ?cluster={found} to \
+                 the URL; once is enough"
             ),
         ),
         Error::Name(_)

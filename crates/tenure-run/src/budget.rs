@@ -52,7 +52,8 @@ pub(crate) struct TimingArgs {
     /// lease is renewed [default: 8s, or --stop-timeout if that is given]
     #[arg(long, value_name = "DUR", value_parser = args::duration)]
     pub(crate) drain_timeout: Option<Duration>,
-    /// How long the command gets to stop when renewals or its check fail; the lease must cover this
+    /// How long the command gets to stop when renewals or its check fail; the lease must cover
+    /// this. Without --drain-timeout, it also replaces the 8s that the command gets at a deploy
     /// [default: 1500ms; less when a short lease runs out, see --dry-run]
     #[arg(long, value_name = "DUR", value_parser = args::duration)]
     pub(crate) stop_timeout: Option<Duration>,
@@ -60,7 +61,7 @@ pub(crate) struct TimingArgs {
     /// limit; more for many partitions]
     #[arg(long, value_name = "DUR", value_parser = args::positive_duration)]
     pub(crate) kill_margin: Option<Duration>,
-    /// How much the clocks' rates may differ
+    /// How much faster or slower than true time each clock may run
     #[arg(long, value_name = "SHARE", default_value = "1%", value_parser = args::drift)]
     pub(crate) drift: Drift,
     /// Give real-time priority to the threads that renew the lease and enforce its deadline, never

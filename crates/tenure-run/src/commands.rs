@@ -34,8 +34,9 @@ pub const EXITS: [(&str, &str); 13] = [
 ///
 /// Contends for the election, starts your command when elected, and stops it before an unrenewed
 /// lease runs out. The next leader starts only after the command and all its children are dead,
-/// even if you kill tenure itself. The command gets your signals, standard input and terminal, and
-/// you get its exit code.
+/// even if you kill the tenure process that you started. If several of tenure's three processes are
+/// killed at once, the command's children can survive: see docs/reference/signals.md. The command
+/// gets your signals, standard input and terminal, and you get its exit code.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = epilogue_with_codes(
     &[

@@ -130,6 +130,7 @@ fn removed_node() {
     // Its peer list does not undo the removal, and trying it does not spoil the directory.
     cluster.start_node("n3");
     cluster.wait_for_log("n3", "replace --peers with --join");
+    cluster.wait_for_log("n3", "keep its address with `tenure node --listen`");
     cluster.kill("n3");
     join(&mut cluster, "n3");
     acknowledged.assert_kept(&cluster);
@@ -188,7 +189,9 @@ fn diverged_node() {
     recover(&cluster, "n1").expect(4).assert_error(&["stop all other nodes"]);
 
     cluster.kill_all(&cluster.live());
-    assert!(recover(&cluster, "n1").expect(0).err.contains("aside, and start them with --join"));
+    let advice = recover(&cluster, "n1").expect(0).err;
+    assert!(advice.contains("aside, and start them with --join"), "{advice}");
+    assert!(advice.contains("--listen with its own address"), "{advice}");
     cluster.start_node("n1");
     for name in ["n2", "n3"] {
         cluster.move_aside(name);

@@ -55,7 +55,7 @@ const STORE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct AgentArgs {
     #[command(flatten)]
     web: HttpArgs,
-    /// Maximum clock drift between machines
+    /// How much faster or slower than true time each clock may run
     #[arg(long, value_name = "SHARE", default_value = "1%", value_parser = args::drift)]
     drift: Drift,
     /// The application to run, and its arguments

@@ -91,7 +91,7 @@ pub(crate) struct CampaignArgs {
     /// 4800ms; 14s on Kubernetes]
     #[arg(long, env = "TENURE_TTL", value_name = "DUR[..DUR]", value_parser = args::lease)]
     ttl: Option<TtlRange>,
-    /// Maximum clock drift between machines
+    /// How much faster or slower than true time each clock may run
     #[arg(long, value_name = "SHARE", default_value = "1%", value_parser = args::drift)]
     drift: Drift,
     /// Give real-time priority to the thread that renews the lease

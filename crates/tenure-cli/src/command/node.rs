@@ -132,7 +132,7 @@ pub(crate) struct NodeArgs {
     /// at most 500ms]
     #[arg(long, value_name = "DUR[..DUR]", value_parser = args::duration_range)]
     election_timeout: Option<(Duration, Duration)>,
-    /// Maximum clock drift between machines; use the same value on all nodes
+    /// How much faster or slower than true time each clock may run; the same on all nodes
     #[arg(long, value_name = "SHARE", default_value = "1%", value_parser = args::drift)]
     drift: Drift,
     /// Give joining nodes a vote until there are this many voters. The quorum leader's value

@@ -32,7 +32,7 @@ pub struct Config {
     /// The minimum election timeout. If set, the timeout adapts to measured latency, and the
     /// heartbeat interval scales with it. Default: both are fixed.
     pub election_timeout_least: Option<Duration>,
-    /// The maximum difference between two clocks' rates.
+    /// How much faster or slower than true time each clock may run.
     pub drift: Drift,
     /// The request timeout, after which the outcome is reported as unknown. Writes wait at least
     /// three election timeouts. Default 5 s.

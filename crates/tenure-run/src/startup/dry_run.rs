@@ -84,8 +84,8 @@ pub(super) fn render(settings: &Settings, as_json: bool) -> String {
         line("another may lead after", failover_time, "ttl plus the drift, measured from receipt"),
         line("minimum ttl for this stop timeout", min_ttl, ""),
         String::from(
-            "guaranteed: at most one command of this election runs, while clock rates differ by less than \
-             the drift",
+            "guaranteed: at most one command of this election runs, while each clock's rate is \
+             within the drift",
         ),
         String::from(
             "not guaranteed: writes already in flight cannot be stopped; send $TENURE_TOKEN with your \

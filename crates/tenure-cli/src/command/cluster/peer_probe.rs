@@ -263,7 +263,7 @@ fn check_recovery_is_safe(
     let join_advice = |address: &str| {
         format!(
             "move the data directory of {name} aside, and start it with --join {address} in \
-             place of --peers"
+             place of --peers, and with its own address from --peers as --listen"
         )
     };
     for ProbedPeer { node: NodeInfo { name: peer_name, address, .. }, result } in peers {

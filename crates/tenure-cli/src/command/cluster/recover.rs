@@ -195,8 +195,9 @@ pub(super) async fn run(args: RecoverArgs, global: &GlobalArgs, output: Output) 
         output.info(&format!(
             "{name} is cluster {cluster} now; what it knew before is kept in {}\nstart it as \
              usual. It refuses the other nodes with their old data: move their data directories \
-             aside, and start them with --join {address} in place of \
-             --peers\n{RESTART_CLIENTS_NOTICE}",
+             aside, and start them with --join {address} in place of --peers. Also give each \
+             one --listen with its own address from --peers, or it moves to port \
+             7400\n{RESTART_CLIENTS_NOTICE}",
             backup_path.display(),
         ));
     }
