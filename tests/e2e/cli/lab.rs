@@ -319,6 +319,14 @@ fn page_scripts_pass_type_check() {
     assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stdout));
 }
 
+#[test]
+fn manual_shows_the_output_of_compare() {
+    let page = include_str!("../../../docs/algorithms.md");
+    for table in tenure("lab compare").ok().out.trim_end().split("\n\n") {
+        assert!(page.contains(&format!("```text\n{table}\n```")), "the page lacks:\n{table}");
+    }
+}
+
 /// The pictures in `docs/how-it-works.md`, each with the arguments that generate it.
 const PICTURES: [(&str, &str); 3] = [
     ("failover", "--do kill.leader@2000 --from 1000 --length 6000"),

@@ -11,10 +11,10 @@ use crate::support::{
     process::{Process, program},
 };
 
-/// The command lines before the README's first section heading, without comments.
+/// The command lines of the README's first two sections, without comments.
 fn quick_start_lines() -> Vec<String> {
     let readme = include_str!("../../../README.md");
-    let first = readme.split("\n## ").next().unwrap();
+    let first = readme.split_once("\n## What to use it for").unwrap().0;
     let blocks = first.split("```").skip(1).step_by(2).flat_map(str::lines);
     let lines = blocks.map(|line| line.split(" #").next().unwrap_or_default().trim().to_owned());
     lines.filter(|line| !line.is_empty()).collect()
@@ -23,15 +23,15 @@ fn quick_start_lines() -> Vec<String> {
 #[test]
 fn quick_start_commands_work() {
     let lines = quick_start_lines();
-    let [export, service, dev, test] = &lines[..] else { panic!("{lines:?}") };
+    let [dev, test, install, export, service] = &lines[..] else { panic!("{lines:?}") };
     // The guide's test runs these two lines on PostgreSQL. Below, the service runs on files.
     let guide = include_str!("../../../docs/postgres-or-redis.md");
     assert!([export, service].iter().all(|line| guide.contains(&format!("\n{line}\n"))));
     assert!(include_str!("../../../.ci/run").contains(&format!("\n{test}\n")));
     // The `cargo install` line must name this package.
     let page = include_str!("../../../docs/install.md");
-    let install = page.lines().find(|line| line.starts_with("cargo install")).unwrap();
-    assert!(install.contains(" --features stores "), "the first example needs PostgreSQL");
+    assert!(page.contains(&format!("\n{install}\n")), "{install}");
+    assert!(install.contains(" --features stores "), "the next line needs PostgreSQL");
     let package = install.rsplit(' ').next().unwrap();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     assert_eq!(

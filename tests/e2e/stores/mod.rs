@@ -21,6 +21,7 @@ mod operate;
 pub(crate) mod outages;
 mod programs;
 mod random_faults;
+mod redis_keys;
 mod resets;
 pub(crate) mod schemas;
 mod sentinel;

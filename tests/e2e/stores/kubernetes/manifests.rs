@@ -55,6 +55,39 @@ fn manifest_in_the_manual_hands_over() {
     wait_for_work("second");
 }
 
+#[test]
+fn routing_manifest_points_the_service_at_the_leader() {
+    if !can_start_pods() {
+        return;
+    }
+    let server = Kubernetes::start().unwrap();
+    let page = manifest("routing.md");
+    let text = page.split("```").find_map(|block| block.strip_prefix("yaml")).unwrap();
+    let text = text
+        .replace("[tenure,", concat!("[env, POD_IP=ADDRESS, ", env!("CARGO_BIN_EXE_tenure"), ","))
+        .replace("/srv/serve", "sleep, '1000'");
+    let spec = apply(&server, "", &text)["Deployment"]["spec"]["template"]["spec"].to_string();
+    let start = |name, address| {
+        let spec = serde_json::from_str(&spec.replace("ADDRESS", address)).unwrap();
+        start_pod(&server, &spec, name, "")
+    };
+    let wait_for_endpoint = |address| {
+        wait_until("the endpoint", || {
+            server.kubectl("get endpointslice web-leader", "").is_ok_and(|it| it.contains(address))
+        });
+    };
+    let first = start("first", "10.1.0.1");
+    wait_for_endpoint("10.1.0.1");
+    let _second = start("second", "10.1.0.2");
+    first.request_stop(Signal::TERM);
+    wait_for_endpoint("10.1.0.2");
+
+    // The page's cleanup of old endpoints must spare Tenure's own.
+    let cleanup = page.lines().find_map(|line| line.strip_prefix("kubectl delete endpointslices"));
+    let cleanup = format!("delete endpointslices{}", cleanup.unwrap().replace('\'', ""));
+    assert!(!server.kubectl(&cleanup, "").unwrap().contains("web-leader"));
+}
+
 /// Marks the test as skipped if not.
 fn can_start_pods() -> bool {
     let unshare = Command::new("unshare").args(["-Urm", "true"]).status();
