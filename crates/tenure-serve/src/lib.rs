@@ -18,6 +18,7 @@ pub mod http;
 pub mod json;
 mod local_node;
 pub mod metrics;
+mod own_tenure;
 #[doc(hidden)] // like `json`
 pub mod work;
 

@@ -220,13 +220,9 @@ fn messages(text: &str) -> Vec<String> {
     for start in patterns.into_iter().chain(["Problem::new(", "Problem::bad("]) {
         for rest in text.split(start).skip(1) {
             let rest = rest.trim_start();
-            let rest = match rest.strip_prefix("Exit::") {
+            // Skip the exit code or the error code.
+            let rest = match rest.strip_prefix("Exit::").or(rest.strip_prefix("ErrorCode::")) {
                 Some(rest) => rest.split_once(',').map_or("", |(_, rest)| rest).trim_start(),
-                None => rest,
-            };
-            let rest = match rest.strip_prefix("StatusCode::") {
-                // Skip the status and the error code.
-                Some(rest) => rest.splitn(3, ',').nth(2).unwrap_or_default().trim_start(),
                 None => rest,
             };
             let rest = rest.strip_prefix("format!(").unwrap_or(rest).trim_start();

@@ -1,7 +1,52 @@
-//! Elections over HTTP: state, events, candidates, probes and the dashboard.
+//! Elections over HTTP: candidates, state, events, probes, metrics and the dashboard.
 //!
-//! All commands with a port (`tenure node`, `dev`, `run`) use this server. It runs on its own
-//! thread as an ordinary client of its node; the node's event loop is unaware of it.
+//! Programs in Python, Node, Go and Java elect through this server, which the code calls a *port*.
+//! `tenure agent`, `node`, `dev`, `run` and `cron` all use it. It runs on one thread of its own, as an
+//! ordinary client of its node or store.
+//!
+//! # The parts
+//!
+//! Each part uses only those below it, and no files import each other in a circle.
+//! `cargo xtask tidy` enforces both, and reads the order from this table.
+//!
+//! | part | its job |
+//! |---|---|
+//! | `listener/` | binds the addresses, accepts connections, and limits them |
+//! | `api/` | one table of routes, and a file for each group of them |
+//! | `candidate/` | a client that contends, from its request to its release |
+//! | `events/` | streams of changes |
+//! | `store/` | reads the quorum or store, and connects electors |
+//! | `access/` | who is calling, and what they may do |
+//! | `wire/` | URLs, bodies, JSON and error responses |
+//!
+//! # The way of one lock
+//!
+//! A worker wants the lock `orders`, and will wait for ten seconds:
+//!
+//! ```text
+//! PUT /v1/elections/orders/candidates/worker-1?wait_ms=10000&checks=true&pid=4711
+//! ```
+//!
+//! 1. `listener/server.rs` accepts the connection. On a full port, `listener/connection_limit.rs` closes
+//!    a less important one to make room.
+//! 2. `api/routes.rs` has `access/auth.rs` authorize the caller, and passes the request to
+//!    `api/candidates.rs`.
+//! 3. `candidate/request.rs` parses it. With `wait_ms` and no `slot`, it asks for a lock.
+//! 4. `candidate/admission.rs` takes it through the port's limits and queues, and registers its id.
+//!    On the way, `candidate/terms.rs` chooses its lease, and begins to watch process 4711.
+//! 5. `candidate/start.rs` gets an elector from `store/connect.rs`, starts a campaign, and waits until
+//!    the store grants the lock. Up to here, a failure is an error response (`candidate/error.rs`).
+//! 6. The response starts, and stays open. `candidate/task.rs` and `candidate/leading.rs` write a line of
+//!    JSON for each event, while the elector renews the lease.
+//! 7. On a second connection the worker sends `POST .../check`, again and again. Each time,
+//!    `candidate/registration.rs` tells it how long it may act, and remembers that promise.
+//! 8. The worker finishes, and sends `DELETE`. `api/release.rs` marks its work as stopped, which wakes
+//!    `candidate/leading.rs`. That records any result, and releases the lease.
+//! 9. `candidate/task.rs` withdraws the campaign, writes the last line, and frees the id and the permits.
+//!
+//! If the worker is killed instead, its death takes the place of step 8. If it only falls silent, the lock
+//! is released once the last promise of step 7 has run out. `candidate/mod.rs` draws all these states, and
+//! `internals/client-protocol.md` has the client's side.
 
 mod access;
 mod api;
@@ -11,11 +56,9 @@ mod listener;
 mod store;
 mod wire;
 
-pub use api::state::{ServerSetup, StoreAccess};
-pub use listener::server::{BindError, BoundServer, ListenConfig, ShutdownHandle};
-pub use listener::standalone::StandalonePage;
-pub use store::leads::Leads;
-pub(crate) use store::leads::OwnTenure;
+pub use api::ServerSetup;
+pub use listener::{BindError, BoundServer, ListenConfig, ShutdownHandle, StandalonePage};
+pub use store::{Leads, StoreAccess};
 
 #[doc(hidden)]
 pub use crate::compat::http::*;

@@ -27,7 +27,7 @@ use tenure_core::{
 };
 use tenure_quorum::wire::{ClusterView, LatencyHistogram};
 
-use crate::{health::Assessment, http::OwnTenure};
+use crate::{health::Assessment, own_tenure::OwnTenure};
 pub(crate) use etcd::EtcdMetrics;
 pub(crate) use format::negotiate_format;
 #[doc(hidden)]

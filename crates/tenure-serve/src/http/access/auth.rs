@@ -8,37 +8,19 @@
 //! - and, for a write, if it comes from this process's user or root, is not cross-origin, and has
 //!   a form that browsers do not send cross-origin without a CORS preflight.
 
-use std::net::SocketAddr;
-
 use base64::{Engine, prelude::BASE64_STANDARD};
 use hyper::{
-    Method, StatusCode,
+    Method,
     header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, ORIGIN},
     http::request::Parts,
 };
 use subtle::ConstantTimeEq;
 
-use crate::http::{access::user, wire::problem::Problem};
-use crate::local_node::is_ip_or_localhost;
-
-/// The addresses and TLS identity of a connection.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Caller {
-    /// The remote address.
-    pub(crate) peer: SocketAddr,
-    /// The local address.
-    pub(crate) local: SocketAddr,
-    /// The caller presented a certificate that this port trusts.
-    pub(crate) has_client_cert: bool,
-    /// The port belongs to one application, so other users may not read either.
-    pub(crate) is_private: bool,
-}
-
-impl Caller {
-    fn is_local(&self) -> bool {
-        self.peer.ip().to_canonical().is_loopback()
-    }
-}
+use super::caller::{Caller, is_same_user_or_root};
+use crate::{
+    http::wire::{ErrorCode, Problem},
+    local_node::is_ip_or_localhost,
+};
 
 /// The secrets that grant access to this port.
 #[derive(Clone)]
@@ -67,12 +49,12 @@ impl AuthToken {
     }
 
     /// Accepts each of the secrets.
-    pub(crate) fn any_of(secrets: &[String]) -> Self {
+    pub(super) fn any_of(secrets: &[String]) -> Self {
         let credentials = secrets.iter().flat_map(|secret| Self::new(secret).accepted_credentials);
         Self { accepted_credentials: credentials.collect() }
     }
 
-    pub(crate) fn accepts(&self, authorization: &[u8]) -> bool {
+    pub(super) fn accepts(&self, authorization: &[u8]) -> bool {
         let space = authorization.iter().position(|byte| *byte == b' ').unwrap_or(0);
         let (scheme, credentials) = authorization.split_at(space);
         self.accepted_credentials.iter().any(|(name, accepted)| {
@@ -82,8 +64,8 @@ impl AuthToken {
     }
 }
 
-/// Authorizes a request.
-pub(crate) fn check(
+/// Applies the rules above. `token` holds the port's secrets, if it has any.
+pub(crate) fn authorize(
     request: &Parts,
     caller: &Caller,
     token: Option<&AuthToken>,
@@ -109,10 +91,9 @@ pub(crate) fn check(
         ));
     }
     check_host(&request.headers)?;
-    if (is_write || caller.is_private) && !user::is_same_user_or_root(caller.peer, caller.local) {
+    if (is_write || caller.is_private) && !is_same_user_or_root(caller.peer, caller.local) {
         return Err(Problem::new(
-            StatusCode::FORBIDDEN,
-            "other_user",
+            ErrorCode::OtherUser,
             "request refused",
             "only root and the user of this process may contend or operate here",
             "send the request as that user, or with a certificate; or start the server with \
@@ -125,8 +106,7 @@ pub(crate) fn check(
 
 fn unauthorized(reason: &str) -> Problem {
     Problem::new(
-        StatusCode::UNAUTHORIZED,
-        "unauthorized",
+        ErrorCode::Unauthorized,
         "this request needs a token",
         reason,
         "send Authorization: Bearer TOKEN, with the contents of --http-token-file, or present a \
@@ -143,8 +123,7 @@ fn check_host(headers: &HeaderMap) -> Result<(), Problem> {
         return Ok(());
     }
     Err(Problem::new(
-        StatusCode::MISDIRECTED_REQUEST,
-        "other_host",
+        ErrorCode::OtherHost,
         "this server does not accept that host name",
         format!("{host:?} may be the name of a web site that points here"),
         "connect to 127.0.0.1 or localhost, or use a token",
@@ -155,7 +134,7 @@ fn check_host(headers: &HeaderMap) -> Result<(), Problem> {
 fn check_origin(request: &Parts) -> Result<(), Problem> {
     let header = |name: &str| request.headers.get(name).map(|value| value.as_bytes());
     let is_same_origin = |origin: &[u8]| {
-        let host = request.headers.get(HOST).map(|host| host.as_bytes()).unwrap_or_default();
+        let host = header(HOST.as_str()).unwrap_or_default();
         [&b"http://"[..], b"https://"]
             .iter()
             .any(|scheme| origin.strip_prefix(*scheme) == Some(host))
@@ -164,26 +143,20 @@ fn check_origin(request: &Parts) -> Result<(), Problem> {
         || header("sec-fetch-site").is_some_and(|site| site != b"same-origin" && site != b"none");
     if is_cross_site {
         return Err(Problem::new(
-            StatusCode::FORBIDDEN,
-            "other_origin",
+            ErrorCode::OtherOrigin,
             "request refused",
             "the request comes from a page of another site",
             "use the dashboard of this port, or a program",
         ));
     }
-    let content_type = request
-        .headers
-        .get(CONTENT_TYPE)
-        .map(|content_type| content_type.as_bytes())
-        .unwrap_or_default();
+    let content_type = header(CONTENT_TYPE.as_str()).unwrap_or_default();
     // Forms can post other types anywhere. JSON needs a CORS preflight, which this server never
     // grants.
     let media_type =
         content_type.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
     if request.method == Method::POST && !media_type.eq_ignore_ascii_case(b"application/json") {
         return Err(Problem::new(
-            StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            "not_json",
+            ErrorCode::NotJson,
             "request refused",
             "the request's content type is not JSON",
             "add the header Content-Type: application/json (curl --json '{}')",
@@ -194,8 +167,11 @@ fn check_origin(request: &Parts) -> Result<(), Problem> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::net::SocketAddr;
+
     use hyper::Request;
+
+    use super::*;
 
     fn request(method: &str, headers: &[(&str, &str)]) -> Parts {
         let mut request = Request::builder().method(method).uri("/v1/elections/e/pause");
@@ -211,7 +187,9 @@ mod tests {
     }
 
     fn code(request: &Parts, ip: &str, token: Option<&AuthToken>) -> &'static str {
-        check(request, &caller_at(ip), token).err().map_or("ok", |problem| problem.code)
+        authorize(request, &caller_at(ip), token)
+            .err()
+            .map_or("ok", |problem| problem.code.status_and_name().1)
     }
 
     /// Generated clients omit a body that the specification does not require.
@@ -290,8 +268,8 @@ mod tests {
         // A certificate also grants access, but not to cross-site requests.
         let certified = Caller { has_client_cert: true, ..caller_at("192.0.2.1") };
         let page = ("origin", "http://evil.example");
-        assert!(check(&request("PUT", &[]), &certified, None).is_ok());
-        assert!(check(&request("PUT", &[page]), &certified, None).is_err());
+        assert!(authorize(&request("PUT", &[]), &certified, None).is_ok());
+        assert!(authorize(&request("PUT", &[page]), &certified, None).is_err());
     }
 
     #[test]
@@ -309,7 +287,7 @@ mod tests {
     /// Regression: the node's own user was told that the request came from another machine.
     #[test]
     fn non_loopback_refusal_suggests_the_loopback_address() {
-        let refused = check(&request("GET", &[]), &caller_at("192.0.2.1"), None).unwrap_err();
+        let refused = authorize(&request("GET", &[]), &caller_at("192.0.2.1"), None).unwrap_err();
         assert!(
             refused.detail.contains("127.0.0.1") && !refused.detail.contains("machine"),
             "{refused:?}"

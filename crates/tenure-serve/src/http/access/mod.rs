@@ -1,6 +1,11 @@
 //! Who is calling, and what they may do.
 
-pub(crate) mod auth;
-pub(crate) mod process;
-pub(crate) mod token_file;
-pub(crate) mod user;
+mod auth;
+mod caller;
+mod process;
+mod token_file;
+
+pub(super) use auth::authorize;
+pub(super) use caller::{Caller, CertificateName};
+pub(super) use process::{ClaimedProcess, Process};
+pub(super) use token_file::TokenFile;

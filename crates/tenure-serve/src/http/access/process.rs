@@ -20,12 +20,15 @@ use tokio::{
     sync::Semaphore,
 };
 
-/// Limits the threads that read `/proc`.
+/// Limits the threads that read `/proc`, so that a burst of clients leaves the processor to the
+/// threads that renew leases.
 static LOOKUPS: Semaphore = Semaphore::const_new(2);
-/// The descriptor at which a client's socket was last found.
+/// The number of the descriptor at which a client's socket was last found.
 static LAST_DESCRIPTOR: AtomicU32 = AtomicU32::new(0);
-/// The files of the client that was last read in full. In a burst, they include its next sockets.
+/// The result of the last full scan of a client's descriptors, as a map from file to number.
 static SEEN_FILES: Mutex<BTreeMap<OsString, u32>> = Mutex::new(BTreeMap::new());
+/// How far to search on each side of [`LAST_DESCRIPTOR`]. A client's concurrent requests arrive out
+/// of order, so the very next number is often not the right one.
 const NEARBY_DESCRIPTORS: u32 = 64;
 
 /// A client process, tracked by pidfd so that pid reuse cannot affect it.
@@ -152,8 +155,9 @@ fn holds_socket(pid: i32, link: &OsString) -> bool {
     open_files(pid).any(|(file, _)| file == *link)
 }
 
-/// Like [`holds_socket`], for a process that may have thousands. Reading all its descriptors for each
-/// candidate would take quadratic time, so this first tries the likely ones.
+/// Like [`holds_socket`], for a process that may have thousands of sockets. Scanning them all for each
+/// of its candidates would take quadratic time. So this first tries the number from the last scan, and
+/// those near the last match. Both are only hints: every match is confirmed in `/proc`.
 fn holds_socket_among_many(pid: i32, link: &OsString) -> bool {
     let is_socket = |number: &u32| file_at(pid, *number).as_ref() == Some(link);
     let (seen, last) = (SEEN_FILES.lock().remove(link), LAST_DESCRIPTOR.load(Ordering::Relaxed));

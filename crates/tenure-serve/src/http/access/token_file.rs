@@ -11,8 +11,9 @@ use parking_lot::Mutex;
 use tenure_core::backend::decode_text;
 use tenure_quorum::secrets;
 
-use crate::http::access::auth::AuthToken;
+use super::auth::AuthToken;
 
+/// The port does not limit wrong guesses, so a token must be too long to guess.
 const MIN_TOKEN_LEN: usize = 16;
 
 #[derive(Debug)]
@@ -74,7 +75,7 @@ fn read(path: &Path) -> Result<Vec<String>, String> {
 }
 
 fn parse_token(line: &str) -> Result<String, String> {
-    // Base64 has `=` only at the end.
+    // People paste `TOKEN=...` from an environment file. A token in Base64 has `=` only at its end.
     let assignment = line.trim_end_matches('=').split_once('=');
     let is_variable = |name: &str| {
         let is_upper_case = name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');

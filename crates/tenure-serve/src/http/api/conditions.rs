@@ -3,38 +3,25 @@
 use std::cmp::Reverse;
 
 use serde_json::{Value, json};
+use tenure_core::WallTime;
 use tenure_quorum::{clock, wire::JobQuery};
 
-use crate::http::{
-    store::overview::list_timed_out,
-    store::reader::{ElectionSource, SharedSource},
-    wire::problem::Problem,
-};
 use crate::{
     health::{self, Assessment, Kind},
+    http::{
+        store::StoreReader,
+        wire::{ErrorCode, Problem, RequestTarget},
+    },
     json::with,
 };
 
-/// Maximum number of elections in a response.
+/// Maximum number of elections in a response. The worst come first, so the limit cuts off healthy ones.
 const MAX_ELECTIONS: u32 = 4096;
 
-pub(crate) async fn list(source: &SharedSource) -> Result<Value, Problem> {
+pub(super) async fn list(reader: &StoreReader, target: &RequestTarget) -> Result<Value, Problem> {
+    target.allow_only(&[])?;
     let now = clock::wall_time();
-    let (mut list, has_more) = match source.controls() {
-        Some(elector) => match source.list_store(elector).await {
-            Ok((list, omitted)) => (list, omitted > 0),
-            Err(problem) if problem == list_timed_out() => return Err(problem),
-            // A user who may not list everything still sees some elections.
-            Err(_) => source.assess_page("", None).await?,
-        },
-        None => source.assess_page("", None).await?,
-    };
-    if has_more && let ElectionSource::Quorum(client) = source.source()? {
-        // The first page by name may lack the problems.
-        let query = JobQuery { limit: Some(MAX_ELECTIONS), now, ..JobQuery::default() };
-        let (services, jobs) = tokio::try_join!(client.watched(MAX_ELECTIONS), client.jobs(query))?;
-        list = health::assess([services.0, jobs.0].concat(), false, now);
-    }
+    let (mut list, has_more) = read(reader, now).await?;
     list.sort_by_key(|entry| Reverse(entry.condition));
     let has_more = has_more || list.len() > MAX_ELECTIONS as usize;
     let to_json = |entry: &Assessment| {
@@ -47,4 +34,24 @@ pub(crate) async fn list(source: &SharedSource) -> Result<Value, Problem> {
     };
     let elections: Vec<_> = list.iter().take(MAX_ELECTIONS as usize).map(to_json).collect();
     Ok(json!({ "elections": elections, "more": has_more }))
+}
+
+/// Reads all elections, or at least those that may have a problem. Also returns whether there are more.
+async fn read(reader: &StoreReader, now: WallTime) -> Result<(Vec<Assessment>, bool), Problem> {
+    if let Some(elector) = reader.controls() {
+        match reader.list_work(elector).await {
+            Ok((list, omitted)) => return Ok((list, omitted > 0)),
+            Err(problem) if problem.code == ErrorCode::SlowList => return Err(problem),
+            // A user who may not list everything still sees some elections below.
+            Err(_) => {}
+        }
+    }
+    let (first_page, has_more) = reader.assess_page("", None).await?;
+    let Some(client) = reader.quorum().ok().filter(|_| has_more) else {
+        return Ok((first_page, has_more));
+    };
+    // The first page by name may lack the problems, so ask the quorum for the worst services and jobs.
+    let query = JobQuery { limit: Some(MAX_ELECTIONS), now, ..JobQuery::default() };
+    let (services, jobs) = tokio::try_join!(client.watched(MAX_ELECTIONS), client.jobs(query))?;
+    Ok((health::assess([services.0, jobs.0].concat(), false, now), true))
 }

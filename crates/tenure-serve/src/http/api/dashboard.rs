@@ -3,8 +3,10 @@
 
 use hyper::{Response, StatusCode, header::HeaderValue};
 
-use crate::http::wire::body::{Body, full_response};
-use crate::metrics::{ALERTS, GRAFANA};
+use crate::{
+    http::wire::{Body, full_response},
+    metrics::{ALERTS, GRAFANA},
+};
 
 /// Name, content type and content of each file.
 const FILES: [(&str, &str, &str); 11] = [

@@ -1,6 +1,5 @@
 //! `/v1/jobs` and `/v1/services`: the state of the jobs and services that run under elections.
 
-use hyper::StatusCode;
 use serde_json::{Value, json};
 use tenure_core::{ElectionName, View};
 use tenure_quorum::{
@@ -8,20 +7,21 @@ use tenure_quorum::{
     wire::{ElectionSummary, JobQuery},
 };
 
-use crate::health::{self, Assessment, Kind};
-use crate::http::{
-    store::reader::{ElectionSource, SharedSource, with_timeout},
-    wire::problem::Problem,
-    wire::render,
-    wire::target::RequestTarget,
+use crate::{
+    health::{self, Assessment, Kind},
+    http::{
+        store::{StoreClient, StoreReader, with_timeout},
+        wire::{ErrorCode, Problem, RequestTarget, parse, render},
+    },
 };
 
-/// Maximum number of services in a response.
+/// Maximum number of services in a response. Those with problems come first, so the limit hides none of
+/// them before a healthy one.
 const MAX_SERVICES: u32 = 1000;
 
 /// Lists jobs, problems first. With `limit`, problems are also chosen first; without it, the
 /// pages follow the order of names.
-pub(crate) async fn list(source: &SharedSource, target: &RequestTarget) -> Result<Value, Problem> {
+pub(super) async fn list(reader: &StoreReader, target: &RequestTarget) -> Result<Value, Problem> {
     target.allow_only(&["prefix", "after", "limit", "runs"])?;
     let query = JobQuery {
         prefix: target.text("prefix").unwrap_or_default().to_owned(),
@@ -30,23 +30,24 @@ pub(crate) async fn list(source: &SharedSource, target: &RequestTarget) -> Resul
         now: clock::wall_time(),
         with_runs: target.non_empty_value("runs")?.unwrap_or(false),
     };
-    let (jobs, has_more) = find(source, &query, 1).await?;
+    let (jobs, has_more) = find(reader, &query, 1).await?;
     let next_cursor =
         jobs.iter().map(Assessment::name).max().filter(|_| has_more && query.limit.is_none());
     let jobs: Vec<_> = jobs.iter().map(|job| job.job_json(query.with_runs, query.now)).collect();
     Ok(json!({ "jobs": jobs, "more": has_more, "after": next_cursor }))
 }
 
-/// The jobs that match, as [`select`] chooses them, and whether there are more.
-pub(crate) async fn find(
-    source: &SharedSource,
+/// The jobs that match, as [`select`] chooses them, and whether there are more. A quorum returns those
+/// that may raise an alert first, so this reads up to `max_pages` pages, until one has a healthy job.
+pub(super) async fn find(
+    reader: &StoreReader,
     query: &JobQuery,
     max_pages: usize,
 ) -> Result<(Vec<Assessment>, bool), Problem> {
     let mut jobs = Vec::new();
     let mut has_more = false;
-    match source.source()? {
-        ElectionSource::Quorum(client) => {
+    match reader.client()? {
+        StoreClient::Quorum(client) => {
             let mut query = query.clone();
             for _ in 0..max_pages {
                 let (summaries, is_truncated) = client.jobs(query.clone()).await?;
@@ -55,13 +56,13 @@ pub(crate) async fn find(
                 query.after = summaries.last().map(|summary| summary.election.clone());
                 summaries.iter().try_for_each(ensure_current)?;
                 jobs.extend(summaries.into_iter().map(|it| Assessment::new(it, None, query.now)));
-                if !is_truncated || jobs.iter().any(|job| is_optional(job, &query)) {
+                if !is_truncated || jobs.iter().any(|job| is_healthy(job, &query)) {
                     break;
                 }
             }
         }
-        ElectionSource::External(elector, _) => {
-            jobs = source.overview.read(elector, &query.prefix).await?.list;
+        StoreClient::External(elector, _) => {
+            jobs = reader.overview.read(elector, &query.prefix).await?.list;
             jobs.retain(|job| Some(job.name()) > query.after.as_ref());
         }
     }
@@ -71,27 +72,33 @@ pub(crate) async fn find(
 
 /// Keeps the query's limit of jobs, problems first. Those that may raise an alert can fill up to
 /// `max_pages` times as much. Returns whether it dropped a job.
-pub(crate) fn select(jobs: &mut Vec<Assessment>, query: &JobQuery, max_pages: usize) -> bool {
+pub(super) fn select(jobs: &mut Vec<Assessment>, query: &JobQuery, max_pages: usize) -> bool {
     let page_len = query.limit.map_or(usize::MAX, |limit| limit as usize);
     health::retain_jobs(jobs, query.now);
-    jobs.sort_by_key(|job| is_optional(job, query));
-    let alerting = jobs.partition_point(|job| !is_optional(job, query));
+    jobs.sort_by_key(|job| is_healthy(job, query));
+    let alerting = jobs.partition_point(|job| !is_healthy(job, query));
     let limit = alerting.min(page_len.saturating_mul(max_pages)).max(page_len);
     let has_more = jobs.len() > limit;
     jobs.truncate(limit);
     has_more
 }
 
-fn is_optional(entry: &Assessment, query: &JobQuery) -> bool {
+/// Whether the job cannot raise an alert, so that a list may leave it out.
+fn is_healthy(entry: &Assessment, query: &JobQuery) -> bool {
     matches!(entry.job(), Some(Ok(job)) if !job.may_alert(query.now))
 }
 
 /// One job with all its runs.
-pub(crate) async fn get(source: &ElectionSource, name: &ElectionName) -> Result<Value, Problem> {
-    let job = read(source, name).await?.ok_or_else(|| {
+pub(super) async fn get(
+    reader: &StoreReader,
+    name: &str,
+    target: &RequestTarget,
+) -> Result<Value, Problem> {
+    target.allow_only(&[])?;
+    let (client, name) = (reader.client()?, parse("job", name)?);
+    let job = read(client, &name).await?.ok_or_else(|| {
         Problem::new(
-            StatusCode::NOT_FOUND,
-            "no_job",
+            ErrorCode::NoJob,
             format!("job {name} not found"),
             "no run was recorded under this name",
             "GET /v1/jobs lists the jobs",
@@ -100,33 +107,37 @@ pub(crate) async fn get(source: &ElectionSource, name: &ElectionName) -> Result<
     Ok(job.job_json(true, clock::wall_time()))
 }
 
-/// None if the election is not a job.
-pub(crate) async fn read(
-    source: &ElectionSource,
+/// `None` if the election is not a job.
+pub(super) async fn read(
+    store: &StoreClient,
     name: &ElectionName,
 ) -> Result<Option<Assessment>, Problem> {
     let now = clock::wall_time();
-    match source {
-        ElectionSource::Quorum(client) => {
+    match store {
+        StoreClient::Quorum(client) => {
             let Some(detail) = client.brief(name).await? else { return Ok(None) };
             ensure_current(&detail.line)?;
             Ok(Some(Assessment::new(detail.line, None, now)).filter(|it| it.job().is_some()))
         }
-        ElectionSource::External(elector, _) => {
+        StoreClient::External(elector, _) => {
             with_timeout(health::store::read_job(elector, name)).await?.map_err(Problem::no_quorum)
         }
     }
 }
 
 /// The elections whose leaders report a service, problems first.
-pub(crate) async fn services(source: &SharedSource) -> Result<Value, Problem> {
-    let (mut list, has_more) = match source.source()? {
-        ElectionSource::Quorum(client) => {
+pub(super) async fn services(
+    reader: &StoreReader,
+    target: &RequestTarget,
+) -> Result<Value, Problem> {
+    target.allow_only(&[])?;
+    let (mut list, has_more) = match reader.client()? {
+        StoreClient::Quorum(client) => {
             let (summaries, has_more) = client.watched(MAX_SERVICES).await?;
             summaries.iter().try_for_each(ensure_current)?;
             (health::assess(summaries, !has_more, clock::wall_time()), has_more)
         }
-        ElectionSource::External(elector, _) => (source.list_store(elector).await?.0, false),
+        StoreClient::External(elector, _) => (reader.list_work(elector).await?.0, false),
     };
     list.retain(|entry| entry.kind == Kind::Service);
     list.sort_by_key(|entry| !entry.is_problem());

@@ -1,10 +1,21 @@
-//! The routes.
+//! The routes. `routes.rs` has their table, and most other files handle one group of them.
+//! `openapi.json` describes every parameter and field for users.
 
-pub(crate) mod conditions;
-pub(crate) mod dashboard;
-pub(crate) mod jobs;
-pub(crate) mod metrics;
-pub(crate) mod operator;
-pub(crate) mod routes;
-pub(crate) mod runs;
-pub(crate) mod state;
+mod candidates;
+pub(super) mod capacity;
+mod conditions;
+pub(super) mod dashboard;
+mod elections;
+mod jobs;
+mod metrics;
+mod operator;
+mod probes;
+mod release;
+mod routes;
+mod runs;
+mod state;
+
+pub(super) use probes::readiness;
+pub(super) use routes::{ListenerState, handle};
+pub use state::ServerSetup;
+pub(super) use state::ServerState;

@@ -1,12 +1,7 @@
-//! Operator actions: transfer, evict, pause and others.
+//! The routes for operators: actions such as transfer, evict and pause, their log, and the cluster.
 
 use std::time::Duration;
 
-use http_body_util::{BodyExt, Limited};
-use hyper::{
-    body::{Bytes, Incoming},
-    http::request::Parts,
-};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tenure_core::{
@@ -15,26 +10,24 @@ use tenure_core::{
     ledger::{Command, Outcome},
 };
 use tenure_quorum::{
-    transport::{OperatorAction, SocketOwner},
+    transport::OperatorAction,
     wire::{ClientRequest, Reply},
 };
 
+use super::state::ServerState;
 use crate::http::{
-    access::auth::Caller, api::state::ServerState, store::reader::store_error,
-    wire::body::READ_TIMEOUT, wire::problem::Problem,
+    store::StoreReader,
+    wire::{ErrorCode, Problem, RequestTarget, parse, parse_body, render},
 };
 
-/// Maximum size of a request body, in bytes.
-const MAX_BODY_SIZE: usize = 16 << 10;
-
 /// The actions that an operator can apply to an election.
-pub(crate) const ACTIONS: [&str; 7] =
+pub(super) const ACTIONS: [&str; 7] =
     ["transfer", "keep", "evict", "pause", "resume", "forget", "unban"];
 
 /// The arguments of all actions. Each action accepts a subset.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Arguments {
+struct Arguments {
     to: Option<CandidateId>,
     if_token: Option<u64>,
     ban_ms: Option<u64>,
@@ -44,51 +37,8 @@ pub(crate) struct Arguments {
 /// The node that should lead the quorum.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct TransferRequest {
+struct TransferRequest {
     to: Option<NodeName>,
-}
-
-/// A request extension: the name in the caller's certificate.
-#[derive(Debug, Clone)]
-pub(crate) struct CertificateName(pub(crate) String);
-
-/// Describes the caller of an action for the log.
-pub(crate) fn describe_caller(head: &Parts, caller: Caller) -> String {
-    let Caller { peer, local, .. } = caller;
-    match (head.extensions.get(), SocketOwner::of(peer, local)) {
-        (Some(CertificateName(name)), _) => format!("{name} at {peer} over HTTP"),
-        (None, Some(owner)) => format!("user {} at {peer} over HTTP", owner.user),
-        (None, None) => format!("{peer} over HTTP"),
-    }
-}
-
-const BODY_HINT: &str = "send one JSON object, even if it is only {}";
-
-/// Reads a request body. An unread body would close the connection.
-pub(crate) async fn body(body: Incoming) -> Result<Bytes, Problem> {
-    match tokio::time::timeout(READ_TIMEOUT, Limited::new(body, MAX_BODY_SIZE).collect()).await {
-        Ok(Ok(collected)) => Ok(collected.to_bytes()),
-        Ok(Err(error)) => Err(Problem::bad_request("cannot read the request", error, BODY_HINT)),
-        Err(_) => Err(Problem::bad_request("incomplete request", "it took too long", BODY_HINT)),
-    }
-}
-
-/// Parses a JSON request body.
-pub(crate) fn parse_body<T: Default + for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, Problem> {
-    let hint = BODY_HINT;
-    if bytes.trim_ascii().is_empty() {
-        return Ok(T::default());
-    }
-    // serde would also accept an array with the fields in order.
-    if !bytes.trim_ascii().starts_with(b"{") {
-        return Err(Problem::bad_request(
-            "cannot parse the request",
-            "it is not a JSON object",
-            hint,
-        ));
-    }
-    let parsed = serde_json::from_slice(bytes);
-    parsed.map_err(|error| Problem::bad_request("cannot parse the request", error, hint))
 }
 
 /// The ledger command for an action.
@@ -98,21 +48,17 @@ fn command_for_action(
     args: Arguments,
 ) -> Result<Command, Problem> {
     let Arguments { to, if_token, ban_ms, candidate } = args;
-    let provided_fields = [
-        ("to", to.is_some(), ["transfer", "", ""]),
-        ("if_token", if_token.is_some(), ["transfer", "evict", ""]),
-        ("ban_ms", ban_ms.is_some(), ["evict", "", ""]),
-        ("candidate", candidate.is_some(), ["unban", "", ""]),
-    ];
-    if let Some((field, ..)) =
-        provided_fields.iter().find(|(_, is_set, actions)| *is_set && !actions.contains(&action))
-    {
-        let title = format!("{action} takes no {field}");
-        return Err(Problem::bad_request(
-            title,
-            "nothing was changed",
-            "GET /openapi.json lists its fields",
-        ));
+    for (field, is_misplaced) in [
+        ("to", to.is_some() && action != "transfer"),
+        ("if_token", if_token.is_some() && !matches!(action, "transfer" | "evict")),
+        ("ban_ms", ban_ms.is_some() && action != "evict"),
+        ("candidate", candidate.is_some() && action != "unban"),
+    ] {
+        if is_misplaced {
+            let (title, hint) =
+                (format!("{action} takes no {field}"), "GET /openapi.json lists its fields");
+            return Err(Problem::bad_request(title, "nothing was changed", hint));
+        }
     }
     let if_token = if_token.map(Token::new);
     Ok(match action {
@@ -123,46 +69,43 @@ fn command_for_action(
         "resume" => Command::Resume { election },
         "forget" => Command::Forget { election },
         "unban" => {
-            let banned_candidate = candidate.ok_or_else(|| {
-                Problem::bad_request(
-                    "the request names no candidate",
-                    "nothing was changed",
-                    r#"{"candidate":"ID"}"#,
-                )
-            })?;
-            Command::LiftBan { election, candidate: banned_candidate }
+            let (title, hint) = ("the request names no candidate", r#"{"candidate":"ID"}"#);
+            let candidate = candidate
+                .ok_or_else(|| Problem::bad_request(title, "nothing was changed", hint))?;
+            Command::LiftBan { election, candidate }
         }
         _ => return Err(Problem::not_found()),
     })
 }
 
-/// Applies an operator action to an election.
-pub(crate) async fn apply_action(
-    state: &ServerState,
-    election: ElectionName,
-    word: &str,
-    args: Arguments,
+/// Applies an action to an election. `caller` goes into the log.
+pub(super) async fn apply(
+    reader: &StoreReader,
+    name: &str,
+    action_name: &str,
+    body: &[u8],
     caller: &str,
 ) -> Result<Value, Problem> {
-    let command = command_for_action(word, election.clone(), args)?;
-    if word == "transfer" && state.source.brief(&election).await?.line.paused {
+    let election: ElectionName = parse("election", name)?;
+    let command = command_for_action(action_name, election.clone(), parse_body(body)?)?;
+    if action_name == "transfer" && reader.brief(&election).await?.line.paused {
         return Err(Problem::new(
-            hyper::StatusCode::CONFLICT,
-            "paused",
+            ErrorCode::Paused,
             "transfer failed",
             format!("{election} is paused: its leader would stop without a successor"),
             "resume it first",
         ));
     }
-    let begin = || OperatorAction::begin(word, election.as_str(), caller);
-    let (action, outcome) = match state.source.controls() {
+    let begin = || OperatorAction::begin(action_name, election.as_str(), caller);
+    let (action, outcome) = match reader.controls() {
+        // PostgreSQL and Redis support only some of the commands.
         Some(elector) if Marks::election_of(&command).is_some() => {
             let action = begin();
-            let outcome = elector.operate(command).await.map_err(|error| store_error(&error))?;
-            (action, outcome.ok_or_else(|| Problem::unsupported_by_store(word))?)
+            let outcome = elector.operate(command).await.map_err(Problem::no_quorum)?;
+            (action, outcome.ok_or_else(|| Problem::unsupported_by_store(action_name))?)
         }
         _ => {
-            let quorum = state.source.quorum()?;
+            let quorum = reader.quorum()?;
             (begin(), quorum.command(command).await?)
         }
     };
@@ -178,12 +121,13 @@ pub(crate) async fn apply_action(
 }
 
 /// Transfers the quorum leadership to another node.
-pub(crate) async fn transfer_quorum(
-    state: &ServerState,
-    request: TransferRequest,
+pub(super) async fn transfer_quorum(
+    reader: &StoreReader,
+    body: &[u8],
     caller: &str,
 ) -> Result<Value, Problem> {
-    let quorum = state.source.quorum()?;
+    let request: TransferRequest = parse_body(body)?;
+    let quorum = reader.quorum()?;
     let subject = request.to.as_ref().map_or("", NodeName::as_str);
     let action = OperatorAction::begin("cluster transfer", subject, caller);
     let response = quorum.ask(ClientRequest::TransferQuorum { to: request.to }).await?;
@@ -192,6 +136,21 @@ pub(crate) async fn transfer_quorum(
         Reply::Accepted => Ok(json!({ "done": false })),
         other => Err(Problem::unexpected(&other)),
     }
+}
+
+/// The actions that this port has seen. Only a quorum sends them as events.
+pub(super) fn past_actions(state: &ServerState, target: &RequestTarget) -> Result<Value, Problem> {
+    target.allow_only(&[])?;
+    state.store.reader.quorum()?;
+    Ok(state.events.operator_actions())
+}
+
+pub(super) async fn cluster(
+    reader: &StoreReader,
+    target: &RequestTarget,
+) -> Result<Value, Problem> {
+    target.allow_only(&[])?;
+    Ok(render::cluster(&reader.quorum()?.cluster().await?))
 }
 
 #[cfg(test)]
@@ -213,11 +172,11 @@ mod tests {
         assert!(command_for_action("unban", election(), Arguments::default()).is_err());
         assert_eq!(
             command_for_action("explode", election(), Arguments::default()).unwrap_err().code,
-            "no_page"
+            ErrorCode::NoPage
         );
         for action in ACTIONS {
             let refused = command_for_action(action, election(), Arguments::default()).err();
-            assert!(refused.is_none_or(|problem| problem.code != "no_page"), "{action}");
+            assert!(refused.is_none_or(|problem| problem.code != ErrorCode::NoPage), "{action}");
         }
         assert!(serde_json::from_str::<Arguments>(r#"{"iftoken":7}"#).is_err());
     }

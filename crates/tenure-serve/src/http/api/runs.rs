@@ -1,146 +1,42 @@
-//! Releases and run reports that need no candidate at this port.
+//! The routes that record a run without a tenure around it. Some schedulers run a job after its lock was
+//! released, and others under an election of their own.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use hyper::Response;
 use serde_json::{Value, json};
-use tenure::{Error, Loss, Ticket, job::driver};
+use tenure::job::driver;
 use tenure_core::{
-    CandidateId, ElectionName, Token,
+    ElectionName, Token,
     ledger::Outcome,
     work::{Deadline, Run, RunResult, WorkReport},
 };
 use tenure_quorum::{
     client::{Client, ClientError},
     clock,
-    wire::{ClientRequest, ElectionDetail, Reply},
+    wire::ElectionDetail,
 };
-use tokio::{
-    sync::OwnedSemaphorePermit,
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::state::ServerState;
 use crate::http::{
-    api::state::ServerState,
-    candidate::registry::WITHDRAW_TIMEOUT,
-    candidate::request::{STORE_TIMEOUT, resolve_ttl, store_timed_out, with_store_deadline},
-    candidate::run_result::{JobOptions, ReportedResult, find_run, granted_at, read_result},
-    candidate::task::KEEPALIVE_INTERVAL,
-    wire::body::Body,
-    wire::json_lines::JsonLinesWriter,
-    wire::problem::{Problem, to_problem},
-    wire::target::RequestTarget,
+    candidate::{
+        CandidateKey, Priority, WITHDRAW_TIMEOUT, choose_ttl,
+        run_result::{JobOptions, find_run, read_result},
+        with_store_deadline,
+    },
+    store::{STORE_TIMEOUT, StoreReader},
+    wire::{Body, JsonLinesWriter, KEEPALIVE_INTERVAL, Problem, RequestTarget},
 };
 
-const RUN_PARAMETERS: [&str; 5] = ["result", "error", "slot", "expect_every_ms", "next_run_ms"];
+/// The parameters of every request that reports a run.
+pub(super) const RUN_PARAMETERS: [&str; 5] =
+    ["result", "error", "slot", "expect_every_ms", "next_run_ms"];
+/// Delay between attempts to record a lost run. Several fit into a change of the quorum leader.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// `DELETE`: the client's work has stopped. With a resume key, any port can serve it, and a success
-/// means that the store has the result and the release.
-pub(crate) async fn release(
-    state: &ServerState,
-    (election, id): (ElectionName, CandidateId),
-    target: &RequestTarget,
-) -> Result<Value, Problem> {
-    target
-        .allow_only(&[&["token", "port", "resume", "create_job"], &RUN_PARAMETERS[..]].concat())?;
-    let token = target.value("token")?.map(Token::new);
-    let result = read_result(target, &election)?;
-    let options = JobOptions::parse(target)?;
-    let response = json!({ "election": election, "id": id, "left": true });
-    let Some(ticket) = target.value::<Ticket>("resume")? else {
-        return state.candidates.release(&election, &id, token, result).map(|_| response);
-    };
-    if token != Some(ticket.token) {
-        let hint = "send the token and the key of one check";
-        return Err(Problem::bad_request("request refused", "the key has another token", hint));
-    }
-    let client = state.source.quorum()?;
-    let ended_at = clock::wall_time();
-    let released = async {
-        match state.candidates.release(&election, &id, token, result) {
-            Ok(registration) => registration.wait_until_unregistered().await,
-            // A client that is still connected here must learn of its candidate's next tenure.
-            Err(problem) if problem.code == "token_changed" && target.text("port").is_some() => {
-                return Err(problem);
-            }
-            Err(_) => {}
-        }
-        let token = ticket.token;
-        let mut detail = client.brief(&election).await?;
-        if !detail.as_ref().is_some_and(|detail| has_ended(detail, token)) {
-            detail = read_confirmed(client, &election).await?;
-        }
-        let Some(detail) = detail else { return Ok(()) };
-        let job = detail.line.work.as_ref().and_then(|work| work.job.as_ref());
-        if let Some(result) = result
-            && (options.creates_job || job.is_some())
-            && !has_result(&detail, token)
-        {
-            let run = job.and_then(|job| find_run(job, token)).cloned().unwrap_or_else(|| {
-                let slot = target.text("slot").unwrap_or_default();
-                let started_at = granted_at(&detail, token).unwrap_or(ended_at);
-                Run::start(slot, 1, id.as_str(), token, started_at)
-            });
-            let report = options.end_report(run, result, ended_at);
-            match client.report(election.clone(), token, report).await {
-                // A record that the store refuses must not keep the election held.
-                Ok(Outcome::Refused(_)) | Err(ClientError::Refused { .. }) => {
-                    tracing::warn!(%election, "the store rejected the result of a run");
-                }
-                other => drop(other?),
-            }
-        }
-        if !has_ended(&detail, token) {
-            resume_and_resign(state, &election, &id, ticket).await?;
-        }
-        Ok(())
-    };
-    with_store_deadline(Instant::now() + STORE_TIMEOUT, released).await??;
-    Ok(response)
-}
-
-/// Only the holder of a session may release its tenure, so this port takes the session over.
-async fn resume_and_resign(
-    state: &ServerState,
-    election: &ElectionName,
-    id: &CandidateId,
-    ticket: Ticket,
-) -> Result<(), Problem> {
-    let _admitted = state.admission.admit(true, Instant::now() + STORE_TIMEOUT).await?;
-    let (elector, _claim) = state.elector(election, ticket.ttl, Some(ticket)).await?;
-    let resigned = async {
-        let mut campaign = elector.campaign(election.as_str(), id.as_str()).start()?;
-        campaign.elected().await?.resign();
-        campaign.withdraw(WITHDRAW_TIMEOUT).await;
-        Ok(())
-    };
-    match resigned.await {
-        Err(Error::Lost(lost)) if lost.loss != Loss::Expired => return Ok(()),
-        other => other.map_err(|error| to_problem(&error))?,
-    }
-    match read_confirmed(state.source.quorum()?, election).await? {
-        Some(detail) if !has_ended(&detail, ticket.token) => Err(store_timed_out()),
-        _ => Ok(()),
-    }
-}
-
-/// A node reads its own ledger, which may lag.
-async fn read_confirmed(
-    client: &Client,
-    election: &ElectionName,
-) -> Result<Option<ElectionDetail>, Problem> {
-    match client.ask(ClientRequest::Confirm).await? {
-        reply @ Reply::Unavailable { .. } => Err(Problem::unexpected(&reply)),
-        _ => Ok(client.brief(election).await?),
-    }
-}
-
-fn has_ended(detail: &ElectionDetail, token: Token) -> bool {
-    detail.history.iter().any(|past| past.token >= token)
-}
-
-fn has_result(detail: &ElectionDetail, token: Token) -> bool {
+/// Whether the client's result for the run with this token is recorded.
+pub(super) fn has_result(detail: &ElectionDetail, token: Token) -> bool {
     let run = detail.line.work.as_ref().and_then(|work| find_run(work.job.as_ref()?, token));
     run.is_some_and(|run| !matches!(run.result, RunResult::Running | RunResult::Lost))
 }
@@ -156,12 +52,13 @@ fn required<T>(value: Option<T>, name: &str) -> Result<T, Problem> {
     })
 }
 
-/// Parses the report of a run that has just ended, which lacks only its token.
+/// Parses the report of a run that has just ended. Its token may not be known yet, so this returns a
+/// function that completes the report.
 fn parse_report(
-    (election, id): &(ElectionName, CandidateId),
+    CandidateKey { election, id }: &CandidateKey,
     target: &RequestTarget,
 ) -> Result<impl FnOnce(Token) -> WorkReport + use<>, Problem> {
-    let result: ReportedResult = required(read_result(target, election)?, "result")?;
+    let result = required(read_result(target, election)?, "result")?;
     let options = JobOptions::parse(target)?;
     let duration = Duration::from_millis(target.value("duration_ms")?.unwrap_or(0));
     let slot = target.text("slot").unwrap_or_default().to_owned();
@@ -174,15 +71,16 @@ fn parse_report(
 }
 
 /// `POST .../result`: records a run that went on after its tenure was released.
-pub(crate) async fn report_late(
-    state: &ServerState,
-    names: (ElectionName, CandidateId),
+pub(super) async fn report_late(
+    reader: &StoreReader,
+    (election, id): (&str, &str),
     target: &RequestTarget,
 ) -> Result<Value, Problem> {
+    let key = CandidateKey::parse(election, id)?;
     target.allow_only(&[&["token", "duration_ms"], &RUN_PARAMETERS[..]].concat())?;
     let token = Token::new(required(target.value("token")?, "token")?);
-    let report = parse_report(&names, target)?(token);
-    match state.source.quorum()?.report(names.0, token, report).await? {
+    let report = parse_report(&key, target)?(token);
+    match reader.quorum()?.report(key.election, token, report).await? {
         Outcome::Refused(refusal) => Err(Problem::refused(&refusal)),
         _ => Ok(json!({ "recorded": true })),
     }
@@ -190,15 +88,16 @@ pub(crate) async fn report_late(
 
 /// `PUT .../result`: a run goes on after its tenure was released. It is lost if this connection
 /// ends before its result is recorded.
-pub(crate) fn await_result(
-    state: Arc<ServerState>,
-    (election, id): (ElectionName, CandidateId),
+pub(super) fn await_result(
+    state: &ServerState,
+    (election, id): (&str, &str),
     target: &RequestTarget,
-    permit: OwnedSemaphorePermit,
 ) -> Result<Response<Body>, Problem> {
+    let permit = state.candidates.admission.reserve_capacity()?;
+    let CandidateKey { election, id } = CandidateKey::parse(election, id)?;
     target.allow_only(&["token", "slot"])?;
     let token = Token::new(required(target.value("token")?, "token")?);
-    state.source.quorum()?;
+    let client = state.store.reader.quorum()?.clone();
     let slot = target.text("slot").unwrap_or_default();
     let run = Run::start(slot, 1, id.as_str(), token, clock::wall_time());
     let (mut lines, response) = JsonLinesWriter::new();
@@ -210,9 +109,8 @@ pub(crate) fn await_result(
             }
         }
         let run = run.finish(RunResult::Lost, clock::wall_time());
-        let Ok(client) = state.source.quorum() else { return };
         let recorded = timeout(STORE_TIMEOUT, async {
-            while record_loss(client, &election, run.clone()).await.is_err() {
+            while record_loss(&client, &election, run.clone()).await.is_err() {
                 sleep(RETRY_DELAY).await;
             }
         });
@@ -236,27 +134,28 @@ async fn record_loss(client: &Client, job: &ElectionName, run: Run) -> Result<()
 
 /// `POST .../runs`: records a run that took place under another election, such as its scheduler's.
 /// A token identifies each run, so this port briefly leads the job's election.
-pub(crate) async fn add_run(
+pub(super) async fn add(
     state: &ServerState,
-    names: (ElectionName, CandidateId),
+    (election, id): (&str, &str),
     target: &RequestTarget,
-    permit: OwnedSemaphorePermit,
 ) -> Result<Value, Problem> {
+    let (store, admission) = (&state.store, &state.candidates.admission);
+    store.ensure_candidates_supported()?;
+    let permit = admission.reserve_capacity()?;
+    let key = CandidateKey::parse(election, id)?;
     target.allow_only(&[&["duration_ms"], &RUN_PARAMETERS[..]].concat())?;
-    let report = parse_report(&names, target)?;
-    state.candidates.ensure_open()?;
+    let report = parse_report(&key, target)?;
+    state.candidates.registry.ensure_open()?;
     let deadline = Instant::now() + STORE_TIMEOUT;
-    let _admitted = state.admission.admit(false, deadline).await?;
-    let ttl = with_store_deadline(deadline, resolve_ttl(state, target)).await??;
+    let _start_permit = admission.start_permit(Priority::Newcomer, deadline).await?;
+    let ttl = with_store_deadline(deadline, choose_ttl(&store.reader, None)).await??;
     let (elector, claim) =
-        with_store_deadline(deadline, state.elector(&names.0, ttl, None)).await??;
-    let campaign = elector.campaign(names.0.as_str(), names.1.as_str()).start();
-    let mut campaign = campaign.map_err(|error| to_problem(&error))?;
+        with_store_deadline(deadline, store.elector(&key.election, ttl, None)).await??;
+    let mut campaign = elector.campaign(key.election.as_str(), key.id.as_str()).start()?;
     // In a task, so that the election is released even if the client disconnects.
     let task = tokio::spawn(async move {
         let recorded = async {
-            let elected = with_store_deadline(deadline, campaign.elected()).await?;
-            let leadership = elected.map_err(|error| to_problem(&error))?;
+            let leadership = with_store_deadline(deadline, campaign.elected()).await??;
             let report = report(leadership.token());
             driver::record(&elector, &leadership.lead(), report).await.map_err(Problem::no_quorum)
         };

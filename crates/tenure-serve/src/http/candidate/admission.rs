@@ -1,141 +1,326 @@
-//! Gives a candidate its id at this port. A single attempt waits for its turn here, and is told that a
-//! lock is busy only while that is known.
+//! Decides when a newcomer may go to the store.
+//!
+//! Work that runs comes first: a burst of newcomers must not delay the renewals and checks of this
+//! port's leaders. So a newcomer passes these limits in order, and checks and releases pass none.
+//!
+//! | step | limit | what it prevents | beyond the limit |
+//! |---|---|---|---|
+//! | 1. capacity | [`Limits::candidates`] at the port | candidates take all connections and descriptors | `Full` |
+//! | 2. start permit | [`Limits::starting`] at a time, and none while leaders fall behind | starts delay renewals | waits, then `Overloaded` |
+//! | 3. place among the id's waiters | half of the capacity | waiters for one busy id fill the port | skips step 4 |
+//! | 4. id queue | one request for each id | threads that share an id overtake each other | waits, then `IdInUse` |
+//! | 5. election queue | [`Limits::attempts_at_store`] for each election | one busy lock needs many electors | waits, then `NotElected` |
+//! | 6. vacancy | none just after a release, while a standby polls | callers in a loop starve that standby | waits briefly |
+//!
+//! Only a single attempt that may wait takes steps 3 to 5. After step 4, every newcomer registers its id.
+//!
+//! **Invariant:** a newcomer that waits in steps 4 to 6 holds no start permit, and takes step 2 again
+//! afterwards. So one busy lock cannot keep other elections from starting.
+//!
+//! **Invariant:** a single attempt is told that a lock is busy only if that is known. A client skips its
+//! work on that response, so an outage must never look like it.
 
-pub(crate) mod keyed_queue;
-pub(crate) mod start_limit;
-pub(crate) mod vacancies;
+mod keyed_queue;
+mod start_limit;
+mod vacancies;
 
-use std::{future::ready, pin::pin, sync::Arc};
+use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
 
-use tenure_core::{CandidateId, ElectionName};
-use tokio::time::{Instant, timeout_at};
-
-use crate::http::{
-    api::state::ServerState,
-    candidate::admission::keyed_queue::Turn,
-    candidate::admission::start_limit::Admitted,
-    candidate::registry::Registration,
-    candidate::request::{CandidateRequest, with_store_deadline},
-    wire::problem::Problem,
+use tenure_core::{
+    ElectionName,
+    timing::{Drift, Ttl},
+};
+use tenure_quorum::transport::descriptors::{Reservation, has_room_for};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::{Instant, timeout_at},
 };
 
-/// Frees the id of a candidate, and ends its turn.
-pub(crate) struct IdGuard {
-    pub(crate) state: Arc<ServerState>,
-    pub(crate) registration: Arc<Registration>,
-    key: (ElectionName, CandidateId),
-    turn: Option<Turn<ElectionName>>,
+use self::{
+    keyed_queue::{KeyedQueue, Turn},
+    start_limit::StartLimit,
+    vacancies::Vacancies,
+};
+use super::{
+    error::CandidateError,
+    registration::Registration,
+    registry::{IdGuard, Registry},
+    request::{CandidateKey, CandidateRequest},
+    terms::Terms,
+    timing::{TimeBudget, with_store_deadline},
+};
+use crate::http::{store::StoreReader, wire::Problem};
+
+pub(crate) use start_limit::Priority;
+
+/// Enough concurrent starts to keep a store busy, and few enough that a renewal behind them is not late.
+const MAX_STARTING: usize = 32;
+/// Each attempt at one election needs another elector. This many keep a successor ready at the store,
+/// and fit into the electors that a port on PostgreSQL has anyway.
+const MAX_ATTEMPTS_AT_STORE: usize = 4;
+/// File descriptors of an elector that is not shared, including the node's end of its connection.
+const DESCRIPTORS_PER_CANDIDATE: usize = 8;
+/// A single attempt spends at most half of its remaining wait on a vacancy. It needs the other half for
+/// the standby that may take the lock.
+const VACANCY_DIVISOR_OF_WAIT: u32 = 2;
+/// A campaign has no wait, so it spends an eighth of its timeout. It needs the rest for the store.
+const VACANCY_DIVISOR_OF_TIMEOUT: u32 = 8;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Limits {
+    /// Maximum number of candidates, from their request until they have left.
+    candidates: usize,
+    /// Maximum number of newcomers that wait for the store's first response.
+    starting: usize,
+    /// Maximum number of single attempts that hold or await one election at the store. There is no limit
+    /// on stores where each candidate has its own elector.
+    attempts_at_store: Option<usize>,
 }
 
-impl Drop for IdGuard {
-    fn drop(&mut self) {
-        self.state.candidates.unregister(&self.key);
+impl Limits {
+    pub(super) fn new(candidates: usize, shares_electors: bool) -> Self {
+        let attempts_at_store = shares_electors.then_some(MAX_ATTEMPTS_AT_STORE);
+        Self { candidates, starting: MAX_STARTING, attempts_at_store }
     }
 }
 
-/// Registers the candidate. While it has to wait, it makes room for other newcomers, and that time
-/// counts towards its `wait_ms`.
-pub(crate) async fn enter(
-    state: &Arc<ServerState>,
-    request: &mut CandidateRequest,
-    admitted: Admitted,
-) -> Result<(IdGuard, Admitted), Problem> {
-    let started_at = Instant::now();
-    let id_guard = {
-        let mut entered = pin!(wait_for_turn(state, request));
-        tokio::select! {
-            biased;
-            id_guard = &mut entered => return Ok((id_guard?, admitted)),
-            () = ready(()) => drop(admitted),
+/// What admission asks the store.
+pub(super) trait StoreProbe: Clone + Sync + 'static {
+    /// Fails unless the store responds.
+    fn ping(&self, election: &ElectionName) -> impl Future<Output = Result<(), Problem>> + Send;
+    /// Whether a standby that has to poll waits for this election.
+    fn has_slow_standby(self, election: ElectionName) -> impl Future<Output = bool> + Send;
+}
+
+impl StoreProbe for StoreReader {
+    async fn ping(&self, election: &ElectionName) -> Result<(), Problem> {
+        StoreReader::ping(self, election).await
+    }
+
+    async fn has_slow_standby(self, election: ElectionName) -> bool {
+        let Some(elector) = self.controls() else { return false };
+        matches!(elector.marks(vec![election]).await.as_deref(), Ok([marks]) if marks.has_slow_standby)
+    }
+}
+
+/// The permits and queues of one port, in the order of the steps above.
+#[derive(Debug)]
+pub(crate) struct Admission {
+    capacity: Arc<Semaphore>,
+    start_limit: StartLimit,
+    id_waiters: Arc<Semaphore>,
+    id_queue: KeyedQueue<CandidateKey>,
+    registry: Arc<Registry>,
+    election_queue: Option<KeyedQueue<ElectionName>>,
+    vacancies: Vacancies,
+}
+
+/// All that a candidate holds of the port's limits. Dropping it gives everything back.
+#[derive(Debug)]
+pub(super) struct AdmissionGuard {
+    id: IdGuard,
+    _election_turn: Option<Turn<ElectionName>>,
+    start_permit: Option<StartPermit>,
+    _capacity: OwnedSemaphorePermit,
+}
+
+/// Lets one candidate connect an elector, and send its first request to the store.
+#[derive(Debug)]
+pub(crate) struct StartPermit {
+    _permit: OwnedSemaphorePermit,
+    /// An elector opens its descriptors only after a while, so concurrent newcomers would all count on the
+    /// same free ones. This reserves them until they are open.
+    descriptors: Option<Reservation>,
+}
+
+impl AdmissionGuard {
+    pub(super) fn registration(&self) -> &Registration {
+        &self.id.registration
+    }
+
+    /// Call this when the elector is connected, and has opened its descriptors.
+    pub(super) fn on_connected(&mut self) {
+        if let Some(permit) = &mut self.start_permit {
+            permit.descriptors = None;
         }
-        entered.await?
-    };
-    if let Some(wait) = &mut request.wait_timeout {
-        let waited = started_at.elapsed().min(*wait);
-        *wait -= waited;
-        request.store_deadline += waited;
     }
-    Ok((id_guard, state.admission.admit(request.ticket.is_some(), request.store_deadline).await?))
+
+    /// Makes room for the next newcomer. Call this when the candidate has started, or begins to wait.
+    pub(super) fn release_start_permit(&mut self) {
+        self.start_permit = None;
+    }
 }
 
-async fn wait_for_turn(
-    state: &Arc<ServerState>,
-    request: &CandidateRequest,
-) -> Result<IdGuard, Problem> {
-    let key = (request.election.clone(), request.id.clone());
-    let wait_end = Instant::now() + request.wait_timeout.unwrap_or_default();
-    // Without a permit, the client has to ask again.
-    let permit = state.waiter_permits.try_acquire().ok().filter(|_| request.may_wait());
-    if permit.is_some() {
-        let id_is_free = async {
-            let _turn = state.id_turns.wait(&key).await;
-            state.candidates.wait_until_free(&key).await;
-        };
-        drop(timeout_at(wait_end, id_is_free).await);
-    }
-    drop(permit);
-    let registration = register(state, &key, request).await?;
-    let mut id_guard = IdGuard { state: Arc::clone(state), registration, key, turn: None };
-    // Each candidate of one election needs another elector.
-    if state.shares_electors() && request.may_wait() {
-        let registration = &id_guard.registration;
-        let is_withdrawn = async {
-            registration.mark_queued();
-            registration.wait_for_stop(request.process.as_ref()).await;
-        };
-        id_guard.turn = tokio::select! {
-            biased;
-            turn = timeout_at(wait_end, state.election_turns.wait(&request.election)) => turn.ok(),
-            () = is_withdrawn => None,
-        };
-        if id_guard.turn.is_none() {
-            state.candidates.ensure_open()?;
-            ensure_store_responds(state, request).await?;
-            return Err(request.not_elected());
+impl Admission {
+    pub(super) fn new(limits: Limits, registry: Arc<Registry>, drift: Drift) -> Self {
+        Self {
+            capacity: Arc::new(Semaphore::new(limits.candidates)),
+            start_limit: StartLimit::new(limits.starting, drift),
+            id_waiters: Arc::new(Semaphore::new(limits.candidates / 2)),
+            id_queue: KeyedQueue::new(1),
+            registry,
+            election_queue: limits.attempts_at_store.map(KeyedQueue::new),
+            vacancies: Vacancies::default(),
         }
     }
-    // Most of the request's time is left for the store and for other holders.
-    let limit = match request.wait_timeout {
-        Some(_) => wait_end.saturating_duration_since(Instant::now()) / 2,
-        None => request.store_deadline.saturating_duration_since(Instant::now()) / 8,
-    };
-    let read = has_slow_standby(Arc::clone(state), request.election.clone());
-    state.vacancies.wait(&request.election, limit, read).await;
-    Ok(id_guard)
-}
 
-async fn has_slow_standby(state: Arc<ServerState>, election: ElectionName) -> bool {
-    let Some(elector) = state.source.controls() else { return false };
-    matches!(elector.marks(vec![election]).await.as_deref(), Ok([marks]) if marks.has_slow_standby)
-}
-
-async fn register(
-    state: &ServerState,
-    key: &(ElectionName, CandidateId),
-    request: &CandidateRequest,
-) -> Result<Arc<Registration>, Problem> {
-    loop {
-        let duplicate = match state.candidates.register(key, request.ticket).await {
-            Err(problem) if problem.code == "duplicate" && request.wait_timeout.is_some() => {
-                problem
+    /// Takes a newcomer through all steps. Also returns its terms, and the time that it has left.
+    ///
+    /// Resolving the `terms` asks the node and reads `/proc`, so that is done under the start permit.
+    ///
+    /// # Cancel safety
+    /// If the client disconnects, this future is dropped, and gives back whatever it holds.
+    pub(super) async fn admit(
+        &self,
+        request: &CandidateRequest,
+        mut budget: TimeBudget,
+        terms: impl Future<Output = Result<Terms, CandidateError>>,
+        store: &impl StoreProbe,
+    ) -> Result<(AdmissionGuard, Terms, TimeBudget), CandidateError> {
+        let capacity = self.reserve_capacity()?;
+        let priority =
+            if request.ticket().is_some() { Priority::Leader } else { Priority::Newcomer };
+        let mut start_permit = self.start_permit(priority, budget.store_deadline).await?;
+        let terms = terms.await?;
+        let (id, turn) = {
+            let queued_at = Instant::now();
+            let mut queues = pin!(self.wait_in_queues(request, &terms, budget, store));
+            // Most newcomers pass the queues without waiting, and keep their start permit.
+            if let Poll::Ready(result) = poll_fn(|cx| Poll::Ready(queues.as_mut().poll(cx))).await {
+                result?
+            } else {
+                drop(start_permit);
+                let passed = queues.await?;
+                budget = budget.after_queueing(queued_at.elapsed());
+                start_permit = self.start_permit(priority, budget.store_deadline).await?;
+                passed
             }
-            result => return result,
         };
-        let Ok(holder) = state.candidates.find(&key.0, &key.1) else { continue };
-        // A holder that has not reached the store says nothing about the lock.
-        if with_store_deadline(request.final_deadline(), holder.wait_until_queued()).await? {
-            if !holder.leads() {
-                ensure_store_responds(state, request).await?;
-            }
-            return Err(duplicate);
+        let start_permit = Some(start_permit);
+        Ok((
+            AdmissionGuard { id, _election_turn: turn, start_permit, _capacity: capacity },
+            terms,
+            budget,
+        ))
+    }
+
+    /// Step 1. Reports of runs that keep a connection or an elector need it too.
+    pub(crate) fn reserve_capacity(&self) -> Result<OwnedSemaphorePermit, CandidateError> {
+        try_reserve_connection(&self.capacity).ok_or(CandidateError::Full)
+    }
+
+    /// Step 2. Every request that connects an elector needs it.
+    pub(crate) async fn start_permit(
+        &self,
+        priority: Priority,
+        store_deadline: Instant,
+    ) -> Result<StartPermit, CandidateError> {
+        let permit = self.start_limit.acquire(priority, store_deadline).await;
+        let permit = permit.ok_or(CandidateError::Overloaded)?;
+        let descriptors =
+            Reservation::new(DESCRIPTORS_PER_CANDIDATE).ok_or(CandidateError::OutOfDescriptors)?;
+        Ok(StartPermit { _permit: permit, descriptors: Some(descriptors) })
+    }
+
+    /// Steps 3 to 6.
+    async fn wait_in_queues(
+        &self,
+        request: &CandidateRequest,
+        terms: &Terms,
+        budget: TimeBudget,
+        store: &impl StoreProbe,
+    ) -> Result<(IdGuard, Option<Turn<ElectionName>>), CandidateError> {
+        let (key, wait_end) = (&request.key, Instant::now() + budget.wait);
+        if budget.may_wait()
+            && let Ok(_waiter) = self.id_waiters.try_acquire()
+        {
+            let id_is_free = async {
+                let _turn = self.id_queue.wait(key).await;
+                self.registry.wait_until_free(key).await;
+            };
+            // If the id is still in use at the end of the wait, `register` reports that.
+            let _ = timeout_at(wait_end, id_is_free).await;
         }
+        let id = self.register(request, budget, store).await?;
+
+        let mut turn = None;
+        if let Some(queue) = self.election_queue.as_ref().filter(|_| budget.may_wait()) {
+            let is_withdrawn = async {
+                // This runs only if there is no turn at once, so the candidate waits behind others.
+                id.registration.mark_queued();
+                id.registration.wait_for_stop(terms.process.as_ref()).await;
+            };
+            turn = tokio::select! {
+                biased;
+                turn = timeout_at(wait_end, queue.wait(&key.election)) => turn.ok(),
+                () = is_withdrawn => None,
+            };
+            if turn.is_none() {
+                self.registry.ensure_open()?;
+                ensure_store_responds(store, &key.election, budget).await?;
+                return Err(CandidateError::NotElected(key.clone()));
+            }
+        }
+
+        let limit = if request.is_single_attempt() {
+            (wait_end - Instant::now()) / VACANCY_DIVISOR_OF_WAIT
+        } else {
+            (budget.store_deadline - Instant::now()) / VACANCY_DIVISOR_OF_TIMEOUT
+        };
+        let has_slow_standby = store.clone().has_slow_standby(key.election.clone());
+        self.vacancies.wait(&key.election, limit, has_slow_standby).await;
+        Ok((id, turn))
+    }
+
+    /// Takes the id. To a single attempt, an id in use means a busy lock. But a holder of the id that has
+    /// not reached the store says nothing about the lock, so the attempt waits for that holder's outcome.
+    async fn register(
+        &self,
+        request: &CandidateRequest,
+        budget: TimeBudget,
+        store: &impl StoreProbe,
+    ) -> Result<IdGuard, CandidateError> {
+        let key = &request.key;
+        loop {
+            match self.registry.register(key, request.ticket()).await {
+                Err(CandidateError::IdInUse(_)) if request.is_single_attempt() => {}
+                result => return result,
+            }
+            let Ok(holder) = self.registry.find(key) else { continue };
+            if with_store_deadline(budget.final_deadline(), holder.wait_until_queued()).await? {
+                if !holder.leads() {
+                    ensure_store_responds(store, &key.election, budget).await?;
+                }
+                return Err(CandidateError::IdInUse(key.clone()));
+            }
+        }
+    }
+
+    /// Each leader calls this once per renewal interval: see [`StartLimit::on_leader_tick`].
+    pub(super) fn on_leader_tick(&self, ttl: Ttl, remaining: Duration, lag: Duration) {
+        self.start_limit.on_leader_tick(ttl, remaining, lag, self.registry.count());
+    }
+
+    /// Starts the vacancy of step 6, after a release on a store without notifications.
+    pub(super) fn on_release(&self, election: &ElectionName, held_for: Duration) {
+        self.vacancies.on_release(election, held_for);
     }
 }
 
-/// Fails during an outage, which a client must not mistake for a busy lock.
-pub(crate) async fn ensure_store_responds(
-    state: &ServerState,
-    request: &CandidateRequest,
-) -> Result<(), Problem> {
-    with_store_deadline(request.final_deadline(), state.source.ping(&request.election)).await?
+/// Takes a permit for a connection that stays open, unless the process is short of file descriptors.
+pub(crate) fn try_reserve_connection(permits: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
+    let permit = Arc::clone(permits).try_acquire_owned().ok();
+    permit.filter(|_| has_room_for(DESCRIPTORS_PER_CANDIDATE))
 }
+
+/// Fails during an outage. Call this before telling a client that a lock is busy.
+pub(super) async fn ensure_store_responds(
+    store: &impl StoreProbe,
+    election: &ElectionName,
+    budget: TimeBudget,
+) -> Result<(), CandidateError> {
+    Ok(with_store_deadline(budget.final_deadline(), store.ping(election)).await??)
+}
+
+#[cfg(test)]
+mod tests;

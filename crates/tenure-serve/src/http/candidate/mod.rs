@@ -1,9 +1,69 @@
 //! A client that contends, from its request to its release.
+//!
+//! A candidate is one HTTP connection: it contends for as long as the connection lives. This process
+//! holds and renews the lease. The client does the work, and may act until the *deadline* that this
+//! port has promised it. It gets a later deadline with each *check*, a request on a second connection.
+//!
+//! ```text
+//!            PUT                                                           request.rs
+//!             │
+//!             v
+//!          Admitting ─── a queue is full, or its id is in use ──> error    admission.rs
+//!             │ admitted
+//!             v
+//!          Starting ──── no response from the store; a lock or ──> error   start.rs, slot.rs
+//!             │          job is not elected in time; slot taken
+//!             │ the response starts
+//!             v
+//!  ┌─────> Waiting ───── the client exits ─────────────────┐               task.rs
+//!  │          │ elected, as a lock or job already is       │
+//!  │          v                                            │
+//!  │       Leading                                         │               leading.rs
+//!  │          │ the client exits, or the lease is lost     │
+//!  │          v                                            v
+//!  └─────── Ending ───── the work has stopped ────────> Leaving            leading.rs, task.rs
+//! a campaign  │                                         withdraws at the store, and frees the id
+//! has lost    │ the client has a ticket, and may be working
+//! its lease   v
+//!         Abandoned: stops renewing without a release, and frees the id
+//! ```
+//!
+//! A client *exits* when it releases, dies, disconnects, reports a crash or stops checking
+//! (`client.rs`). Only a release, or the death of a process that this port watches, proves that its work
+//! has stopped. After any other exit it may still be working, so `Ending` goes on renewing the lease.
+//!
+//! **Invariant:** a tenure is released only after its work has stopped, or after the latest deadline
+//! that its client was promised.
+//!
+//! On a quorum, a client can ask for a *ticket*, with which it resumes its tenure at another port if
+//! this one fails. The HTTP API calls it a resume key. That port may promise a later deadline.
+//!
+//! **Invariant:** once a client may have a ticket, only its release or its death releases the tenure.
+//! Otherwise this port stops renewing, and the lease expires unless another port has taken it over.
 
-pub(crate) mod admission;
-pub(crate) mod registry;
-pub(crate) mod request;
-pub(crate) mod run_recorder;
-pub(crate) mod run_result;
-pub(crate) mod start;
-pub(crate) mod task;
+mod admission;
+mod client;
+mod error;
+mod leading;
+mod pending;
+pub(super) mod port_id;
+mod registration;
+mod registry;
+mod request;
+mod run_recorder;
+pub(super) mod run_result;
+pub(super) mod shutdown;
+mod slot;
+mod start;
+mod state;
+mod task;
+mod terms;
+mod timing;
+
+pub(super) use admission::{Priority, try_reserve_connection};
+pub(super) use error::CandidateError;
+pub(super) use request::{CandidateKey, CandidateRequest};
+pub(super) use start::contend;
+pub(super) use state::Candidates;
+pub(super) use terms::choose_ttl;
+pub(super) use timing::{WITHDRAW_TIMEOUT, with_store_deadline};

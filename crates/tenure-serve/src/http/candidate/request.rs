@@ -1,32 +1,21 @@
-//! Parses and validates the `PUT` request with which a client contends.
+//! Parses the `PUT` request with which a client contends. It does no I/O and reads no clock.
 
 use std::time::Duration;
 
-use hyper::StatusCode;
-use serde_json::{Value as Json, json};
 use tenure::Ticket;
-use tenure_core::{CandidateId, ElectionName, Moment, Value, WallTime, timing::Ttl};
-use tenure_quorum::clock;
-use tokio::time::{Instant, timeout_at};
+use tenure_core::{CandidateId, ElectionName, Value, WallTime, timing::Ttl};
 
-use crate::http::{
-    access::auth::Caller,
-    access::process::{ClaimedProcess, Process},
-    api::state::ServerState,
-    candidate::admission::start_limit::Admitted,
-    candidate::run_result::JobOptions,
-    store::reader::ElectionSource,
-    wire::problem::Problem,
-    wire::target::RequestTarget,
+use super::run_result::JobOptions;
+use crate::{
+    http::{
+        access::ClaimedProcess,
+        wire::{Problem, RequestTarget, parse},
+    },
+    json::millis,
 };
-use crate::json::millis;
 
-/// A lease must last this many election timeouts, to outlive a change of the quorum leader.
-const MIN_ELECTION_TIMEOUTS: u32 = 3;
-/// Upper limit of `hang_ms`, `wait_ms` and `timeout_ms`.
+/// Upper limit of `hang_ms`, `wait_ms` and `timeout_ms`. Without one, a deadline could overflow.
 const MAX_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long a request waits for the store, unless it has `timeout_ms`.
-pub(crate) const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 const PARAMETERS: [&str; 24] = [
     "ttl_ms",
@@ -55,169 +44,207 @@ const PARAMETERS: [&str; 24] = [
     "service",
 ];
 
+/// Identifies a candidate at this port.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CandidateKey {
+    pub(crate) election: ElectionName,
+    pub(crate) id: CandidateId,
+}
+
 /// One client's request to lead.
 #[derive(Debug)]
 pub(crate) struct CandidateRequest {
-    pub(crate) election: ElectionName,
-    pub(crate) id: CandidateId,
-    pub(crate) value: String,
-    pub(crate) ttl: Ttl,
-    pub(crate) priority: i32,
-    pub(crate) rank: u64,
-    /// The client's work ends with this process.
-    pub(crate) process: Option<Process>,
-    /// Set if the client sends checks (requests for its remaining lease time). The client counts as
-    /// gone after this long without a check.
-    pub(crate) hang_timeout: Option<Duration>,
-    /// If set, the response starts only when the client leads, and the request fails after this
-    /// long.
-    pub(crate) wait_timeout: Option<Duration>,
-    /// The client leads only if this slot is not taken.
-    pub(crate) slot: Option<Value>,
-    /// Set if the client does not know the exact slot of its work, which then lies between this
-    /// slot and `slot`, inclusive.
-    pub(crate) earliest_slot: Option<Value>,
-    /// The work's tick came after this time, so a slot that was taken earlier was not for it.
-    pub(crate) tick_after: Option<WallTime>,
-    /// The wait ends as soon as another candidate has taken the slot.
-    pub(crate) skips_if_taken: bool,
-    pub(crate) job: JobOptions,
-    /// Whether check responses include a ticket, with which the client can resume its tenure on
-    /// another port.
-    pub(crate) wants_ticket: bool,
-    /// The ticket for a tenure that the client had on another port.
-    pub(crate) ticket: Option<Ticket>,
-    /// With `grant=true`: when the request arrived. The validity in the first response line counts
-    /// from this time.
-    pub(crate) validity_start: Option<Moment>,
+    pub(super) key: CandidateKey,
+    pub(super) purpose: Purpose,
+    pub(super) value: String,
+    pub(super) priority: i32,
+    pub(super) rank: u64,
+    /// `None` asks for the default.
+    pub(super) ttl: Option<Ttl>,
+    pub(super) process_watch: ProcessWatch,
+    /// `None` if the client sends no checks, and takes its deadlines from the response's lines instead.
+    pub(super) checks: Option<Checks>,
+    pub(super) job_options: JobOptions,
     /// The client will report the result of its work.
-    pub(crate) reports_run: bool,
-    /// The work is a service. A release with a result says that it has finished or failed.
-    pub(crate) is_service: bool,
-    /// The client sent `timeout_ms`, so it tries other ports when this port has no quorum.
-    pub(crate) fails_over: bool,
-    /// The request fails unless the store has responded by this time.
-    pub(crate) store_deadline: Instant,
+    pub(super) promises_result: bool,
+    /// How long to wait for the store. A client that sets this tries another port afterwards.
+    pub(super) timeout: Option<Duration>,
 }
 
-/// Fails with 503 if the store has not responded by the deadline.
-pub(crate) async fn with_store_deadline<T>(
-    deadline: Instant,
-    response: impl Future<Output = T>,
-) -> Result<T, Problem> {
-    timeout_at(deadline, response).await.map_err(|_| store_timed_out())
+/// What a client asks for. A lock or a job is a *single attempt*: its response starts only once it
+/// leads, it fails after `wait`, and it has at most one tenure.
+#[derive(Debug, PartialEq)]
+pub(super) enum Purpose {
+    /// Contends until the client leaves, through any number of tenures.
+    Campaign {
+        /// The work is a service, so a release with a result says that it has finished or failed.
+        is_service: bool,
+        /// Resumes the tenure that the client had at another port.
+        ticket: Option<Ticket>,
+    },
+    Lock {
+        wait: Duration,
+    },
+    /// Leads only if it can also take its slot.
+    Job {
+        wait: Duration,
+        slot: SlotRequest,
+    },
 }
 
-pub(crate) fn store_timed_out() -> Problem {
-    Problem::no_quorum("the store did not respond to this port in time")
+/// The period, tick or version for which a job runs once.
+#[derive(Debug, PartialEq)]
+pub(super) struct SlotRequest {
+    pub(super) name: Value,
+    /// Some schedulers do not tell a job its tick. Its slot then lies between this one and `name`.
+    pub(super) earliest: Option<Value>,
+    /// The tick came after this time, so a slot that was taken before then was for another tick.
+    pub(super) tick_after: Option<WallTime>,
+    /// The wait ends as soon as another candidate has taken the slot.
+    pub(super) skips_if_taken: bool,
 }
 
-/// `GET /v1`: lists the supported features. A client sends only listed parameters, since others are
-/// refused.
-pub(crate) fn capabilities(state: &ServerState) -> Json {
-    let mut features = Vec::new();
-    if state.ensure_candidates_supported().is_ok() {
-        features.extend(["candidates", "pid", "hang_ms", "wait_ms", "slot"]);
-        features.extend(["grant", "port", "timeout_ms", "result", "slot_since", "jobs", "service"]);
-        features.push("crashed");
+/// Whether to watch the client's process, whose death then proves that the work has stopped.
+#[derive(Debug)]
+pub(super) enum ProcessWatch {
+    Never,
+    IfPossible(ClaimedProcess),
+    /// The request fails if the process cannot be watched.
+    Required(Option<ClaimedProcess>),
+}
+
+/// The options of a client that sends checks.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Checks {
+    /// The client counts as gone after this long without a check.
+    pub(super) hang_timeout: Option<Duration>,
+    /// Each check returns a ticket.
+    pub(super) wants_ticket: bool,
+    /// The first line of the response promises a deadline, which saves the first check.
+    pub(super) wants_grant: bool,
+}
+
+impl CandidateKey {
+    pub(crate) fn parse(election: &str, id: &str) -> Result<Self, Problem> {
+        Ok(Self { election: parse("election", election)?, id: parse("id", id)? })
     }
-    if state.uses_quorum() {
-        features.extend(["resume", "late_result", "release"]);
-    }
-    json!({ "version": env!("CARGO_PKG_VERSION"), "store": state.store_kind(), "can": features })
 }
 
 impl CandidateRequest {
-    /// Waits for admission, because parsing already asks the node and opens the client's pidfd.
-    pub(crate) async fn parse(
-        state: &ServerState,
-        (election, id): (ElectionName, CandidateId),
+    /// Only a quorum supports tickets.
+    pub(crate) fn parse(
+        key: CandidateKey,
         target: &RequestTarget,
-        caller: Caller,
-    ) -> Result<(Self, Admitted), Problem> {
-        let received_at = clock::moment();
+        is_quorum: bool,
+        now: WallTime,
+    ) -> Result<Self, Problem> {
         target.allow_only(&PARAMETERS)?;
-        let tick_after = target.value("slot_since_ms")?;
-        let tick_after = tick_after.map(|ms| clock::wall_time().before(Duration::from_millis(ms)));
-        let timeout = parse_duration(target, "timeout_ms")?;
-        let store_deadline = Instant::now() + timeout.unwrap_or(STORE_TIMEOUT);
         let ticket: Option<Ticket> = target.value("resume")?;
-        if ticket.is_some() && !state.uses_quorum() {
-            return Err(Problem::unsupported_by_store(
-                "a tenure there ends with the port that holds it",
-            ));
+        if ticket.is_some() && !is_quorum {
+            let reason = "a tenure there ends with the port that holds it";
+            return Err(Problem::unsupported_by_store(reason));
         }
-        let admitted = state.admission.admit(ticket.is_some(), store_deadline).await?;
-        let ttl = match ticket {
-            Some(ticket) => ticket.ttl,
-            None => with_store_deadline(store_deadline, resolve_ttl(state, target)).await??,
-        };
-        let process = find_client_process(target, caller).await?;
-        let sends_checks = target.value("checks")?.unwrap_or(false);
-        let hang_timeout = parse_duration(target, "hang_ms")?;
-        let wants_ticket = ticket.is_some() || target.value("resumable")?.unwrap_or(false);
-        let wants_grant = target.value("grant")?.unwrap_or(false);
-        if !sends_checks && (hang_timeout.is_some() || wants_ticket || wants_grant) {
-            let reason =
-                "hang_ms, grant, resumable and resume are for a client that checks its lease";
-            return Err(Problem::bad_request("the request lacks checks=true", reason, "add it"));
-        }
-        // Without a watched process, only missing checks show that the client is gone.
-        let hang_timeout =
-            hang_timeout.filter(|_| process.is_some()).unwrap_or_default().max(ttl.get());
-        // A client that resumes its tenure here may repeat its whole original request. It has
-        // already waited and taken its slot, so those parameters are ignored.
-        let earliest_slot = parse_slot(target, "slot_since")?;
-        let slot = parse_slot(target, "slot")?.filter(|_| ticket.is_none());
-        let wait_timeout = parse_duration(target, "wait_ms")?.filter(|_| ticket.is_none());
-        let is_single_attempt = wait_timeout.is_some() || slot.is_some();
-        let request = Self {
-            value: target.text("value").unwrap_or(id.as_str()).to_owned(),
-            election,
-            id,
-            ttl,
+        Ok(Self {
+            timeout: parse_duration(target, "timeout_ms")?,
+            ttl: ticket.map_or_else(|| parse_ttl(target), |ticket| Ok(Some(ticket.ttl)))?,
+            process_watch: parse_process_watch(target)?,
+            checks: parse_checks(target, ticket.is_some(), is_quorum)?,
+            purpose: parse_purpose(target, ticket, now)?,
+            value: target.text("value").unwrap_or(key.id.as_str()).to_owned(),
+            key,
             priority: target.value("priority")?.unwrap_or(0),
             rank: target.value("rank")?.unwrap_or(0),
-            process,
-            hang_timeout: sends_checks.then_some(hang_timeout),
-            wait_timeout: wait_timeout.or(slot.as_ref().map(|_| Duration::ZERO)),
-            earliest_slot: earliest_slot
-                .filter(|since| slot.as_ref().is_some_and(|slot| since.as_str() < slot.as_str())),
-            slot,
-            tick_after,
-            skips_if_taken: target.value("skip_if_taken")?.unwrap_or(false),
-            job: JobOptions::parse(target)?,
-            wants_ticket: wants_ticket && state.uses_quorum(),
-            ticket,
-            validity_start: wants_grant.then_some(received_at),
-            reports_run: target.value("run")?.unwrap_or(false)
-                && (is_single_attempt || ticket.is_some()),
-            is_service: target.value("service")?.unwrap_or(false) && !is_single_attempt,
-            fails_over: timeout.is_some(),
-            store_deadline,
-        };
-        Ok((request, admitted))
+            job_options: JobOptions::parse(target)?,
+            promises_result: target.flag("run")?,
+        })
     }
 
-    /// When the client expects a response at the latest.
-    pub(crate) fn final_deadline(&self) -> Instant {
-        self.store_deadline + self.wait_timeout.unwrap_or_default()
+    /// How long a single attempt may wait. `None` for a campaign.
+    pub(super) fn wait(&self) -> Option<Duration> {
+        match self.purpose {
+            Purpose::Campaign { .. } => None,
+            Purpose::Lock { wait } | Purpose::Job { wait, .. } => Some(wait),
+        }
     }
 
-    /// Whether this is a single attempt that may wait.
-    pub(crate) fn may_wait(&self) -> bool {
-        self.wait_timeout > Some(Duration::ZERO)
+    pub(super) fn is_single_attempt(&self) -> bool {
+        self.wait().is_some()
     }
 
-    pub(crate) fn not_elected(&self) -> Problem {
-        Problem::new(
-            StatusCode::CONFLICT,
-            "not_elected",
-            format!("{} is not the leader of {}", self.id, self.election),
-            "another candidate leads, or no candidate may lead at the moment",
-            "skip the work, or try again later",
-        )
+    pub(super) fn ticket(&self) -> Option<Ticket> {
+        if let Purpose::Campaign { ticket, .. } = self.purpose { ticket } else { None }
     }
+
+    pub(super) fn slot(&self) -> Option<&SlotRequest> {
+        if let Purpose::Job { slot, .. } = &self.purpose { Some(slot) } else { None }
+    }
+
+    /// Whether the client has other ports to try when this one cannot reach its store.
+    pub(super) fn fails_over(&self) -> bool {
+        self.timeout.is_some()
+    }
+}
+
+fn parse_purpose(
+    target: &RequestTarget,
+    ticket: Option<Ticket>,
+    now: WallTime,
+) -> Result<Purpose, Problem> {
+    let tick_age = target.value("slot_since_ms")?.map(Duration::from_millis);
+    let earliest = parse_slot(target, "slot_since")?;
+    let (slot, wait) = (parse_slot(target, "slot")?, parse_duration(target, "wait_ms")?);
+    let (skips_if_taken, is_service) = (target.flag("skip_if_taken")?, target.flag("service")?);
+    // A client that resumes its tenure may repeat its whole original request. It has already waited and
+    // taken its slot, so it continues as a campaign.
+    Ok(match (ticket, slot, wait) {
+        (Some(_), ..) | (None, None, None) => Purpose::Campaign { is_service, ticket },
+        (None, None, Some(wait)) => Purpose::Lock { wait },
+        (None, Some(name), wait) => {
+            let earliest = earliest.filter(|earliest| earliest.as_str() < name.as_str());
+            let tick_after = tick_age.map(|age| now.before(age));
+            let slot = SlotRequest { name, earliest, tick_after, skips_if_taken };
+            Purpose::Job { wait: wait.unwrap_or_default(), slot }
+        }
+    })
+}
+
+fn parse_checks(
+    target: &RequestTarget,
+    has_ticket: bool,
+    is_quorum: bool,
+) -> Result<Option<Checks>, Problem> {
+    let sends_checks = target.flag("checks")?;
+    let hang_timeout = parse_duration(target, "hang_ms")?;
+    let wants_ticket = has_ticket || target.flag("resumable")?;
+    let wants_grant = target.flag("grant")?;
+    if !sends_checks && (hang_timeout.is_some() || wants_ticket || wants_grant) {
+        let reason = "hang_ms, grant, resumable and resume are for a client that checks its lease";
+        return Err(Problem::bad_request("the request lacks checks=true", reason, "add it"));
+    }
+    let wants_ticket = wants_ticket && is_quorum;
+    Ok(sends_checks.then_some(Checks { hang_timeout, wants_ticket, wants_grant }))
+}
+
+fn parse_process_watch(target: &RequestTarget) -> Result<ProcessWatch, Problem> {
+    let start_ticks = target.value("pid_started")?;
+    let host = target.text("pid_host").map(str::to_owned);
+    let claim = target.value("pid")?.map(|pid| ClaimedProcess { pid, start_ticks, host });
+    match target.text("ends") {
+        None => Ok(claim.map_or(ProcessWatch::Never, ProcessWatch::IfPossible)),
+        Some("lease") => Ok(ProcessWatch::Never),
+        Some("process") => Ok(ProcessWatch::Required(claim)),
+        Some(other) => {
+            let title = format!("invalid value {other:?} for ends");
+            let hint = "ends=process or ends=lease";
+            Err(Problem::bad_request(title, "work ends with your process, or with the lease", hint))
+        }
+    }
+}
+
+fn parse_ttl(target: &RequestTarget) -> Result<Option<Ttl>, Problem> {
+    let hint = "omit ttl_ms to get the default lease";
+    let ttl = target.value("ttl_ms")?.map(|ms| Ttl::new(Duration::from_millis(ms))).transpose();
+    ttl.map_err(|error| Problem::bad_request("invalid lease", error, hint))
 }
 
 fn parse_duration(target: &RequestTarget, name: &str) -> Result<Option<Duration>, Problem> {
@@ -239,58 +266,68 @@ fn parse_slot(target: &RequestTarget, name: &str) -> Result<Option<Value>, Probl
     }
 }
 
-pub(crate) async fn resolve_ttl(
-    state: &ServerState,
-    target: &RequestTarget,
-) -> Result<Ttl, Problem> {
-    let hint = "omit ttl_ms to get the default lease";
-    let ttl = target.value("ttl_ms")?.map(|ms| Ttl::new(Duration::from_millis(ms))).transpose();
-    let ttl = ttl.map_err(|error| Problem::bad_request("invalid lease", error, hint))?;
-    let min_ttl = match state.source.source()? {
-        ElectionSource::Quorum(client) => {
-            let status = client.cluster().await?.status;
-            // The election timeout is adaptive. A lease that fits only its current value would be
-            // refused later.
-            status.longest_election_timeout.or(status.election_timeout)
-        }
-        // Connecting fails if the store cannot support this TTL.
-        ElectionSource::External(..) => None,
-    };
-    let min_ttl = min_ttl.unwrap_or_default() * MIN_ELECTION_TIMEOUTS;
-    let default_ttl = || Ttl::new(min_ttl).unwrap_or(Ttl::DEFAULT).max(Ttl::DEFAULT);
-    let ttl = ttl.unwrap_or_else(default_ttl);
-    if ttl.get() < min_ttl {
-        let reason = "the quorum may need longer to replace a leader that went silent";
-        let hint = format!("ttl_ms={} or more", millis(min_ttl));
-        return Err(Problem::bad_request(
-            format!("a lease of {ttl} is too short here"),
-            reason,
-            hint,
-        ));
+#[cfg(test)]
+impl CandidateRequest {
+    /// The request of a candidate in the election `e`.
+    pub(super) fn for_test(id: &str, query: &str) -> Result<Self, Problem> {
+        let target = RequestTarget::from_uri(&format!("/?{query}").parse().unwrap())?;
+        Self::parse(CandidateKey::parse("e", id)?, &target, true, WallTime::from_micros(9_000_000))
     }
-    Ok(ttl)
 }
 
-/// The process with which the client's work ends, if this port can watch it.
-async fn find_client_process(
-    target: &RequestTarget,
-    caller: Caller,
-) -> Result<Option<Process>, Problem> {
-    let start_ticks = target.value("pid_started")?;
-    let host = target.text("pid_host").map(str::to_owned);
-    let claim = target.value("pid")?.map(|pid| ClaimedProcess { pid, start_ticks, host });
-    let find = || Process::from_connection(caller.peer, caller.local, claim.clone());
-    match target.text("ends") {
-        None if claim.is_some() => Ok(find().await.ok()),
-        None | Some("lease") => Ok(None),
-        Some("process") => find().await.map(Some).map_err(|reason| {
-            let title = "this server cannot watch your process";
-            Problem::bad_request(title, reason, "omit ends: then the lease expires")
-        }),
-        Some(other) => {
-            let title = format!("invalid value {other:?} for ends");
-            let hint = "ends=process or ends=lease";
-            Err(Problem::bad_request(title, "work ends with your process, or with the lease", hint))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parameters_select_the_purpose() {
+        let ms = Duration::from_millis;
+        const TICKET: &str = "a-1-7-1388";
+        let ticket: Ticket = TICKET.parse().unwrap();
+        let campaign = |is_service, ticket| Purpose::Campaign { is_service, ticket };
+        let job = |wait, earliest: Option<&str>, tick_after| {
+            let (name, earliest) =
+                (Value::new("5").unwrap(), earliest.map(|it| Value::new(it).unwrap()));
+            Purpose::Job {
+                wait,
+                slot: SlotRequest { name, earliest, tick_after, skips_if_taken: false },
+            }
+        };
+        for (query, expected) in [
+            ("", campaign(false, None)),
+            ("service=true&run=true&slot_since=4", campaign(true, None)),
+            ("wait_ms=0", Purpose::Lock { wait: ms(0) }),
+            ("wait_ms=70&service=true", Purpose::Lock { wait: ms(70) }),
+            ("slot=5", job(ms(0), None, None)),
+            ("slot=5&wait_ms=70&slot_since=4", job(ms(70), Some("4"), None)),
+            (
+                "slot=5&slot_since=5&slot_since_ms=2000",
+                job(ms(0), None, Some(WallTime::from_micros(7_000_000))),
+            ),
+            (
+                &format!("slot=5&wait_ms=70&checks=true&resume={TICKET}"),
+                campaign(false, Some(ticket)),
+            ),
+        ] {
+            assert_eq!(
+                CandidateRequest::for_test("a", query).unwrap().purpose,
+                expected,
+                "{query}"
+            );
+        }
+    }
+
+    #[test]
+    fn invalid_request_names_its_fault() {
+        for (query, title) in [
+            ("wait=5", "unknown parameter \"wait\""),
+            ("wait_ms=86400001", "wait_ms is too long"),
+            ("slot=", "invalid slot"),
+            ("ttl_ms=0", "invalid lease"),
+            ("grant=true", "the request lacks checks=true"),
+            ("ends=never", "invalid value \"never\" for ends"),
+        ] {
+            assert_eq!(CandidateRequest::for_test("a", query).unwrap_err().title, title);
         }
     }
 }

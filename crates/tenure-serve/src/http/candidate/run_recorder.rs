@@ -1,143 +1,106 @@
-//! Reports the work of HTTP clients that make a single attempt to lead: as a run of a job, or else
-//! as the use of a lock.
+//! Records a tenure's work in the store: as a run of a job, or else as the use of a lock.
 //!
-//! A run that starts and gets no result counts as lost. So the start is recorded only for a client
-//! that has promised a result (`run=true`). A failure to record never affects the tenure.
+//! A run that starts and gets no result counts as lost. So the start is recorded only for a single
+//! attempt that has promised a result (`run=true`). A failure to record never affects the tenure.
 //!
-//! **Invariant:** with `create_job=false`, nothing is written until a read has shown that the job exists.
+//! The kind of request does not settle whether its election is a job: a program may take a lock on the
+//! name of a job that `tenure run` also starts. It then sends `create_job=false`, which means that its
+//! work is a run only if the store already has that job.
+//!
+//! **Invariant:** with `create_job=false`, no run is written until a read has shown that the job exists.
 //! A lock that became a job would never run again, so the alarm for its failure would never end.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
-use tenure::{ElectionName, Elector, Error, Lead, StoreError, Token, job::driver};
+use tenure::{Elector, Error, Lead, StoreError, job::driver};
 use tenure_core::{
     Backoff,
     work::{Run, WorkReport},
 };
 use tenure_quorum::clock;
 use tokio::{
-    sync::{oneshot, watch},
+    sync::oneshot,
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use crate::http::{
-    candidate::request::CandidateRequest,
-    candidate::run_result::{JobOptions, ReportedResult, find_run},
+use super::{
+    pending::PendingResults,
+    request::CandidateRequest,
+    run_result::{JobOptions, ReportedResult, find_run},
 };
 
-/// Timeout for reading a job's record.
+/// Timeout for reading a job's record. The release waits for that read, so it is shorter than the
+/// client's timeout for a request.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// After the release, a read that has failed is repeated for this long.
+/// After the release, a read that has failed is repeated for this long, which outlasts a failover of
+/// the database.
 const LATE_READ_TIME: Duration = Duration::from_secs(300);
+/// Nobody waits for those reads, so they are spaced widely to spare a store that is recovering.
 const LATE_READ_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 
-/// The results that clients have reported, and the store has not confirmed yet.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct PendingResults(watch::Sender<BTreeSet<(ElectionName, Token)>>);
-
-impl PendingResults {
-    /// Waits for their delivery, and warns of each one that is left after `limit`.
-    pub(crate) async fn flush(&self, limit: Duration) {
-        let count = self.0.borrow().len();
-        if count > 0 && !limit.is_zero() {
-            // A container or a systemd unit kills this process with its command.
-            tracing::warn!(
-                count,
-                ?limit,
-                "waiting to record the results of runs, which are lost if the agent is killed"
-            );
-        }
-        drop(timeout(limit, self.0.subscribe().wait_for(BTreeSet::is_empty)).await);
-        for (election, token) in self.0.borrow().iter() {
-            tracing::warn!(%election, token = token.get(), "exiting without recording the result, so the run counts as lost");
-        }
-    }
-
-    fn add(&self, lead: &Lead) -> PendingResult {
-        let key = (lead.election().clone(), lead.token());
-        self.0.send_modify(|results| _ = results.insert(key.clone()));
-        PendingResult { results: self.clone(), key }
-    }
-}
-
-/// Lists a result as pending until it is dropped.
-struct PendingResult {
-    results: PendingResults,
-    key: (ElectionName, Token),
-}
-
-impl Drop for PendingResult {
-    fn drop(&mut self) {
-        self.results.0.send_modify(|results| _ = results.remove(&self.key));
-    }
+/// How to record the work of a tenure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum WorkKind {
+    Job,
+    Lock,
+    /// It depends on whether the job exists, and the store has not responded.
+    Unknown,
 }
 
 /// Records the run of one tenure.
-pub(crate) struct RunRecorder {
+pub(super) struct RunRecorder {
     lead: Lead,
     run: Run,
     options: JobOptions,
     /// The tenure began on another port, so only the stored record has the run's slot and start
     /// time.
     is_resumed: bool,
-    /// Whether the election was a job at the start. It closes without a value if that was not read.
-    was_job: oneshot::Receiver<bool>,
+    /// Whether the job existed at the start. It closes without a value if that was not read.
+    job_existed: oneshot::Receiver<bool>,
 }
 
 impl RunRecorder {
     /// Sends the first report in the background, so that the work does not wait for it.
-    pub(crate) fn start(lead: Lead, request: &CandidateRequest, elector: &Elector) -> Self {
-        let slot = request.slot.as_ref().map_or("", |slot| slot.as_str());
-        let run = Run::start(slot, 1, request.id.as_str(), lead.token(), clock::wall_time());
-        let (was_job_tx, was_job) = oneshot::channel();
-        if request.wait_timeout.is_some() {
-            let run = request.reports_run.then(|| run.clone());
-            tokio::spawn(record_start(elector.clone(), lead.clone(), run, request.job, was_job_tx));
+    pub(super) fn start(lead: Lead, request: &CandidateRequest, elector: &Elector) -> Self {
+        let slot = request.slot().map_or("", |slot| slot.name.as_str());
+        let run = Run::start(slot, 1, request.key.id.as_str(), lead.token(), clock::wall_time());
+        let (options, (sender, job_existed)) = (request.job_options, oneshot::channel());
+        if request.is_single_attempt() {
+            let run = request.promises_result.then(|| run.clone());
+            tokio::spawn(record_start(elector.clone(), lead.clone(), run, options, sender));
         }
-        Self { lead, run, options: request.job, is_resumed: request.ticket.is_some(), was_job }
+        Self { lead, run, options, is_resumed: request.ticket().is_some(), job_existed }
     }
 
-    /// Records the end of the run. Call this before the tenure is released. A run whose tenure ends
-    /// without a result counts as lost.
-    pub(crate) async fn finish(
-        self,
-        result: Option<ReportedResult>,
+    /// Records the end of the run. Call this before the tenure is released. If the store does not
+    /// respond, the attempts go on in the background.
+    pub(super) async fn finish(
+        mut self,
+        result: ReportedResult,
         elector: &Elector,
         results: &PendingResults,
     ) {
-        let Self { lead, mut run, options, is_resumed, was_job } = self;
-        let Some(result) = result else { return };
-        let pending = results.add(&lead);
-        let (ended_at, deadline) = (clock::wall_time(), Instant::now() + READ_TIMEOUT);
-        let mut is_job = options.creates_job;
-        if !is_job && let Ok(Ok(was_job)) = timeout_at(deadline, was_job).await {
-            if !was_job {
-                return;
-            }
-            is_job = true;
-        }
-        if is_resumed || !options.creates_job {
-            match timeout_at(deadline, elector.job(lead.election().as_str())).await {
-                Ok(Ok(Some(job))) => {
-                    (is_job, run) = (true, find_run(&job, run.token).cloned().unwrap_or(run));
+        let (pending, ended_at) = (results.add(&self.lead), clock::wall_time());
+        let kind = self.read_kind_and_run(elector).await;
+        let (lead, report) = (self.lead, self.options.end_report(self.run, result, ended_at));
+        match kind {
+            WorkKind::Lock => return,
+            WorkKind::Job => {
+                let Err(error) = driver::record(elector, &lead, report.clone()).await else {
+                    return;
+                };
+                let is_retried = matches!(error, StoreError::Unavailable { .. });
+                tracing::warn!(election = %lead.election(), %error, is_retried, "could not record the result of a run");
+                if !is_retried {
+                    return;
                 }
-                Ok(Ok(None)) if !options.creates_job => return,
-                _ => {}
             }
-        }
-        let report = options.end_report(run, result, ended_at);
-        if is_job {
-            let Err(error) = driver::record(elector, &lead, report.clone()).await else { return };
-            let is_retried = matches!(error, StoreError::Unavailable { .. });
-            tracing::warn!(election = %lead.election(), %error, is_retried, "could not record the result of a run");
-            if !is_retried {
-                return;
-            }
+            WorkKind::Unknown => {}
         }
         let elector = elector.clone();
         tokio::spawn(async move {
             let _pending = pending;
-            if !is_job && !turns_out_to_be_job(&elector, lead.election()).await {
+            if kind == WorkKind::Unknown && !turns_out_to_be_job(&elector, &lead).await {
                 return;
             }
             match driver::record_late(&elector, &lead, report).await {
@@ -148,10 +111,37 @@ impl RunRecorder {
             }
         });
     }
+
+    /// Decides how to record the work. If that takes a read, it also adopts the stored start of the run.
+    async fn read_kind_and_run(&mut self, elector: &Elector) -> WorkKind {
+        let (creates_job, deadline) = (self.options.creates_job, Instant::now() + READ_TIMEOUT);
+        if creates_job && !self.is_resumed {
+            return WorkKind::Job;
+        }
+        let mut kind = WorkKind::Job;
+        if !creates_job {
+            match timeout_at(deadline, &mut self.job_existed).await {
+                Ok(Ok(true)) => {}
+                Ok(Ok(false)) => return WorkKind::Lock,
+                _ => kind = WorkKind::Unknown,
+            }
+        }
+        match timeout_at(deadline, elector.job(self.lead.election().as_str())).await {
+            Ok(Ok(Some(job))) => {
+                if let Some(stored) = find_run(&job, self.run.token) {
+                    self.run = stored.clone();
+                }
+                WorkKind::Job
+            }
+            Ok(Ok(None)) if !creates_job => WorkKind::Lock,
+            _ => kind,
+        }
+    }
 }
 
 /// Reads the election's record until the store responds. False if it refuses, or never does.
-async fn turns_out_to_be_job(elector: &Elector, election: &ElectionName) -> bool {
+async fn turns_out_to_be_job(elector: &Elector, lead: &Lead) -> bool {
+    let election = lead.election();
     let (mut backoff, deadline) = (LATE_READ_BACKOFF, Instant::now() + LATE_READ_TIME);
     loop {
         let error = match elector.job(election.as_str()).await {
@@ -166,29 +156,29 @@ async fn turns_out_to_be_job(elector: &Elector, election: &ElectionName) -> bool
     }
 }
 
+/// Records the start of `run`, or else that the election is a lock.
 async fn record_start(
     elector: Elector,
     lead: Lead,
     run: Option<Run>,
     options: JobOptions,
-    was_job: oneshot::Sender<bool>,
+    job_existed: oneshot::Sender<bool>,
 ) {
     let mut report = WorkReport::Lock;
     if let Some(run) = run {
-        let mut deadline = options.deadline;
-        let mut is_job = options.creates_job;
-        if (!is_job || options.next_run.is_some())
+        let mut exists = None;
+        if (!options.creates_job || options.next_run.is_some())
             && let Ok(Ok(job)) = timeout(READ_TIMEOUT, elector.job(lead.election().as_str())).await
         {
-            // The tenure may have ended without a result.
-            let _ = was_job.send(job.is_some());
-            is_job |= job.is_some();
-            // A first run that hangs must become overdue, too.
-            if job.is_none() {
-                deadline = options.deadline_after(Duration::ZERO);
-            }
+            exists = Some(job.is_some());
+            // This fails if the tenure has already ended without a result.
+            let _ = job_existed.send(job.is_some());
         }
-        if is_job {
+        if options.creates_job || exists == Some(true) {
+            // Only a success moves a deadline, so a first run must set one, or it could hang unnoticed.
+            let is_first = exists == Some(false);
+            let deadline =
+                if is_first { options.deadline_after(Duration::ZERO) } else { options.deadline };
             report = WorkReport::JobRun { run, deadline };
         }
     }

@@ -9,19 +9,20 @@ use tenure_core::{
 };
 use tenure_quorum::wire::ElectionDetail;
 
-use crate::http::{wire::problem::Problem, wire::target::RequestTarget};
+use crate::http::wire::{Problem, RequestTarget};
 
 /// How a client says that its work ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReportedResult {
     Ok,
     Failed,
-    /// The work took place, which meets the deadline. Its outcome is hidden from the client.
+    /// The work took place, but the client's framework does not tell it the outcome. The job is then not
+    /// overdue.
     Unknown,
 }
 
 impl ReportedResult {
-    pub(crate) fn service_end(self) -> ServiceEnd {
+    pub(super) fn service_end(self) -> ServiceEnd {
         match self {
             Self::Ok | Self::Unknown => ServiceEnd::Finished,
             Self::Failed => ServiceEnd::Failed,
@@ -39,6 +40,7 @@ pub(crate) fn read_result(
         (Some("ok"), None) => Ok(Some(ReportedResult::Ok)),
         (Some("unknown"), None) => Ok(Some(ReportedResult::Unknown)),
         (Some("failed"), error) => {
+            // The client chooses this text, so its length in the log is limited.
             let error: String = error.unwrap_or_default().chars().take(200).collect();
             tracing::info!(%election, ?error, "client reported a failed run");
             Ok(Some(ReportedResult::Failed))
@@ -54,9 +56,10 @@ pub(crate) fn read_result(
 /// What a request says about the job that its run belongs to.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct JobOptions {
-    pub(crate) deadline: Deadline,
-    /// The time from this run's tick to the next one.
-    pub(crate) next_run: Option<Duration>,
+    /// When the job becomes overdue, counted from its last success.
+    pub(super) deadline: Deadline,
+    /// The time from this run's tick to the next one. It sets the deadline if the client gave none.
+    pub(super) next_run: Option<Duration>,
     /// If false, the run is recorded only if the election is a job already.
     pub(crate) creates_job: bool,
 }
@@ -76,7 +79,8 @@ impl JobOptions {
         })
     }
 
-    pub(crate) fn deadline_after(self, duration: Duration) -> Deadline {
+    /// The job's deadline after a run that succeeded, and took this long.
+    pub(super) fn deadline_after(self, duration: Duration) -> Deadline {
         self.next_run.map_or(self.deadline, |interval| Deadline::for_next_tick(interval, duration))
     }
 

@@ -7,7 +7,8 @@ use tenure_quorum::clock;
 
 use crate::json::rfc3339;
 
-/// An agent may never see the end of a lock, so the table starts afresh at this size.
+/// An agent may never see the end of a lock, so entries can pile up. The table is emptied at this size,
+/// which is far more than a port has leaders.
 const MAX_ELECTIONS: usize = 1 << 16;
 
 #[derive(Debug)]
@@ -15,6 +16,7 @@ struct LastLeader {
     id: CandidateId,
     token: Token,
     since: WallTime,
+    /// When this process last saw it lead.
     seen: WallTime,
 }
 
@@ -37,8 +39,8 @@ impl LastLeaders {
         }
     }
 
-    /// A node reports every change, so its leader still led at `confirmed_at`, the node's last
-    /// contact with a quorum.
+    /// `confirmed_at` is the node's last contact with a quorum. A node reports every change, so the leader
+    /// still led at that time, even if this process saw it last before then.
     pub(crate) fn to_json(&self, election: &ElectionName, confirmed_at: Option<WallTime>) -> Value {
         let last = self.0.lock().get(election).map(|LastLeader { id, token, since, seen }| {
             let seen = confirmed_at.map_or(*seen, |at| at.max(*seen));

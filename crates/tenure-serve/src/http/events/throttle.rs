@@ -1,9 +1,9 @@
-//! Throttles the requests with which readers list all elections.
+//! Throttles the requests with which streams list all elections.
 //!
-//! When very many elections change at once, all readers miss events and list everything, page by
+//! When very many elections change at once, all streams miss events and list everything, page by
 //! page. For each page the node scans all its elections, on the thread that renews leases.
 //!
-//! **Invariant:** long listings take at most a quarter of the node's time, however many readers
+//! **Invariant:** long listings take at most a quarter of the node's time, however many streams
 //! there are.
 
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// After a long page, the next request waits this many times as long as that page took.
+/// After a page of a long listing, the next request waits this many times as long as that page took.
+/// That leaves three quarters of the time to other work.
 const COOLDOWN_FACTOR: u32 = 3;
 
 /// Runs one request at a time, in arrival order.
@@ -21,7 +22,8 @@ const COOLDOWN_FACTOR: u32 = 3;
 pub(super) struct ListThrottle(Arc<Mutex<()>>);
 
 impl ListThrottle {
-    /// Waits for the lock, then runs the request.
+    /// Waits for the earlier requests, then runs this one. `is_long` says whether its response is one of
+    /// several pages.
     pub(super) async fn run<T>(
         &self,
         request: impl Future<Output = T>,

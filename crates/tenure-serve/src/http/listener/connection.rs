@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use hyper::{Request, StatusCode, body::Incoming, server::conn::http1, service::service_fn};
+use hyper::{Request, body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustix::net::sockopt;
 use tenure_quorum::tls::Certificate;
@@ -21,14 +21,14 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-use crate::accept::serve_http1;
-use crate::http::{
-    access::auth::Caller,
-    api::operator::CertificateName,
-    api::routes::{self, ListenerState},
-    listener::connection_limit::{ConnectionPermit, TrackedBody},
-    wire::body::READ_TIMEOUT,
-    wire::problem::Problem,
+use super::connection_limit::{ConnectionPermit, TrackedBody};
+use crate::{
+    accept::serve_http1,
+    http::{
+        access::{Caller, CertificateName},
+        api::{self, ListenerState},
+        wire::{ErrorCode, Problem, READ_TIMEOUT},
+    },
 };
 
 /// Maximum time between requests. Load balancers keep idle connections for a minute, so a shorter
@@ -37,22 +37,25 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time limit for sending an overload response. It is short, because other clients are waiting for
 /// their overload responses too.
 const REJECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A connection is closed when writes make no progress for this long.
+/// A connection is closed when writes make no progress for this long. That outlasts a network outage
+/// that a lease survives, and still frees what a stalled reader holds.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The kernel's send buffer, in bytes. It is small, because there may be many stalled readers.
 const SEND_BUFFER_SIZE: usize = 64 << 10;
-/// Idle time before TCP keepalive probes start. A host that crashes does not close its connections.
+/// Idle time before TCP keepalive probes start. A host that crashes does not close its connections,
+/// and the kernel would by default wait for two hours.
 const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 /// The first byte of a TLS connection.
 const TLS_HANDSHAKE_RECORD: u8 = 22;
 
 /// Serves a connection until it ends or is evicted.
-pub(crate) async fn serve(
+pub(super) async fn serve(
     stream: TcpStream,
     peer: SocketAddr,
     listener_state: Arc<ListenerState>,
     permit: ConnectionPermit,
 ) {
+    // A client that connects and sends nothing gets less time than one that is idle between requests.
     let first_request_timeout = async {
         tokio::time::sleep(READ_TIMEOUT).await;
         if permit.has_requested() {
@@ -121,11 +124,12 @@ async fn serve_http(
             request.extensions_mut().insert(name.clone());
         }
         let listener_state = Arc::clone(&listener_state);
+        // A campaign, a check or a release protects its connection from eviction.
         let is_candidate =
             !request.method().is_safe() && request.uri().path().contains("/candidates/");
         let active = permit.begin_request(is_candidate);
         async move {
-            let response = routes::handle(&listener_state, caller, request).await;
+            let response = api::handle(&listener_state, caller, request).await;
             if !response.status().is_success() {
                 active.mark_refused();
             }
@@ -136,10 +140,9 @@ async fn serve_http(
 }
 
 /// Responds with 503 when the connection limit is reached.
-pub(crate) async fn reject_overloaded(stream: TcpStream) {
+pub(super) async fn reject_overloaded(stream: TcpStream) {
     let problem = Problem::new(
-        StatusCode::SERVICE_UNAVAILABLE,
-        "full",
+        ErrorCode::Full,
         "too many open connections",
         "each uses memory and a file descriptor of this process",
         "try again in a moment, or try another node",

@@ -1,8 +1,12 @@
-//! Limits the number of connections. At the limit, a new connection evicts a reader's or an idle
-//! one, so that neither can lock out a leader's check or a probe.
-
-// A port that can evict nothing answers 503. It closes connections that idle for two minutes or
-// read nothing for 30 s.
+//! Limits the number of connections, and chooses which one to close when a new one arrives at the limit.
+//!
+//! A leader that cannot send a check loses its tenure, and a process that fails a probe is killed. So a
+//! full port does not refuse a new connection, but closes another. It prefers that of a *reader*, which is
+//! any client but a candidate, such as a dashboard. It never closes one with a candidate's request in
+//! progress, and responds with 503 if it has only those.
+//!
+//! The process may run out of file descriptors first. A new connection then gets a *reserved* descriptor,
+//! one of those that are kept for the node's own needs. Only a few connections may hold one.
 
 use std::{
     collections::BTreeMap,
@@ -13,38 +17,20 @@ use std::{
 
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use parking_lot::{Mutex, MutexGuard};
-use rustix::process::{Resource, getrlimit};
 use tokio::sync::Notify;
 
-use crate::http::wire::body::Body;
+use crate::http::wire::Body;
 
-/// Maximum number of connections, unless the file limit is lower.
-const MAX_CONNECTIONS: usize = 6144;
-/// Connections that may use reserved descriptors, so that probes work while clients hold all others.
+/// Maximum number of connections on reserved descriptors. That is enough for probes, and leaves the node
+/// nearly all of its reserve.
 const MAX_RESERVED: usize = 4;
-
-/// The connection limit of a port. It leaves file descriptors for this process's nodes and clients.
-pub(crate) fn max_connections() -> usize {
-    connections_for(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX))
-}
-
-fn connections_for(files: u64) -> usize {
-    usize::try_from(files / 4).unwrap_or(MAX_CONNECTIONS).clamp(64, MAX_CONNECTIONS)
-}
-
-/// Each candidate needs two connections. Its own elector adds threads and eight file descriptors.
-pub(crate) fn max_candidates(connections: usize, shares_electors: bool) -> usize {
-    connections * if shares_electors { 5 } else { 4 } / 12
-}
-
-/// Further event streams are refused, so that a port without candidates has room for other requests.
-pub(crate) fn max_streams(connections: usize) -> usize {
-    (connections * 3 / 4).min(MAX_CONNECTIONS / 4)
-}
+/// Candidates leave at least a sixth of the connections to others. Half of that, so one connection in this
+/// many, is kept for idle readers before an active one is closed.
+const SPARE_DIVISOR: usize = 12;
 
 /// Hands out the connection permits of a port.
 #[derive(Debug)]
-pub(crate) struct ConnectionLimiter {
+pub(super) struct ConnectionLimiter {
     capacity: usize,
     table: Mutex<ConnectionTable>,
 }
@@ -56,7 +42,6 @@ struct ConnectionTable {
     tick: u64,
 }
 
-/// A connection.
 #[derive(Debug)]
 struct ConnectionEntry {
     /// The number of requests in progress.
@@ -66,6 +51,7 @@ struct ConnectionEntry {
     /// Its latest request is a candidate's, and has not been refused.
     is_candidate: bool,
     has_requested: bool,
+    /// Its file descriptor is a reserved one.
     is_reserved: bool,
     evict_notify: Arc<Notify>,
 }
@@ -76,15 +62,15 @@ impl ConnectionTable {
         self.tick
     }
 
-    /// Chooses the connection of a reader or other non-candidate that has been idle longest. But a
-    /// leader's new connection looks the same until its request is read. So while fewer than `spare`
-    /// are idle, the reader that has been active longest goes instead.
+    /// Chooses the reader to close, among those that `may_close` allows: the one that has been idle longest.
+    /// But a leader's new connection looks like an idle reader until its request is read. So while fewer than
+    /// `spare` are idle, this chooses the reader that has been active longest instead.
     fn choose_reader(
         &self,
         spare: usize,
-        is_rival: impl Fn(&ConnectionEntry) -> bool,
+        may_close: impl Fn(&ConnectionEntry) -> bool,
     ) -> Option<u64> {
-        let is_reader = |entry: &ConnectionEntry| is_rival(entry) && !entry.is_candidate;
+        let is_reader = |entry: &ConnectionEntry| may_close(entry) && !entry.is_candidate;
         let idle = self.by_id.values().filter(|entry| is_reader(entry) && entry.is_idle());
         let has_spare = idle.count() >= spare;
         self.oldest(|entry| is_reader(entry) && entry.is_idle() == has_spare)
@@ -96,7 +82,9 @@ impl ConnectionTable {
     }
 
     fn evict(&mut self, id: u64) {
-        self.by_id.remove(&id).inspect(|entry| entry.evict_notify.notify_one());
+        if let Some(entry) = self.by_id.remove(&id) {
+            entry.evict_notify.notify_one();
+        }
     }
 }
 
@@ -107,7 +95,7 @@ impl ConnectionEntry {
 }
 
 impl ConnectionLimiter {
-    pub(crate) fn new(capacity: usize) -> Arc<Self> {
+    pub(super) fn new(capacity: usize) -> Arc<Self> {
         Arc::new(Self { capacity, table: Mutex::default() })
     }
 
@@ -115,14 +103,14 @@ impl ConnectionLimiter {
         self.table.lock()
     }
 
-    pub(crate) fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.lock().by_id.len() >= self.capacity
     }
 
     /// Clients keep their connections after a candidate has left. Each present candidate needs only one
     /// idle connection, for its checks, so older ones beyond their number count as those of readers.
     /// If that hits a present candidate, its next check gets a new connection.
-    pub(crate) fn forget_former_candidates(&self, candidates: usize) {
+    pub(super) fn forget_former_candidates(&self, candidates: usize) {
         let mut table = self.lock();
         let entries = table.by_id.values_mut();
         let mut idle = Vec::from_iter(entries.filter(|it| it.is_candidate && it.is_idle()));
@@ -132,13 +120,13 @@ impl ConnectionLimiter {
 
     /// Takes a free permit, or evicts a reader, or else the connection that has been idle longest.
     /// `None` if all connections have a candidate's request in progress.
-    pub(crate) fn acquire(self: &Arc<Self>, is_reserved: bool) -> Option<ConnectionPermit> {
+    pub(super) fn acquire(self: &Arc<Self>, is_reserved: bool) -> Option<ConnectionPermit> {
         let mut table = self.lock();
-        // Half of what the candidates' two connections each leave at least.
-        let spare = (self.capacity / 12).max(MAX_RESERVED);
-        let is_rival = |entry: &ConnectionEntry| entry.is_reserved || !is_reserved;
+        let spare = (self.capacity / SPARE_DIVISOR).max(MAX_RESERVED);
+        // A connection on a reserved descriptor can only replace another such connection.
+        let may_close = |entry: &ConnectionEntry| entry.is_reserved || !is_reserved;
         let is_full = if is_reserved {
-            // Descriptors have run out before connections, so a reader gives one back.
+            // Descriptors have run out before connections, so a reader gives one back for the next client.
             if let Some(id) = table.choose_reader(spare, |entry| !entry.is_reserved) {
                 table.evict(id);
             }
@@ -147,8 +135,8 @@ impl ConnectionLimiter {
             table.by_id.len() >= self.capacity
         };
         if is_full {
-            let idle = || table.oldest(|entry| is_rival(entry) && entry.is_idle());
-            let id = table.choose_reader(spare, is_rival).or_else(idle)?;
+            let idle = || table.oldest(|entry| may_close(entry) && entry.is_idle());
+            let id = table.choose_reader(spare, may_close).or_else(idle)?;
             table.evict(id);
         }
         let id = table.next_tick();
@@ -168,7 +156,7 @@ impl ConnectionLimiter {
 
 /// The permit of one connection, released on drop.
 #[derive(Debug)]
-pub(crate) struct ConnectionPermit {
+pub(super) struct ConnectionPermit {
     limiter: Arc<ConnectionLimiter>,
     id: u64,
     evict_notify: Arc<Notify>,
@@ -176,7 +164,7 @@ pub(crate) struct ConnectionPermit {
 
 impl ConnectionPermit {
     /// Marks the connection as active until the returned guard is dropped.
-    pub(crate) fn begin_request(&self, is_candidate: bool) -> ActiveRequest {
+    pub(super) fn begin_request(&self, is_candidate: bool) -> ActiveRequest {
         let mut table = self.limiter.lock();
         let tick = table.next_tick();
         if let Some(entry) = table.by_id.get_mut(&self.id) {
@@ -188,12 +176,12 @@ impl ConnectionPermit {
     }
 
     /// Whether the connection has sent any request.
-    pub(crate) fn has_requested(&self) -> bool {
+    pub(super) fn has_requested(&self) -> bool {
         self.limiter.lock().by_id.get(&self.id).is_some_and(|entry| entry.has_requested)
     }
 
     /// Waits until the connection is evicted.
-    pub(crate) async fn evicted(&self) {
+    pub(super) async fn evicted(&self) {
         self.evict_notify.notified().await;
     }
 }
@@ -206,14 +194,14 @@ impl Drop for ConnectionPermit {
 
 /// A guard for a request in progress.
 #[derive(Debug)]
-pub(crate) struct ActiveRequest {
+pub(super) struct ActiveRequest {
     limiter: Arc<ConnectionLimiter>,
     id: u64,
 }
 
 impl ActiveRequest {
     /// Anybody can send a candidate's request, so a refused one does not protect its connection.
-    pub(crate) fn mark_refused(&self) {
+    pub(super) fn mark_refused(&self) {
         if let Some(entry) = self.limiter.lock().by_id.get_mut(&self.id) {
             entry.is_candidate = false;
         }
@@ -232,13 +220,13 @@ impl Drop for ActiveRequest {
 
 /// A response body that keeps its request active for as long as it streams, which may be days.
 #[derive(Debug)]
-pub(crate) struct TrackedBody {
+pub(super) struct TrackedBody {
     body: Body,
     _active: ActiveRequest,
 }
 
 impl TrackedBody {
-    pub(crate) fn new(body: Body, active: ActiveRequest) -> Self {
+    pub(super) fn new(body: Body, active: ActiveRequest) -> Self {
         Self { body, _active: active }
     }
 }
@@ -266,6 +254,7 @@ impl HttpBody for TrackedBody {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::http::api::capacity::{connections_for, max_candidates, max_streams};
 
     #[test]
     fn longest_idle_connection_is_evicted_and_active_candidates_never() {

@@ -1,6 +1,9 @@
-//! Accepts connections, and limits them.
+//! Binds the addresses, accepts connections, and limits them.
 
-pub(crate) mod connection;
-pub(crate) mod connection_limit;
-pub(crate) mod server;
-pub(crate) mod standalone;
+mod connection;
+mod connection_limit;
+mod server;
+mod standalone;
+
+pub use server::{BindError, BoundServer, ListenConfig, ShutdownHandle};
+pub use standalone::StandalonePage;

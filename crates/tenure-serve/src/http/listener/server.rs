@@ -8,24 +8,24 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use tenure_quorum::client::is_loopback;
-use tenure_quorum::transport::descriptors;
+use tenure_quorum::{client::is_loopback, transport::descriptors};
 use tokio::{
     net::TcpListener,
     sync::{Notify, Semaphore, oneshot},
 };
 
-use crate::etcd::Certificates;
-use crate::http::{
-    access::token_file::TokenFile,
-    api::routes::ListenerState,
-    api::state::{ServerSetup, ServerState},
-    candidate::registry::{PORT_ID, new_port_id},
-    listener::connection,
-    listener::connection_limit::{ConnectionLimiter, max_connections},
+use super::{connection, connection_limit::ConnectionLimiter};
+use crate::{
+    etcd::Certificates,
+    http::{
+        access::TokenFile,
+        api::{ListenerState, ServerSetup, ServerState, capacity::max_connections, readiness},
+        candidate::{port_id, shutdown},
+    },
 };
 
-/// Maximum number of concurrent overload responses. Further connections are closed on accept.
+/// Maximum number of concurrent overload responses. Each takes a descriptor beyond the connection limit,
+/// so further connections are closed without a response.
 const MAX_PENDING_REJECTIONS: usize = 64;
 
 /// The listen addresses and credentials of a server.
@@ -103,8 +103,7 @@ impl ShutdownHandle {
     /// # Errors
     /// If the store is unavailable, with the reason if it is known.
     pub async fn check_store(&self) -> Result<(), Option<String>> {
-        let (is_ready, reason) =
-            crate::http::api::routes::readiness(self.state.get().ok_or(None)?).await;
+        let (is_ready, reason) = readiness(Some(self.state.get().ok_or(None)?)).await;
         if is_ready { Ok(()) } else { Err(reason) }
     }
 
@@ -113,7 +112,7 @@ impl ShutdownHandle {
     /// their work continues. The caller must apply a timeout.
     pub async fn withdraw_waiting(&self) {
         if let Some(state) = self.state.get() {
-            state.candidates.withdraw_waiting().await;
+            shutdown::withdraw_waiting(&state.candidates.registry).await;
         }
     }
 
@@ -121,7 +120,7 @@ impl ShutdownHandle {
     /// can resume at another port is left alone, unless `stops_resumable`.
     pub async fn drain(&self, stops_resumable: bool) {
         if let Some(state) = self.state.get() {
-            state.candidates.drain(stops_resumable).await;
+            shutdown::drain(&state.candidates.registry, stops_resumable).await;
         }
     }
 
@@ -223,7 +222,7 @@ impl BoundServer {
         if !self.is_open || self.setup_tx.is_some() {
             return Ok(());
         }
-        PORT_ID.get_or_init(|| new_port_id(self.address));
+        port_id::init(self.address);
         let ShutdownHandle { state, close } = self.shutdown.clone();
         let listener_state = |certificates, only_probes| {
             let token = self.token.clone();
@@ -257,6 +256,7 @@ impl BoundServer {
     }
 }
 
+/// Runs on the server's thread: serves the main listener and that for probes, until `close` is notified.
 async fn run(
     listeners: [(Option<Listener>, Arc<ListenerState>); 2],
     setup_rx: oneshot::Receiver<ServerSetup>,
@@ -313,7 +313,7 @@ async fn accept(
         let is_reserved = descriptors::is_reserved(&stream);
         if let Some(state) = listener_state.state.get().filter(|_| is_reserved || limiter.is_full())
         {
-            limiter.forget_former_candidates(state.candidates.count());
+            limiter.forget_former_candidates(state.candidates.registry.count());
         }
         if let Some(permit) = limiter.acquire(is_reserved) {
             tokio::spawn(connection::serve(stream, peer, Arc::clone(&listener_state), permit));

@@ -1,6 +1,6 @@
-//! Serves a standalone page to this host only, without a node or elections.
+//! Serves a standalone page, that of `tenure lab`, to this host only. It needs no node and no elections.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, sync::Arc};
 
 use hyper::{
     Method, Request, Response, StatusCode,
@@ -12,19 +12,18 @@ use tokio::{
     sync::Semaphore,
 };
 
-use crate::accept::{accept_loop, serve_http1};
-use crate::http::{
-    access::auth::{self, Caller},
-    api::dashboard,
-    wire::body::{Body, full_response},
-    wire::problem::Problem,
+use crate::{
+    accept::{accept_loop, serve_http1},
+    http::{
+        access::{Caller, authorize},
+        api::dashboard,
+        wire::{Body, Problem, READ_TIMEOUT, full_response},
+    },
 };
 
-/// Time limit for request headers, including the idle time between requests.
-const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of connections; a browser opens six.
 const MAX_CONNECTIONS: usize = 64;
-/// Maximum number of queries handled at once.
+/// Maximum number of queries handled at once. Each may keep a processor busy.
 const MAX_WORKERS: usize = 2;
 
 /// The files and the query handler of a standalone page.
@@ -57,7 +56,7 @@ impl StandalonePage {
         let workers = &workers;
         let respond =
             |request| async move { Ok(self.respond(caller, request, Arc::clone(workers)).await) };
-        serve_http1(stream, HEADER_READ_TIMEOUT, respond).await;
+        serve_http1(stream, READ_TIMEOUT, respond).await;
     }
 
     async fn respond(
@@ -67,7 +66,7 @@ impl StandalonePage {
         workers: Arc<Semaphore>,
     ) -> Response<Body> {
         let (request, _) = request.into_parts();
-        if let Err(problem) = auth::check(&request, &caller, None) {
+        if let Err(problem) = authorize(&request, &caller, None) {
             return problem.response();
         }
         if !matches!(request.method, Method::GET | Method::HEAD) {

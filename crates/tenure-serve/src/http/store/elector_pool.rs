@@ -1,163 +1,170 @@
-//! The electors that candidates share on PostgreSQL and Redis. Each renews all its leases in one request.
+//! The electors that candidates share on PostgreSQL and Redis.
+//!
+//! An elector of its own would cost each candidate a thread and a stream of renewals. A shared one
+//! renews all its leases in one request. They must have one length, so each TTL has its own electors.
+//! Each lease still has its own expiry in the store: earlier releases read that, so a single row for
+//! the whole session would let them elect a second leader.
 //!
 //! **Invariant:** an elector serves one candidate per election, because a second campaign would
 //! replace the first. No candidate closes an elector.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use parking_lot::Mutex;
-use tenure::{Elector, Error};
+use tenure::Elector;
 use tenure_core::{ElectionName, timing::Ttl};
 use tokio::{
     sync::SetOnce,
     time::{Instant, sleep},
 };
 
-use crate::http::wire::problem::Problem;
+use super::reader::ping_backend;
+use crate::http::wire::Problem;
 
-/// An elector without candidates closes after one or two such intervals.
+/// An elector without candidates closes after one or two such intervals. That is long enough for a
+/// client that takes a lock every few seconds to find it still connected.
 const IDLE_TIME: Duration = Duration::from_secs(10);
-/// Limits the cost of clients that ask for another lease each time.
+/// Clients that ask for another TTL each time would leave an idle elector behind with every request.
+/// This limit still keeps all electors of one TTL on PostgreSQL.
 const MAX_IDLE: usize = 4;
-/// An elector whose connection has failed gets no candidates for this long. Another may get through.
+/// An elector whose connection has failed gets no candidates for this long, so that they try another
+/// one. It reconnects by itself meanwhile.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
-type Connected = Arc<SetOnce<Result<Elector, Problem>>>;
-type Entries = Arc<Mutex<Vec<Entry>>>;
+/// The result of connecting an elector. Candidates can wait for it.
+type Connection = Arc<SetOnce<Result<Elector, Problem>>>;
 
 #[derive(Debug)]
 struct Entry {
-    elector: Connected,
+    connection: Connection,
     ttl: Ttl,
+    /// The elections for which it has a candidate.
     elections: BTreeSet<ElectionName>,
     used_at: Instant,
     usable_from: Instant,
 }
 
-/// The electors of one port.
-#[derive(Debug)]
-pub(crate) struct SharedElectors {
-    entries: Entries,
-    /// Candidates with the same lease are spread over this many electors.
-    width: usize,
+#[derive(Debug, Default)]
+struct Entries {
+    by_id: BTreeMap<u64, Entry>,
+    next_id: u64,
+}
+
+/// The electors of one port. Clones share them.
+#[derive(Debug, Clone)]
+pub(super) struct ElectorPool {
+    entries: Arc<Mutex<Entries>>,
+    /// Candidates with the same TTL are spread over this many electors.
+    electors_per_ttl: usize,
 }
 
 /// Reserves an election at one elector. Keep it for as long as the campaign and its leadership.
 #[derive(Debug)]
-pub(crate) struct Claim {
-    entries: Entries,
-    elector: Connected,
+pub(crate) struct ElectorClaim {
+    pool: ElectorPool,
+    id: u64,
     election: ElectionName,
 }
 
-impl SharedElectors {
-    pub(crate) fn new(width: usize) -> Self {
-        Self { entries: Arc::default(), width }
+impl ElectorPool {
+    pub(super) fn new(electors_per_ttl: usize) -> Self {
+        Self { entries: Arc::default(), electors_per_ttl }
     }
 
-    /// An elector whose store responds, so that an outage sends the client to another port.
-    pub(crate) async fn get<F>(
+    /// Claims an elector, and calls `connect` if none is suitable. One that is already connected must
+    /// respond to a ping: during an outage the request has to fail, so that its client tries another port.
+    pub(super) async fn get<F>(
         &self,
         election: &ElectionName,
         ttl: Ttl,
         connect: impl Fn() -> F,
-    ) -> Result<(Elector, Claim), Problem>
+    ) -> Result<(Elector, ElectorClaim), Problem>
     where
         F: Future<Output = Result<Elector, Problem>> + Send + 'static,
     {
         loop {
-            let claim = self.claim(election, ttl, &connect);
-            let is_new = !claim.elector.initialized();
-            let elector = claim.elector.wait().await.clone()?;
-            if is_new || ping(&elector).await.is_ok() {
+            let (id, connection, is_new) = self.claim(election, ttl);
+            let claim = ElectorClaim { pool: self.clone(), id, election: election.clone() };
+            if is_new {
+                tokio::spawn(self.clone().maintain(id, Arc::clone(&connection), connect()));
+            }
+            let was_connected = connection.initialized();
+            let elector = connection.wait().await.clone()?;
+            if !was_connected || ping_backend(&elector).await.is_ok() {
                 return Ok((elector, claim));
             }
-            claim.update(|entry| entry.usable_from = Instant::now() + FAILURE_PAUSE);
+            if let Some(entry) = self.entries.lock().by_id.get_mut(&id) {
+                entry.usable_from = Instant::now() + FAILURE_PAUSE;
+            }
         }
     }
 
-    fn claim<F>(&self, election: &ElectionName, ttl: Ttl, connect: impl Fn() -> F) -> Claim
-    where
-        F: Future<Output = Result<Elector, Problem>> + Send + 'static,
-    {
+    /// Adds the election to an entry. Returns its id, its connection, and whether it is new.
+    fn claim(&self, election: &ElectionName, ttl: Ttl) -> (u64, Connection, bool) {
         let (mut entries, now) = (self.entries.lock(), Instant::now());
-        let is_usable = |entry: &Entry| entry.ttl == ttl && entry.usable_from <= now;
-        let has_enough = entries.iter().filter(|entry| is_usable(entry)).count() >= self.width;
-        let free =
-            entries.iter_mut().filter(|it| is_usable(it) && !it.elections.contains(election));
-        let least_used = free.take(self.width).min_by_key(|entry| entry.elections.len());
-        let elector = if let Some(entry) =
-            least_used.filter(|it| has_enough || it.elections.is_empty())
-        {
-            entry.elections.insert(election.clone());
-            Arc::clone(&entry.elector)
-        } else {
-            let (elector, elections) = (Connected::default(), BTreeSet::from([election.clone()]));
-            entries.push(Entry {
-                elector: Arc::clone(&elector),
-                ttl,
-                elections,
-                used_at: now,
-                usable_from: now,
-            });
-            tokio::spawn(maintain(Arc::clone(&self.entries), Arc::clone(&elector), connect()));
-            elector
-        };
-        Claim { entries: Arc::clone(&self.entries), elector, election: election.clone() }
+        let usable = entries.by_id.iter().filter(|(_, it)| it.ttl == ttl && it.usable_from <= now);
+        // Until this TTL has all its electors, a new one is better than one that has candidates.
+        let has_enough = usable.clone().count() >= self.electors_per_ttl;
+        let reused_id = usable
+            .filter(|(_, entry)| !entry.elections.contains(election))
+            .take(self.electors_per_ttl)
+            .min_by_key(|(_, entry)| entry.elections.len())
+            .filter(|(_, entry)| has_enough || entry.elections.is_empty())
+            .map(|(id, _)| *id);
+        entries.next_id += 1;
+        let id = reused_id.unwrap_or(entries.next_id);
+        let entry = entries.by_id.entry(id).or_insert_with(|| Entry {
+            connection: Connection::default(),
+            ttl,
+            elections: BTreeSet::new(),
+            used_at: now,
+            usable_from: now,
+        });
+        entry.elections.insert(election.clone());
+        (id, Arc::clone(&entry.connection), reused_id.is_none())
     }
-}
 
-/// Connects an elector, even if its first candidate gives up, and removes it once it is idle.
-async fn maintain(
-    entries: Entries,
-    elector: Connected,
-    connect: impl Future<Output = Result<Elector, Problem>>,
-) {
-    let result = connect.await;
-    entries.lock().retain(|entry| result.is_ok() || !Arc::ptr_eq(&entry.elector, &elector));
-    // Nothing else sets it.
-    let _ = elector.set(result);
-    let is_open = Arc::downgrade(&elector);
-    drop(elector);
-    while is_open.strong_count() > 0 {
-        sleep(IDLE_TIME).await;
-        entries.lock().retain(|it| !it.elections.is_empty() || it.used_at.elapsed() < IDLE_TIME);
-    }
-}
-
-/// Fails if this is PostgreSQL or Redis, and it does not respond.
-pub(crate) async fn ping(elector: &Elector) -> Result<(), String> {
-    let ping = elector.with_backend(|store| async move {
-        let Some(upkeep) = store.upkeep() else { return Ok(()) };
-        upkeep.ping().await
-    });
-    ping.await.map_err(|error| match error {
-        Error::Work(cause) => cause.to_string(),
-        error => error.to_string(),
-    })
-}
-
-impl Claim {
-    fn update(&self, change: impl FnOnce(&mut Entry)) {
-        let mut entries = self.entries.lock();
-        if let Some(entry) = entries.iter_mut().find(|it| Arc::ptr_eq(&it.elector, &self.elector)) {
-            change(entry);
+    /// Connects an elector, even if its first candidate gives up. Then removes idle electors, until
+    /// this one is gone.
+    async fn maintain(
+        self,
+        id: u64,
+        connection: Connection,
+        connect: impl Future<Output = Result<Elector, Problem>>,
+    ) {
+        let result = connect.await;
+        if result.is_err() {
+            self.entries.lock().by_id.remove(&id);
+        }
+        // Nothing else sets it, so this cannot fail.
+        let _ = connection.set(result);
+        // The elector closes when its last handle is dropped, so this task must not keep one.
+        drop(connection);
+        while self.entries.lock().by_id.contains_key(&id) {
+            sleep(IDLE_TIME).await;
+            let is_needed =
+                |it: &Entry| !it.elections.is_empty() || it.used_at.elapsed() < IDLE_TIME;
+            self.entries.lock().by_id.retain(|_, entry| is_needed(entry));
         }
     }
 }
 
-impl Drop for Claim {
+impl Drop for ElectorClaim {
     fn drop(&mut self) {
-        self.update(|entry| {
+        let entries = &mut self.pool.entries.lock().by_id;
+        if let Some(entry) = entries.get_mut(&self.id) {
             entry.elections.remove(&self.election);
             entry.used_at = Instant::now();
-        });
-        let mut entries = self.entries.lock();
-        let idle = entries.iter().enumerate().filter(|(_, entry)| entry.elections.is_empty());
+        }
+        let idle = entries.iter().filter(|(_, entry)| entry.elections.is_empty());
         if idle.clone().count() > MAX_IDLE
-            && let Some((oldest, _)) = idle.min_by_key(|(_, entry)| entry.used_at)
+            && let Some((&oldest, _)) = idle.min_by_key(|(_, entry)| entry.used_at)
         {
-            entries.remove(oldest);
+            entries.remove(&oldest);
         }
     }
 }

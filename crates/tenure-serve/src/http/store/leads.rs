@@ -1,6 +1,7 @@
-//! Tracks the tenures held by this process's candidates.
+//! What the command that hosts this port, such as `tenure run`, says about its own tenures and work.
+//! The probes and the metrics report it. The tenures of HTTP clients are not kept here.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc};
 
 use parking_lot::Mutex;
 use tenure::{Elector, Lead};
@@ -10,28 +11,7 @@ use tenure_core::{
 };
 use tenure_quorum::wire::LatencyHistogram;
 
-/// One election that this process leads now.
-#[derive(Debug, Clone)]
-pub(crate) struct OwnTenure {
-    pub(crate) election: ElectionName,
-    pub(crate) candidate: String,
-    pub(crate) token: Token,
-    /// The time left on the lease if it is not renewed again.
-    pub(crate) remaining: Duration,
-    pub(crate) ttl: Duration,
-}
-
-impl OwnTenure {
-    pub(crate) fn of(candidate: &str, lead: &Lead) -> Option<Self> {
-        Some(Self {
-            token: lead.check().ok()?,
-            remaining: lead.remaining()?,
-            election: lead.election().clone(),
-            candidate: candidate.to_owned(),
-            ttl: lead.ttl(),
-        })
-    }
-}
+use crate::own_tenure::OwnTenure;
 
 /// The tenures of this process. Each lease is checked on every read, so the result is never stale.
 /// Clones share the same state.
@@ -50,9 +30,12 @@ impl std::panic::RefUnwindSafe for Leads {}
 #[derive(Debug, Default)]
 struct OwnWork {
     status: Option<ServiceStatus>,
+    /// The command is not serving, for example because it waits for a restart.
     is_down: bool,
     failures: FailureHistory,
+    /// The jobs of the crontab. `None` if this process has no crontab.
     jobs: Option<Vec<ElectionName>>,
+    /// The elections that child processes lead for this one.
     delegated: BTreeSet<ElectionName>,
     is_crontab_valid: Option<bool>,
 }

@@ -12,9 +12,10 @@ use tenure_quorum::{
 };
 use tokio::sync::Mutex;
 
-use crate::http::wire::problem::Problem;
+use crate::http::wire::Problem;
 
-/// How long a response is reused.
+/// How long a response is reused. The leader then gets at most five such requests a second, and a
+/// dashboard still looks current.
 const CACHE_TTL: Duration = Duration::from_millis(200);
 
 /// Elections sorted by name, and whether more follow.
@@ -22,14 +23,14 @@ type Page = (Vec<ElectionSummary>, bool);
 
 /// A connection to the quorum leader, with a cache.
 #[derive(Debug)]
-pub(crate) struct LeaderReader {
+pub(crate) struct QuorumLeaderReader {
     connector: LeaderConnector,
     /// The cached first page, and when it was fetched.
     first_page: Mutex<Option<(Instant, Page)>>,
 }
 
-impl LeaderReader {
-    pub(crate) fn new(certificates: Option<Files>) -> Self {
+impl QuorumLeaderReader {
+    pub(super) fn new(certificates: Option<Files>) -> Self {
         Self { connector: LeaderConnector::new(certificates), first_page: Mutex::default() }
     }
 

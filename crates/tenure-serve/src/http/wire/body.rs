@@ -1,10 +1,9 @@
-//! Response bodies: complete or streamed.
+//! The bodies of responses: complete or streamed.
 
 use std::{
     convert::Infallible,
     pin::Pin,
     task::{Context, Poll},
-    time::Duration,
 };
 
 use hyper::{
@@ -12,10 +11,8 @@ use hyper::{
     body::{Body as HttpBody, Bytes, Frame, SizeHint},
     header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue},
 };
+use serde_json::Value;
 use tokio::sync::mpsc;
-
-/// Time limit for the TLS handshake, for the first request, and for a request body.
-pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The body of every response.
 #[derive(Debug)]
@@ -63,6 +60,10 @@ pub(crate) fn full_response(
     text: impl Into<Bytes>,
 ) -> Response<Body> {
     response(status, content_type, Body::Full(Some(text.into())))
+}
+
+pub(crate) fn json_response(status: StatusCode, value: &Value) -> Response<Body> {
+    full_response(status, "application/json", format!("{value}\n"))
 }
 
 /// A streaming response and the sender of its chunks. The channel closes when the client

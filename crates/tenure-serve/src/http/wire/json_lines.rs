@@ -1,17 +1,20 @@
 //! A streaming response with one JSON object per line.
 
-// On the node's machine, a client can compare the events' `until_uptime` with `/proc/uptime`
-// instead of asking for `valid_ms`, unless its container has its own uptime.
+use std::time::Duration;
 
 use hyper::{Response, body::Bytes};
 use serde_json::Value;
 use tokio::sync::mpsc;
 
-use crate::http::wire::body::{Body, streaming_response};
+use super::body::{Body, streaming_response};
 
 const CONTENT_TYPE: &str = "application/x-ndjson";
-/// A client with more than about this many unread lines counts as disconnected.
-const MAX_UNREAD_LINES: usize = 64;
+/// Maximum time between two writes to a stream. Clients and proxies close idle connections, commonly
+/// after 30 or 60 seconds.
+pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+/// A client that stops reading must not make the buffer grow without end. With this many unread
+/// bytes, which is over 60 lines, it counts as disconnected.
+const MAX_UNREAD_BYTES: usize = 16 << 10;
 
 /// Buffers lines for a client that may be slow or disconnected.
 pub(crate) struct JsonLinesWriter {
@@ -27,13 +30,10 @@ impl JsonLinesWriter {
         (Self { sender, buffer: Vec::new(), has_overflowed: false }, response)
     }
 
+    /// Never waits: the line stays in the buffer if the client has not read the previous one.
     pub(crate) fn send(&mut self, line: &Value) {
         self.buffer.extend_from_slice(format!("{line}\n").as_bytes());
-        self.has_overflowed |= self.buffer.len() > MAX_UNREAD_LINES * 256;
-        self.flush();
-    }
-
-    fn flush(&mut self) {
+        self.has_overflowed |= self.buffer.len() > MAX_UNREAD_BYTES;
         if let Ok(permit) = self.sender.try_reserve() {
             permit.send(std::mem::take(&mut self.buffer).into());
         }

@@ -1,7 +1,16 @@
-//! Bodies, errors and query strings.
+//! The formats on the wire: URLs, bodies, JSON and error responses.
 
-pub(crate) mod body;
-pub(crate) mod json_lines;
-pub(crate) mod problem;
-pub(crate) mod render;
-pub(crate) mod target;
+mod body;
+mod error_code;
+mod json_lines;
+mod problem;
+pub(super) mod render;
+mod request_body;
+mod target;
+
+pub(super) use body::{Body, full_response, json_response, streaming_response};
+pub(super) use error_code::ErrorCode;
+pub(super) use json_lines::{JsonLinesWriter, KEEPALIVE_INTERVAL};
+pub(super) use problem::{DUPLICATE_ADVICE, Problem};
+pub(super) use request_body::{READ_TIMEOUT, parse_body, read_body};
+pub(super) use target::{RequestTarget, parse};

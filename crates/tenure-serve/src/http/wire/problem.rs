@@ -11,9 +11,11 @@ use tenure_quorum::{
     wire::Reply,
 };
 
-use crate::http::wire::body::{Body, full_response};
+use super::{
+    body::{Body, full_response},
+    error_code::ErrorCode,
+};
 
-/// The content type of an error response.
 const PROBLEM_JSON: &str = "application/problem+json";
 
 /// The hint for a duplicate id. The most common duplicate is the candidate's own registration from
@@ -24,31 +26,23 @@ pub(crate) const DUPLICATE_ADVICE: &str = "if this candidate lost its connection
 /// An error response: what happened, why, and what to do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Problem {
-    pub(crate) status: StatusCode,
-    /// A stable, machine-readable error code.
-    pub(crate) code: &'static str,
+    pub(crate) code: ErrorCode,
     pub(crate) title: String,
     pub(crate) detail: String,
     pub(crate) hint: String,
-    /// Whether the same request may succeed later.
-    pub(crate) retryable: bool,
     /// With `slot_taken`: the slot that is recorded.
     pub(crate) slot: Option<Box<str>>,
 }
 
 impl Problem {
     pub(crate) fn new(
-        status: StatusCode,
-        code: &'static str,
+        code: ErrorCode,
         title: impl Display,
         detail: impl Display,
         hint: impl Display,
     ) -> Self {
-        let title = title.to_string();
-        let detail = detail.to_string();
-        let hint = hint.to_string();
-        let retryable = status == StatusCode::SERVICE_UNAVAILABLE;
-        Self { status, code, title, detail, hint, retryable, slot: None }
+        let (title, detail, hint) = (title.to_string(), detail.to_string(), hint.to_string());
+        Self { code, title, detail, hint, slot: None }
     }
 
     pub(crate) fn bad_request(
@@ -56,34 +50,31 @@ impl Problem {
         detail: impl Display,
         hint: impl Display,
     ) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, "bad_request", title, detail, hint)
+        Self::new(ErrorCode::BadRequest, title, detail, hint)
     }
 
     pub(crate) fn not_found() -> Self {
         Self::new(
-            StatusCode::NOT_FOUND,
-            "no_page",
+            ErrorCode::NoPage,
             "page not found",
             "this port has no such path, or not for that method",
             "GET /openapi.json lists all; a name with a slash is written with %2F",
         )
     }
 
-    /// The election does not exist.
     pub(crate) fn no_election(election: &impl Display) -> Self {
         Self::new(
-            StatusCode::NOT_FOUND,
-            "no_election",
+            ErrorCode::NoElection,
             format!("election {election} not found"),
             "it never had a candidate, or was removed",
             "GET /v1/elections lists all elections",
         )
     }
 
+    /// The quorum or store is unavailable. The code is `no_quorum` on every store.
     pub(crate) fn no_quorum(detail: impl Display) -> Self {
         Self::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "no_quorum",
+            ErrorCode::NoQuorum,
             "the quorum or store is unavailable",
             detail,
             "start the database or the missing nodes; tenure doctor --url URL names the cause",
@@ -93,14 +84,20 @@ impl Problem {
     /// This server has no room for more clients of this kind.
     pub(crate) fn full(kind: &str, detail: impl Display) -> Self {
         let title = format!("too many {kind} are connected");
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, "full", title, detail, "try another node")
+        Self::new(ErrorCode::Full, title, detail, "try another node")
+    }
+
+    /// All the connections that this kind of client may keep open are in use.
+    pub(crate) fn out_of_connections(kind: &str) -> Self {
+        let detail =
+            "each of them keeps a connection open, and the server reserves some for other requests";
+        Self::full(kind, detail)
     }
 
     /// The operation needs a Tenure quorum, and the store is an external one.
     pub(crate) fn unsupported_by_store(detail: impl Display) -> Self {
         Self::new(
-            StatusCode::NOT_IMPLEMENTED,
-            "only_leases",
+            ErrorCode::OnlyLeases,
             "this server's store does not support that",
             detail,
             "hold elections on a quorum of Tenure nodes: tenure://HOST:PORT,...",
@@ -113,8 +110,7 @@ impl Problem {
             Reply::Unavailable { why: detail } => Self::no_quorum(detail),
             Reply::Denied { why: detail } => Self::denied(detail),
             other => Self::new(
-                StatusCode::BAD_GATEWAY,
-                "unexpected",
+                ErrorCode::Unexpected,
                 "the node sent an unexpected response",
                 format!("{other:?}"),
                 "use the same version of tenure everywhere: tenure version",
@@ -124,67 +120,67 @@ impl Problem {
 
     fn denied(detail: impl Display) -> Self {
         let title = "the node refused the request";
-        Self::new(StatusCode::FORBIDDEN, "denied", title, detail, "change the request")
+        Self::new(ErrorCode::Denied, title, detail, "change the request")
     }
 
+    /// The ledger has refused a command.
     pub(crate) fn refused(refusal: &Refusal) -> Self {
-        let (status, code, hint) = match refusal {
+        let (code, hint) = match refusal {
             Refusal::NoElection { election } => return Self::no_election(election),
-            Refusal::NoSuchCandidate { .. } => (
-                StatusCode::NOT_FOUND,
-                "no_candidate",
-                "GET the election: it lists the waiting candidates",
-            ),
-            Refusal::Vacant { .. } => (
-                StatusCode::CONFLICT,
-                "vacant",
-                "GET the election: it lists the waiting candidates",
-            ),
+            Refusal::NoSuchCandidate { .. } => {
+                (ErrorCode::NoCandidate, "GET the election: it lists the waiting candidates")
+            }
+            Refusal::Vacant { .. } => {
+                (ErrorCode::Vacant, "GET the election: it lists the waiting candidates")
+            }
             Refusal::NoSuccessor { .. } | Refusal::NothingReserved { .. } => {
-                (StatusCode::CONFLICT, "no_successor", "start another candidate first")
+                (ErrorCode::NoSuccessor, "start another candidate first")
             }
             Refusal::TokenChanged { .. } | Refusal::NotLeader { .. } | Refusal::Leads { .. } => {
-                (StatusCode::CONFLICT, "token_changed", "check who leads now before you retry")
+                (ErrorCode::TokenChanged, "check who leads now before you retry")
             }
             Refusal::DuplicateCandidate { .. } => {
-                (StatusCode::CONFLICT, "duplicate", "give every candidate a unique id")
+                (ErrorCode::Duplicate, "give every candidate a unique id")
             }
             Refusal::InUse { .. } => {
-                (StatusCode::CONFLICT, "in_use", "GET the election: it shows what blocks it")
+                (ErrorCode::InUse, "GET the election: it shows what blocks it")
             }
             Refusal::Banned { .. } => {
-                (StatusCode::FORBIDDEN, "banned", "wait for the ban to end, or lift it: POST unban")
+                (ErrorCode::Banned, "wait for the ban to end, or lift it: POST unban")
             }
-            Refusal::Limit { .. } => {
-                (StatusCode::INSUFFICIENT_STORAGE, "limit", "close what you no longer need")
-            }
-            Refusal::Later { .. } => {
-                (StatusCode::SERVICE_UNAVAILABLE, "later", "try again in a moment")
-            }
-            _ => (StatusCode::CONFLICT, "refused", "check the election before you retry"),
+            Refusal::Limit { .. } => (ErrorCode::Limit, "close what you no longer need"),
+            Refusal::Later { .. } => (ErrorCode::Later, "try again in a moment"),
+            _ => (ErrorCode::Refused, "check the election before you retry"),
         };
-        Self::new(status, code, "request refused", refusal, hint)
+        Self::new(code, "request refused", refusal, hint)
     }
 
     pub(crate) fn response(&self) -> Response<Body> {
+        let (status, code) = self.code.status_and_name();
+        let is_retryable =
+            status == StatusCode::SERVICE_UNAVAILABLE || self.code == ErrorCode::WrongPort;
         let mut text = json!({
             "type": "about:blank",
             "title": self.title,
-            "status": self.status.as_u16(),
+            "status": status.as_u16(),
             "detail": self.detail,
-            "code": self.code,
+            "code": code,
             "next": self.hint,
-            "retryable": self.retryable,
+            "retryable": is_retryable,
         });
         if let Some(slot) = &self.slot {
             text["slot"] = json!(slot);
         }
-        let mut response = full_response(self.status, PROBLEM_JSON, format!("{text}\n"));
+        let mut response = full_response(status, PROBLEM_JSON, format!("{text}\n"));
         let headers = response.headers_mut();
-        if self.retryable {
+        if is_retryable {
             headers.insert("retry-after", HeaderValue::from_static("1"));
         }
-        if self.status == StatusCode::UNAUTHORIZED {
+        if self.code == ErrorCode::WrongPort {
+            // Makes a load balancer that routes by connection choose again when the client retries.
+            headers.insert("connection", HeaderValue::from_static("close"));
+        }
+        if status == StatusCode::UNAUTHORIZED {
             // Makes a browser prompt for a user name and password.
             let challenge =
                 HeaderValue::from_static("Basic realm=\"tenure\", Bearer realm=\"tenure\"");
@@ -194,26 +190,27 @@ impl Problem {
     }
 }
 
-/// Converts an error of a campaign.
-pub(crate) fn to_problem(error: &Error) -> Problem {
-    match error {
-        Error::Refused(refusal @ Refusal::DuplicateCandidate { .. }) => {
-            Problem { hint: DUPLICATE_ADVICE.to_owned(), ..Problem::refused(refusal) }
+impl From<Error> for Problem {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Refused(refusal @ Refusal::DuplicateCandidate { .. }) => {
+                Self { hint: DUPLICATE_ADVICE.to_owned(), ..Self::refused(&refusal) }
+            }
+            Error::Refused(refusal) => Self::refused(&refusal),
+            Error::Client(error) => error.into(),
+            // No renewal was acknowledged, but the tenure may still exist.
+            Error::Lost(Lost { loss: Loss::Expired, .. }) => {
+                Self::no_quorum("no renewal of the lease was acknowledged in time")
+            }
+            Error::Lost(lost) => {
+                let hint = "stop its work, then contend without resume";
+                Self::new(ErrorCode::TenureOver, "the tenure has ended", lost, hint)
+            }
+            // This server lacks descriptors or threads, which is no fault of the request.
+            Error::Thread(_) => Self::full("candidates", error),
+            _ if error.is_retryable() => Self::no_quorum(error),
+            _ => Self::bad_request("cannot campaign", error, "check the request parameters"),
         }
-        Error::Refused(refusal) => Problem::refused(refusal),
-        Error::Client(error) => error.clone().into(),
-        // No renewal was acknowledged, but the tenure may still exist.
-        Error::Lost(Lost { loss: Loss::Expired, .. }) => {
-            Problem::no_quorum("no renewal of the lease was acknowledged in time")
-        }
-        Error::Lost(lost) => {
-            let hint = "stop its work, then contend without resume";
-            Problem::new(StatusCode::CONFLICT, "tenure_over", "the tenure has ended", lost, hint)
-        }
-        // This server lacks descriptors or threads, which is no fault of the request.
-        Error::Thread(_) => Problem::full("candidates", error),
-        _ if error.is_retryable() => Problem::no_quorum(error),
-        _ => Problem::bad_request("cannot campaign", error, "check the request parameters"),
     }
 }
 
@@ -223,15 +220,13 @@ impl From<ClientError> for Problem {
             (ClientError::Unavailable { why: detail }, _) => Self::no_quorum(detail),
             (ClientError::Refused { why: detail }, _) => Self::denied(detail),
             (_, DeliveryStatus::Unknown) => Self::new(
-                StatusCode::GATEWAY_TIMEOUT,
-                "unknown_outcome",
+                ErrorCode::UnknownOutcome,
                 "the cluster did not respond in time",
                 error,
                 "your change may have happened: check, then try again",
             ),
             _ => Self::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "unreachable",
+                ErrorCode::Unreachable,
                 "cannot connect to the cluster",
                 error,
                 "check that its nodes are running",

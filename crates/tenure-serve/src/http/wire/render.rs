@@ -1,19 +1,23 @@
-//! The JSON of HTTP responses: the fields from [`json`](mod@json), plus some more.
+//! The JSON of HTTP responses. They have the fields that commands print with `--json`, which come
+//! from [`json`](mod@json), and some more for the dashboard.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tenure_core::{NodeId, NodeName, WallTime, ledger::EventKind};
+use tenure_core::{
+    NodeId, NodeName, WallTime,
+    ledger::{EventKind, Role},
+};
 use tenure_quorum::{
     clock,
-    wire::{ClusterView, ElectionDetail, FailoverTiming, Push},
+    wire::{ClusterView, ElectionDetail, FailoverTiming, MemberView, Push, QuorumHealth},
 };
 use tenure_replica::RaftRole;
 
-use crate::http::OwnTenure;
 use crate::{
     health::{Assessment, UNKNOWN_CANDIDATES},
     json::{self, age, leader, millis, rfc3339, with},
+    own_tenure::OwnTenure,
 };
 
 /// A leader in this process, described only from its local lease.
@@ -27,6 +31,7 @@ pub(crate) fn held(held: &OwnTenure) -> Value {
     })
 }
 
+/// An election in a list.
 pub(crate) fn summary(entry: &Assessment) -> Value {
     let summary = &entry.summary;
     let extra = json!({
@@ -39,11 +44,12 @@ pub(crate) fn summary(entry: &Assessment) -> Value {
     with(json::election(&summary.election, &summary.sighting), extra)
 }
 
-/// The candidate count, if known.
+/// Only a quorum counts the candidates of an election, so this is `None` on an external store.
 pub(crate) fn known_candidate_count(candidates: u32) -> Option<u32> {
     (candidates != UNKNOWN_CANDIDATES).then_some(candidates)
 }
 
+/// An election with its waiting candidates and its history.
 pub(crate) fn detail(detail: &ElectionDetail) -> Value {
     let extra = json!({
         "history": json::history(detail).collect::<Vec<_>>(),
@@ -72,10 +78,8 @@ pub(crate) fn cluster(view: &ClusterView) -> Value {
         "voters_heard": health(view).map(|health| health.heard()),
         "may_fail": failure_tolerance(view),
     });
-    with(
-        json::cluster(view, |member| json!({ "hears": voters_reachable_from(view, member.id) })),
-        extra,
-    )
+    let hears = |member: &MemberView| json!({ "hears": voters_reachable_from(view, member.id) });
+    with(json::cluster(view, hears), extra)
 }
 
 /// The names of the voters that a node can reach. `None` if it has not reported recently.
@@ -88,20 +92,17 @@ fn voters_reachable_from(view: &ClusterView, id: NodeId) -> Option<Vec<&NodeName
             Some(peers.iter().find(|peer| peer.id == id)?.hears.as_ref()?.contains(&other))
         }
     };
-    let other_voters = voting_members(view).filter(|member| member.id != id);
-    let reachability = other_voters.map(|member| Some((&member.name, can_reach(member.id)?)));
-    let reachability: Vec<_> = reachability.collect::<Option<_>>()?;
-    Some(
-        reachability
-            .into_iter()
-            .filter(|(_, is_reachable)| *is_reachable)
-            .map(|(name, _)| name)
-            .collect(),
-    )
+    let mut reachable = Vec::new();
+    for voter in voting_members(view).filter(|voter| voter.id != id) {
+        if can_reach(voter.id)? {
+            reachable.push(&voter.name);
+        }
+    }
+    Some(reachable)
 }
 
-fn voting_members(view: &ClusterView) -> impl Iterator<Item = &tenure_quorum::wire::MemberView> {
-    view.members.iter().filter(|member| member.role == tenure_core::ledger::Role::Voter)
+fn voting_members(view: &ClusterView) -> impl Iterator<Item = &MemberView> {
+    view.members.iter().filter(|member| member.role == Role::Voter)
 }
 
 pub(crate) fn voter_count(view: &ClusterView) -> usize {
@@ -109,7 +110,7 @@ pub(crate) fn voter_count(view: &ClusterView) -> usize {
 }
 
 /// `None` for a non-voter, which is in contact with only one voter regardless of the others.
-fn health(view: &ClusterView) -> Option<tenure_quorum::wire::QuorumHealth<'_>> {
+fn health(view: &ClusterView) -> Option<QuorumHealth<'_>> {
     let has_vote = !matches!(view.status.role, RaftRole::Learner | RaftRole::Relay);
     has_vote.then(|| view.health())
 }

@@ -5,7 +5,7 @@ use std::{fmt::Display, str::FromStr};
 use hyper::Uri;
 use percent_encoding::percent_decode_str;
 
-use crate::http::wire::problem::Problem;
+use super::problem::Problem;
 
 /// The decoded path segments and query parameters.
 #[derive(Debug)]
@@ -60,6 +60,11 @@ impl RequestTarget {
 
     pub(crate) fn value<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Problem> {
         self.text(name).map(|text| parse(name, text)).transpose()
+    }
+
+    /// A boolean parameter, which is false if it is absent.
+    pub(crate) fn flag(&self, name: &str) -> Result<bool, Problem> {
+        Ok(self.value(name)?.unwrap_or(false))
     }
 
     /// Like [`Self::value`], but treats an empty value as absent, so that a script can request the

@@ -1,5 +1,5 @@
-//! Work that runs comes first: only a few candidates start at a time, and none while the leaders of
-//! a crowded port fall behind. Checks and releases need no admission.
+//! Limits how many candidates start at a time, and starts none while the leaders of a crowded port fall
+//! behind with their renewals.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,93 +8,92 @@ use tenure_core::{
     Moment,
     timing::{Drift, Ttl, holder_deadline},
 };
-use tenure_quorum::transport::descriptors::Reservation;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, sleep_until, timeout},
 };
 
-use crate::http::wire::problem::Problem;
+/// With up to this many candidates, twice as many as may start at once, a delay has another cause than
+/// their number. Holding newcomers back would then not help.
+const MIN_CROWD: usize = 64;
+/// A request waits for a permit for this share of its time. With less than the remaining third, it would
+/// load the store only to time out there.
+const MAX_WAIT_SHARE: f64 = 2.0 / 3.0;
+/// This thread is overloaded if it wakes a leader later than this share of the lease, which is half a
+/// renewal interval. The same delay hits the checks that it serves.
+const MAX_WAKEUP_LAG_SHARE: f64 = 1.0 / 20.0;
+/// The store is overloaded if a renewal is later than usual by this share of the lease. That is two
+/// renewal intervals, so one slow request does not count, and over half of the lease is left.
+const MAX_RENEWAL_DELAY_SHARE: f64 = 1.0 / 5.0;
 
-/// Maximum number of candidates that wait for the store's first response.
-const MAX_STARTING: usize = 32;
-/// Fewer candidates are not the cause of a delay, so holding newcomers back would not help.
-const MIN_CROWD: usize = 2 * MAX_STARTING;
-/// File descriptors of a candidate's elector, including the node's end of its connection.
-pub(crate) const DESCRIPTORS_PER_CANDIDATE: usize = 8;
+/// Who wants to start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Priority {
+    Newcomer,
+    /// A leader that moves here from another port. Its work is running, so it waits only for other such
+    /// leaders, and never for a pause.
+    Leader,
+}
 
-/// Admits the candidates of one port in their order of arrival.
+/// Hands out start permits in the order of arrival.
 #[derive(Debug)]
-pub(crate) struct Admission {
-    newcomers: Arc<Semaphore>,
-    /// Leaders that resume their tenures here wait only for each other.
-    resumers: Arc<Semaphore>,
+pub(super) struct StartLimit {
+    pub(super) newcomers: Arc<Semaphore>,
+    pub(super) leaders: Arc<Semaphore>,
     paused_until: Mutex<Instant>,
     drift: Drift,
 }
 
-/// Lets one candidate start. Drop it when the candidate leads or has to wait.
-#[derive(Debug)]
-pub(crate) struct Admitted {
-    _permit: OwnedSemaphorePermit,
-    /// Until they are open. Concurrent requests would otherwise all find the same free.
-    pub(crate) descriptors: Option<Reservation>,
-}
-
-impl Admission {
-    pub(crate) fn new(drift: Drift) -> Self {
-        let permits = || Arc::new(Semaphore::new(MAX_STARTING));
-        let paused_until = Mutex::new(Instant::now());
-        Self { newcomers: permits(), resumers: permits(), paused_until, drift }
+impl StartLimit {
+    /// Each priority gets this many permits.
+    pub(super) fn new(permits: usize, drift: Drift) -> Self {
+        let [newcomers, leaders] = [permits; 2].map(|permits| Arc::new(Semaphore::new(permits)));
+        Self { newcomers, leaders, paused_until: Mutex::new(Instant::now()), drift }
     }
 
-    /// Waits for a place. Fails before the deadline, so that no start is wasted for lack of time.
-    pub(crate) async fn admit(
+    /// Returns `None` if no permit becomes free well before the deadline.
+    pub(super) async fn acquire(
         &self,
-        is_resume: bool,
+        priority: Priority,
         deadline: Instant,
-    ) -> Result<Admitted, Problem> {
-        let place = async {
-            let permits = if is_resume { &self.resumers } else { &self.newcomers };
-            let permit = Arc::clone(permits).acquire_owned().await.ok();
-            while let Some(end) = self.pause().filter(|_| !is_resume) {
+    ) -> Option<OwnedSemaphorePermit> {
+        let permit = async {
+            if priority == Priority::Leader {
+                return Arc::clone(&self.leaders).acquire_owned().await;
+            }
+            let permit = Arc::clone(&self.newcomers).acquire_owned().await;
+            while let Some(end) = self.pause_end() {
                 sleep_until(end).await;
             }
             permit
         };
-        let permit = timeout((deadline - Instant::now()) * 2 / 3, place).await.ok().flatten();
-        // Only this code tells the packages that no slot was taken.
-        let permit = permit.ok_or_else(|| Problem {
-            title: String::from("this port is overloaded, or its store is slow or down"),
-            hint: String::from("retry in a moment; if it lasts, run tenure doctor, or spread the candidates over more ports"),
-            ..Problem::no_quorum("its leaders and earlier requests come first")
-        })?;
-        let descriptors = Reservation::new(DESCRIPTORS_PER_CANDIDATE).ok_or_else(|| {
-            Problem::full("candidates", "the server is short of file descriptors")
-        })?;
-        Ok(Admitted { _permit: permit, descriptors: Some(descriptors) })
+        timeout((deadline - Instant::now()).mul_f64(MAX_WAIT_SHARE), permit).await.ok()?.ok()
     }
 
-    fn pause(&self) -> Option<Instant> {
+    fn pause_end(&self) -> Option<Instant> {
         Some(*self.paused_until.lock()).filter(|end| *end > Instant::now())
     }
 
-    /// Each leader calls this once per renewal interval, with the rest of its lease, and with how late
-    /// this thread has woken it.
-    pub(crate) fn on_leader_tick(
+    /// Pauses newcomers if a leader has fallen behind. `remaining` is the rest of its lease, `lag` is how
+    /// late this thread has woken it, and `candidates` is their number at this port.
+    pub(super) fn on_leader_tick(
         &self,
         ttl: Ttl,
         remaining: Duration,
         lag: Duration,
         candidates: usize,
     ) {
-        // While grants keep arriving, a renewal is acknowledged one interval late.
+        // The age of a lease is the time since its last acknowledged renewal was sent. A fresh lease is
+        // valid for less than its TTL, by the margin for drift, and that margin is no delay.
+        let origin = Moment::default();
+        let fresh_validity = holder_deadline(origin, ttl, self.drift.of_both_sides()).since(origin);
+        let age = fresh_validity.saturating_sub(remaining);
+        // While grants keep arriving, a shared elector learns of a renewal one interval late.
         let usual_age = 2 * ttl.for_intervals(true).renew_interval();
-        let sent_at = Moment::default();
-        let validity = holder_deadline(sent_at, ttl, self.drift.of_both_sides()).since(sent_at);
-        let age = validity.saturating_sub(remaining);
-        let is_behind = lag > ttl.get() / 20 || age > usual_age + ttl.get() / 5;
+        let is_behind = lag > ttl.get().mul_f64(MAX_WAKEUP_LAG_SHARE)
+            || age > usual_age + ttl.get().mul_f64(MAX_RENEWAL_DELAY_SHARE);
         if is_behind && candidates > MIN_CROWD {
+            // The pause lasts beyond this leader's next tick, which extends it if it is still behind.
             let mut paused_until = self.paused_until.lock();
             *paused_until = (*paused_until).max(Instant::now() + usual_age);
         }
@@ -105,24 +104,7 @@ impl Admission {
 mod tests {
     use super::*;
 
-    async fn admit(admission: &Admission, is_resume: bool) -> Result<Admitted, Problem> {
-        admission.admit(is_resume, Instant::now()).await
-    }
-
-    #[tokio::test]
-    async fn newcomer_beyond_the_limit_is_refused_and_a_resumer_is_not() {
-        let (admission, mut starting) = (Admission::new(Drift::default()), Vec::new());
-        for _ in 0..MAX_STARTING {
-            starting.push(admit(&admission, false).await.unwrap());
-        }
-        let refusal = admit(&admission, false).await.unwrap_err();
-        assert!(refusal.retryable && refusal.title.contains("overloaded"), "{refusal:?}");
-        admit(&admission, true).await.unwrap();
-        starting.pop();
-        admit(&admission, false).await.unwrap();
-    }
-
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn newcomers_wait_only_while_a_crowd_falls_behind() {
         let seconds = Duration::from_secs;
         for (situation, ttl, drift_percent, remaining, lag, candidates, is_admitted) in [
@@ -133,11 +115,12 @@ mod tests {
             ("on time, with a wide margin for drift", 600, 10, 470, 0, 1000, true),
             ("late with that margin", 600, 10, 300, 0, 1000, false),
         ] {
-            let admission = Admission::new(Drift::from_ppm(drift_percent * 10_000));
+            let limit = StartLimit::new(1, Drift::from_ppm(drift_percent * 10_000));
             let ttl = Ttl::new(seconds(ttl)).unwrap();
-            admission.on_leader_tick(ttl, seconds(remaining), seconds(lag), candidates);
-            assert_eq!(admit(&admission, false).await.is_ok(), is_admitted, "{situation}");
-            admit(&admission, true).await.unwrap();
+            limit.on_leader_tick(ttl, seconds(remaining), seconds(lag), candidates);
+            let permit = limit.acquire(Priority::Newcomer, Instant::now()).await;
+            assert_eq!(permit.is_some(), is_admitted, "{situation}");
+            assert!(limit.acquire(Priority::Leader, Instant::now()).await.is_some(), "{situation}");
         }
     }
 }

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tenure_core::{ElectionName, backend::Announcement};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// The standbys of a busy lock are read at most this often.
+/// The standbys of a busy lock are read at most this often, so that its callers add little to the load.
 const READ_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy)]
@@ -28,14 +28,14 @@ struct Entries {
 
 /// The locks that callers of this port have just released.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Vacancies {
+pub(super) struct Vacancies {
     entries: Arc<Mutex<Entries>>,
 }
 
 impl Vacancies {
     /// Starts a vacancy of half the time that the lock was held. So a standby that was killed, and stays
     /// listed for a minute, costs at most a third of the throughput.
-    pub(crate) fn on_release(&self, election: &ElectionName, held_for: Duration) {
+    pub(super) fn on_release(&self, election: &ElectionName, held_for: Duration) {
         let (mut entries, now) = (self.entries.lock(), Instant::now());
         if entries.pruned_at.is_none_or(|at| at + READ_INTERVAL <= now) {
             entries.pruned_at = Some(now);
@@ -48,7 +48,7 @@ impl Vacancies {
 
     /// Waits for the end of the vacancy, but no longer than `limit`, if a slow standby is listed.
     /// `read` asks the store about that.
-    pub(crate) async fn wait(
+    pub(super) async fn wait(
         &self,
         election: &ElectionName,
         limit: Duration,

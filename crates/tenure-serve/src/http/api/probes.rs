@@ -1,0 +1,166 @@
+//! `/livez`, `/readyz` and `/leader`, for load balancers, kubelets and monitoring. Each responds with 200
+//! or 503, and within the time that such callers allow.
+
+use std::time::Duration;
+
+use hyper::{Response, StatusCode};
+use serde_json::{Value, json};
+use tenure_core::{CandidateId, ElectionName, View};
+use tokio::time::timeout;
+
+use super::state::ServerState;
+use crate::{
+    http::wire::{Body, Problem, RequestTarget, json_response, parse, render},
+    json,
+    local_node::{self, PROBE_TIMEOUT},
+};
+
+/// How long a leader waits for the store's view of its tenure. Load balancers that probe five times
+/// a second treat a slower response as a failure.
+const LEADER_VIEW_TIMEOUT: Duration = Duration::from_millis(50);
+/// The reason that is reported until the server has its setup.
+pub(super) const STARTING: &str = "this process is still starting";
+
+/// Returns `None` if the path is no probe. `state` is `None` while the process starts.
+pub(super) async fn handle(
+    state: Option<&ServerState>,
+    target: &RequestTarget,
+) -> Option<Result<Response<Body>, Problem>> {
+    let [name] = &target.path[..] else { return None };
+    Some(match name.as_str() {
+        "livez" | "healthz" => Ok(liveness(state).await),
+        "readyz" => {
+            let (ready, reason) = readiness(state).await;
+            Ok(response(ready, &json!({ "ready": ready, "reason": reason })))
+        }
+        "leader" => match state {
+            Some(state) => leader(state, target).await,
+            None => {
+                let election = target.text("election");
+                Ok(response(
+                    false,
+                    &json!({ "election": election, "leads": false, "leader": null }),
+                ))
+            }
+        },
+        _ => return None,
+    })
+}
+
+fn response(is_ok: bool, value: &Value) -> Response<Body> {
+    json_response(if is_ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, value)
+}
+
+/// Fails only if restarting the process would help. So it does not fail for unreachable peers, or for a
+/// stopped node that this process restarts by itself.
+async fn liveness(state: Option<&ServerState>) -> Response<Body> {
+    let node =
+        state.filter(|state| state.is_node).and_then(|state| state.store.reader.quorum().ok());
+    let alive = match node {
+        Some(client) => local_node::is_alive(client).await,
+        None => true,
+    };
+    response(alive, &json!({ "alive": alive }))
+}
+
+/// Whether this process has a current view from its quorum or store, and the reason if it knows one.
+pub(crate) async fn readiness(state: Option<&ServerState>) -> (bool, Option<String>) {
+    let Some(state) = state else { return (false, Some(String::from(STARTING))) };
+    // The view of any election will do, but a user may be allowed to read only its own.
+    let own_election = state.own_candidates.first().map(|(election, _)| election.clone());
+    let view = async {
+        let election = own_election.map_or_else(|| parse("election", "any"), Ok)?;
+        state.store.reader.view(&election).await
+    };
+    match timeout(PROBE_TIMEOUT, view).await {
+        Ok(Ok(observation)) => (observation.view != View::Unknown, observation.reason),
+        Ok(Err(problem)) => (false, Some(problem.detail)),
+        Err(_) => (false, Some(String::from("the request timed out"))),
+    }
+}
+
+/// Succeeds if a candidate of this process, or the candidate named in the query, leads. For a local
+/// candidate its lease alone decides, so that a slow store does not take a healthy leader out of service.
+async fn leader(state: &ServerState, target: &RequestTarget) -> Result<Response<Body>, Problem> {
+    target.allow_only(&["election", "id"])?;
+    let elections: Vec<ElectionName> =
+        target.value("election")?.map_or_else(|| state.own_elections(), |election| vec![election]);
+    let id: Option<CandidateId> = target.value("id")?;
+    let own_tenure = || {
+        let mut held =
+            state.held_tenures().into_iter().filter(|it| elections.contains(&it.election));
+        held.find(|held| id.as_ref().is_none_or(|id| *id.as_str() == held.candidate))
+    };
+    let led_by_children = state.leads.delegated();
+    let led_by_child = elections.iter().find(|it| id.is_none() && led_by_children.contains(it));
+
+    // The response describes one election: one that this process leads, if there is any.
+    let held = own_tenure();
+    let view_timeout = if held.is_some() { LEADER_VIEW_TIMEOUT } else { PROBE_TIMEOUT };
+    let election = held.map(|held| held.election).or(led_by_child.or(elections.first()).cloned());
+    let election = election.ok_or_else(|| {
+        let reason = "this process contends for no election itself";
+        Problem::bad_request("the request names no election", reason, "/leader?election=NAME")
+    })?;
+    let observation = timeout(view_timeout, state.store.reader.view(&election)).await;
+    let observation = observation.ok().and_then(Result::ok);
+    let observed = observation.as_ref().and_then(|observation| observation.view.leader());
+
+    // Check again: the lease may have expired during the request.
+    let held = own_tenure();
+    let leads = held.is_some()
+        || led_by_child.is_some()
+        || observed.is_some_and(|leader| id.as_ref() == Some(&leader.id));
+    let leader = match &held {
+        // The store's view is missing or behind, so the local lease describes the leader.
+        Some(held) if observed.is_none_or(|leader| leader.token != held.token) => {
+            Some(render::held(held))
+        }
+        _ => observed.map(json::leader),
+    };
+    let is_serving = leads && !held.is_some_and(|held| state.leads.is_down(held.token));
+    Ok(response(is_serving, &json!({ "election": election, "leads": leads, "leader": leader })))
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure::Elector;
+    use tenure_core::{ClusterId, Incarnation, timing::Drift};
+    use tenure_quorum::{client::Endpoint, transport::local_pair};
+
+    use super::*;
+    use crate::http::{Leads, ServerSetup, StoreAccess};
+
+    /// Regression: HAProxy removed a healthy leader, because the node behind this port was
+    /// unresponsive.
+    #[tokio::test]
+    async fn leader_probe_uses_the_local_lease_when_the_node_is_unresponsive() {
+        let elector = Elector::builder().connect("mem://silent-node").await.unwrap();
+        let mut campaign = elector.campaign("e", "a").start().unwrap();
+        let leadership = campaign.elected().await.unwrap();
+        let leads = Leads::default();
+        leads.add("a", leadership.lead());
+        let (end, _silent) = local_pair(Incarnation::from_random(1));
+        let reach = StoreAccess::Node {
+            end,
+            endpoint: Endpoint::Tcp(String::from("127.0.0.1:1")),
+            certificates: None,
+            cluster: ClusterId::new(1),
+            is_kept: true,
+        };
+        let contends = vec![("e".parse().unwrap(), String::from("a"))];
+        let state =
+            ServerState::start(ServerSetup { reach, drift: Drift::default(), leads, contends });
+        let probe_leader = || async {
+            let target = RequestTarget::from_uri(&"/leader".parse().unwrap()).unwrap();
+            let (head, body) = leader(&state, &target).await.unwrap().into_parts();
+            let Body::Full(Some(text)) = body else { panic!("no text") };
+            (head.status, serde_json::from_slice::<Value>(&text).unwrap())
+        };
+        let (status, body) = probe_leader().await;
+        assert_eq!((status, &body["leads"]), (StatusCode::OK, &json!(true)));
+        assert_eq!(body["leader"]["token"], json!(leadership.token()), "{body}");
+        leadership.resign();
+        assert_eq!(probe_leader().await.0, StatusCode::SERVICE_UNAVAILABLE);
+    }
+}

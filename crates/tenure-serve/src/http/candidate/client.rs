@@ -1,0 +1,76 @@
+//! Notices that a candidate's client has exited, in any of the ways in which it can.
+
+use std::future::pending;
+
+use tenure_core::Moment;
+use tenure_quorum::clock;
+use tokio::time::sleep;
+
+use super::{state::Candidate, timing::POLL_INTERVAL};
+use crate::http::wire::JsonLinesWriter;
+
+/// How a client has exited. Only the first kind proves that its work has stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ClientExit {
+    /// It has released, or the process with which its work ends has died.
+    WorkStopped,
+    /// It has resumed its tenure on a new connection to this port.
+    Reconnected,
+    /// Its connection has closed, or it has stopped reading.
+    Disconnected,
+    /// It has reported a crash, and lingers beyond its last deadline.
+    Crashed,
+    /// It has stopped sending checks: it is frozen, or unreachable.
+    ChecksStopped,
+}
+
+/// Returns when the client exits. Until then it also sends the buffered lines. Cancel safe.
+pub(super) async fn wait_for_exit(
+    candidate: &Candidate,
+    lines: &mut JsonLinesWriter,
+) -> ClientExit {
+    let registration = candidate.registration();
+    tokio::select! {
+        biased;
+        () = candidate.wait_for_stop() => ClientExit::WorkStopped,
+        () = registration.replace_notify.notified() => ClientExit::Reconnected,
+        () = lines.wait_for_disconnect() => ClientExit::Disconnected,
+        () = registration.wait_for_crash() => ClientExit::Crashed,
+        () = wait_until_checks_stop(candidate) => ClientExit::ChecksStopped,
+    }
+}
+
+async fn wait_until_checks_stop(candidate: &Candidate) {
+    let Some(hang_timeout) = candidate.terms.hang_timeout else { return pending().await };
+    // A tenure with a ticket is not released, so its successor waits one more lease. To make up for that,
+    // its limit is a lease shorter, but at least half a lease. A client that was only slow can resume.
+    let ttl = candidate.terms.ttl.get();
+    let limit_with_ticket = hang_timeout.saturating_sub(ttl).max(ttl / 2);
+    loop {
+        let (silence, has_ticket) = {
+            let state = candidate.registration().lock();
+            (clock::moment().since(state.last_check_at), state.ticket.is_some())
+        };
+        let limit = if has_ticket { limit_with_ticket } else { hang_timeout };
+        let Some(remaining) = limit.checked_sub(silence) else { return };
+        // The client may get a ticket during this sleep, so it must not exceed the shorter limit.
+        sleep(remaining.min(limit_with_ticket).max(POLL_INTERVAL)).await;
+    }
+}
+
+/// Waits until the deadline at most, and returns whether the work has stopped. A client that reconnects
+/// ends the wait too, because its new connection needs the id.
+pub(super) async fn work_stops_before(candidate: &Candidate, deadline: Moment) -> bool {
+    let expired = async {
+        // The runtime's clock stops during a suspend and the deadline's does not, so ask again.
+        while clock::moment() < deadline {
+            sleep(deadline.since(clock::moment())).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = candidate.wait_for_stop() => true,
+        () = candidate.registration().replace_notify.notified() => false,
+        () = expired => false,
+    }
+}

@@ -1,0 +1,146 @@
+//! Takes the slot of a job, so that the job runs once for it.
+//!
+//! The store records only the latest slot that was taken, and refuses any that does not sort after it.
+//! A slot is never given back, so it is taken last of all, when the job can certainly start.
+
+use std::time::Duration;
+
+use tenure::{Elector, Leadership, SlotOutcome};
+use tenure_core::{ElectionName, Value, WallTime, backend::Slot, job::is_later_slot};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{
+    error::CandidateError,
+    request::SlotRequest,
+    run_result::{find_run, granted_at},
+    state::Candidate,
+    timing::POLL_INTERVAL,
+};
+use crate::http::store::STORE_TIMEOUT;
+
+/// A waiting job reads the recorded slot at growing intervals, up to this one. A short wait then ends
+/// quickly, and a long one costs the store two reads a second.
+const MAX_SLOT_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a job waits for a renewal before its slot is taken. Clients allow only a few seconds for both.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Takes the slot for a candidate that has just been elected.
+pub(super) async fn take(
+    candidate: &Candidate,
+    leadership: &Leadership,
+    slot: &SlotRequest,
+) -> Result<(), CandidateError> {
+    wait_for_time_to_start(leadership.ttl(), || leadership.remaining()).await?;
+    if !candidate.registration().start_taking_slot() {
+        return Err(CandidateError::NotElected(candidate.request.key.clone()));
+    }
+    // If the tick is not known exactly, a rival may have run it under any slot from the earliest on.
+    if let Some(earliest) = &slot.earliest
+        && let SlotOutcome::Before(taken) = record(leadership, earliest).await?
+        && !precedes_tick(&taken, slot, &candidate.elector).await
+    {
+        return Err(CandidateError::SlotTaken(earliest.clone(), taken.into()));
+    }
+    if let SlotOutcome::Before(taken) = record(leadership, &slot.name).await? {
+        return Err(refusal(&slot.name, taken));
+    }
+    Ok(())
+}
+
+/// Returns the refusal as soon as another candidate has taken the slot.
+pub(super) async fn wait_until_taken(
+    elector: &Elector,
+    election: &ElectionName,
+    slot: &Value,
+) -> CandidateError {
+    let mut interval = POLL_INTERVAL;
+    loop {
+        sleep(interval).await;
+        interval = (2 * interval).min(MAX_SLOT_POLL_INTERVAL);
+        if let Ok(Some(taken)) = elector.slot(election.as_str()).await
+            && taken.name.as_str() >= slot.as_str()
+        {
+            return refusal(slot, taken);
+        }
+    }
+}
+
+/// After a stall, a grant can arrive with a lease that ends before its job could start, and nobody can
+/// take that slot again. So a slot is taken only with half the lease left, or right after a renewal,
+/// which is the most that a slow store can give.
+async fn wait_for_time_to_start(
+    ttl: Duration,
+    remaining: impl Fn() -> Option<Duration>,
+) -> Result<(), CandidateError> {
+    let (deadline, mut previous) = (Instant::now() + RENEWAL_TIMEOUT, Duration::MAX);
+    while let Some(current) = remaining().filter(|_| Instant::now() < deadline) {
+        if current >= ttl / 2 || current > previous {
+            return Ok(());
+        }
+        previous = current;
+        sleep(POLL_INTERVAL).await;
+    }
+    Err(CandidateError::StoreTimedOut)
+}
+
+async fn record(leadership: &Leadership, slot: &Value) -> Result<SlotOutcome, CandidateError> {
+    let reason = match timeout(STORE_TIMEOUT, leadership.take(slot.as_str())).await {
+        Ok(Ok(outcome)) => return Ok(outcome),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("the store did not respond within {STORE_TIMEOUT:?}"),
+    };
+    Err(CandidateError::SlotInDoubt(slot.clone(), reason))
+}
+
+/// Whether `taken` is known to have been taken before the client's tick came.
+async fn precedes_tick(taken: &Slot, slot: &SlotRequest, elector: &Elector) -> bool {
+    let Some(tick_after) = slot.tick_after else { return false };
+    let time = timeout(STORE_TIMEOUT, taken_at(taken, elector)).await;
+    matches!(time, Ok(Some(time)) if time < tick_after)
+}
+
+async fn taken_at(taken: &Slot, elector: &Elector) -> Option<WallTime> {
+    let job = elector.job(taken.election.as_str()).await.ok()?;
+    match job.as_ref().and_then(|job| find_run(job, taken.token)) {
+        Some(run) => Some(run.started),
+        None => granted_at(&elector.client()?.brief(&taken.election).await.ok()??, taken.token),
+    }
+}
+
+/// The store compares bytes, so it also refuses v1.10 after v1.9. That slot has never run, and a client
+/// that skipped it would act as if its work were done. So it gets an error of its own.
+fn refusal(slot: &Value, taken: Slot) -> CandidateError {
+    if is_later_slot(slot.as_str(), &taken) {
+        CandidateError::SlotOutOfOrder(slot.clone(), taken.into())
+    } else {
+        CandidateError::SlotTaken(slot.clone(), taken.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn slot_is_taken_only_with_time_to_start_the_job() {
+        let ms = Duration::from_millis;
+        // With a lease of 10 s: when it ends, when a renewal arrives with which new end, and the outcome.
+        for (end, (renewed_at, new_end), expected) in [
+            (5000, (900, 9000), Ok(0)),
+            (4999, (900, 9000), Ok(900)),
+            (1000, (900, 3000), Ok(900)),
+            (500, (900, 9000), Err(500)),
+            (4000, (3000, 9000), Err(2000)),
+        ] {
+            let start = Instant::now();
+            let remaining = || {
+                let end = if start.elapsed() < ms(renewed_at) { end } else { new_end };
+                Some(ms(end).saturating_sub(start.elapsed())).filter(|it| !it.is_zero())
+            };
+            let result = wait_for_time_to_start(ms(10_000), remaining).await;
+            let waited = start.elapsed().as_millis();
+            assert!(matches!(result, Ok(()) | Err(CandidateError::StoreTimedOut)), "{result:?}");
+            assert_eq!(result.map(|()| waited).map_err(|_| waited), expected, "{end}");
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! What all candidates of a port share, and what each one owns.
+
+use std::sync::Arc;
+
+use tenure::Elector;
+
+use super::{
+    admission::{Admission, AdmissionGuard, Limits},
+    pending::{PendingResults, PendingWithdrawals},
+    registration::Registration,
+    registry::Registry,
+    request::CandidateRequest,
+    terms::Terms,
+};
+use crate::http::store::{ElectorClaim, Store};
+
+/// The candidates of one port.
+#[derive(Debug)]
+pub(crate) struct Candidates {
+    pub(super) store: Arc<Store>,
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) admission: Admission,
+    pub(crate) pending_results: PendingResults,
+    pub(super) pending_withdrawals: PendingWithdrawals,
+}
+
+impl Candidates {
+    pub(crate) fn new(store: Arc<Store>, max_candidates: usize) -> Self {
+        let registry = Arc::<Registry>::default();
+        let limits = Limits::new(max_candidates, store.shares_electors());
+        Self {
+            admission: Admission::new(limits, Arc::clone(&registry), store.drift),
+            store,
+            registry,
+            pending_results: PendingResults::default(),
+            pending_withdrawals: PendingWithdrawals::default(),
+        }
+    }
+}
+
+/// A candidate that has been admitted. Dropping it frees its elector, and then its id and its permits.
+pub(super) struct Candidate {
+    pub(super) elector: Elector,
+    pub(super) _claim: Option<ElectorClaim>,
+    pub(super) admission_guard: AdmissionGuard,
+    pub(super) request: CandidateRequest,
+    pub(super) terms: Terms,
+    pub(super) shared: Arc<Candidates>,
+}
+
+impl Candidate {
+    pub(super) fn registration(&self) -> &Registration {
+        self.admission_guard.registration()
+    }
+
+    /// Returns when the work has certainly stopped: the client has released, or its process has died.
+    pub(super) async fn wait_for_stop(&self) {
+        self.registration().wait_for_stop(self.terms.process.as_ref()).await;
+    }
+}

@@ -1,0 +1,247 @@
+//! The latest events of all elections, and each election's last known state. It does no I/O.
+
+use std::{
+    collections::VecDeque,
+    fmt::Write,
+    sync::{Arc, OnceLock},
+};
+
+use serde_json::{Value, json};
+use tenure_core::{
+    ByName, ElectionName, Observation, Revision, Token, WallTime, ledger::EventKind,
+};
+use tenure_quorum::{
+    clock,
+    wire::{ElectionSummary, Push},
+};
+
+use crate::{health::UNKNOWN_CANDIDATES, http::wire::render, json};
+
+/// Capacity of the log. An event's value can be up to 4 KB, so this limits it to a few megabytes.
+const MAX_LOGGED_EVENTS: usize = 1024;
+/// Operator actions have a log of their own, so that a burst of other events does not displace them.
+const MAX_OPERATOR_EVENTS: usize = 256;
+/// Maximum number of events in one chunk of a response, which limits what a stalled client holds.
+const MAX_EVENTS_PER_CHUNK: usize = 64;
+
+/// One event in the log.
+#[derive(Debug)]
+struct LogEntry {
+    push: Arc<Push>,
+    kind: EntryKind,
+    /// Serialized lazily: there may be a hundred thousand events that are never read.
+    text: OnceLock<String>,
+}
+
+#[derive(Debug)]
+enum EntryKind {
+    /// The event with this index in the push.
+    Event(usize),
+    /// The election's state, with an event name and a timestamp.
+    Snapshot(&'static str, WallTime),
+}
+
+impl LogEntry {
+    fn data(&self) -> Value {
+        match self.kind {
+            EntryKind::Event(index) => render::event_json(&self.push, index),
+            EntryKind::Snapshot(event_name, at) => render::snapshot(&self.push, event_name, at),
+        }
+    }
+
+    fn text(&self) -> &str {
+        self.text.get_or_init(|| self.data().to_string())
+    }
+}
+
+/// A position in the log is the number of events that were logged before it.
+#[derive(Debug, Default)]
+pub(super) struct EventLog {
+    /// The position of the oldest event that is still in the log.
+    pub(super) start: u64,
+    entries: VecDeque<LogEntry>,
+    /// The last known state of each election.
+    pub(super) last_views: ByName<LastView>,
+    /// The highest token seen in each election of an external store.
+    highest_tokens: ByName<Option<Token>>,
+    /// Operator actions, oldest first.
+    operator_events: VecDeque<Value>,
+    pub(super) recording_started_at: Option<WallTime>,
+}
+
+/// The last known state of an election: the name of its view, and the leader's token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct LastView {
+    pub(super) view: &'static str,
+    token: Option<Token>,
+    pub(super) revision: Revision,
+}
+
+impl LastView {
+    fn of(observation: &Observation) -> Self {
+        let token = observation.view.leader().map(|leader| leader.token);
+        Self { view: json::view(&observation.view), token, revision: observation.revision }
+    }
+}
+
+impl EventLog {
+    pub(super) fn end(&self) -> u64 {
+        self.start + self.entries.len() as u64
+    }
+
+    fn add(&mut self, push: &Arc<Push>, kind: EntryKind) {
+        if self.entries.len() >= MAX_LOGGED_EVENTS {
+            self.entries.pop_front();
+            self.start += 1;
+        }
+        let entry = LogEntry { push: Arc::clone(push), kind, text: OnceLock::new() };
+        if let EntryKind::Event(index) = entry.kind
+            && is_operator_action(&push.events[index].kind)
+        {
+            if self.operator_events.len() >= MAX_OPERATOR_EVENTS {
+                self.operator_events.pop_front();
+            }
+            self.operator_events.push_back(entry.data());
+        }
+        self.entries.push_back(entry);
+    }
+
+    /// Returns whether this token is higher than an earlier one, which means that the leader has changed.
+    pub(super) fn record_token(
+        &mut self,
+        election: &ElectionName,
+        observation: &Observation,
+    ) -> bool {
+        let token = observation.view.leader().map(|leader| leader.token);
+        let highest = self.highest_tokens.get_or_default(election);
+        let has_changed = highest.is_some() && token > *highest;
+        *highest = token.max(*highest);
+        has_changed
+    }
+
+    /// Logs the new events and state changes in a push (an election update from the node).
+    pub(super) fn apply(&mut self, push: &Arc<Push>) {
+        let previous = self.last_views.get(&push.election).copied();
+        let current = LastView::of(&push.sighting);
+        self.last_views.insert(push.election.clone(), current);
+        (0..push.events.len()).for_each(|index| self.add(push, EntryKind::Event(index)));
+        let event_name = match (previous.map(|previous| previous.view), current.view) {
+            // An external store has no events, so report a newly discovered election.
+            (None, _) if is_external(push.candidates) => "now",
+            (None, _) => return,
+            (Some(view), "unknown") if view != "unknown" => "quorum_lost",
+            (Some("unknown"), view) if view != "unknown" => "quorum_restored",
+            // The election changed while no node was reachable, or the store gives no details. What
+            // happened in between is in the election's history, if it has one.
+            _ if push.events.is_empty() && previous != Some(current) => "now",
+            _ => return,
+        };
+        self.add(push, EntryKind::Snapshot(event_name, clock::wall_time()));
+    }
+
+    /// Records that a stream has sent this election from an external store, so that it is not reported
+    /// as new.
+    pub(super) fn mark_sent(&mut self, summary: &ElectionSummary) {
+        if is_external(summary.candidates) && !self.last_views.contains(&summary.election) {
+            self.last_views.insert(summary.election.clone(), LastView::of(&summary.sighting));
+            self.record_token(&summary.election, &summary.sighting);
+        }
+    }
+
+    /// Formats the next events after `position`, and returns them with the new position. The text is
+    /// empty if no event matches. Returns `None` if the next event is no longer in the log.
+    pub(super) fn read_after(
+        &self,
+        mut position: u64,
+        only: Option<&ElectionName>,
+        id_prefix: &str,
+    ) -> Option<(String, u64)> {
+        let offset = usize::try_from(position.checked_sub(self.start)?).unwrap_or(usize::MAX);
+        let (mut text, mut count) = (String::new(), 0);
+        for entry in self.entries.iter().skip(offset) {
+            position += 1;
+            if only.is_none_or(|only| *only == entry.push.election) {
+                // Serialized JSON never contains line breaks, whatever the names contain.
+                let _ = write!(text, "id: {id_prefix}-{position}\ndata: {}\n\n", entry.text());
+                count += 1;
+            }
+            if count == MAX_EVENTS_PER_CHUNK {
+                break;
+            }
+        }
+        Some((text, position))
+    }
+
+    /// The operator actions, and when recording started.
+    pub(super) fn operator_actions(&self) -> Value {
+        let since = self.recording_started_at.map(json::rfc3339);
+        json!({ "since": since, "done": self.operator_events })
+    }
+}
+
+/// Whether an update with this count of candidates is from an external store, which never counts them.
+pub(super) fn is_external(candidates: u32) -> bool {
+    candidates == UNKNOWN_CANDIDATES
+}
+
+fn is_operator_action(event: &EventKind) -> bool {
+    matches!(
+        event,
+        EventKind::HandoverAsked { .. }
+            | EventKind::HandoverCancelled { .. }
+            | EventKind::Revoked { .. }
+            | EventKind::BanLifted { .. }
+            | EventKind::Paused { .. }
+            | EventKind::Resumed { .. }
+    )
+}
+
+/// Converts a summary to a push without events.
+pub(super) fn summary_to_push(summary: ElectionSummary) -> Push {
+    Push {
+        election: summary.election,
+        sighting: summary.sighting,
+        holder: None,
+        next: None,
+        handover: false,
+        revoked: false,
+        candidates: summary.candidates,
+        events: Vec::new(),
+        mono_ns: 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tenure_core::View;
+
+    use super::*;
+    use crate::health::lease_only_summary;
+
+    /// A vacant election on an external store.
+    fn vacant_push(election: &str, revision: u64) -> Arc<Push> {
+        let view = View::Vacant;
+        let revision = Revision::new(revision);
+        let observation = Observation { view, revision, age: Duration::ZERO, reason: None };
+        summary_to_push(lease_only_summary(ElectionName::new(election).unwrap(), observation))
+            .into()
+    }
+
+    #[test]
+    fn new_election_on_an_external_store_is_reported_once() {
+        let mut log = EventLog::default();
+        // This election was already sent to a reader.
+        let Push { election, sighting: observation, .. } =
+            Arc::unwrap_or_clone(vacant_push("old", 1));
+        log.mark_sent(&lease_only_summary(election, observation));
+        for _ in 0..2 {
+            log.apply(&vacant_push("old", 1));
+            log.apply(&vacant_push("new", 2));
+            let logged: Vec<_> =
+                log.entries.iter().map(|logged| logged.push.election.as_str()).collect();
+            assert_eq!(logged, ["new"]);
+        }
+    }
+}
