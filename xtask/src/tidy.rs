@@ -4,6 +4,7 @@
 //! workspace's crates, is rewritten by `cargo xtask tidy --write-edges`.
 
 mod basic_tests;
+mod http_parts;
 pub(crate) mod pages;
 pub(crate) mod safety;
 mod shared_build;
@@ -105,6 +106,7 @@ fn violations() -> Result<Vec<String>, String> {
     }
     found.extend(pages::rules(&files));
     found.extend(safety::rules(&files));
+    found.extend(http_parts::rules(&files));
     found.extend(licences(&root));
     let metadata = metadata()?;
     found.extend(basic_tests::rules(&files, &BasicTests::new(&metadata).dirs));
