@@ -111,6 +111,31 @@ fn lost_leader_is_neither_eligible_nor_credited_with_its_failover() {
     assert!(text.contains("a led for an unknown time"), "{text}");
 }
 
+/// Regression: a service's verdict arrived before its partitions did, and its row said "no leader".
+#[test]
+fn service_without_listed_partitions_has_no_leader_only_if_its_verdict_says_so() {
+    let cluster = ClusterSpec::new(1).with_args("--http=127.0.0.1:0").start();
+    let mut browser = Browser::open(&HttpClient::of(&cluster, "n1").url("/"));
+    browser.wait_for_text("● connected");
+    for (severity, led, expected) in [
+        ("ok", 2, "? unknown"),
+        ("unknown", 2, "? unknown"),
+        ("unknown", 0, "? unknown"),
+        ("critical", 0, "○ no leader"),
+    ] {
+        let health = json!({ "severity": severity, "partitions": { "total": 2, "led": led } });
+        let cell = browser.eval(&format!(
+            "Promise.all([import('./model.js'), import('./pages.js')]).then(([{{ model }}, {{ electionsPage }}]) => {{
+               model.elections.clear();
+               model.conditions = new Map([['orders', {{ health: {health} }}]]);
+               const [table] = electionsPage({{ loadDetail() {{}}, loadRuns() {{}} }}).slice(3);
+               return table.querySelectorAll('td')[1].textContent;
+             }})"
+        ));
+        assert_eq!(cell, expected, "{health}");
+    }
+}
+
 /// Regression: an external store does not know when a lost run ended, and the page said "1 ms".
 #[test]
 fn lost_run_has_an_unknown_duration() {

@@ -136,7 +136,9 @@ const detailsOf = (elections) => elections.flatMap((election) => {
 function partitionsRow(name, begin, draw) {
   const partitions = partitionsOf(name);
   const leaders = [...new Set(partitions.flatMap((partition) => partition.leader?.id ?? []))].sort();
-  const isKnown = partitions.every((partition) => partition.view !== 'unknown');
+  // The service's verdict can arrive before its partitions do. Until then, only the verdict can say that nobody leads.
+  const health = healthOf(name);
+  const isKnown = partitions.length ? partitions.every((partition) => partition.view !== 'unknown') : health?.severity !== 'unknown' && !health?.partitions?.led;
   const expand = (/** @type {Event} */ event) => {
     event.preventDefault();
     model.filter = `${name}/`;
