@@ -34,7 +34,7 @@ pub const REJOIN_ADVICE: &str = "If the other nodes have a quorum, move this nod
 
 /// How advice names the command that brings a node back. `tenure run` substitutes its own.
 #[doc(hidden)]
-pub const JOIN_COMMAND: &str = "`tenure node --join`";
+pub const JOIN_COMMAND: &str = "`tenure node --join`, with `--listen` to keep this host's address";
 
 /// The message with which a node stops if the quorum lacks entries that it has committed.
 #[must_use]

@@ -192,6 +192,7 @@ fn diverged_node() {
     let advice = recover(&cluster, "n1").expect(0).err;
     assert!(advice.contains("aside, and start them with --join"), "{advice}");
     assert!(advice.contains("--listen with its own address"), "{advice}");
+    assert!(advice.contains("`tenure run --peers` line, only add --join"), "{advice}");
     cluster.start_node("n1");
     for name in ["n2", "n3"] {
         cluster.move_aside(name);

@@ -93,7 +93,7 @@ async fn probe_founder(name: NodeName, address: String, options: ClientOptions) 
             }) => {
                 return Some(format!(
                     "{address} has already founded a replacement, cluster {ours}. Let {name} join \
-                     it (`tenure node --join {address}`)"
+                     it (`tenure node --join {address}`, with `--listen` to keep its address)"
                 ));
             }
             // Another waiting founder, no node at all, or a node of another cluster.

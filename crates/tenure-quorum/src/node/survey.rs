@@ -63,13 +63,14 @@ impl Survey {
             WaitReason::NoQuorum => format!(
                 "no majority of --peers confirms a quorum. Start the other nodes. If `tenure \
                  cluster status` shows a quorum, start {name} with --join instead, and keep its \
-                 address with `tenure node --listen`. If most nodes have lost their data, stop one \
-                 that has not, and run `tenure cluster recover` there"
+                 address with `tenure node --listen`; `tenure run` needs only --join added. If most \
+                 nodes have lost their data, stop one that has not, and run `tenure cluster \
+                 recover` there"
             ),
             WaitReason::NotListed => format!(
                 "that cluster has no member {name} at {address}, or another --cluster name. To add \
                  {name}, replace --peers with --join {contacts}, and keep its address with `tenure \
-                 node --listen`"
+                 node --listen`; `tenure run` needs only --join added"
             ),
             WaitReason::StillRunning => format!("another {name} is still running there"),
         };

@@ -93,7 +93,8 @@ mod tests {
         let removed = tenure_replica::removal_message(&NodeName::new("a").unwrap());
         let message = adapt_advice(&removed);
         assert!(message.contains("the same `tenure run` line and `--join`"), "{message}");
-        assert!(!message.contains("tenure node"), "{message}");
+        assert!(!message.contains("tenure node") && !message.contains("--listen"), "{message}");
+        assert!(removed.contains("`--listen` to keep"), "{removed}");
     }
 
     /// Regression: after five restarts in a year, each further restart took 15 s.

@@ -263,7 +263,8 @@ fn check_recovery_is_safe(
     let join_advice = |address: &str| {
         format!(
             "move the data directory of {name} aside, and start it with --join {address} in \
-             place of --peers, and with its own address from --peers as --listen"
+             place of --peers, and with its own address from --peers as --listen (to a \
+             `tenure run --peers` line, only add --join)"
         )
     };
     for ProbedPeer { node: NodeInfo { name: peer_name, address, .. }, result } in peers {

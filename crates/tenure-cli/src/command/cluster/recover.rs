@@ -197,7 +197,7 @@ pub(super) async fn run(args: RecoverArgs, global: &GlobalArgs, output: Output) 
              usual. It refuses the other nodes with their old data: move their data directories \
              aside, and start them with --join {address} in place of --peers. Also give each \
              one --listen with its own address from --peers, or it moves to port \
-             7400\n{RESTART_CLIENTS_NOTICE}",
+             7400. To a `tenure run --peers` line, only add --join\n{RESTART_CLIENTS_NOTICE}",
             backup_path.display(),
         ));
     }
