@@ -1,8 +1,8 @@
 //! Checks the imports of the HTTP port: each part uses only those below it, and no files form a circle.
 //!
 //! The order of the parts is that of the table in the module's first comment, so the two cannot differ.
-//! Files name another part as `http::PART`, and a neighbour as `super::FILE`. Other ways would escape
-//! these checks, so they are reported too. Tests may import anything.
+//! Files name another part as `http::PART`, and a neighbour as `super::FILE`. Globs, aliases and
+//! `super::super` would escape these checks, so they are reported too. Tests may import anything.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,6 +34,11 @@ pub(super) fn rules(files: &Files) -> Vec<String> {
             report(String::from("is in none of the parts that mod.rs lists"));
             continue;
         };
+        for form in ["super::*", "http::*", "http as "] {
+            if code.contains(form) {
+                report(format!("hides what it imports behind `{form}`"));
+            }
+        }
         for name in names_after("http::", code) {
             // Names in lower case that are no part belong to the crate `http`, as in `http::request`.
             let is_ours = parts.contains(&name) || name.starts_with(char::is_uppercase);
@@ -66,7 +71,7 @@ pub(super) fn rules(files: &Files) -> Vec<String> {
 fn modules(files: &Files) -> BTreeMap<String, String> {
     let module = |(path, text): (&Path, &String)| {
         let name = path.strip_prefix(DIR).ok()?.to_str()?.strip_suffix(".rs")?;
-        let lines = text.lines().take_while(|line| *line != "#[cfg(test)]");
+        let lines = text.split("\n#[cfg(test)]\nmod tests {").next()?.lines();
         let code: Vec<_> = lines.filter(|line| !line.trim_start().starts_with("//")).collect();
         let is_checked = name != "mod" && !name.ends_with("/tests");
         is_checked.then(|| (name.trim_end_matches("/mod").to_owned(), code.join("\n")))
@@ -132,7 +137,14 @@ mod tests {
                 "",
             ),
             ("top/a.rs", "use super::{c::X, d};", ""),
-            ("low/e.rs", "// See `http::top`.\n#[cfg(test)]\nuse crate::http::top::X;", ""),
+            (
+                "low/e.rs",
+                "// See `http::top`.\n#[cfg(test)]\nmod tests {\nuse crate::http::top::X;",
+                "",
+            ),
+            ("low/e.rs", "\n#[cfg(test)]\nmod tests;\nuse crate::http::top::X;", "uses http::top"),
+            ("low/e.rs", "use super::*;", "hides"),
+            ("low/e.rs", "use crate::http as port;", "hides"),
             ("low/e/tests.rs", "use crate::http::top::X;", ""),
             ("low/e.rs", "use crate::http::top::X;", "uses http::top"),
             (

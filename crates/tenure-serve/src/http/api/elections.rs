@@ -21,7 +21,8 @@ use crate::{
     json,
 };
 
-/// Maximum number of elections in one response, which keeps it below about a megabyte.
+/// Maximum number of elections in one response. A response is built in memory, and each leader's
+/// value can have 4 KB.
 const MAX_PAGE_SIZE: usize = 1000;
 
 pub(super) async fn list(state: &ServerState, target: &RequestTarget) -> Result<Value, Problem> {

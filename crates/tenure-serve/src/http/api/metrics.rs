@@ -3,8 +3,8 @@
 //! What is read depends on the port. An agent covers its whole store, a node the elections that most need
 //! attention, and `tenure run` or `cron` on an external store only its own. A query can name others.
 //!
-//! **Invariant:** a service or job that is missing from a scrape raises no alert. So whenever a limit or a
-//! failed read leaves some out, the snapshot says so in `omits_elections` or `omits_jobs`.
+//! A service or job that is missing from a scrape raises no alert. So if there are too many to list, or the
+//! list of an agent's store or of the jobs fails, the snapshot says so in `omits_elections` or `omits_jobs`.
 
 use std::time::Duration;
 

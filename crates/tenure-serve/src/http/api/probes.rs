@@ -1,5 +1,5 @@
-//! `/livez`, `/readyz` and `/leader`, for load balancers, kubelets and monitoring. Each responds with 200
-//! or 503, and within the time that such callers allow.
+//! `/livez`, `/readyz` and `/leader`, for load balancers, kubelets and monitoring. Each gives its verdict
+//! as 200 or 503, within the time that such callers allow.
 
 use std::time::Duration;
 

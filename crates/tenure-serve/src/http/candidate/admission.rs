@@ -1,7 +1,8 @@
 //! Decides when a newcomer may go to the store.
 //!
 //! Work that runs comes first: a burst of newcomers must not delay the renewals and checks of this
-//! port's leaders. So a newcomer passes these limits in order, and checks and releases pass none.
+//! port's leaders. So a newcomer passes these limits in order. Checks and releases pass none, except that
+//! a release with a ticket needs a start permit if it has to take over a session from another port.
 //!
 //! | step | limit | what it prevents | beyond the limit |
 //! |---|---|---|---|

@@ -58,8 +58,8 @@ impl From<Problem> for CandidateError {
     }
 }
 
-/// The client libraries take `no_quorum` as a promise that no slot was taken, and retry. So every
-/// refusal that should send them to another port has that code, even if the store is up.
+/// The client libraries take `no_quorum` as a promise that no slot was taken, and retry. So overload
+/// and shutdown have that code too, although the store is up.
 impl From<CandidateError> for Problem {
     fn from(error: CandidateError) -> Self {
         match error {

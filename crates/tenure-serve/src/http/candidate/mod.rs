@@ -15,16 +15,18 @@
 //!             │          job is not elected in time; slot taken
 //!             │ the response starts
 //!             v
-//!  ┌─────> Waiting ───── the client exits ─────────────────┐               task.rs
+//!  ┌─────> Waiting ───── the client exits; a refusal, ─────┐               task.rs
+//!  │          │          an outage or a shutdown           │
 //!  │          │ elected, as a lock or job already is       │
 //!  │          v                                            │
 //!  │       Leading                                         │               leading.rs
 //!  │          │ the client exits, or the lease is lost     │
 //!  │          v                                            v
-//!  └─────── Ending ───── the work has stopped ────────> Leaving            leading.rs, task.rs
-//! a campaign  │                                         withdraws at the store, and frees the id
-//! has lost    │ the client has a ticket, and may be working
-//! its lease   v
+//!  └─────── Ending ───── the work has stopped, or its ──> Leaving          leading.rs, task.rs
+//! a campaign  │          last deadline has passed         withdraws at the store, and frees the id
+//! has lost    │
+//! its lease   │ the client has a ticket, and may still be working
+//!             v
 //!         Abandoned: stops renewing without a release, and frees the id
 //! ```
 //!

@@ -25,8 +25,9 @@ use crate::http::{
 /// Admits a candidate, starts its campaign, and hands it to a task that writes the response's lines.
 ///
 /// # Cancel safety
-/// If the client disconnects before the response starts, this future is dropped. That withdraws the
-/// campaign at once, which is safe because the client has not been promised any time.
+/// If the client disconnects before the response starts, this future is dropped. That withdraws a new
+/// campaign at once, which is safe because its client has not been promised any time. A resumed tenure is
+/// not withdrawn: the library sends the store nothing when it drops a campaign that has a ticket.
 pub(crate) async fn contend(
     shared: Arc<Candidates>,
     request: CandidateRequest,

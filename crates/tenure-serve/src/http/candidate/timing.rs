@@ -8,7 +8,7 @@ use super::{error::CandidateError, request::CandidateRequest};
 use crate::http::store::STORE_TIMEOUT;
 
 /// How often to look at a state in this process that sends no notification. It is short enough to add
-/// little to a request, and costs the store nothing.
+/// little to a request.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long to wait for the store to confirm a withdrawal. It is short, because the candidate's id stays
 /// in use meanwhile, and the withdrawal goes on without this wait.

@@ -37,8 +37,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time limit for sending an overload response. It is short, because other clients are waiting for
 /// their overload responses too.
 const REJECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A connection is closed when writes make no progress for this long. That outlasts a network outage
-/// that a lease survives, and still frees what a stalled reader holds.
+/// A connection is closed when writes make no progress for this long. That outlasts any network outage
+/// that a default lease survives, and still frees what a stalled reader holds.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The kernel's send buffer, in bytes. It is small, because there may be many stalled readers.
 const SEND_BUFFER_SIZE: usize = 64 << 10;

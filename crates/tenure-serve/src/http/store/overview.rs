@@ -30,7 +30,7 @@ const SLOW_READ: Duration = Duration::from_secs(2);
 /// between two scrapes, which is rarely over two minutes.
 const MAX_AGE: Duration = Duration::from_secs(150);
 /// Event streams list the store every few seconds. With more idle names than this, they leave those
-/// out as the overview does, so that one list ends before the next is due.
+/// out as the overview does, or they would keep the store busy.
 const MAX_STREAMED: usize = 50_000;
 
 /// Reads the overview: a list that only counts the idle names if there are many. Clones share their state.

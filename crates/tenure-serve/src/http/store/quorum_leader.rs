@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 
 use crate::http::wire::Problem;
 
-/// How long a response is reused. The leader then gets at most five such requests a second, and a
+/// How long the first page is reused. The leader then gets at most five requests for it a second, and a
 /// dashboard still looks current.
 const CACHE_TTL: Duration = Duration::from_millis(200);
 

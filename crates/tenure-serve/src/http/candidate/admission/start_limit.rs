@@ -93,7 +93,7 @@ impl StartLimit {
         let is_behind = lag > ttl.get().mul_f64(MAX_WAKEUP_LAG_SHARE)
             || age > usual_age + ttl.get().mul_f64(MAX_RENEWAL_DELAY_SHARE);
         if is_behind && candidates > MIN_CROWD {
-            // The pause lasts beyond this leader's next tick, which extends it if it is still behind.
+            // The pause gives the late renewals time to arrive. Each leader that is still behind extends it.
             let mut paused_until = self.paused_until.lock();
             *paused_until = (*paused_until).max(Instant::now() + usual_age);
         }

@@ -103,8 +103,12 @@ impl Port {
             Obstacle::Capacity => return take_all(&self.0.capacity),
             Obstacle::StartPermits => return take_all(&self.0.start_limit.newcomers),
             Obstacle::LateLeaders => {
-                let ttl = Ttl::new(ms(15_000)).unwrap();
-                self.0.start_limit.on_leader_tick(ttl, ms(1000), ms(0), 1000);
+                let mut crowd = Vec::new();
+                for number in 0..100 {
+                    let key = CandidateKey::parse(&format!("other-{number}"), "a").unwrap();
+                    crowd.push(self.0.registry.register(&key, None).await.unwrap());
+                }
+                self.0.on_leader_tick(Ttl::new(ms(15_000)).unwrap(), ms(1000), ms(0));
             }
             Obstacle::IdWaiters => {
                 return Box::new((self.queued("a", CAMPAIGN).await, take_all(&self.0.id_waiters)));
@@ -209,6 +213,55 @@ async fn waiter_holds_no_start_permit_and_its_wait_is_charged_to_its_budget() {
         drop(guard);
         port.assert_all_returned(&format!("{obstacle:?}"));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn threads_that_share_an_id_get_it_in_their_order_of_arrival() {
+    let port = Port::new();
+    let blocker = port.block(Obstacle::Id).await;
+    // Each arrives at this time, and holds the id for 100 ms.
+    let thread = async |arrives_at| {
+        let started_at = Instant::now();
+        sleep(ms(arrives_at)).await;
+        let guard = port.queued("a", LOCK).await;
+        let admitted_at = started_at.elapsed().as_millis();
+        sleep(ms(100)).await;
+        drop(guard);
+        admitted_at
+    };
+    let unblock = async {
+        sleep(ms(100)).await;
+        drop(blocker);
+    };
+    let (third, second, first, ()) =
+        tokio::join!(biased; thread(30), thread(20), thread(10), unblock);
+    assert_eq!([first, second, third], [100, 200, 300]);
+    port.assert_all_returned("three threads");
+}
+
+#[tokio::test(start_paused = true)]
+async fn id_of_a_waiter_in_the_election_queue_is_known_to_be_busy() {
+    let port = Port::new();
+    let blocker = port.block(Obstacle::ElectionQueue).await;
+    let try_lock = async {
+        sleep(ms(100)).await;
+        port.outcome(TRY_LOCK, Store::Up).await
+    };
+    let (waiter, outcome) = tokio::join!(port.outcome(LOCK, Store::Up), try_lock);
+    assert_eq!([waiter, outcome], [("NotElected".into(), 1000), ("IdInUse".into(), 20)]);
+    drop(blocker);
+    port.assert_all_returned("a try-lock beside a waiter");
+}
+
+#[tokio::test(start_paused = true)]
+async fn descriptors_are_reserved_only_until_the_elector_is_connected() {
+    let port = Port::new();
+    let (mut guard, ..) = port.admit("a", LOCK, Store::Up).await.unwrap();
+    let has_reserved =
+        |guard: &AdmissionGuard| guard.start_permit.as_ref().unwrap().descriptors.is_some();
+    assert!(has_reserved(&guard));
+    guard.on_connected();
+    assert!(!has_reserved(&guard));
 }
 
 #[tokio::test(start_paused = true)]
