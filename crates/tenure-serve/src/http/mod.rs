@@ -34,14 +34,14 @@
 //! 3. `candidate/request.rs` parses it. With `wait_ms` and no `slot`, it asks for a lock.
 //! 4. `candidate/admission.rs` takes it through the port's limits and queues, and registers its id.
 //!    On the way, `candidate/terms.rs` chooses its lease, and begins to watch process 4711.
-//! 5. `candidate/start.rs` gets an elector from `store/connect.rs`, starts a campaign, and waits until
-//!    the store grants the lock. Up to here, a failure is an error response (`candidate/error.rs`).
+//! 5. `candidate/start.rs` gets an elector from `store/connect.rs`, starts a campaign, and has
+//!    `candidate/attempt.rs` wait for the lock. Up to here, a failure is an error response.
 //! 6. The response starts, and stays open. `candidate/task.rs` and `candidate/leading.rs` write a line of
 //!    JSON for each event, while the elector renews the lease.
 //! 7. On a second connection the worker sends `POST .../check`, again and again. Each time,
 //!    `candidate/registration.rs` tells it how long it may act, and remembers that promise.
-//! 8. The worker finishes, and sends `DELETE`. `api/release.rs` marks its work as stopped, which wakes
-//!    `candidate/leading.rs`. That records any result, and releases the lease.
+//! 8. The worker finishes, and sends `DELETE`. `api/candidates.rs` marks the candidate as released.
+//!    `candidate/ending.rs` then needs no wait, so `candidate/leading.rs` records any result, and resigns.
 //! 9. `candidate/task.rs` withdraws the campaign, writes the last line, and frees the id and the permits.
 //!
 //! If the worker is killed instead, its death takes the place of step 8. If it only falls silent, the lock

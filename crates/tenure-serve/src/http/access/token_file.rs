@@ -41,7 +41,8 @@ impl TokenFile {
         Ok(Self { path: path.into(), is_reloadable: path.is_file(), state: Mutex::new(state) })
     }
 
-    /// The tokens that the file holds now, or else the last valid ones.
+    /// The tokens that the file holds now, or else the last valid ones. This blocks, but only to read a tiny
+    /// file that the kernel has cached.
     pub(crate) fn current(&self) -> Arc<AuthToken> {
         let mut state = self.state.lock();
         match self.is_reloadable.then(|| read(&self.path)) {

@@ -1,20 +1,28 @@
-//! The routes with which a client contends and checks its lease. `release.rs` has the one that ends it.
+//! The routes with which a client contends, checks its lease, and releases it.
 
 use std::sync::Arc;
 
 use hyper::Response;
 use serde_json::{Value, json};
+use tenure::Ticket;
+use tenure_core::Token;
 use tenure_quorum::clock;
+use tokio::time::Instant;
 
-use super::state::ServerState;
+use super::{runs::RUN_PARAMETERS, state::ServerState, ticket_release::TicketRelease};
 use crate::http::{
     access::Caller,
-    candidate::{self, CandidateKey, CandidateRequest, port_id},
+    candidate::{
+        self, CandidateKey, CandidateRequest, port_id,
+        run_result::{JobOptions, read_result},
+        with_store_deadline,
+    },
+    store::STORE_TIMEOUT,
     wire::{Body, Problem, RequestTarget},
 };
 
-/// `GET /v1`: lists the supported features. A client sends only listed parameters, since others are
-/// refused.
+/// `GET /v1`: names the features that this port supports. An older port refuses the parameters of a
+/// newer feature, so a client asks first. `internals/client-protocol.md` maps features to parameters.
 pub(super) fn capabilities(state: &ServerState) -> Value {
     let mut features = Vec::new();
     if state.store.ensure_candidates_supported().is_ok() {
@@ -55,4 +63,39 @@ pub(super) fn check(
         registration.mark_crashed();
     }
     Ok(registration.check(state.store.drift))
+}
+
+/// `DELETE`: the client reports that its work has stopped. Without a ticket, that only wakes the
+/// candidate's task, which does the rest.
+pub(super) async fn release(
+    state: &ServerState,
+    (election, id): (&str, &str),
+    target: &RequestTarget,
+) -> Result<Value, Problem> {
+    port_id::ensure_addressed_here(target)?;
+    let key = CandidateKey::parse(election, id)?;
+    target
+        .allow_only(&[&["token", "port", "resume", "create_job"], &RUN_PARAMETERS[..]].concat())?;
+    let token = target.value("token")?.map(Token::new);
+    let (result, options) = (read_result(target, &key.election)?, JobOptions::parse(target)?);
+    match target.value::<Ticket>("resume")? {
+        None => state.candidates.registry.find(&key)?.release(token, result)?,
+        Some(ticket) if token != Some(ticket.token) => {
+            let hint = "send the token and the key of one check";
+            return Err(Problem::bad_request("request refused", "the key has another token", hint));
+        }
+        Some(ticket) => {
+            let release = TicketRelease {
+                key: &key,
+                ticket,
+                is_connected_here: target.text("port").is_some(),
+                result,
+                options,
+                slot: target.text("slot").unwrap_or_default(),
+                ended_at: clock::wall_time(),
+            };
+            with_store_deadline(Instant::now() + STORE_TIMEOUT, release.run(state)).await??;
+        }
+    }
+    Ok(json!({ "election": key.election, "id": key.id, "left": true }))
 }

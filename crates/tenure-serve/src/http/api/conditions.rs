@@ -38,7 +38,7 @@ pub(super) async fn list(reader: &StoreReader, target: &RequestTarget) -> Result
 
 /// Reads all elections, or at least those that may have a problem. Also returns whether there are more.
 async fn read(reader: &StoreReader, now: WallTime) -> Result<(Vec<Assessment>, bool), Problem> {
-    if let Some(elector) = reader.controls() {
+    if let Some(elector) = reader.elector_with_controls() {
         match reader.list_work(elector).await {
             Ok((list, omitted)) => return Ok((list, omitted > 0)),
             Err(problem) if problem.code == ErrorCode::SlowList => return Err(problem),

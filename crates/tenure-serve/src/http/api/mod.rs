@@ -10,10 +10,10 @@ mod jobs;
 mod metrics;
 mod operator;
 mod probes;
-mod release;
 mod routes;
 mod runs;
 mod state;
+mod ticket_release;
 
 pub(super) use probes::readiness;
 pub(super) use routes::{ListenerState, handle};

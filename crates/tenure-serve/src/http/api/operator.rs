@@ -88,6 +88,7 @@ pub(super) async fn apply(
 ) -> Result<Value, Problem> {
     let election: ElectionName = parse("election", name)?;
     let command = command_for_action(action_name, election.clone(), parse_body(body)?)?;
+    // The store would accept this, and leave the election without a leader.
     if action_name == "transfer" && reader.brief(&election).await?.line.paused {
         return Err(Problem::new(
             ErrorCode::Paused,
@@ -97,7 +98,7 @@ pub(super) async fn apply(
         ));
     }
     let begin = || OperatorAction::begin(action_name, election.as_str(), caller);
-    let (action, outcome) = match reader.controls() {
+    let (action, outcome) = match reader.elector_with_controls() {
         // PostgreSQL and Redis support only some of the commands.
         Some(elector) if Marks::election_of(&command).is_some() => {
             let action = begin();
@@ -141,7 +142,7 @@ pub(super) async fn transfer_quorum(
 /// The actions that this port has seen. Only a quorum sends them as events.
 pub(super) fn past_actions(state: &ServerState, target: &RequestTarget) -> Result<Value, Problem> {
     target.allow_only(&[])?;
-    state.store.reader.quorum()?;
+    state.store.reader.ensure_quorum()?;
     Ok(state.events.operator_actions())
 }
 

@@ -10,7 +10,7 @@ use hyper::{
 };
 
 use super::{
-    candidates, conditions, dashboard, elections, jobs, metrics, operator, probes, release, runs,
+    candidates, conditions, dashboard, elections, jobs, metrics, operator, probes, runs,
     state::ServerState,
 };
 use crate::{
@@ -123,7 +123,7 @@ async fn route(
             match (method, rest) {
                 ("PUT", []) => return candidates::contend(state, names, target, caller).await,
                 ("POST", ["check"]) => candidates::check(state, names, target)?,
-                ("DELETE", []) => release::handle(state, names, target).await?,
+                ("DELETE", []) => candidates::release(state, names, target).await?,
                 ("POST", ["result"]) => runs::report_late(reader, names, target).await?,
                 ("PUT", ["result"]) => return runs::await_result(state, names, target),
                 ("POST", ["runs"]) => runs::add(state, names, target).await?,

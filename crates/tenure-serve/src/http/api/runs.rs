@@ -22,7 +22,7 @@ use super::state::ServerState;
 use crate::http::{
     candidate::{
         CandidateKey, Priority, WITHDRAW_TIMEOUT, choose_ttl,
-        run_result::{JobOptions, find_run, read_result},
+        run_result::{FIRST_ATTEMPT, JobOptions, find_run, read_result},
         with_store_deadline,
     },
     store::{STORE_TIMEOUT, StoreReader},
@@ -65,7 +65,7 @@ fn parse_report(
     let id = id.clone();
     let ended_at = clock::wall_time();
     Ok(move |token| {
-        let run = Run::start(&slot, 1, id.as_str(), token, ended_at.before(duration));
+        let run = Run::start(&slot, FIRST_ATTEMPT, id.as_str(), token, ended_at.before(duration));
         options.end_report(run, result, ended_at)
     })
 }
@@ -99,7 +99,7 @@ pub(super) fn await_result(
     let token = Token::new(required(target.value("token")?, "token")?);
     let client = state.store.reader.quorum()?.clone();
     let slot = target.text("slot").unwrap_or_default();
-    let run = Run::start(slot, 1, id.as_str(), token, clock::wall_time());
+    let run = Run::start(slot, FIRST_ATTEMPT, id.as_str(), token, clock::wall_time());
     let (mut lines, response) = JsonLinesWriter::new();
     tokio::spawn(async move {
         loop {

@@ -8,12 +8,14 @@
 //! |---|---|---|---|
 //! | 1. capacity | [`Limits::candidates`] at the port | candidates take all connections and descriptors | `Full` |
 //! | 2. start permit | [`Limits::starting`] at a time, and none while leaders fall behind | starts delay renewals | waits, then `Overloaded` |
-//! | 3. place among the id's waiters | half of the capacity | waiters for one busy id fill the port | skips step 4 |
+//! | 3. waiting room | half of the capacity, for all ids together | waiters for busy ids fill the port | skips step 4 |
 //! | 4. id queue | one request for each id | threads that share an id overtake each other | waits, then `IdInUse` |
 //! | 5. election queue | [`Limits::attempts_at_store`] for each election | one busy lock needs many electors | waits, then `NotElected` |
 //! | 6. vacancy | none just after a release, while a standby polls | callers in a loop starve that standby | waits briefly |
 //!
 //! Only a single attempt that may wait takes steps 3 to 5. After step 4, every newcomer registers its id.
+//! Steps 1 and 2 also need free file descriptors. A leader that resumes here has start permits of its own,
+//! but needs capacity like anybody else: on a full port it is better off at another one.
 //!
 //! **Invariant:** a newcomer that waits in steps 4 to 6 holds no start permit, and takes step 2 again
 //! afterwards. So one busy lock cannot keep other elections from starting.
@@ -25,7 +27,13 @@ mod keyed_queue;
 mod start_limit;
 mod vacancies;
 
-use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
+use std::{
+    future::poll_fn,
+    pin::{Pin, pin},
+    sync::Arc,
+    task::Poll,
+    time::Duration,
+};
 
 use tenure_core::{
     ElectionName,
@@ -39,7 +47,7 @@ use tokio::{
 
 use self::{
     keyed_queue::{KeyedQueue, Turn},
-    start_limit::StartLimit,
+    start_limit::{MAX_STARTING, StartLimit},
     vacancies::Vacancies,
 };
 use super::{
@@ -47,25 +55,23 @@ use super::{
     registration::Registration,
     registry::{IdGuard, Registry},
     request::{CandidateKey, CandidateRequest},
+    store_probe::{StoreProbe, ensure_store_responds},
     terms::Terms,
     timing::{TimeBudget, with_store_deadline},
 };
-use crate::http::{store::StoreReader, wire::Problem};
 
 pub(crate) use start_limit::Priority;
 
-/// Enough concurrent starts to keep a store busy, and few enough that a renewal behind them is not late.
-const MAX_STARTING: usize = 32;
 /// Each attempt at one election needs another elector. This many keep a successor ready at the store,
 /// and fit into the electors that a port on PostgreSQL has anyway.
 const MAX_ATTEMPTS_AT_STORE: usize = 4;
 /// File descriptors of an elector that is not shared, including the node's end of its connection.
 const DESCRIPTORS_PER_CANDIDATE: usize = 8;
-/// A single attempt spends at most half of its remaining wait on a vacancy. It needs the other half for
-/// the standby that may take the lock.
-const VACANCY_DIVISOR_OF_WAIT: u32 = 2;
-/// A campaign has no wait, so it spends an eighth of its timeout. It needs the rest for the store.
-const VACANCY_DIVISOR_OF_TIMEOUT: u32 = 8;
+/// A single attempt spends at most this share of its remaining wait on a vacancy. It needs the rest to wait
+/// for the standby, if that takes the lock.
+const MAX_VACANCY_SHARE_OF_WAIT: f64 = 1.0 / 2.0;
+/// A campaign has no wait, so it spends a share of its timeout. It needs most of that for the store.
+const MAX_VACANCY_SHARE_OF_TIMEOUT: f64 = 1.0 / 8.0;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
@@ -82,25 +88,6 @@ impl Limits {
     pub(super) fn new(candidates: usize, shares_electors: bool) -> Self {
         let attempts_at_store = shares_electors.then_some(MAX_ATTEMPTS_AT_STORE);
         Self { candidates, starting: MAX_STARTING, attempts_at_store }
-    }
-}
-
-/// What admission asks the store.
-pub(super) trait StoreProbe: Clone + Sync + 'static {
-    /// Fails unless the store responds.
-    fn ping(&self, election: &ElectionName) -> impl Future<Output = Result<(), Problem>> + Send;
-    /// Whether a standby that has to poll waits for this election.
-    fn has_slow_standby(self, election: ElectionName) -> impl Future<Output = bool> + Send;
-}
-
-impl StoreProbe for StoreReader {
-    async fn ping(&self, election: &ElectionName) -> Result<(), Problem> {
-        StoreReader::ping(self, election).await
-    }
-
-    async fn has_slow_standby(self, election: ElectionName) -> bool {
-        let Some(elector) = self.controls() else { return false };
-        matches!(elector.marks(vec![election]).await.as_deref(), Ok([marks]) if marks.has_slow_standby)
     }
 }
 
@@ -187,7 +174,7 @@ impl Admission {
             let queued_at = Instant::now();
             let mut queues = pin!(self.wait_in_queues(request, &terms, budget, store));
             // Most newcomers pass the queues without waiting, and keep their start permit.
-            if let Poll::Ready(result) = poll_fn(|cx| Poll::Ready(queues.as_mut().poll(cx))).await {
+            if let Poll::Ready(result) = poll_once(queues.as_mut()).await {
                 result?
             } else {
                 drop(start_permit);
@@ -231,50 +218,46 @@ impl Admission {
         budget: TimeBudget,
         store: &impl StoreProbe,
     ) -> Result<(IdGuard, Option<Turn<ElectionName>>), CandidateError> {
-        let (key, wait_end) = (&request.key, Instant::now() + budget.wait);
-        if budget.may_wait()
-            && let Ok(_waiter) = self.id_waiters.try_acquire()
-        {
-            let id_is_free = async {
-                let _turn = self.id_queue.wait(key).await;
-                self.registry.wait_until_free(key).await;
-            };
-            // If the id is still in use at the end of the wait, `register` reports that.
-            let _ = timeout_at(wait_end, id_is_free).await;
+        let wait_end = Instant::now() + budget.wait;
+        if budget.may_wait() {
+            self.wait_for_id(&request.key, wait_end).await;
         }
+        // Nothing yields between that wait and this first try, so the next waiter cannot take the id first.
         let id = self.register(request, budget, store).await?;
 
         let mut turn = None;
         if let Some(queue) = self.election_queue.as_ref().filter(|_| budget.may_wait()) {
-            let is_withdrawn = async {
-                // This runs only if there is no turn at once, so the candidate waits behind others.
-                id.registration.mark_queued();
-                id.registration.wait_for_stop(terms.process.as_ref()).await;
-            };
-            turn = tokio::select! {
-                biased;
-                turn = timeout_at(wait_end, queue.wait(&key.election)) => turn.ok(),
-                () = is_withdrawn => None,
-            };
+            turn = wait_for_turn(queue, &id.registration, terms, wait_end).await;
             if turn.is_none() {
                 self.registry.ensure_open()?;
-                ensure_store_responds(store, &key.election, budget).await?;
-                return Err(CandidateError::NotElected(key.clone()));
+                ensure_store_responds(store, &request.key.election, budget).await?;
+                return Err(CandidateError::NotElected(request.key.clone()));
             }
         }
 
         let limit = if request.is_single_attempt() {
-            (wait_end - Instant::now()) / VACANCY_DIVISOR_OF_WAIT
+            (wait_end - Instant::now()).mul_f64(MAX_VACANCY_SHARE_OF_WAIT)
         } else {
-            (budget.store_deadline - Instant::now()) / VACANCY_DIVISOR_OF_TIMEOUT
+            (budget.store_deadline - Instant::now()).mul_f64(MAX_VACANCY_SHARE_OF_TIMEOUT)
         };
-        let has_slow_standby = store.clone().has_slow_standby(key.election.clone());
-        self.vacancies.wait(&key.election, limit, has_slow_standby).await;
+        let has_slow_standby = store.clone().has_slow_standby(request.key.election.clone());
+        self.vacancies.wait(&request.key.election, limit, has_slow_standby).await;
         Ok((id, turn))
     }
 
-    /// Takes the id. To a single attempt, an id in use means a busy lock. But a holder of the id that has
-    /// not reached the store says nothing about the lock, so the attempt waits for that holder's outcome.
+    /// Steps 3 and 4: waits for the earlier requests with this id, and then for its holder. If the id is
+    /// still in use afterwards, [`Self::register`] reports that.
+    async fn wait_for_id(&self, key: &CandidateKey, wait_end: Instant) {
+        let Ok(_place) = self.id_waiters.try_acquire() else { return };
+        let id_is_free = async {
+            let _turn = self.id_queue.wait(key).await;
+            self.registry.wait_until_free(key).await;
+        };
+        let _ = timeout_at(wait_end, id_is_free).await;
+    }
+
+    /// Takes the id. To a single attempt, an id in use means a busy lock. But a holder of the id that is
+    /// still starting says nothing about the lock, so the attempt waits until it is queued or has left.
     async fn register(
         &self,
         request: &CandidateRequest,
@@ -289,6 +272,7 @@ impl Admission {
             }
             let Ok(holder) = self.registry.find(key) else { continue };
             if with_store_deadline(budget.final_deadline(), holder.wait_until_queued()).await? {
+                // A valid lease shows that the lock is held. A place in a queue may date from before an outage.
                 if !holder.leads() {
                     ensure_store_responds(store, &key.election, budget).await?;
                 }
@@ -308,19 +292,35 @@ impl Admission {
     }
 }
 
+/// Step 5. Returns `None` if the wait runs out, or the client gives up or dies, or the port shuts down.
+async fn wait_for_turn(
+    queue: &KeyedQueue<ElectionName>,
+    registration: &Registration,
+    terms: &Terms,
+    wait_end: Instant,
+) -> Option<Turn<ElectionName>> {
+    let mut turn = pin!(timeout_at(wait_end, queue.wait(&registration.key.election)));
+    if let Poll::Ready(turn) = poll_once(turn.as_mut()).await {
+        return turn.ok();
+    }
+    // Others are ahead of this candidate, so a request with the same id can be told that the lock is busy.
+    registration.mark_queued();
+    tokio::select! {
+        biased;
+        turn = turn => turn.ok(),
+        () = registration.wait_for_stop(terms.process.as_ref()) => None,
+    }
+}
+
+/// Runs a future until it would have to wait. If it is still pending, it can be awaited afterwards.
+async fn poll_once<F: Future>(mut future: Pin<&mut F>) -> Poll<F::Output> {
+    poll_fn(|context| Poll::Ready(future.as_mut().poll(context))).await
+}
+
 /// Takes a permit for a connection that stays open, unless the process is short of file descriptors.
 pub(crate) fn try_reserve_connection(permits: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
     let permit = Arc::clone(permits).try_acquire_owned().ok();
     permit.filter(|_| has_room_for(DESCRIPTORS_PER_CANDIDATE))
-}
-
-/// Fails during an outage. Call this before telling a client that a lock is busy.
-pub(super) async fn ensure_store_responds(
-    store: &impl StoreProbe,
-    election: &ElectionName,
-    budget: TimeBudget,
-) -> Result<(), CandidateError> {
-    Ok(with_store_deadline(budget.final_deadline(), store.ping(election)).await??)
 }
 
 #[cfg(test)]

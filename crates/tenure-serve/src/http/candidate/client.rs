@@ -9,11 +9,12 @@ use tokio::time::sleep;
 use super::{state::Candidate, timing::POLL_INTERVAL};
 use crate::http::wire::JsonLinesWriter;
 
-/// How a client has exited. Only the first kind proves that its work has stopped.
+/// How a client has stopped using its connection. Only the first two prove that its work has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ClientExit {
-    /// It has released, or the process with which its work ends has died.
-    WorkStopped,
+    Released,
+    /// The process with which its work ends has died.
+    Died,
     /// It has resumed its tenure on a new connection to this port.
     Reconnected,
     /// Its connection has closed, or it has stopped reading.
@@ -31,28 +32,28 @@ pub(super) async fn wait_for_exit(
 ) -> ClientExit {
     let registration = candidate.registration();
     tokio::select! {
-        biased;
-        () = candidate.wait_for_stop() => ClientExit::WorkStopped,
-        () = registration.replace_notify.notified() => ClientExit::Reconnected,
-        () = lines.wait_for_disconnect() => ClientExit::Disconnected,
-        () = registration.wait_for_crash() => ClientExit::Crashed,
-        () = wait_until_checks_stop(candidate) => ClientExit::ChecksStopped,
+           biased;
+           () = candidate.wait_for_stop() => {
+    if registration.is_released() { ClientExit::Released } else { ClientExit::Died }
     }
+           () = registration.reconnect_notify.notified() => ClientExit::Reconnected,
+           () = lines.wait_for_disconnect() => ClientExit::Disconnected,
+           () = registration.wait_for_crash() => ClientExit::Crashed,
+           () = wait_until_checks_stop(candidate) => ClientExit::ChecksStopped,
+       }
 }
 
 async fn wait_until_checks_stop(candidate: &Candidate) {
     let Some(hang_timeout) = candidate.terms.hang_timeout else { return pending().await };
     // A tenure with a ticket is not released, so its successor waits one more lease. To make up for that,
     // its limit is a lease shorter, but at least half a lease. A client that was only slow can resume.
+    // With a lease of 5 s, a hang timeout of 30 s becomes 25 s, and one of 5 s becomes 2.5 s.
     let ttl = candidate.terms.ttl.get();
     let limit_with_ticket = hang_timeout.saturating_sub(ttl).max(ttl / 2);
     loop {
-        let (silence, has_ticket) = {
-            let state = candidate.registration().lock();
-            (clock::moment().since(state.last_check_at), state.ticket.is_some())
-        };
-        let limit = if has_ticket { limit_with_ticket } else { hang_timeout };
-        let Some(remaining) = limit.checked_sub(silence) else { return };
+        let registration = candidate.registration();
+        let limit = if registration.has_ticket() { limit_with_ticket } else { hang_timeout };
+        let Some(remaining) = limit.checked_sub(registration.time_since_check()) else { return };
         // The client may get a ticket during this sleep, so it must not exceed the shorter limit.
         sleep(remaining.min(limit_with_ticket).max(POLL_INTERVAL)).await;
     }
@@ -70,7 +71,7 @@ pub(super) async fn work_stops_before(candidate: &Candidate, deadline: Moment) -
     tokio::select! {
         biased;
         () = candidate.wait_for_stop() => true,
-        () = candidate.registration().replace_notify.notified() => false,
+        () = candidate.registration().reconnect_notify.notified() => false,
         () = expired => false,
     }
 }

@@ -11,7 +11,7 @@
 //!          Admitting ─── a queue is full, or its id is in use ──> error    admission.rs
 //!             │ admitted
 //!             v
-//!          Starting ──── no response from the store; a lock or ──> error   start.rs, slot.rs
+//!          Starting ──── no response from the store; a lock or ──> error   start.rs, attempt.rs
 //!             │          job is not elected in time; slot taken
 //!             │ the response starts
 //!             v
@@ -22,12 +22,13 @@
 //!  │       Leading                                         │               leading.rs
 //!  │          │ the client exits, or the lease is lost     │
 //!  │          v                                            v
-//!  └─────── Ending ───── the work has stopped, or its ──> Leaving          leading.rs, task.rs
-//! a campaign  │          last deadline has passed         withdraws at the store, and frees the id
-//! has lost    │
-//! its lease   │ the client has a ticket, and may still be working
+//!  └─ (1) ─ Ending ───── the work has stopped, or its ──> Leaving          ending.rs, task.rs
+//!             │          last deadline has passed         withdraws at the store, and frees the id
+//!             │ the client has a ticket, and may still be working
 //!             v
 //!         Abandoned: stops renewing without a release, and frees the id
+//!
+//! (1) only a campaign that has lost its lease, and whose client is still there
 //! ```
 //!
 //! A client *exits* when it releases, dies, disconnects, reports a crash or stops checking
@@ -42,13 +43,32 @@
 //!
 //! **Invariant:** once a client may have a ticket, only its release or its death releases the tenure.
 //! Otherwise this port stops renewing, and the lease expires unless another port has taken it over.
+//!
+//! The library provides that. Normally, dropping a `Leadership` releases the tenure, and dropping a
+//! `Campaign` withdraws the candidate. But once an elector has issued a ticket, or was started with one,
+//! dropping them only stops its renewals. Only `Leadership::resign` then releases. So to *abandon* a
+//! tenure is to drop it without that call.
+//!
+//! # When a leader's client vanishes
+//!
+//! | the client | is noticed by | without a ticket | with a ticket |
+//! |---|---|---|---|
+//! | dies, and its process is watched | its pidfd | released at once | released at once |
+//! | dies otherwise, or disconnects | its closed connection | released at its deadline | abandoned |
+//! | freezes, or is cut off | its missing checks | released after its hang timeout | abandoned |
+//! | freezes, and never sent checks | only a full buffer | keeps its tenure until then | tickets need checks |
+//!
+//! The last row is why the client libraries always send checks.
 
 mod admission;
+mod attempt;
 mod client;
+mod ending;
 mod error;
 mod leading;
 mod pending;
 pub(super) mod port_id;
+mod reclassify;
 mod registration;
 mod registry;
 mod request;
@@ -58,9 +78,11 @@ pub(super) mod shutdown;
 mod slot;
 mod start;
 mod state;
+mod store_probe;
 mod task;
 mod terms;
 mod timing;
+mod work_recorder;
 
 pub(super) use admission::{Priority, try_reserve_connection};
 pub(super) use error::CandidateError;

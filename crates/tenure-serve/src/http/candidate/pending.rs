@@ -1,7 +1,7 @@
 //! Tracks the writes to the store that go on after their candidate has left.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     sync::Arc,
     time::Duration,
 };
@@ -25,9 +25,11 @@ impl PendingWithdrawals {
         tokio::spawn(async move {
             campaign.withdraw(STORE_TIMEOUT).await;
             drop(elector);
-            let mut counts = counts.lock();
-            if let Some(count @ 2..) = counts.remove(&election) {
-                counts.insert(election, count - 1);
+            if let Entry::Occupied(mut count) = counts.lock().entry(election) {
+                *count.get_mut() -= 1;
+                if *count.get() == 0 {
+                    count.remove();
+                }
             }
         });
     }

@@ -14,13 +14,14 @@ use tenure_quorum::transport::this_host;
 use crate::http::wire::{ErrorCode, Problem, RequestTarget};
 
 /// Six hexadecimal digits that depend on where the port listens, and ten random ones. A restart changes
-/// only the random ones.
+/// only the random ones. A process has one port for candidates, so the id is global.
 static PORT_ID: OnceLock<String> = OnceLock::new();
 const STABLE_DIGITS: usize = 6;
 
 pub(crate) fn init(address: Option<SocketAddr>) {
     let host = this_host();
     let location = (&host.boot, &host.pid_namespace, address);
+    // These keep 24 and 40 bits of a hash, which are the six and the ten digits.
     let stable = BuildHasherDefault::<DefaultHasher>::default().hash_one(location) >> 40;
     let random = RandomState::new().hash_one(std::process::id()) >> 24;
     PORT_ID.get_or_init(|| format!("{stable:06x}{random:010x}"));

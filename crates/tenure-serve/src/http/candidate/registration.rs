@@ -1,9 +1,13 @@
 //! The state that a candidate's task shares with its client's checks and release, which arrive on other
-//! connections.
+//! connections, and with a shutdown.
+//!
+//! Requests and a shutdown change this state, and then notify the task. Each `Notify` keeps one
+//! notification until it is awaited. That suffices, because only the candidate itself awaits them, in one
+//! place at a time.
 
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tenure::{Lead, Ticket};
 use tenure_core::{
@@ -14,19 +18,17 @@ use tenure_quorum::clock;
 use tokio::sync::{Notify, watch};
 
 use super::{error::CandidateError, request::CandidateKey, run_result::ReportedResult};
-use crate::{http::access::Process, json::millis};
+use crate::{http::access::Process, json::millis, own_tenure::OwnTenure};
 
 /// One candidate's entry in the registry.
 #[derive(Debug)]
 pub(crate) struct Registration {
     pub(super) key: CandidateKey,
-    state: Mutex<CandidateState>,
-    /// Notified when the client releases, or a shutdown withdraws the candidate.
-    pub(super) stop_notify: Notify,
-    /// Notified when the client reports a crash.
+    state: Mutex<State>,
+    release_notify: Notify,
     crash_notify: Notify,
     /// Notified when the client resumes this tenure on a new connection to this port.
-    pub(super) replace_notify: Notify,
+    pub(super) reconnect_notify: Notify,
     /// Notified when this port shuts down, and the leader should hand over.
     pub(super) drain_notify: Notify,
     progress: watch::Sender<Progress>,
@@ -35,33 +37,55 @@ pub(crate) struct Registration {
 /// What other requests for the same id wait for.
 #[derive(Debug, Default)]
 struct Progress {
-    /// The candidate has been elected, or is known to wait behind another.
+    /// The candidate leads, or waits behind another one, at the store or in this port's election queue.
     is_queued: bool,
     /// It has left this port, and its id is free.
     is_unregistered: bool,
 }
 
+/// The states of the diagram in `mod.rs`, as far as other requests have to tell them apart.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// It is being admitted, starts, waits or leads.
+    #[default]
+    Contending,
+    /// A job that has been elected records its slot. A shutdown waits for that, so that it can still run.
+    TakingSlot,
+    /// The tenure ends at this port, so checks promise no more time.
+    Ending,
+    /// The candidate is withdrawn or abandoned, and its id is about to become free.
+    Leaving,
+}
+
 #[derive(Debug, Default)]
-pub(super) struct CandidateState {
+struct State {
+    phase: Phase,
     /// The current tenure, from its election until its work has stopped.
-    pub(super) lead: Option<Lead>,
+    lead: Option<Lead>,
     /// The latest deadline that the client was promised.
-    pub(super) promised_until: Moment,
-    pub(super) last_check_at: Moment,
-    /// The tenure is ending at this port, so checks promise no more time.
-    pub(super) is_ending: bool,
-    /// The client does no more work under this registration, which is about to end.
-    pub(super) has_stopped: bool,
-    /// The client is about to exit after an uncaught error. Its work may still be running.
-    pub(super) has_crashed: bool,
-    /// The slot is being recorded. A shutdown waits for that, so that the work can still start.
-    pub(super) is_taking_slot: bool,
+    promised_until: Moment,
+    last_check_at: Moment,
     /// Checks give the client a ticket.
-    pub(super) wants_ticket: bool,
+    wants_ticket: bool,
     /// The ticket that the client may have.
-    pub(super) ticket: Option<Ticket>,
+    ticket: Option<Ticket>,
+    /// The client has released, or a shutdown has done that for a waiting one. This can happen in any phase.
+    is_released: bool,
     /// What the client reported with its release.
-    pub(super) result: Option<ReportedResult>,
+    result: Option<ReportedResult>,
+    /// The client is about to exit after an uncaught error. Its work may still be running.
+    has_crashed: bool,
+}
+
+impl State {
+    fn is_leaving(&self) -> bool {
+        self.is_released || self.phase == Phase::Leaving
+    }
+
+    /// The tenure, unless it has begun to end.
+    fn active_lead(&self) -> Option<&Lead> {
+        self.lead.as_ref().filter(|_| self.phase != Phase::Ending && !self.is_leaving())
+    }
 }
 
 /// A deadline until which a client may act.
@@ -88,26 +112,11 @@ impl Promise {
     }
 }
 
+/// The client's requests.
 impl Registration {
-    pub(super) fn new(key: CandidateKey, ticket: Option<Ticket>) -> Self {
-        Self {
-            key,
-            state: Mutex::new(CandidateState { ticket, ..CandidateState::default() }),
-            stop_notify: Notify::new(),
-            crash_notify: Notify::new(),
-            replace_notify: Notify::new(),
-            drain_notify: Notify::new(),
-            progress: watch::Sender::default(),
-        }
-    }
-
-    pub(super) fn lock(&self) -> MutexGuard<'_, CandidateState> {
-        self.state.lock()
-    }
-
     /// Handles a check: responds with how long the client may act.
     pub(crate) fn check(&self, drift: Drift) -> Value {
-        self.lock().last_check_at = clock::moment();
+        self.state.lock().last_check_at = clock::moment();
         let Some(promise) = self.promise() else {
             return json!({ "leads": false, "token": null, "valid_ms": 0 });
         };
@@ -118,11 +127,8 @@ impl Registration {
 
     /// Promises the client the rest of its lease, and records that. `None` if it may not act.
     pub(super) fn promise(&self) -> Option<Promise> {
-        let mut state = self.lock();
-        if state.is_ending || state.has_stopped || state.has_crashed {
-            return None;
-        }
-        let lead = state.lead.as_ref()?;
+        let mut state = self.state.lock();
+        let lead = state.active_lead().filter(|_| !state.has_crashed)?;
         let now = clock::moment();
         let token = lead.check().ok()?;
         let (deadline, ttl) = (now + lead.remaining()?, lead.ttl());
@@ -140,22 +146,109 @@ impl Registration {
         token: Option<Token>,
         result: Option<ReportedResult>,
     ) -> Result<(), CandidateError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         // A tenure that is being resumed has no `Lead` yet.
         let held = state.lead.as_ref().map(Lead::token).or(state.ticket.map(|ticket| ticket.token));
         if held != token {
             return Err(CandidateError::TokenChanged(self.key.clone(), held));
         }
-        (state.has_stopped, state.result) = (true, result);
-        self.stop_notify.notify_one();
+        (state.is_released, state.result) = (true, result);
+        self.release_notify.notify_one();
         Ok(())
     }
 
     /// Makes the coming end of the client a failure of its service. It gets no more time, and is
     /// withdrawn at its last deadline.
     pub(crate) fn mark_crashed(&self) {
-        self.lock().has_crashed = true;
+        self.state.lock().has_crashed = true;
         self.crash_notify.notify_one();
+    }
+}
+
+/// The candidate's own steps, in their order.
+impl Registration {
+    pub(super) fn new(key: CandidateKey, ticket: Option<Ticket>) -> Self {
+        Self {
+            key,
+            state: Mutex::new(State { ticket, ..State::default() }),
+            release_notify: Notify::new(),
+            crash_notify: Notify::new(),
+            reconnect_notify: Notify::new(),
+            drain_notify: Notify::new(),
+            progress: watch::Sender::default(),
+        }
+    }
+
+    pub(super) fn mark_queued(&self) {
+        self.progress.send_modify(|it| it.is_queued = true);
+    }
+
+    /// Returns false if the candidate has been released, and so must not take its slot.
+    pub(super) fn start_taking_slot(&self) -> bool {
+        let mut state = self.state.lock();
+        if !state.is_released {
+            state.phase = Phase::TakingSlot;
+        }
+        !state.is_released
+    }
+
+    /// The client could not send a check before its response started, so its silence counts from here.
+    pub(super) fn start_response(&self, lead: Option<Lead>, wants_ticket: bool) {
+        let mut state = self.state.lock();
+        (state.phase, state.lead, state.wants_ticket) = (Phase::Contending, lead, wants_ticket);
+        state.last_check_at = clock::moment();
+    }
+
+    pub(super) fn start_leading(&self, lead: Lead) {
+        self.state.lock().lead = Some(lead);
+    }
+
+    /// Returns the last deadline that the client was promised. It gets no later one, and no new ticket.
+    pub(super) fn start_ending(&self) -> Moment {
+        let mut state = self.state.lock();
+        state.phase = Phase::Ending;
+        state.promised_until
+    }
+
+    /// The tenure's work has stopped, and the candidate may be elected again.
+    pub(super) fn finish_ending(&self) {
+        let mut state = self.state.lock();
+        (state.phase, state.lead, state.ticket) = (Phase::Contending, None, None);
+    }
+
+    pub(super) fn start_leaving(&self) {
+        self.state.lock().phase = Phase::Leaving;
+    }
+
+    pub(super) fn mark_unregistered(&self) {
+        self.progress.send_modify(|it| it.is_unregistered = true);
+    }
+}
+
+/// What the candidate's task asks.
+impl Registration {
+    pub(super) fn is_released(&self) -> bool {
+        self.state.lock().is_released
+    }
+
+    pub(super) fn has_crashed(&self) -> bool {
+        self.state.lock().has_crashed
+    }
+
+    pub(super) fn has_ticket(&self) -> bool {
+        self.state.lock().ticket.is_some()
+    }
+
+    pub(super) fn is_taking_slot(&self) -> bool {
+        self.state.lock().phase == Phase::TakingSlot
+    }
+
+    pub(super) fn take_result(&self) -> Option<ReportedResult> {
+        self.state.lock().result.take()
+    }
+
+    pub(super) fn time_since_check(&self) -> Duration {
+        clock::moment().since(self.state.lock().last_check_at)
     }
 
     /// Returns when the client releases, or when the process that does its work dies.
@@ -163,24 +256,34 @@ impl Registration {
         match process {
             Some(process) => tokio::select! {
                 () = process.exited() => {}
-                () = self.stop_notify.notified() => {}
+                () = self.release_notify.notified() => {}
             },
-            None => self.stop_notify.notified().await,
+            None => self.release_notify.notified().await,
         }
     }
 
     /// Returns when the client has reported a crash, and its last deadline has passed. Until then its
     /// exit or release may still end the tenure sooner.
     pub(super) async fn wait_for_crash(&self) {
-        if !self.lock().has_crashed {
+        if !self.has_crashed() {
             self.crash_notify.notified().await;
         }
-        let remaining = self.lock().promised_until.since(clock::moment());
+        let remaining = self.state.lock().promised_until.since(clock::moment());
         tokio::time::sleep(remaining).await;
     }
+}
 
-    pub(super) fn mark_queued(&self) {
-        self.progress.send_modify(|it| it.is_queued = true);
+/// What other requests and a shutdown ask.
+impl Registration {
+    /// Called for a newcomer that wants this id. Returns whether this candidate is about to free it. If
+    /// the newcomer has this tenure's ticket, it is the same client, and so this connection is told to end.
+    pub(super) fn makes_way_for(&self, ticket: Option<Ticket>) -> bool {
+        let state = self.state.lock();
+        let is_same_client = ticket.is_some() && state.ticket == ticket;
+        if is_same_client {
+            self.reconnect_notify.notify_one();
+        }
+        is_same_client || state.is_leaving()
     }
 
     /// Returns false if the candidate leaves before it is elected or queued.
@@ -190,31 +293,46 @@ impl Registration {
         progress.is_ok_and(|it| it.is_queued)
     }
 
-    pub(super) fn mark_unregistered(&self) {
-        self.progress.send_modify(|it| it.is_unregistered = true);
-    }
-
     pub(crate) async fn wait_until_unregistered(&self) {
         // Cannot fail: `self` is the sender.
         let _ = self.progress.subscribe().wait_for(|it| it.is_unregistered).await;
     }
 
-    /// Whether the client may be working under a valid lease.
+    /// Whether the client may be working under a valid lease, even one that is ending.
     pub(super) fn leads(&self) -> bool {
-        let state = self.lock();
-        !state.has_stopped && state.lead.as_ref().is_some_and(|lead| lead.check().is_ok())
+        let state = self.state.lock();
+        !state.is_leaving() && state.lead.as_ref().is_some_and(|lead| lead.check().is_ok())
     }
 
-    /// Marks the slot as being taken. Returns false if the candidate has been released or
-    /// withdrawn, and must not take its slot.
-    pub(super) fn start_taking_slot(&self) -> bool {
-        let mut state = self.lock();
-        state.is_taking_slot = !state.has_stopped;
-        state.is_taking_slot
+    pub(super) fn held_tenure(&self) -> Option<OwnTenure> {
+        OwnTenure::of(self.key.id.as_str(), self.state.lock().active_lead()?)
+    }
+
+    /// For a shutdown: releases the candidate if it only waits. Returns whether the shutdown has to wait
+    /// for it, because it is leaving or taking its slot.
+    pub(super) fn release_if_waiting(&self) -> bool {
+        let mut state = self.state.lock();
+        let is_taking_slot = state.phase == Phase::TakingSlot;
+        if state.lead.is_none() && state.ticket.is_none() && !is_taking_slot {
+            state.is_released = true;
+            self.release_notify.notify_one();
+        }
+        state.is_leaving() || is_taking_slot
+    }
+
+    /// For a shutdown: asks a leader to hand over, and returns the length of its lease. One that can
+    /// resume at another port is asked only if `even_if_resumable`.
+    pub(super) fn ask_to_hand_over(&self, even_if_resumable: bool) -> Option<Duration> {
+        let state = self.state.lock();
+        let is_resumable = state.wants_ticket || state.ticket.is_some();
+        let lead = state.lead.as_ref().filter(|_| even_if_resumable || !is_resumable)?;
+        self.drain_notify.notify_one();
+        Some(lead.ttl())
     }
 }
 
-/// Shortens a duration so that it is safe on a clock with another rate.
+/// Shortens a duration so that it is safe on a clock with another rate. That is the core's rule for the
+/// validity of a lease, so this treats the duration as one. What is too short for a lease becomes zero.
 fn adjust_for_drift(duration: Duration, drift: Drift) -> Duration {
     let Ok(duration) = Ttl::new(duration.min(Ttl::MAX.get())) else { return Duration::ZERO };
     let origin = Moment::default();

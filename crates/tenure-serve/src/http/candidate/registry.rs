@@ -66,13 +66,7 @@ impl Registry {
                     registrations.insert(key.clone(), Arc::clone(&registration));
                     return Ok(IdGuard { registry: Arc::clone(self), registration });
                 };
-                let state = holder.lock();
-                // The same ticket shows that the holder is this client's own former connection.
-                let is_same_client = ticket.is_some() && state.ticket == ticket;
-                if is_same_client {
-                    holder.replace_notify.notify_one();
-                }
-                state.has_stopped || is_same_client
+                holder.makes_way_for(ticket)
             };
             let limit = if is_holder_leaving { LEAVING_HOLDER_WAIT } else { ACTIVE_HOLDER_WAIT };
             if started_at.elapsed() >= limit {
@@ -119,12 +113,7 @@ impl Registry {
     /// The tenures of connected clients.
     pub(crate) fn held_tenures(&self) -> Vec<OwnTenure> {
         let registrations = self.registrations.lock();
-        let held = registrations.iter().filter_map(|(key, registration)| {
-            let state = registration.lock();
-            let lead = state.lead.as_ref().filter(|_| !state.is_ending && !state.has_stopped)?;
-            OwnTenure::of(key.id.as_str(), lead)
-        });
-        held.collect()
+        registrations.values().filter_map(|registration| registration.held_tenure()).collect()
     }
 }
 
@@ -144,6 +133,6 @@ mod tests {
             drop(previous);
         };
         let (next, ()) = tokio::join!(registry.register(&key, None), leaves);
-        assert!(!next.unwrap().registration.lock().has_stopped);
+        assert!(!next.unwrap().registration.is_released());
     }
 }

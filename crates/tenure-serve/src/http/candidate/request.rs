@@ -67,7 +67,8 @@ pub(crate) struct CandidateRequest {
     pub(super) job_options: JobOptions,
     /// The client will report the result of its work.
     pub(super) promises_result: bool,
-    /// How long to wait for the store. A client that sets this tries another port afterwards.
+    /// How long to wait for the store. A client that sets this has other ports to try, so it is also sent
+    /// away if an outage begins while it waits.
     pub(super) timeout: Option<Duration>,
 }
 
@@ -92,13 +93,16 @@ pub(super) enum Purpose {
     },
 }
 
-/// The period, tick or version for which a job runs once.
+/// The period, version or tick for which a job runs once. A tick is one time in a schedule, such as 09:00
+/// today for `0 9 * * *`.
 #[derive(Debug, PartialEq)]
 pub(super) struct SlotRequest {
     pub(super) name: Value,
     /// Some schedulers do not tell a job its tick. Its slot then lies between this one and `name`.
+    /// The parameter is `slot_since`, and `slot.rs` has an example.
     pub(super) earliest: Option<Value>,
     /// The tick came after this time, so a slot that was taken before then was for another tick.
+    /// The client sends it as an age, `slot_since_ms`, because its clock may differ.
     pub(super) tick_after: Option<WallTime>,
     /// The wait ends as soon as another candidate has taken the slot.
     pub(super) skips_if_taken: bool,
@@ -120,8 +124,8 @@ pub(super) struct Checks {
     pub(super) hang_timeout: Option<Duration>,
     /// Each check returns a ticket.
     pub(super) wants_ticket: bool,
-    /// The first line of the response promises a deadline, which saves the first check.
-    pub(super) wants_grant: bool,
+    /// The first line of the response promises a deadline, which saves the first check (`grant=true`).
+    pub(super) wants_first_promise: bool,
 }
 
 impl CandidateKey {
@@ -216,13 +220,13 @@ fn parse_checks(
     let sends_checks = target.flag("checks")?;
     let hang_timeout = parse_duration(target, "hang_ms")?;
     let wants_ticket = has_ticket || target.flag("resumable")?;
-    let wants_grant = target.flag("grant")?;
-    if !sends_checks && (hang_timeout.is_some() || wants_ticket || wants_grant) {
+    let wants_first_promise = target.flag("grant")?;
+    if !sends_checks && (hang_timeout.is_some() || wants_ticket || wants_first_promise) {
         let reason = "hang_ms, grant, resumable and resume are for a client that checks its lease";
         return Err(Problem::bad_request("the request lacks checks=true", reason, "add it"));
     }
     let wants_ticket = wants_ticket && is_quorum;
-    Ok(sends_checks.then_some(Checks { hang_timeout, wants_ticket, wants_grant }))
+    Ok(sends_checks.then_some(Checks { hang_timeout, wants_ticket, wants_first_promise }))
 }
 
 fn parse_process_watch(target: &RequestTarget) -> Result<ProcessWatch, Problem> {

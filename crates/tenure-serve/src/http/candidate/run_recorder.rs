@@ -7,6 +7,13 @@
 //! name of a job that `tenure run` also starts. It then sends `create_job=false`, which means that its
 //! work is a run only if the store already has that job.
 //!
+//! | `create_job` | the job | recorded at the start | recorded at the end |
+//! |---|---|---|---|
+//! | true | any | the run | its result |
+//! | false | exists | the run | its result |
+//! | false | does not exist | a lock | nothing |
+//! | false | could not be read | a lock, which erases no job | its result, once a later read finds the job |
+//!
 //! **Invariant:** with `create_job=false`, no run is written until a read has shown that the job exists.
 //! A lock that became a job would never run again, so the alarm for its failure would never end.
 
@@ -14,7 +21,7 @@ use std::time::Duration;
 
 use tenure::{Elector, Error, Lead, StoreError, job::driver};
 use tenure_core::{
-    Backoff,
+    Backoff, WallTime,
     work::{Run, WorkReport},
 };
 use tenure_quorum::clock;
@@ -24,9 +31,9 @@ use tokio::{
 };
 
 use super::{
-    pending::PendingResults,
+    pending::{PendingResult, PendingResults},
     request::CandidateRequest,
-    run_result::{JobOptions, ReportedResult, find_run},
+    run_result::{FIRST_ATTEMPT, JobOptions, ReportedResult, find_run},
 };
 
 /// Timeout for reading a job's record. The release waits for that read, so it is shorter than the
@@ -63,7 +70,13 @@ impl RunRecorder {
     /// Sends the first report in the background, so that the work does not wait for it.
     pub(super) fn start(lead: Lead, request: &CandidateRequest, elector: &Elector) -> Self {
         let slot = request.slot().map_or("", |slot| slot.name.as_str());
-        let run = Run::start(slot, 1, request.key.id.as_str(), lead.token(), clock::wall_time());
+        let run = Run::start(
+            slot,
+            FIRST_ATTEMPT,
+            request.key.id.as_str(),
+            lead.token(),
+            clock::wall_time(),
+        );
         let (options, (sender, job_existed)) = (request.job_options, oneshot::channel());
         if request.is_single_attempt() {
             let run = request.promises_result.then(|| run.clone());
@@ -81,7 +94,44 @@ impl RunRecorder {
         results: &PendingResults,
     ) {
         let (pending, ended_at) = (results.add(&self.lead), clock::wall_time());
-        let kind = self.read_kind_and_run(elector).await;
+        let read_deadline = Instant::now() + READ_TIMEOUT;
+        let mut kind = self.kind_at_start(read_deadline).await;
+        // Otherwise this recorder has written the start itself, and has nothing to learn from the store.
+        let needs_stored_run = self.is_resumed || !self.options.creates_job;
+        if kind != WorkKind::Lock && needs_stored_run {
+            match timeout_at(read_deadline, elector.job(self.lead.election().as_str())).await {
+                Ok(Ok(Some(job))) => {
+                    kind = WorkKind::Job;
+                    self.run = find_run(&job, self.run.token).cloned().unwrap_or(self.run);
+                }
+                // An operator may have removed the job meanwhile.
+                Ok(Ok(None)) if !self.options.creates_job => kind = WorkKind::Lock,
+                _ => {}
+            }
+        }
+        self.record_result(kind, result, ended_at, elector, pending).await;
+    }
+
+    async fn kind_at_start(&mut self, deadline: Instant) -> WorkKind {
+        if self.options.creates_job {
+            return WorkKind::Job;
+        }
+        match timeout_at(deadline, &mut self.job_existed).await {
+            Ok(Ok(true)) => WorkKind::Job,
+            Ok(Ok(false)) => WorkKind::Lock,
+            _ => WorkKind::Unknown,
+        }
+    }
+
+    /// Writes the result while the tenure lasts if that is possible, and otherwise in the background.
+    async fn record_result(
+        self,
+        kind: WorkKind,
+        result: ReportedResult,
+        ended_at: WallTime,
+        elector: &Elector,
+        pending: PendingResult,
+    ) {
         let (lead, report) = (self.lead, self.options.end_report(self.run, result, ended_at));
         match kind {
             WorkKind::Lock => return,
@@ -110,32 +160,6 @@ impl RunRecorder {
                 }
             }
         });
-    }
-
-    /// Decides how to record the work. If that takes a read, it also adopts the stored start of the run.
-    async fn read_kind_and_run(&mut self, elector: &Elector) -> WorkKind {
-        let (creates_job, deadline) = (self.options.creates_job, Instant::now() + READ_TIMEOUT);
-        if creates_job && !self.is_resumed {
-            return WorkKind::Job;
-        }
-        let mut kind = WorkKind::Job;
-        if !creates_job {
-            match timeout_at(deadline, &mut self.job_existed).await {
-                Ok(Ok(true)) => {}
-                Ok(Ok(false)) => return WorkKind::Lock,
-                _ => kind = WorkKind::Unknown,
-            }
-        }
-        match timeout_at(deadline, elector.job(self.lead.election().as_str())).await {
-            Ok(Ok(Some(job))) => {
-                if let Some(stored) = find_run(&job, self.run.token) {
-                    self.run = stored.clone();
-                }
-                WorkKind::Job
-            }
-            Ok(Ok(None)) if !creates_job => WorkKind::Lock,
-            _ => kind,
-        }
     }
 }
 

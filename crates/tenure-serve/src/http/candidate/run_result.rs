@@ -1,4 +1,5 @@
-//! What an HTTP client says about its run: the job's options, and the result.
+//! What an HTTP client says about its run, which is the job's options and the result, and how to find
+//! that run in the store's records.
 
 use std::time::Duration;
 
@@ -10,6 +11,9 @@ use tenure_core::{
 use tenure_quorum::wire::ElectionDetail;
 
 use crate::http::wire::{Problem, RequestTarget};
+
+/// The number of a run within its slot. An HTTP client cannot retry a slot, so all its runs have this one.
+pub(crate) const FIRST_ATTEMPT: u16 = 1;
 
 /// How a client says that its work ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,8 +88,9 @@ impl JobOptions {
         self.next_run.map_or(self.deadline, |interval| Deadline::for_next_tick(interval, duration))
     }
 
-    /// A deadline counts from the last success, so only a success moves it to the next tick.
-    /// Otherwise a weekday job would be overdue while it runs on Monday.
+    /// The report of a run that has ended. A job's deadline counts from its last success, so only a success
+    /// may change it. Suppose that a weekday job succeeded on Friday, with three days to its next tick. If
+    /// Monday's run set that to one day before it has succeeded, the job would be overdue at once.
     pub(crate) fn end_report(self, run: Run, result: ReportedResult, at: WallTime) -> WorkReport {
         if result == ReportedResult::Failed {
             let run = run.finish(RunResult::Failed(None), at);

@@ -20,55 +20,39 @@ const RESPONSE_GRACE: Duration = Duration::from_millis(100);
 /// Refuses newcomers, withdraws the waiting candidates, and waits for the store to confirm that.
 pub(crate) async fn withdraw_waiting(registry: &Registry) {
     registry.close();
-    while tell_waiting_to_leave(registry) {
+    while release_waiting(registry) {
         sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Also asks the leaders to hand over, and waits until they have left, for the longest of their leases
-/// at most. Leaders that can resume at another port are asked only if `stops_resumable`.
-pub(crate) async fn drain(registry: &Registry, stops_resumable: bool) {
+/// Does all that, and asks the leaders to hand over. Waits until they have left, for the longest of their
+/// leases at most. Leaders that can resume at another port are asked only if `even_if_resumable`.
+pub(crate) async fn drain(registry: &Registry, even_if_resumable: bool) {
     registry.close();
-    let (started_at, mut limit, mut had_leaders) = (Instant::now(), WITHDRAW_TIMEOUT, false);
-    while started_at.elapsed() < limit {
-        let longest_lease = ask_leaders_to_hand_over(registry, stops_resumable);
-        if let Some(lease) = longest_lease {
-            (limit, had_leaders) = (limit.max(lease.min(MAX_DRAIN_TIME)), true);
-        }
-        if !tell_waiting_to_leave(registry) && longest_lease.is_none() {
+    let (started_at, mut longest_lease) = (Instant::now(), None::<Duration>);
+    // A job that was taking its slot becomes a leader later, so each round looks at all candidates again.
+    while started_at.elapsed()
+        < longest_lease.unwrap_or_default().clamp(WITHDRAW_TIMEOUT, MAX_DRAIN_TIME)
+    {
+        let candidates = registry.all();
+        let leases = candidates.iter().filter_map(|it| it.ask_to_hand_over(even_if_resumable));
+        let longest_now = leases.max();
+        longest_lease = longest_lease.max(longest_now);
+        if !release_waiting(registry) && longest_now.is_none() {
             break;
         }
         sleep(POLL_INTERVAL).await;
     }
-    if had_leaders {
+    if longest_lease.is_some() {
         sleep(RESPONSE_GRACE).await;
     }
 }
 
-/// Returns the longest of their leases, or `None` if there is no such leader.
-fn ask_leaders_to_hand_over(registry: &Registry, stops_resumable: bool) -> Option<Duration> {
-    let mut longest_lease = None;
-    for registration in registry.all() {
-        let state = registration.lock();
-        let is_resumable = state.wants_ticket || state.ticket.is_some();
-        if let Some(lead) = state.lead.as_ref().filter(|_| stops_resumable || !is_resumable) {
-            registration.drain_notify.notify_one();
-            longest_lease = longest_lease.max(Some(lead.ttl()));
-        }
-    }
-    longest_lease
-}
-
 /// Returns whether any candidate is still leaving, or taking its slot.
-fn tell_waiting_to_leave(registry: &Registry) -> bool {
+fn release_waiting(registry: &Registry) -> bool {
     let mut is_any_pending = false;
     for registration in registry.all() {
-        let mut state = registration.lock();
-        if state.lead.is_none() && state.ticket.is_none() && !state.is_taking_slot {
-            state.has_stopped = true;
-            registration.stop_notify.notify_one();
-        }
-        is_any_pending |= state.has_stopped || state.is_taking_slot;
+        is_any_pending |= registration.release_if_waiting();
     }
     is_any_pending
 }
@@ -88,7 +72,7 @@ mod tests {
         let waiting = registry.register(&key("b"), None).await.unwrap();
         assert!(taking.registration.start_taking_slot());
         assert!(tokio::time::timeout(Duration::ZERO, withdraw_waiting(&registry)).await.is_err());
-        assert!(!taking.registration.lock().has_stopped);
+        assert!(!taking.registration.is_released());
         assert!(!waiting.registration.start_taking_slot());
     }
 }

@@ -2,6 +2,11 @@
 //!
 //! The store records only the latest slot that was taken, and refuses any that does not sort after it.
 //! A slot is never given back, so it is taken last of all, when the job can certainly start.
+//!
+//! Some schedulers do not tell a job which tick it runs for. Suppose that a handler is called late, at
+//! 09:00:02, and knows only that its tick came at 09:00:00 or after. Taking 09:00:02 would succeed even if a
+//! rival had just run the same tick as 09:00:00. So it first takes its *earliest* possible slot, 09:00:00,
+//! which fails in that case, and then 09:00:02, which keeps out rivals that are as late as it is.
 
 use std::time::Duration;
 
@@ -34,17 +39,19 @@ pub(super) async fn take(
     if !candidate.registration().start_taking_slot() {
         return Err(CandidateError::NotElected(candidate.request.key.clone()));
     }
-    // If the tick is not known exactly, a rival may have run it under any slot from the earliest on.
     if let Some(earliest) = &slot.earliest
-        && let SlotOutcome::Before(taken) = record(leadership, earliest).await?
-        && !precedes_tick(&taken, slot, &candidate.elector).await
+        && let Some(obstacle) = try_take(leadership, earliest).await?
     {
-        return Err(CandidateError::SlotTaken(earliest.clone(), taken.into()));
+        // A rival's slot in that range counts as this tick, unless it was taken before this tick came.
+        let is_for_earlier_tick = precedes_tick(&obstacle, slot, &candidate.elector).await;
+        if !is_for_earlier_tick {
+            return Err(CandidateError::SlotTaken(earliest.clone(), obstacle.into()));
+        }
     }
-    if let SlotOutcome::Before(taken) = record(leadership, &slot.name).await? {
-        return Err(refusal(&slot.name, taken));
+    match try_take(leadership, &slot.name).await? {
+        Some(obstacle) => Err(refusal(&slot.name, obstacle)),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 /// Returns the refusal as soon as another candidate has taken the slot.
@@ -67,7 +74,7 @@ pub(super) async fn wait_until_taken(
 
 /// After a stall, a grant can arrive with a lease that ends before its job could start, and nobody can
 /// take that slot again. So a slot is taken only with half the lease left, or right after a renewal,
-/// which is the most that a slow store can give.
+/// since on a slow store there may never be that much left.
 async fn wait_for_time_to_start(
     ttl: Duration,
     remaining: impl Fn() -> Option<Duration>,
@@ -83,9 +90,11 @@ async fn wait_for_time_to_start(
     Err(CandidateError::StoreTimedOut)
 }
 
-async fn record(leadership: &Leadership, slot: &Value) -> Result<SlotOutcome, CandidateError> {
+/// Takes the slot and returns `None`, or returns the same or later slot that was taken already.
+async fn try_take(leadership: &Leadership, slot: &Value) -> Result<Option<Slot>, CandidateError> {
     let reason = match timeout(STORE_TIMEOUT, leadership.take(slot.as_str())).await {
-        Ok(Ok(outcome)) => return Ok(outcome),
+        Ok(Ok(SlotOutcome::Ours)) => return Ok(None),
+        Ok(Ok(SlotOutcome::Before(obstacle))) => return Ok(Some(obstacle)),
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("the store did not respond within {STORE_TIMEOUT:?}"),
     };
@@ -99,6 +108,7 @@ async fn precedes_tick(taken: &Slot, slot: &SlotRequest, elector: &Elector) -> b
     matches!(time, Ok(Some(time)) if time < tick_after)
 }
 
+/// A slot has no time of its own, so this is when its run began, or else its tenure.
 async fn taken_at(taken: &Slot, elector: &Elector) -> Option<WallTime> {
     let job = elector.job(taken.election.as_str()).await.ok()?;
     match job.as_ref().and_then(|job| find_run(job, taken.token)) {

@@ -1,6 +1,6 @@
 //! The steps before a candidate's response starts, while a refusal can still set the HTTP status.
 
-use std::{future::pending, sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use hyper::Response;
 use tenure::{Campaign, Leadership, Ticket};
@@ -8,14 +8,14 @@ use tenure_quorum::clock;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
-    admission::ensure_store_responds,
+    attempt,
     error::CandidateError,
+    reclassify::{Circumstances, reclassify},
     request::{CandidateRequest, Purpose},
-    slot,
     state::{Candidate, Candidates},
     task,
     terms::Terms,
-    timing::{POLL_INTERVAL, TimeBudget, WITHDRAW_TIMEOUT, with_store_deadline},
+    timing::{POLL_INTERVAL, TimeBudget, with_store_deadline},
 };
 use crate::http::{
     access::Caller,
@@ -25,55 +25,76 @@ use crate::http::{
 /// Admits a candidate, starts its campaign, and hands it to a task that writes the response's lines.
 ///
 /// # Cancel safety
-/// If the client disconnects before the response starts, this future is dropped. That withdraws a new
-/// campaign at once, which is safe because its client has not been promised any time. A resumed tenure is
-/// not withdrawn: the library sends the store nothing when it drops a campaign that has a ticket.
+/// If the client disconnects before the response starts, this future is dropped, and the campaign with it.
+/// A new campaign is then withdrawn, which is safe because its client has not been promised any time. One
+/// that resumes a tenure is only abandoned, as `mod.rs` explains.
 pub(crate) async fn contend(
     shared: Arc<Candidates>,
     request: CandidateRequest,
     caller: Caller,
 ) -> Result<Response<Body>, CandidateError> {
-    let (received_at, budget) = (clock::moment(), TimeBudget::new(&request));
-    let (store, key) = (&shared.store, &request.key);
-    let terms = Terms::resolve(&request, caller, &store.reader, budget.store_deadline);
-    let admitted = shared.admission.admit(&request, budget, terms, &store.reader).await;
-    let (mut admission_guard, terms, budget) =
-        admitted.map_err(|error| duplicate_as_busy(error, &request))?;
+    let received_at = clock::moment();
+    let (mut candidate, budget) = admit_and_connect(shared, request, caller).await?;
+    let campaign = start_campaign(&candidate, budget)?;
+    let has_pending_withdrawal =
+        candidate.shared.pending_withdrawals.contains(&candidate.request.key.election);
 
-    let elector = store.elector(&key.election, terms.ttl, request.ticket());
-    let (elector, claim) = with_store_deadline(budget.store_deadline, elector).await??;
-    admission_guard.on_connected();
-    let campaign = elector
-        .campaign(key.election.as_str(), key.id.as_str())
-        .value(request.value.as_str())
-        .priority(request.priority)
-        .rank(request.rank)
-        .take_turns(matches!(request.purpose, Purpose::Lock { .. }) && budget.may_wait())
-        .start()?;
-    let follows_timeout = shared.pending_withdrawals.contains(&key.election);
-
-    let mut candidate =
-        Candidate { elector, _claim: claim, admission_guard, request, terms, shared };
-    let started = start(&mut candidate, campaign, budget).await;
+    let started = wait_until_started(&mut candidate, campaign, budget).await;
     candidate.admission_guard.release_start_permit();
-    let (campaign, leadership) =
-        started.map_err(|error| correct_refusal(error, &candidate, follows_timeout))?;
-    {
-        let mut state = candidate.registration().lock();
-        // The client could not send a check before the response started.
-        state.last_check_at = clock::moment();
-        state.wants_ticket = candidate.request.checks.is_some_and(|checks| checks.wants_ticket);
-        state.is_taking_slot = false;
-        state.lead = leadership.as_ref().map(Leadership::lead);
-    }
+    let (campaign, leadership) = started.map_err(|error| {
+        let circumstances = Circumstances {
+            is_shutting_down: candidate.shared.registry.ensure_open().is_err(),
+            may_have_taken_slot: candidate.registration().is_taking_slot(),
+            has_pending_withdrawal,
+        };
+        reclassify(error, &candidate.request, circumstances)
+    })?;
+
+    let wants_ticket = candidate.request.checks.is_some_and(|checks| checks.wants_ticket);
+    candidate
+        .registration()
+        .start_response(leadership.as_ref().map(Leadership::lead), wants_ticket);
     let (lines, response) = JsonLinesWriter::new();
     tokio::spawn(task::run(candidate, campaign, leadership, lines, received_at));
     Ok(response)
 }
 
+/// Also returns the time that the request has left.
+async fn admit_and_connect(
+    shared: Arc<Candidates>,
+    request: CandidateRequest,
+    caller: Caller,
+) -> Result<(Candidate, TimeBudget), CandidateError> {
+    let (store, budget) = (&shared.store, TimeBudget::new(&request));
+    let terms = Terms::resolve(&request, caller, &store.reader, budget.store_deadline);
+    let admitted = shared.admission.admit(&request, budget, terms, &store.reader).await;
+    let (mut admission_guard, terms, budget) =
+        admitted.map_err(|error| reclassify(error, &request, Circumstances::default()))?;
+
+    let elector = store.elector(&request.key.election, terms.ttl, request.ticket());
+    let (elector, claim) = with_store_deadline(budget.store_deadline, elector).await??;
+    admission_guard.on_connected();
+    Ok((Candidate { elector, _claim: claim, admission_guard, request, terms, shared }, budget))
+}
+
+fn start_campaign(
+    Candidate { elector, request, .. }: &Candidate,
+    budget: TimeBudget,
+) -> Result<Campaign, tenure::Error> {
+    // Every waiter for a lock has work to do, so they take turns. Any instance of a job or service will do.
+    let waits_for_lock = matches!(request.purpose, Purpose::Lock { .. }) && budget.may_wait();
+    elector
+        .campaign(request.key.election.as_str(), request.key.id.as_str())
+        .value(request.value.as_str())
+        .priority(request.priority)
+        .rank(request.rank)
+        .take_turns(waits_for_lock)
+        .start()
+}
+
 /// Waits until the response may start. Also returns the leadership if the candidate has won by then,
 /// which a single attempt always has.
-async fn start(
+async fn wait_until_started(
     candidate: &mut Candidate,
     mut campaign: Campaign,
     budget: TimeBudget,
@@ -81,8 +102,8 @@ async fn start(
     let wait_end = Instant::now() + budget.wait;
     let Ok(response) = timeout_at(budget.store_deadline, first_response(&mut campaign)).await
     else {
-        // A slow store may still grant the election, and that tenure would be neither used nor
-        // released. But a tenure that is being resumed must survive, since its work is running.
+        // A slow store may still grant the election, and nobody would use that tenure. So a new campaign is
+        // withdrawn. A resumed tenure is abandoned instead, because its work is running.
         if candidate.request.ticket().is_none() {
             candidate.shared.pending_withdrawals.spawn(campaign, candidate.elector.clone());
         }
@@ -90,39 +111,23 @@ async fn start(
     };
     let leadership = response?;
     candidate.registration().mark_queued();
-    // Waiting for another holder costs the store little. Taking a slot or withdrawing does not, so a
-    // candidate that does so at once keeps its permit until then.
-    if leadership.is_none() && budget.may_wait() {
-        candidate.admission_guard.release_start_permit();
-    }
-    if let Purpose::Campaign { ticket, .. } = candidate.request.purpose {
-        if let Some(ticket) = ticket {
-            verify_ticket(candidate, ticket, budget).await?;
-        }
-        return Ok((campaign, leadership));
-    }
 
-    let attempt = async {
-        let leadership = match leadership {
-            Some(leadership) => leadership,
-            None => wait_for_election(candidate, &mut campaign, wait_end, budget).await?,
-        };
-        if let Some(slot) = candidate.request.slot() {
-            slot::take(candidate, &leadership, slot).await?;
+    match candidate.request.purpose {
+        Purpose::Campaign { ticket, .. } => {
+            if let Some(ticket) = ticket {
+                verify_ticket(candidate, ticket, budget).await?;
+            }
+            Ok((campaign, leadership))
         }
-        Ok(leadership)
-    };
-    let outcome = tokio::select! {
-        biased;
-        () = candidate.wait_for_stop() => Err(CandidateError::NotElected(candidate.request.key.clone())),
-        outcome = attempt => outcome,
-    };
-    match outcome {
-        Ok(leadership) => Ok((campaign, Some(leadership))),
-        Err(error) => {
-            // The client may try again at once under the same id, so withdraw before responding.
-            campaign.withdraw(WITHDRAW_TIMEOUT).await;
-            Err(error)
+        Purpose::Lock { .. } | Purpose::Job { .. } => {
+            // The start permit limits writes to the store, such as a slot or a withdrawal. A candidate that
+            // now waits for another holder makes none for a while, so it gives its permit back early.
+            if leadership.is_none() && budget.may_wait() {
+                candidate.admission_guard.release_start_permit();
+            }
+            let (campaign, leadership) =
+                attempt::finish(candidate, campaign, leadership, wait_end, budget).await?;
+            Ok((campaign, Some(leadership)))
         }
     }
 }
@@ -135,33 +140,6 @@ async fn first_response(campaign: &mut Campaign) -> Result<Option<Leadership>, t
         }
     }
     Ok(None)
-}
-
-/// Waits for the election of a single attempt that the store has queued.
-async fn wait_for_election(
-    candidate: &Candidate,
-    campaign: &mut Campaign,
-    wait_end: Instant,
-    budget: TimeBudget,
-) -> Result<Leadership, CandidateError> {
-    let key = &candidate.request.key;
-    let slot_taken = async {
-        match candidate.request.slot().filter(|slot| slot.skips_if_taken) {
-            Some(slot) => {
-                slot::wait_until_taken(&candidate.elector, &key.election, &slot.name).await
-            }
-            None => pending().await,
-        }
-    };
-    let elected = tokio::select! {
-        elected = timeout_at(wait_end, campaign.elected()) => elected,
-        refusal = slot_taken => return Err(refusal),
-    };
-    // An outage may have begun during the wait. Without a wait, the store has only just responded.
-    if elected.is_err() && budget.may_wait() {
-        ensure_store_responds(&candidate.shared.store.reader, &key.election, budget).await?;
-    }
-    Ok(elected.map_err(|_| CandidateError::NotElected(key.clone()))??)
 }
 
 /// Checks that a ticket states its tenure's real TTL. A longer one would make this port promise the
@@ -181,40 +159,8 @@ async fn verify_ticket(
             "the requested lease differs from that of the tenure",
             "send the key exactly as a check returned it",
         ),
+        // The read has failed, or this node lags. The client may retry, here or elsewhere.
         None => Problem::no_quorum("this node does not show that tenure at the moment"),
     };
     Err(problem.into())
-}
-
-/// A client skips its work if it is told that the election is busy. This replaces that error where a
-/// retry would be right. `follows_timeout` says that an earlier request for the election had timed out,
-/// and was still being withdrawn when this campaign began.
-fn correct_refusal(
-    error: CandidateError,
-    candidate: &Candidate,
-    follows_timeout: bool,
-) -> CandidateError {
-    // A shutdown may have withdrawn the candidate, which should then try another port. But that error
-    // also promises that no slot was taken.
-    if candidate.shared.registry.ensure_open().is_err()
-        && !candidate.registration().lock().is_taking_slot
-    {
-        return CandidateError::ShuttingDown;
-    }
-    // The holder may be that earlier request, which does no work.
-    let is_busy = error.is_duplicate() || matches!(error, CandidateError::NotElected(_));
-    if is_busy && follows_timeout && candidate.request.wait() == Some(Duration::ZERO) {
-        return CandidateError::StoreTimedOut;
-    }
-    duplicate_as_busy(error, &candidate.request)
-}
-
-/// A second thread may try a lock, without waiting, under the id of its holder. For it, the lock is simply
-/// busy. A client that fails over still needs the original error, because the duplicate may be its own
-/// earlier request.
-fn duplicate_as_busy(error: CandidateError, request: &CandidateRequest) -> CandidateError {
-    if error.is_duplicate() && request.wait() == Some(Duration::ZERO) && !request.fails_over() {
-        return CandidateError::NotElected(request.key.clone());
-    }
-    error
 }

@@ -39,6 +39,7 @@ impl Candidates {
 }
 
 /// A candidate that has been admitted. Dropping it frees its elector, and then its id and its permits.
+/// That is the order of the fields, so that the next candidate with this id finds the elector free.
 pub(super) struct Candidate {
     pub(super) elector: Elector,
     pub(super) _claim: Option<ElectorClaim>,

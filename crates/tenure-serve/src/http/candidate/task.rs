@@ -1,4 +1,5 @@
-//! The task that serves a candidate from the first line of its response to the last.
+//! The task that serves a candidate from the first line of its response to the last: the states `Waiting`
+//! and `Leaving`, and the tenures between them.
 
 use std::{pin::pin, time::Duration};
 
@@ -9,11 +10,7 @@ use tenure_quorum::transport::this_host;
 use tokio::time::{Instant, interval, sleep, timeout};
 
 use super::{
-    client,
-    leading::{self, NextStep},
-    port_id,
-    state::Candidate,
-    timing::WITHDRAW_TIMEOUT,
+    client, ending::NextStep, leading, port_id, state::Candidate, timing::WITHDRAW_TIMEOUT,
 };
 use crate::{
     http::wire::{JsonLinesWriter, KEEPALIVE_INTERVAL},
@@ -21,58 +18,90 @@ use crate::{
     local_node::PROBE_TIMEOUT,
 };
 
-/// How often to ask the store whether a standby has taken over. Each time costs a read, and only delays
-/// the former leader's return to the queue.
+/// How often to ask the store whether a standby has taken over. Each time costs a read, and the standby
+/// does not wait for it, so this need not be fast.
 const SUCCESSOR_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A standby polls twice in each lease, so it has had its chance within this share of one.
 const SUCCESSOR_WAIT_SHARE: f64 = 3.0 / 4.0;
 /// A waiting client is sent to another port after this many failed pings in a row, a lease apart. A
 /// single one can fail while the quorum changes its leader.
 const MAX_FAILED_PINGS: u32 = 2;
+/// How long a slow client gets to read its last lines. The candidate holds nothing else by then.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How a candidate has stopped contending.
+struct Departure {
+    /// The tenure goes on elsewhere or expires, so the store must not be told.
+    is_abandoned: bool,
+    /// When its last tenure began. `None` if it left while it was waiting.
+    led_since: Option<Instant>,
+    /// Its last tenure was ended by an operator.
+    by_operator: bool,
+}
 
 /// `leadership` is set if the candidate has already been elected. `received_at` is when its request arrived.
 pub(super) async fn run(
     candidate: Candidate,
     mut campaign: Campaign,
-    mut leadership: Option<Leadership>,
+    leadership: Option<Leadership>,
     mut lines: JsonLinesWriter,
     received_at: Moment,
 ) {
-    let Candidate { elector, request, .. } = &candidate;
     lines.send(&first_line(&candidate, &campaign, received_at));
-    let mut ended_by_operator = false;
-    // The loop also returns when the last tenure began, unless the candidate leaves while it waits.
-    let (next_step, held_since) = loop {
-        if leadership.is_none() {
-            leadership = wait_for_election(&candidate, &mut campaign, &mut lines).await;
-        }
-        let Some(leadership) = leadership.take() else { break (NextStep::Leave, None) };
-        let held_since = Instant::now();
-        let (next_step, by_operator) = leading::lead(&candidate, leadership, &mut lines).await;
-        ended_by_operator = by_operator;
-        if next_step != NextStep::Contend || request.is_single_attempt() {
-            break (next_step, Some(held_since));
-        }
-    };
+    let departure = wait_and_lead(&candidate, &mut campaign, leadership, &mut lines).await;
 
-    // A client that reconnects from now on waits for the withdrawal, instead of being a duplicate.
-    candidate.registration().lock().has_stopped = true;
-    if next_step != NextStep::Abandon {
+    // A client that contends again from now on waits for the id, instead of being refused as a duplicate.
+    candidate.registration().start_leaving();
+    if !departure.is_abandoned {
         campaign.withdraw(WITHDRAW_TIMEOUT).await;
-        if let Some(since) = held_since
-            && elector.has_controls()
-            && elector.capabilities().pushed != Guarantee::Yes
-        {
-            candidate.shared.admission.on_release(&request.key.election, since.elapsed());
+        // The next caller is woken when the id becomes free, so the vacancy has to exist before then.
+        if let Some(since) = departure.led_since.filter(|_| standbys_must_poll(&candidate)) {
+            candidate.shared.admission.on_release(&candidate.request.key.election, since.elapsed());
         }
         lines.send(&json!({ "event": "left" }));
     }
-    if ended_by_operator && elector.has_controls() {
+    // The client contends again as soon as its id is free. On PostgreSQL and Redis it could then beat a
+    // standby, and undo the operator's command. So the id stays in use until a standby has had its chance.
+    if departure.by_operator && candidate.elector.has_controls() {
         let limit = candidate.terms.ttl.get().mul_f64(SUCCESSOR_WAIT_SHARE);
         let _ = timeout(limit, wait_for_successor(&candidate)).await;
     }
+    // The client takes the end of the response to mean that its id is free, so free that first.
     drop(candidate);
-    let _ = timeout(WITHDRAW_TIMEOUT, lines.finish()).await;
+    let _ = timeout(FLUSH_TIMEOUT, lines.finish()).await;
+}
+
+/// Alternates between waiting and leading, until the candidate has to leave.
+async fn wait_and_lead(
+    candidate: &Candidate,
+    campaign: &mut Campaign,
+    mut elected: Option<Leadership>,
+    lines: &mut JsonLinesWriter,
+) -> Departure {
+    let mut by_operator = false;
+    loop {
+        if elected.is_none() {
+            elected = wait_for_election(candidate, campaign, lines).await;
+        }
+        let Some(leadership) = elected.take() else {
+            return Departure { is_abandoned: false, led_since: None, by_operator };
+        };
+        let led_since = Some(Instant::now());
+        let (end, next_step) = leading::lead(candidate, leadership, lines).await;
+        by_operator = end.by_operator;
+        if next_step != NextStep::Contend || candidate.request.is_single_attempt() {
+            return Departure {
+                is_abandoned: next_step == NextStep::Abandon,
+                led_since,
+                by_operator,
+            };
+        }
+    }
+}
+
+/// Whether the store lists standbys but cannot notify them of a release, as behind PgBouncer.
+fn standbys_must_poll(Candidate { elector, .. }: &Candidate) -> bool {
+    elector.has_controls() && elector.capabilities().pushed != Guarantee::Yes
 }
 
 fn first_line(candidate: &Candidate, campaign: &Campaign, received_at: Moment) -> Value {
@@ -81,12 +110,12 @@ fn first_line(candidate: &Candidate, campaign: &Campaign, received_at: Moment) -
     let mut line = json!({ "event": "contends", "election": request.key.election, "id": request.key.id,
         "ttl_ms": millis(terms.ttl.get()), "hang_ms": terms.hang_timeout.map(millis), "ends": ends,
         "position": campaign.position(), "boot": this_host().boot, "port": port_id::get() });
-    if request.checks.is_some_and(|checks| checks.wants_grant)
+    if request.checks.is_some_and(|checks| checks.wants_first_promise)
         && let Some(promise) = candidate.registration().promise()
     {
         promise.add_to(&mut line, received_at, candidate.shared.store.drift);
     }
-    if elector.client().is_none() && (request.priority, request.rank) != (0, 0) {
+    if !candidate.shared.store.is_quorum() && (request.priority, request.rank) != (0, 0) {
         let store = elector.capabilities().store;
         line["warning"] = json!(format!("{store} ignores priority and rank"));
     }
@@ -128,8 +157,7 @@ async fn wait_for_outage(candidate: &Candidate) {
     }
 }
 
-/// A client contends again as soon as its id is free. It would then beat a standby that has to poll, and
-/// undo the operator's command. So the id stays in use while the election is vacant and has a standby.
+/// Waits while the election is vacant and has a standby.
 async fn wait_for_successor(candidate: &Candidate) {
     let election = &candidate.request.key.election;
     while let Ok([marks]) = candidate.elector.marks(vec![election.clone()]).await.as_deref()

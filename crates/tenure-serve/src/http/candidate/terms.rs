@@ -53,10 +53,11 @@ impl Terms {
                 Problem::bad_request(title, reason, "omit ends: then the lease expires")
             })?),
         };
-        // Without a watched process, only missing checks show that the client has died. So it gets one
-        // lease between checks, whatever it asks for.
-        let hang_timeout = request.checks.map(|checks| {
-            checks.hang_timeout.filter(|_| process.is_some()).unwrap_or_default().max(ttl.get())
+        let hang_timeout = request.checks.map(|checks| match checks.hang_timeout {
+            // The client may act for a whole lease after a check, so a shorter timeout would gain nothing.
+            Some(requested) if process.is_some() => requested.max(ttl.get()),
+            // Without a watched process, only missing checks show that the client has died.
+            _ => ttl.get(),
         });
         Ok(Self { ttl, process, hang_timeout })
     }

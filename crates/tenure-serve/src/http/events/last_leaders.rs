@@ -7,7 +7,7 @@ use tenure_quorum::clock;
 
 use crate::json::rfc3339;
 
-/// An agent may never see the end of a lock, so entries can pile up. The table is emptied at this size,
+/// An agent only samples an external store, and may never see the end of a lock. So entries can pile up. The table is emptied at this size,
 /// which limits it to a few megabytes. That only loses a hint for the next outage.
 const MAX_ELECTIONS: usize = 1 << 16;
 

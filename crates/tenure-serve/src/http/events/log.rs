@@ -8,7 +8,7 @@ use std::{
 
 use serde_json::{Value, json};
 use tenure_core::{
-    ByName, ElectionName, Observation, Revision, Token, WallTime, ledger::EventKind,
+    ByName, ElectionName, Observation, Revision, Token, View, WallTime, ledger::EventKind,
 };
 use tenure_quorum::{
     clock,
@@ -69,18 +69,30 @@ pub(super) struct EventLog {
     pub(super) recording_started_at: Option<WallTime>,
 }
 
-/// The last known state of an election: the name of its view, and the leader's token.
+/// A [`View`] without its leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ViewKind {
+    Led,
+    Vacant,
+    Unknown,
+}
+
+/// The last known state of an election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LastView {
-    pub(super) view: &'static str,
+    pub(super) view: ViewKind,
     token: Option<Token>,
     pub(super) revision: Revision,
 }
 
 impl LastView {
     fn of(observation: &Observation) -> Self {
-        let token = observation.view.leader().map(|leader| leader.token);
-        Self { view: json::view(&observation.view), token, revision: observation.revision }
+        let (view, token) = match &observation.view {
+            View::Led(leader) => (ViewKind::Led, Some(leader.token)),
+            View::Vacant => (ViewKind::Vacant, None),
+            View::Unknown => (ViewKind::Unknown, None),
+        };
+        Self { view, token, revision: observation.revision }
     }
 }
 
@@ -127,10 +139,10 @@ impl EventLog {
         (0..push.events.len()).for_each(|index| self.add(push, EntryKind::Event(index)));
         let event_name = match (previous.map(|previous| previous.view), current.view) {
             // An external store has no events, so report a newly discovered election.
-            (None, _) if is_external(push.candidates) => "now",
+            (None, _) if is_from_external_store(push.candidates) => "now",
             (None, _) => return,
-            (Some(view), "unknown") if view != "unknown" => "quorum_lost",
-            (Some("unknown"), view) if view != "unknown" => "quorum_restored",
+            (Some(view), ViewKind::Unknown) if view != ViewKind::Unknown => "quorum_lost",
+            (Some(ViewKind::Unknown), view) if view != ViewKind::Unknown => "quorum_restored",
             // The election changed while no node was reachable, or the store gives no details. What
             // happened in between is in the election's history, if it has one.
             _ if push.events.is_empty() && previous != Some(current) => "now",
@@ -142,7 +154,9 @@ impl EventLog {
     /// Records that a stream has sent this election from an external store, so that it is not reported
     /// as new.
     pub(super) fn mark_sent(&mut self, summary: &ElectionSummary) {
-        if is_external(summary.candidates) && !self.last_views.contains(&summary.election) {
+        if is_from_external_store(summary.candidates)
+            && !self.last_views.contains(&summary.election)
+        {
             self.last_views.insert(summary.election.clone(), LastView::of(&summary.sighting));
             self.record_token(&summary.election, &summary.sighting);
         }
@@ -180,7 +194,7 @@ impl EventLog {
 }
 
 /// Whether an update with this count of candidates is from an external store, which never counts them.
-pub(super) fn is_external(candidates: u32) -> bool {
+pub(super) fn is_from_external_store(candidates: u32) -> bool {
     candidates == UNKNOWN_CANDIDATES
 }
 
@@ -214,8 +228,6 @@ pub(super) fn summary_to_push(summary: ElectionSummary) -> Push {
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
-
-    use tenure_core::View;
 
     use super::*;
     use crate::health::lease_only_summary;

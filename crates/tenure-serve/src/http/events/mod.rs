@@ -5,6 +5,7 @@
 //! client that reconnects with its last event id resumes after it. If that event is no longer in the
 //! log, or came from another process, the client gets `resync` and the current state of all elections.
 
+mod follow;
 mod hub;
 mod last_leaders;
 mod log;

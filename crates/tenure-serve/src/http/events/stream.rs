@@ -11,10 +11,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-use super::{
-    hub::{EventHub, RETRY_DELAY},
-    log::summary_to_push,
-};
+use super::{follow::RETRY_DELAY, hub::EventHub, log::summary_to_push};
 use crate::{
     http::wire::{KEEPALIVE_INTERVAL, render},
     json::with,

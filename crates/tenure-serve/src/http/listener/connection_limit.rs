@@ -24,8 +24,8 @@ use crate::http::wire::Body;
 /// Maximum number of connections on reserved descriptors. That is enough for probes, and leaves the node
 /// nearly all of its reserve.
 const MAX_RESERVED: usize = 4;
-/// Candidates leave at least a sixth of the connections to others. Half of that, so one connection in this
-/// many, is kept for idle readers before an active one is closed.
+/// A full port keeps up to a twelfth of its connections idle, because new ones count as idle. That is half
+/// of the sixth that candidates always leave to others.
 const SPARE_DIVISOR: usize = 12;
 
 /// Hands out the connection permits of a port.
@@ -72,8 +72,11 @@ impl ConnectionTable {
     ) -> Option<u64> {
         let is_reader = |entry: &ConnectionEntry| may_close(entry) && !entry.is_candidate;
         let idle = self.by_id.values().filter(|entry| is_reader(entry) && entry.is_idle());
-        let has_spare = idle.count() >= spare;
-        self.oldest(|entry| is_reader(entry) && entry.is_idle() == has_spare)
+        if idle.count() >= spare {
+            self.oldest(|entry| is_reader(entry) && entry.is_idle())
+        } else {
+            self.oldest(|entry| is_reader(entry) && !entry.is_idle())
+        }
     }
 
     fn oldest(&self, matches: impl Fn(&ConnectionEntry) -> bool) -> Option<u64> {
@@ -125,11 +128,11 @@ impl ConnectionLimiter {
         let spare = (self.capacity / SPARE_DIVISOR).max(MAX_RESERVED);
         // A connection on a reserved descriptor can only replace another such connection.
         let may_close = |entry: &ConnectionEntry| entry.is_reserved || !is_reserved;
+        // Descriptors have run out before connections, so a reader gives one back for the next client.
+        if is_reserved && let Some(id) = table.choose_reader(spare, |entry| !entry.is_reserved) {
+            table.evict(id);
+        }
         let is_full = if is_reserved {
-            // Descriptors have run out before connections, so a reader gives one back for the next client.
-            if let Some(id) = table.choose_reader(spare, |entry| !entry.is_reserved) {
-                table.evict(id);
-            }
             table.by_id.values().filter(|entry| entry.is_reserved).count() >= MAX_RESERVED
         } else {
             table.by_id.len() >= self.capacity

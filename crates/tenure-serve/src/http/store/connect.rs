@@ -1,4 +1,4 @@
-//! Connects to the quorum or store: once for all reads, and with an elector for each candidate.
+//! Connects to the quorum or store: once for all reads, and with the electors that candidates need.
 
 use std::time::Duration;
 
@@ -82,6 +82,7 @@ impl Address {
                 StoreClient::Quorum(Client::connect(endpoints, options).await?)
             }
             Self::External(url) => {
+                // This elector is read-only, so it creates nothing in the store.
                 let elector = Elector::builder().only_looks(true).connect(url.expose()).await?;
                 StoreClient::External(elector, own_elections.to_vec())
             }
@@ -135,6 +136,7 @@ impl Store {
                     Endpoint::Tcp(_) => None,
                 };
                 reader.set_client(StoreClient::Quorum(local_node::client(end, file, cluster)));
+                // The endpoint is this process's own node, so there is no other cluster to guard against.
                 Address::Quorum { endpoints: vec![endpoint], certificates, cluster: None }
             }
             StoreAccess::Nodes { endpoints, certificates, cluster, .. } => {

@@ -2,11 +2,11 @@
 //!
 //! An elector of its own would cost each candidate a thread and a stream of renewals. A shared one
 //! renews all its leases in one request. They must have one length, so each TTL has its own electors.
-//! Each lease still has its own expiry in the store: earlier releases read that, so a single row for
+//! Each lease still has its own expiry in the store: older versions of Tenure read that, so a single row for
 //! the whole session would let them elect a second leader.
 //!
 //! **Invariant:** an elector serves one candidate per election, because a second campaign would
-//! replace the first. No candidate closes an elector.
+//! replace the first. No elector is closed while it has a candidate.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -76,7 +76,8 @@ impl ElectorPool {
     }
 
     /// Claims an elector, and calls `connect` if none is suitable. One that is already connected must
-    /// respond to a ping: during an outage the request has to fail, so that its client tries another port.
+    /// respond to a ping, or else the next one is tried. During an outage that ends with a new elector, whose
+    /// failure to connect sends the client to another port.
     pub(super) async fn get<F>(
         &self,
         election: &ElectionName,
@@ -103,18 +104,26 @@ impl ElectorPool {
         }
     }
 
+    /// The existing elector for a new candidate, or `None` if it needs a new one.
+    ///
+    /// Candidates are spread evenly over `electors_per_ttl` electors. An election with more candidates than
+    /// that needs extra ones. Those get no other candidates, so that they become idle and close again.
+    fn choose(&self, entries: &Entries, election: &ElectionName, ttl: Ttl) -> Option<u64> {
+        let now = Instant::now();
+        let usable = entries.by_id.iter().filter(|(_, it)| it.ttl == ttl && it.usable_from <= now);
+        let may_grow = usable.clone().count() < self.electors_per_ttl;
+        let available = usable.filter(|(_, entry)| !entry.elections.contains(election));
+        // Ids rise, so the extra electors come last.
+        let oldest = available.take(self.electors_per_ttl);
+        let (id, least_used) = oldest.min_by_key(|(_, entry)| entry.elections.len())?;
+        let prefers_new = may_grow && !least_used.elections.is_empty();
+        (!prefers_new).then_some(*id)
+    }
+
     /// Adds the election to an entry. Returns its id, its connection, and whether it is new.
     fn claim(&self, election: &ElectionName, ttl: Ttl) -> (u64, Connection, bool) {
         let (mut entries, now) = (self.entries.lock(), Instant::now());
-        let usable = entries.by_id.iter().filter(|(_, it)| it.ttl == ttl && it.usable_from <= now);
-        // Until this TTL has all its electors, a new one is better than one that has candidates.
-        let has_enough = usable.clone().count() >= self.electors_per_ttl;
-        let reused_id = usable
-            .filter(|(_, entry)| !entry.elections.contains(election))
-            .take(self.electors_per_ttl)
-            .min_by_key(|(_, entry)| entry.elections.len())
-            .filter(|(_, entry)| has_enough || entry.elections.is_empty())
-            .map(|(id, _)| *id);
+        let reused_id = self.choose(&entries, election, ttl);
         entries.next_id += 1;
         let id = reused_id.unwrap_or(entries.next_id);
         let entry = entries.by_id.entry(id).or_insert_with(|| Entry {
@@ -165,6 +174,26 @@ impl Drop for ElectorClaim {
             && let Some((&oldest, _)) = idle.min_by_key(|(_, entry)| entry.used_at)
         {
             entries.remove(&oldest);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn candidates_are_spread_and_only_a_crowded_election_gets_extra_electors() {
+        // Each letter is a candidate for that election. Each digit is its elector, in order of creation.
+        for (elections, expected) in [("abcd", "0101"), ("aaa", "012"), ("aaabcd", "012010")] {
+            let (pool, mut ids) = (ElectorPool::new(2), Vec::new());
+            let chosen = elections.chars().map(|letter| {
+                let (id, _, is_new) =
+                    pool.claim(&letter.to_string().parse().unwrap(), Ttl::DEFAULT);
+                ids.extend(is_new.then_some(id));
+                ids.iter().position(|known| *known == id).unwrap().to_string()
+            });
+            assert_eq!(chosen.collect::<String>(), expected, "{elections}");
         }
     }
 }

@@ -6,6 +6,7 @@
 mod connect;
 mod elector_pool;
 mod leads;
+mod listing;
 mod overview;
 mod quorum_leader;
 mod reader;

@@ -12,21 +12,19 @@ use tenure_quorum::{
 };
 use tokio::sync::Mutex;
 
+use super::listing::Page;
 use crate::http::wire::Problem;
 
 /// How long the first page is reused. The leader then gets at most five requests for it a second, and a
 /// dashboard still looks current.
 const CACHE_TTL: Duration = Duration::from_millis(200);
 
-/// Elections sorted by name, and whether more follow.
-type Page = (Vec<ElectionSummary>, bool);
-
 /// A connection to the quorum leader, with a cache.
 #[derive(Debug)]
 pub(crate) struct QuorumLeaderReader {
     connector: LeaderConnector,
     /// The cached first page, and when it was fetched.
-    first_page: Mutex<Option<(Instant, Page)>>,
+    first_page: Mutex<Option<(Instant, Page<ElectionSummary>)>>,
 }
 
 impl QuorumLeaderReader {
@@ -46,7 +44,7 @@ impl QuorumLeaderReader {
         local_client: &Client,
         prefix: &str,
         after: Option<ElectionName>,
-    ) -> Result<Page, Problem> {
+    ) -> Result<Page<ElectionSummary>, Problem> {
         if !prefix.is_empty() || after.is_some() {
             return Ok(self.connect(local_client).await?.page(prefix, after).await?);
         }

@@ -1,5 +1,10 @@
-//! Reads elections through the connection that all requests share, and hides the differences between
-//! a quorum and an external store.
+//! Reads single elections, through the connection that all requests share. `listing.rs` adds the lists.
+//!
+//! | method | result | on a quorum | on PostgreSQL and Redis | on other stores |
+//! |---|---|---|---|---|
+//! | `view` | who leads | yes | yes | yes |
+//! | `assess` | also its work, and a verdict on its health | not used | yes | yes |
+//! | `brief` | also its history | yes | yes | fails |
 
 use std::{
     sync::{Arc, OnceLock},
@@ -8,15 +13,15 @@ use std::{
 
 use parking_lot::Mutex;
 use tenure::{Elector, Error};
-use tenure_core::{ElectionName, Observation, View, backend::StoreError};
+use tenure_core::{ElectionName, Observation, View};
 use tenure_quorum::{
     client::Client,
     clock,
-    wire::{ClientRequest, ElectionDetail, ElectionSummary, Reply},
+    wire::{ClientRequest, ElectionDetail, Reply},
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use super::overview::{OverviewReader, list_timed_out};
+use super::overview::OverviewReader;
 use crate::{
     health::{self, Assessment, lease_only_summary},
     http::wire::Problem,
@@ -90,6 +95,11 @@ impl StoreReader {
         }
     }
 
+    /// Fails on an external store.
+    pub(crate) fn ensure_quorum(&self) -> Result<(), Problem> {
+        self.quorum().map(drop)
+    }
+
     /// The current leader of an election.
     pub(crate) async fn view(&self, election: &ElectionName) -> Result<Observation, Problem> {
         match self.client()? {
@@ -109,7 +119,7 @@ impl StoreReader {
     /// Fails unless the store responds. Many waiting candidates ask this, so it uses the cheapest request
     /// that the store has.
     pub(crate) async fn ping(&self, election: &ElectionName) -> Result<(), Problem> {
-        if let Some(elector) = self.controls() {
+        if let Some(elector) = self.elector_with_controls() {
             return ping_backend(elector).await;
         }
         let Observation { view, reason, .. } = self.view(election).await?;
@@ -128,10 +138,11 @@ impl StoreReader {
         let observation = self.view(&election).await?;
         if let StoreClient::External(elector, _) = self.client()?
             && observation.view != View::Unknown
-            && let read = health::store::read_with_detail(elector, &election, observation.clone())
-            && let Ok(Ok(found)) = timeout(RECORD_TIMEOUT, read).await
         {
-            return Ok(found);
+            let read = health::store::read_with_detail(elector, &election, observation.clone());
+            if let Ok(Ok(found)) = timeout(RECORD_TIMEOUT, read).await {
+                return Ok(found);
+            }
         }
         // The records could not be read, but the caller can still learn who leads.
         let summary = lease_only_summary(election, observation);
@@ -140,88 +151,23 @@ impl StoreReader {
 
     /// The elector, if the store is PostgreSQL or Redis. Among the external stores, only these have
     /// controls: an operator's commands, standbys and a history.
-    pub(crate) fn controls(&self) -> Option<&Elector> {
+    pub(crate) fn elector_with_controls(&self) -> Option<&Elector> {
         let StoreClient::External(elector, _) = self.client.get()? else { return None };
         elector.has_controls().then_some(elector)
     }
 
-    /// An election's state and history, without the waiting candidates of a quorum.
+    /// An election's state and history. It is brief in that it leaves out a quorum's waiting candidates.
     pub(crate) async fn brief(&self, election: &ElectionName) -> Result<ElectionDetail, Problem> {
-        let detail = match self.controls() {
+        let detail = match self.elector_with_controls() {
             Some(elector) => {
                 let read =
                     health::store::read_with_detail(elector, election, self.view(election).await?);
-                with_timeout(read).await?.map_err(Problem::no_quorum)?.1
+                let (_, detail) = with_timeout(read).await?.map_err(Problem::no_quorum)?;
+                detail
             }
             None => self.quorum()?.brief(election).await?,
         };
         detail.ok_or_else(|| Problem::no_election(election))
-    }
-
-    /// Like [`Self::page`], with the work of each election.
-    pub(crate) async fn assess_page(
-        &self,
-        prefix: &str,
-        after: Option<ElectionName>,
-    ) -> Result<(Vec<Assessment>, bool), Problem> {
-        if let StoreClient::External(elector, _) = self.client()?
-            && let Ok(list) = with_list_timeout(health::store::list(elector, prefix)).await?
-        {
-            let mut list = health::group(list, true);
-            list.retain(|entry| Some(entry.name()) > after.as_ref());
-            return Ok((list, false));
-        }
-        let is_first = after.is_none();
-        let (page, has_more) = self.page(prefix, after).await?;
-        Ok((health::assess(page, is_first && !has_more, clock::wall_time()), has_more))
-    }
-
-    /// Like [`Self::page`], but leaves out idle names if the store has too many of them.
-    pub(crate) async fn page_for_streams(
-        &self,
-        after: Option<ElectionName>,
-    ) -> Result<(Vec<ElectionSummary>, bool), Problem> {
-        let elector = match self.controls() {
-            Some(elector) if self.overview.has_too_many_to_stream(elector).await => elector,
-            _ => return self.page("", after).await,
-        };
-        let list = self.overview.read(elector, "").await?.list.into_iter().map(|it| it.summary);
-        Ok((list.map(|it| lease_only_summary(it.election, it.sighting)).collect(), false))
-    }
-
-    /// The services, jobs and locks of an external store, and the number of idle names that it omits.
-    pub(crate) async fn list_work(
-        &self,
-        elector: &Elector,
-    ) -> Result<(Vec<Assessment>, usize), Problem> {
-        let overview = self.overview.read(elector, "").await?;
-        Ok((health::group(overview.list, true), overview.omitted))
-    }
-
-    /// Elections with this prefix, starting after `after`, and whether more follow.
-    async fn page(
-        &self,
-        prefix: &str,
-        after: Option<ElectionName>,
-    ) -> Result<(Vec<ElectionSummary>, bool), Problem> {
-        let (elector, own_elections) = match self.client()? {
-            StoreClient::Quorum(client) => return Ok(client.page(prefix, after).await?),
-            StoreClient::External(elector, own_elections) => (elector, own_elections),
-        };
-        let mut elections = Vec::new();
-        match with_list_timeout(elector.elections(prefix)).await? {
-            Ok(listed) => elections = listed,
-            // The store cannot list its elections, or this user may not. This process knows its own.
-            Err(Error::List(StoreError::Refused { .. })) => {
-                for name in own_elections.iter().filter(|name| name.as_str().starts_with(prefix)) {
-                    elections.push((name.clone(), self.view(name).await?));
-                }
-            }
-            Err(error) => return Err(Problem::no_quorum(error)),
-        }
-        elections.retain(|(name, _)| Some(name) > after.as_ref());
-        let page = elections.into_iter().map(|(name, seen)| lease_only_summary(name, seen));
-        Ok((page.collect(), false))
     }
 }
 
@@ -230,11 +176,7 @@ pub(crate) async fn with_timeout<T>(request: impl Future<Output = T>) -> Result<
     result.map_err(|_| Problem::no_quorum("the store did not respond in time"))
 }
 
-async fn with_list_timeout<T>(request: impl Future<Output = T>) -> Result<T, Problem> {
-    timeout(STORE_TIMEOUT, request).await.map_err(|_| list_timed_out())
-}
-
-/// Fails if this is PostgreSQL or Redis, and it does not respond.
+/// Fails if this is PostgreSQL or Redis, and it does not respond within the backend's own timeout.
 pub(super) async fn ping_backend(elector: &Elector) -> Result<(), Problem> {
     let ping = elector.with_backend(|store| async move {
         let Some(upkeep) = store.upkeep() else { return Ok(()) };

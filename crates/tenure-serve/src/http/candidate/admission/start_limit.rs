@@ -1,5 +1,9 @@
 //! Limits how many candidates start at a time, and starts none while the leaders of a crowded port fall
 //! behind with their renewals.
+//!
+//! A lease is renewed every tenth of its length, so a lease of 15 s every 1.5 s. Its *age* is the time since
+//! its last acknowledged renewal was sent, which is normally below 3 s. Its leader is *behind* if that age
+//! exceeds 6 s, or if this thread runs the leader's timer over 0.75 s late. Newcomers then pause for 3 s.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,9 +17,10 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 
-/// With up to this many candidates, twice as many as may start at once, a delay has another cause than
-/// their number. Holding newcomers back would then not help.
-const MIN_CROWD: usize = 64;
+/// Enough concurrent starts to keep a store busy, and few enough that a renewal behind them is not late.
+pub(super) const MAX_STARTING: usize = 32;
+/// This many candidates are too few to cause a delay, so holding newcomers back would not help.
+const MIN_CROWD: usize = 2 * MAX_STARTING;
 /// A request waits for a permit for this share of its time. With less than the remaining third, it would
 /// load the store only to time out there.
 const MAX_WAIT_SHARE: f64 = 2.0 / 3.0;
@@ -62,6 +67,7 @@ impl StartLimit {
                 return Arc::clone(&self.leaders).acquire_owned().await;
             }
             let permit = Arc::clone(&self.newcomers).acquire_owned().await;
+            // It keeps the permit during a pause, so that newcomers stay in their order.
             while let Some(end) = self.pause_end() {
                 sleep_until(end).await;
             }
@@ -83,21 +89,30 @@ impl StartLimit {
         lag: Duration,
         candidates: usize,
     ) {
-        // The age of a lease is the time since its last acknowledged renewal was sent. A fresh lease is
-        // valid for less than its TTL, by the margin for drift, and that margin is no delay.
-        let origin = Moment::default();
-        let fresh_validity = holder_deadline(origin, ttl, self.drift.of_both_sides()).since(origin);
-        let age = fresh_validity.saturating_sub(remaining);
-        // While grants keep arriving, a shared elector learns of a renewal one interval late.
-        let usual_age = 2 * ttl.for_intervals(true).renew_interval();
-        let is_behind = lag > ttl.get().mul_f64(MAX_WAKEUP_LAG_SHARE)
-            || age > usual_age + ttl.get().mul_f64(MAX_RENEWAL_DELAY_SHARE);
-        if is_behind && candidates > MIN_CROWD {
-            // The pause gives the late renewals time to arrive. Each leader that is still behind extends it.
+        let age = self.validity_when_renewed(ttl).saturating_sub(remaining);
+        let is_thread_overloaded = lag > ttl.get().mul_f64(MAX_WAKEUP_LAG_SHARE);
+        let is_store_overloaded = age > usual_age(ttl) + ttl.get().mul_f64(MAX_RENEWAL_DELAY_SHARE);
+        if candidates > MIN_CROWD && (is_thread_overloaded || is_store_overloaded) {
+            // In this time every leader normally gets a renewal. Any that is still behind extends the pause.
+            let pause = usual_age(ttl);
             let mut paused_until = self.paused_until.lock();
-            *paused_until = (*paused_until).max(Instant::now() + usual_age);
+            *paused_until = (*paused_until).max(Instant::now() + pause);
         }
     }
+
+    /// A holder deducts a margin for clock drift from its lease. That margin must not count as age.
+    fn validity_when_renewed(&self, ttl: Ttl) -> Duration {
+        let sent_at = Moment::default();
+        holder_deadline(sent_at, ttl, self.drift.of_both_sides()).since(sent_at)
+    }
+}
+
+/// The age that a lease reaches without any delay. That is two renewal intervals, because a shared elector
+/// that keeps getting grants learns of each renewal one interval late.
+fn usual_age(ttl: Ttl) -> Duration {
+    // The stores with controls, PostgreSQL and Redis, renew a longer lease as often as one of 15 s.
+    let has_controls = true;
+    2 * ttl.for_intervals(has_controls).renew_interval()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::{any::Any, cell::Cell, future::pending};
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::http::candidate::shutdown;
+use crate::http::{candidate::shutdown, wire::Problem};
 
 const LIMITS: Limits = Limits { candidates: 6, starting: 2, attempts_at_store: Some(1) };
 const LOCK: &str = "wait_ms=1000&timeout_ms=3000";

@@ -34,7 +34,8 @@ pub(super) struct Vacancies {
 
 impl Vacancies {
     /// Starts a vacancy of half the time that the lock was held. So a standby that was killed, and stays
-    /// listed for a minute, costs at most a third of the throughput.
+    /// listed for a minute, costs at most a third of the throughput. It lasts 250 ms at most, as long as
+    /// the store reserves a lock for a fast waiter.
     pub(super) fn on_release(&self, election: &ElectionName, held_for: Duration) {
         let (mut entries, now) = (self.entries.lock(), Instant::now());
         if entries.pruned_at.is_none_or(|at| at + READ_INTERVAL <= now) {
@@ -55,9 +56,9 @@ impl Vacancies {
         read: impl Future<Output = bool> + Send + 'static,
     ) {
         let now = Instant::now();
-        let ends_at = self.update(election, |it| it.ends_at.min(now + limit));
+        let ends_at = self.with_entry(election, |it| it.ends_at.min(now + limit));
         let Some(ends_at) = ends_at.filter(|at| now < *at) else { return };
-        let is_read_due = self.update(election, |it| {
+        let is_read_due = self.with_entry(election, |it| {
             let is_due = it.next_read_at <= now;
             if is_due {
                 it.next_read_at = now + READ_INTERVAL;
@@ -67,18 +68,18 @@ impl Vacancies {
         if is_read_due == Some(true) {
             let (vacancies, election) = (self.clone(), election.clone());
             // A slow read goes on in the background, because cancelling it would close the connection.
-            let read = tokio::spawn(async move {
+            let task = tokio::spawn(async move {
                 let has_slow_standby = read.await;
-                vacancies.update(&election, |it| it.has_slow_standby = has_slow_standby);
+                vacancies.with_entry(&election, |it| it.has_slow_standby = has_slow_standby);
             });
-            drop(timeout_at(ends_at, read).await);
+            drop(timeout_at(ends_at, task).await);
         }
-        if self.update(election, |it| it.has_slow_standby) == Some(true) {
+        if self.with_entry(election, |it| it.has_slow_standby) == Some(true) {
             sleep_until(ends_at).await;
         }
     }
 
-    fn update<T>(
+    fn with_entry<T>(
         &self,
         election: &ElectionName,
         change: impl FnOnce(&mut Vacancy) -> T,

@@ -1,0 +1,148 @@
+//! The state `Ending`: decides when a tenure may be released, once its client has exited or its lease is
+//! lost. This file upholds the two invariants of `mod.rs`.
+
+use std::time::Duration;
+
+use tenure::{Leadership, Loss};
+use tenure_core::{Moment, WallTime};
+use tenure_quorum::clock;
+
+use super::{
+    client::{self, ClientExit},
+    request::CandidateKey,
+    state::Candidate,
+};
+
+/// A client with a ticket may close its connection just before its release arrives. This is how long to
+/// wait for that. It is short, because each renewal meanwhile delays the successor of a client that died.
+const RELEASE_GRACE: Duration = Duration::from_millis(500);
+
+/// Why a tenure begins to end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum EndReason {
+    Lost(Loss),
+    Exit(ClientExit),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TenureEnd {
+    pub(super) reason: EndReason,
+    /// An operator had asked for a handover, or has evicted the leader.
+    pub(super) by_operator: bool,
+    pub(super) at: WallTime,
+}
+
+/// What the candidate does after a tenure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NextStep {
+    /// Release the tenure, and contend again: the lease was lost, but the client is still there.
+    Contend,
+    /// Release the tenure, and leave.
+    Leave,
+    /// Leave without a release. The tenure goes on at another port, or ends with its lease.
+    Abandon,
+}
+
+/// How long to wait for the client's release or death.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Wait {
+    No,
+    /// For [`RELEASE_GRACE`], or until the promised deadline if that is sooner.
+    Briefly,
+    UntilPromisedDeadline,
+}
+
+/// Without a ticket, the promised deadline is what makes a release safe. That holds even after an eviction,
+/// which the client may not have noticed. With a ticket no deadline does, so a wait only gives a release or
+/// a death the time to arrive, and is as long as that is likely.
+fn choose_wait(reason: EndReason, has_ticket: bool, is_process_watched: bool) -> Wait {
+    use ClientExit::{ChecksStopped, Disconnected, Reconnected};
+    use EndReason::{Exit, Lost};
+
+    if !has_ticket {
+        return Wait::UntilPromisedDeadline;
+    }
+    match reason {
+        // A frozen client sends nothing, and one that has reconnected needs its id at once.
+        Exit(ChecksStopped | Reconnected) => Wait::No,
+        // This port cannot see the client die, so only a release that is on its way can still arrive.
+        Exit(Disconnected) if !is_process_watched => Wait::Briefly,
+        // The client has released through another port, and may be about to tell this one too.
+        Lost(loss) if has_ended_in_store(loss) => Wait::Briefly,
+        _ => Wait::UntilPromisedDeadline,
+    }
+}
+
+/// Waits until the work has certainly stopped, or the tenure must be left to another port.
+pub(super) async fn wait_for_work_to_end(
+    candidate: &Candidate,
+    leadership: &Leadership,
+    reason: EndReason,
+) -> NextStep {
+    let registration = candidate.registration();
+    let (promised_until, has_ticket) = (registration.start_ending(), registration.has_ticket());
+    let deadline = match choose_wait(reason, has_ticket, candidate.terms.process.is_some()) {
+        Wait::No => Moment::default(),
+        Wait::Briefly => promised_until.min(clock::moment() + RELEASE_GRACE),
+        Wait::UntilPromisedDeadline => promised_until,
+    };
+    let stops_in_time = async {
+        matches!(reason, EndReason::Exit(ClientExit::Released | ClientExit::Died))
+            || client::work_stops_before(candidate, deadline).await
+    };
+    // During this wait, a client that has disconnected may resume and release its tenure at another port.
+    // It may then contend here again at once, so its id must not stay in use.
+    let may_have_moved = has_ticket && reason == EndReason::Exit(ClientExit::Disconnected);
+    let has_stopped = tokio::select! {
+        biased;
+        has_stopped = stops_in_time => has_stopped || registration.is_released(),
+        true = async { has_ended_in_store(leadership.lost().await.loss) }, if may_have_moved => {
+            return NextStep::Abandon;
+        }
+    };
+
+    if has_ticket && !has_stopped {
+        let CandidateKey { election, id } = &candidate.request.key;
+        let is_frozen = reason == EndReason::Exit(ClientExit::ChecksStopped);
+        let cause = if is_frozen { "froze or is unreachable" } else { "disconnected" };
+        tracing::info!(%election, %id, "leader {cause}; its lease expires unless it resumes on another port");
+        return NextStep::Abandon;
+    }
+    registration.finish_ending();
+    let is_client_present =
+        matches!(reason, EndReason::Lost(_)) && !has_stopped && !registration.has_crashed();
+    if is_client_present { NextStep::Contend } else { NextStep::Leave }
+}
+
+/// Whether the store has said that the tenure is over, as opposed to a lease that ran out by our own clock
+/// or was revoked by an operator.
+fn has_ended_in_store(loss: Loss) -> bool {
+    matches!(loss, Loss::Ended | Loss::SessionGone)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_tenure_with_a_ticket_ends_before_its_promised_deadline() {
+        use {ClientExit::*, EndReason::*, Wait::*};
+        // The waits with a ticket: if the process is not watched, and if it is.
+        for (reason, expected) in [
+            (Exit(ChecksStopped), [No, No]),
+            (Exit(Reconnected), [No, No]),
+            (Exit(Disconnected), [Briefly, UntilPromisedDeadline]),
+            (Exit(Crashed), [UntilPromisedDeadline; 2]),
+            (Lost(Loss::Ended), [Briefly; 2]),
+            (Lost(Loss::SessionGone), [Briefly; 2]),
+            (Lost(Loss::Evicted), [UntilPromisedDeadline; 2]),
+            (Lost(Loss::Expired), [UntilPromisedDeadline; 2]),
+        ] {
+            let waits = |has_ticket| {
+                [false, true].map(|is_watched| choose_wait(reason, has_ticket, is_watched))
+            };
+            assert_eq!(waits(true), expected, "{reason:?}");
+            assert_eq!(waits(false), [UntilPromisedDeadline; 2], "{reason:?}");
+        }
+    }
+}

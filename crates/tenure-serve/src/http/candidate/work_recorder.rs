@@ -1,0 +1,100 @@
+//! Records in the store what became of a tenure's work, for monitoring. No record affects who leads.
+//!
+//! | the work | how its client ends | what is recorded |
+//! |---|---|---|
+//! | a job or lock | a release with a result | that result, by `run_recorder.rs` |
+//! | a service | a release with a result | it has finished, or failed |
+//! | a service | it reports a crash, and then vanishes | it has failed |
+//! | a service | it vanishes without that report | it has stopped, and its leader has vanished |
+//! | a service | in any other way, including a freeze | it has stopped |
+//!
+//! A client *vanishes* if it dies or disconnects without a release, and no operator had asked it to stop.
+
+use std::time::Duration;
+
+use tenure::{Lead, Leadership, ServiceEnd, ServiceRecorder};
+use tenure_core::work::{ServiceFailure, WorkReport};
+use tokio::time::timeout;
+
+use super::{
+    client::ClientExit,
+    ending::{EndReason, TenureEnd},
+    request::Purpose,
+    run_recorder::RunRecorder,
+    run_result::ReportedResult,
+    state::Candidate,
+};
+
+/// How long to wait for the store to confirm a report. The successor waits for it, so it is short.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) struct WorkRecorder<'a> {
+    candidate: &'a Candidate,
+    work: Work,
+}
+
+enum Work {
+    Service(ServiceRecorder, Lead),
+    /// A service whose crash is recorded already.
+    CrashedService,
+    /// Anything else. Even a campaign is recorded as a job if its release has a result.
+    Run(Box<RunRecorder>),
+}
+
+impl<'a> WorkRecorder<'a> {
+    /// Records the start in the background, so that the work does not wait for it.
+    pub(super) fn start(candidate: &'a Candidate, leadership: &Leadership) -> Self {
+        let (Candidate { elector, request, .. }, lead) = (candidate, leadership.lead());
+        let work = if matches!(request.purpose, Purpose::Campaign { is_service: true, .. }) {
+            Work::Service(ServiceRecorder::start(elector, lead.clone(), true), lead)
+        } else {
+            Work::Run(RunRecorder::start(lead, request, elector).into())
+        };
+        Self { candidate, work }
+    }
+
+    /// Records a reported crash as soon as the tenure begins to end. That cannot wait for [`Self::finish`],
+    /// which is not called for a tenure that is abandoned.
+    pub(super) async fn on_ending(&mut self, end: TenureEnd) {
+        if let Work::Service(service, _) = &mut self.work
+            && self.candidate.registration().has_crashed()
+            && has_vanished(self.candidate, end)
+        {
+            service.finish(ServiceEnd::Failed).await;
+            self.work = Work::CrashedService;
+        }
+    }
+
+    /// Call this once the work has stopped, and before the release.
+    pub(super) async fn finish(self, end: TenureEnd) {
+        let Candidate { elector, request, shared, .. } = self.candidate;
+        match (self.work, self.candidate.registration().take_result()) {
+            (Work::Run(run), Some(result)) => {
+                run.finish(result, elector, &shared.pending_results).await;
+            }
+            (Work::Service(mut service, lead), result) => {
+                // This is asked only now, because a release may have arrived after the connection closed.
+                let has_vanished = has_vanished(self.candidate, end);
+                service
+                    .finish(result.map_or(ServiceEnd::Stopped, ReportedResult::service_end))
+                    .await;
+                // Without a valid lease, the client may have left because the store was down.
+                if has_vanished && lead.check().is_ok() {
+                    let failure =
+                        ServiceFailure::vanished(lead.token(), request.key.id.as_str(), end.at);
+                    let _ =
+                        timeout(REPORT_TIMEOUT, lead.report(WorkReport::ServiceFailure(failure)))
+                            .await;
+                }
+            }
+            (Work::Run(_), None) | (Work::CrashedService, _) => {}
+        }
+    }
+}
+
+fn has_vanished(candidate: &Candidate, end: TenureEnd) -> bool {
+    use ClientExit::{Crashed, Died, Disconnected};
+    matches!(end.reason, EndReason::Exit(Died | Disconnected | Crashed))
+        && !end.by_operator
+        && !candidate.registration().is_released()
+}
