@@ -32,9 +32,11 @@ pub const REJOIN_ADVICE: &str = "If the other nodes have a quorum, move this nod
     aside and start it again with its --peers or --join. If not, keep the directory and see \
     docs/recovery.md";
 
-/// How advice names the command that brings a node back. `tenure run` substitutes its own.
+/// How advice names the command that brings a node back. `tenure run` substitutes its own in what it
+/// reports, but also shows the node's log, so this has to be right for both.
 #[doc(hidden)]
-pub const JOIN_COMMAND: &str = "`tenure node --join`, with `--listen` to keep this host's address";
+pub const JOIN_COMMAND: &str = "`tenure node --join`, with `--listen` to keep this host's address \
+    (`tenure run` needs only `--join` added)";
 
 /// The message with which a node stops if the quorum lacks entries that it has committed.
 #[must_use]

@@ -94,7 +94,9 @@ mod tests {
         let message = adapt_advice(&removed);
         assert!(message.contains("the same `tenure run` line and `--join`"), "{message}");
         assert!(!message.contains("tenure node") && !message.contains("--listen"), "{message}");
+        // Its log also has the node's own line, whose `--listen` would make `tenure run` fail.
         assert!(removed.contains("`--listen` to keep"), "{removed}");
+        assert!(removed.contains("`tenure run` needs only `--join` added"), "{removed}");
     }
 
     /// Regression: after five restarts in a year, each further restart took 15 s.
