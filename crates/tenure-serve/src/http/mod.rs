@@ -19,6 +19,15 @@
 //! | `access/` | who is calling, and what they may do |
 //! | `wire/` | URLs, bodies, JSON and error responses |
 //!
+//! # Words
+//!
+//! - The *store* is a *quorum* of Tenure's own nodes, or an *external store* such as PostgreSQL or etcd.
+//! - An external store has *controls* if it also keeps standbys, a history and an operator's commands. Only
+//!   PostgreSQL and Redis do.
+//! - An *elector* is the library's handle to a session at the store. It renews leases on its own thread.
+//! - An election's *view* says that it is led, vacant or unknown. An *assessment* adds a verdict on its work.
+//! - An *idle* name has no leader and no recorded work. Every lock that was ever used leaves one behind.
+//!
 //! # The way of one lock
 //!
 //! A worker wants the lock `orders`, and will wait for ten seconds:

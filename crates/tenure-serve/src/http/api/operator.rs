@@ -88,7 +88,7 @@ pub(super) async fn apply(
 ) -> Result<Value, Problem> {
     let election: ElectionName = parse("election", name)?;
     let command = command_for_action(action_name, election.clone(), parse_body(body)?)?;
-    // The store would accept this, and leave the election without a leader.
+    // A paused election grants no new tenure, but the store would still make its leader stop.
     if action_name == "transfer" && reader.brief(&election).await?.line.paused {
         return Err(Problem::new(
             ErrorCode::Paused,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hyper::{Response, StatusCode};
 use serde_json::{Value, json};
-use tenure_core::{CandidateId, ElectionName, View};
+use tenure_core::{CandidateId, ElectionName, Leader, View};
 use tokio::time::timeout;
 
 use super::state::ServerState;
@@ -13,6 +13,7 @@ use crate::{
     http::wire::{Body, Problem, RequestTarget, json_response, parse, render},
     json,
     local_node::{self, PROBE_TIMEOUT},
+    own_tenure::OwnTenure,
 };
 
 /// How long a leader waits for the store's view of its tenure. Load balancers that probe five times
@@ -54,8 +55,9 @@ fn response(is_ok: bool, value: &Value) -> Response<Body> {
 /// Fails only if restarting the process would help. So it does not fail for unreachable peers, or for a
 /// stopped node that this process restarts by itself.
 async fn liveness(state: Option<&ServerState>) -> Response<Body> {
-    let node =
-        state.filter(|state| state.is_node).and_then(|state| state.store.reader.quorum().ok());
+    let node = state
+        .filter(|state| state.liveness_needs_node)
+        .and_then(|state| state.store.reader.quorum().ok());
     let alive = match node {
         Some(client) => local_node::is_alive(client).await,
         None => true,
@@ -79,47 +81,68 @@ pub(crate) async fn readiness(state: Option<&ServerState>) -> (bool, Option<Stri
     }
 }
 
-/// Succeeds if a candidate of this process, or the candidate named in the query, leads. For a local
-/// candidate its lease alone decides, so that a slow store does not take a healthy leader out of service.
+/// `/leader`: tells a load balancer whether to send traffic here. It succeeds in any of these cases:
+///
+/// | who leads | how this port knows |
+/// |---|---|
+/// | a candidate of this process or an HTTP client, unless its command is down | its own valid lease |
+/// | a child process, as for a partition, if the query names no id | that child has said so |
+/// | the candidate whose id the query names, wherever it runs | the store's view |
+///
+/// The first two need no response from the store, so a slow store does not take a healthy leader out of service.
 async fn leader(state: &ServerState, target: &RequestTarget) -> Result<Response<Body>, Problem> {
     target.allow_only(&["election", "id"])?;
     let elections: Vec<ElectionName> =
         target.value("election")?.map_or_else(|| state.own_elections(), |election| vec![election]);
     let id: Option<CandidateId> = target.value("id")?;
-    let own_tenure = || {
-        let mut held =
-            state.held_tenures().into_iter().filter(|it| elections.contains(&it.election));
-        held.find(|held| id.as_ref().is_none_or(|id| *id.as_str() == held.candidate))
-    };
     let led_by_children = state.leads.delegated();
     let led_by_child = elections.iter().find(|it| id.is_none() && led_by_children.contains(it));
 
-    // The response describes one election: one that this process leads, if there is any.
-    let held = own_tenure();
-    let view_timeout = if held.is_some() { LEADER_VIEW_TIMEOUT } else { PROBE_TIMEOUT };
-    let election = held.map(|held| held.election).or(led_by_child.or(elections.first()).cloned());
-    let election = election.ok_or_else(|| {
-        let reason = "this process contends for no election itself";
-        Problem::bad_request("the request names no election", reason, "/leader?election=NAME")
-    })?;
+    // A process can contend for several elections. The response describes one that it leads, if there is any.
+    let (election, view_timeout) = match own_tenure(state, &elections, id.as_ref()) {
+        Some(held) => (held.election, LEADER_VIEW_TIMEOUT),
+        None => (
+            led_by_child.or(elections.first()).ok_or_else(no_election_named)?.clone(),
+            PROBE_TIMEOUT,
+        ),
+    };
     let observation = timeout(view_timeout, state.store.reader.view(&election)).await;
     let observation = observation.ok().and_then(Result::ok);
     let observed = observation.as_ref().and_then(|observation| observation.view.leader());
 
-    // Check again: the lease may have expired during the request.
-    let held = own_tenure();
-    let leads = held.is_some()
-        || led_by_child.is_some()
-        || observed.is_some_and(|leader| id.as_ref() == Some(&leader.id));
-    let leader = match &held {
-        // The store's view is missing or behind, so the local lease describes the leader.
+    // The lease may have expired during that read, so the verdict looks at it again.
+    let held = own_tenure(state, &elections, id.as_ref());
+    let is_named_leader = observed.is_some_and(|leader| id.as_ref() == Some(&leader.id));
+    let leads = held.is_some() || led_by_child.is_some() || is_named_leader;
+    let is_command_down = held.as_ref().is_some_and(|held| state.leads.is_down(held.token));
+    let leader = describe_leader(held.as_ref(), observed);
+    let body = json!({ "election": election, "leads": leads, "leader": leader });
+    Ok(response(leads && !is_command_down, &body))
+}
+
+/// A valid tenure of this process in one of these elections, and with this id if one is given.
+fn own_tenure(
+    state: &ServerState,
+    elections: &[ElectionName],
+    id: Option<&CandidateId>,
+) -> Option<OwnTenure> {
+    let mut held = state.held_tenures().into_iter().filter(|it| elections.contains(&it.election));
+    held.find(|held| id.is_none_or(|id| *id.as_str() == held.candidate))
+}
+
+/// The store's view has more fields than a local lease, so it is preferred unless it is missing or behind.
+fn describe_leader(held: Option<&OwnTenure>, observed: Option<&Leader>) -> Option<Value> {
+    match held {
         Some(held) if observed.is_none_or(|leader| leader.token != held.token) => {
             Some(render::held(held))
         }
         _ => observed.map(json::leader),
-    };
-    let is_serving = leads && !held.is_some_and(|held| state.leads.is_down(held.token));
-    Ok(response(is_serving, &json!({ "election": election, "leads": leads, "leader": leader })))
+    }
+}
+
+fn no_election_named() -> Problem {
+    let reason = "this process contends for no election itself";
+    Problem::bad_request("the request names no election", reason, "/leader?election=NAME")
 }
 
 #[cfg(test)]

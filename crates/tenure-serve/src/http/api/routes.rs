@@ -125,7 +125,7 @@ async fn route(
                 ("POST", ["check"]) => candidates::check(state, names, target)?,
                 ("DELETE", []) => candidates::release(state, names, target).await?,
                 ("POST", ["result"]) => runs::report_late(reader, names, target).await?,
-                ("PUT", ["result"]) => return runs::await_result(state, names, target),
+                ("PUT", ["result"]) => return runs::watch_for_loss(state, names, target),
                 ("POST", ["runs"]) => runs::add(state, names, target).await?,
                 _ => return unmatched(&head.method, path),
             }

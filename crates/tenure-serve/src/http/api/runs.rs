@@ -1,5 +1,13 @@
-//! The routes that record a run without a tenure around it. Some schedulers run a job after its lock was
-//! released, and others under an election of their own.
+//! The routes that record a run without a tenure around it. Scheduler plug-ins need them in two cases.
+//!
+//! **The run goes on after its lock was released.** The client then sends, with the token that it had:
+//!
+//! 1. `PUT .../result`, and keeps that connection open while the work runs: [`watch_for_loss`].
+//! 2. `POST .../result` when the work has ended: [`report_late`].
+//! 3. It closes the first connection. If it dies instead, the run is recorded as lost.
+//!
+//! **The run has no lock of its own,** because its whole scheduler runs under one election. The client sends
+//! `POST .../runs` when the work has ended: [`add`].
 
 use std::time::Duration;
 
@@ -70,7 +78,7 @@ fn parse_report(
     })
 }
 
-/// `POST .../result`: records a run that went on after its tenure was released.
+/// Records the result of a run that went on after its tenure was released.
 pub(super) async fn report_late(
     reader: &StoreReader,
     (election, id): (&str, &str),
@@ -86,9 +94,8 @@ pub(super) async fn report_late(
     }
 }
 
-/// `PUT .../result`: a run goes on after its tenure was released. It is lost if this connection
-/// ends before its result is recorded.
-pub(super) fn await_result(
+/// Waits until the client disconnects, and then records its run as lost unless that has a result by then.
+pub(super) fn watch_for_loss(
     state: &ServerState,
     (election, id): (&str, &str),
     target: &RequestTarget,
@@ -132,8 +139,8 @@ async fn record_loss(client: &Client, job: &ElectionName, run: Run) -> Result<()
     Ok(())
 }
 
-/// `POST .../runs`: records a run that took place under another election, such as its scheduler's.
-/// A token identifies each run, so this port briefly leads the job's election.
+/// Records a run that had no tenure. A run is identified by a token, so this port briefly leads the job's
+/// election to get one. If somebody else holds that until the timeout, it fails as in an outage.
 pub(super) async fn add(
     state: &ServerState,
     (election, id): (&str, &str),
@@ -152,7 +159,8 @@ pub(super) async fn add(
     let (elector, claim) =
         with_store_deadline(deadline, store.elector(&key.election, ttl, None)).await??;
     let mut campaign = elector.campaign(key.election.as_str(), key.id.as_str()).start()?;
-    // In a task, so that the election is released even if the client disconnects.
+    // A client that disconnects would cancel this function. In a task, the run is still recorded, and the
+    // claim on the elector lasts until the withdrawal is done.
     let task = tokio::spawn(async move {
         let recorded = async {
             let leadership = with_store_deadline(deadline, campaign.elected()).await??;

@@ -45,7 +45,7 @@ pub(crate) struct ServerState {
     pub(super) leads: Leads,
     pub(super) metrics: Arc<Metrics>,
     /// The node is this process's main purpose, so liveness depends on it.
-    pub(super) is_node: bool,
+    pub(super) liveness_needs_node: bool,
     pub(super) exports_node_metrics: bool,
 }
 
@@ -53,7 +53,7 @@ impl ServerState {
     /// Connects to the store in the background, and starts recording events. Needs a tokio runtime.
     pub(crate) fn start(setup: ServerSetup) -> Arc<Self> {
         let ServerSetup { reach: access, drift, leads, contends: own_candidates } = setup;
-        let is_node = matches!(access, StoreAccess::Node { is_kept: false, .. });
+        let liveness_needs_node = matches!(access, StoreAccess::Node { is_kept: false, .. });
         let exports_node_metrics =
             matches!(access, StoreAccess::Node { .. } | StoreAccess::Nodes { for_all: true, .. });
         let store = Arc::new(Store::new(access, drift, leads.clone()));
@@ -67,7 +67,7 @@ impl ServerState {
             own_candidates,
             leads,
             metrics,
-            is_node,
+            liveness_needs_node,
             exports_node_metrics,
         });
         tokio::spawn(Arc::clone(&state).connect());

@@ -1,21 +1,20 @@
 //! Decides when a newcomer may go to the store.
 //!
-//! Work that runs comes first: a burst of newcomers must not delay the renewals and checks of this
-//! port's leaders. So a newcomer passes these limits in order. Checks and releases pass none, except that
-//! a release with a ticket needs a start permit if it has to take over a session from another port.
+//! Work that runs comes first: a burst of newcomers must not delay the renewals and checks of this port's
+//! leaders. So a newcomer passes these steps in order. A *waiter* is a lock or job that may wait.
 //!
-//! | step | limit | what it prevents | beyond the limit |
-//! |---|---|---|---|
-//! | 1. capacity | [`Limits::candidates`] at the port | candidates take all connections and descriptors | `Full` |
-//! | 2. start permit | [`Limits::starting`] at a time, and none while leaders fall behind | starts delay renewals | waits, then `Overloaded` |
-//! | 3. waiting room | half of the capacity, for all ids together | waiters for busy ids fill the port | skips step 4 |
-//! | 4. id queue | one request for each id | threads that share an id overtake each other | waits, then `IdInUse` |
-//! | 5. election queue | [`Limits::attempts_at_store`] for each election | one busy lock needs many electors | waits, then `NotElected` |
-//! | 6. vacancy | none just after a release, while a standby polls | callers in a loop starve that standby | waits briefly |
+//! | step | for | limit | what it prevents | beyond the limit |
+//! |---|---|---|---|---|
+//! | 1. capacity | all | [`Limits::candidates`], and free file descriptors | candidates take all connections | `Full` |
+//! | 2. start permit | all | [`Limits::starting`] at a time, and none while leaders fall behind | starts delay renewals | waits, then `Overloaded` |
+//! | 3. waiting room | waiters | half of the capacity | waiters for busy ids fill the port | skips step 4 |
+//! | 4. id queue | waiters | one at a time for each id | threads that share an id overtake each other | waits, then goes on |
+//! | the id itself | all | one holder (`registry.rs`) | a check finds the wrong candidate | `IdInUse` |
+//! | 5. election queue | waiters, on PostgreSQL and Redis | [`Limits::attempts_at_store`] for each election | one busy lock needs many electors | waits, then `NotElected` |
+//! | 6. vacancy | all, if those send no notifications | none just after a release, while a standby polls | callers in a loop starve that standby | waits briefly |
 //!
-//! Only a single attempt that may wait takes steps 3 to 5. After step 4, every newcomer registers its id.
-//! Steps 1 and 2 also need free file descriptors. A leader that resumes here has start permits of its own,
-//! but needs capacity like anybody else: on a full port it is better off at another one.
+//! A leader that moves here with a ticket has start permits of its own, and so has a release that must take
+//! over a session. Checks and other releases take none of these steps.
 //!
 //! **Invariant:** a newcomer that waits in steps 4 to 6 holds no start permit, and takes step 2 again
 //! afterwards. So one busy lock cannot keep other elections from starting.
@@ -96,7 +95,7 @@ impl Limits {
 pub(crate) struct Admission {
     capacity: Arc<Semaphore>,
     start_limit: StartLimit,
-    id_waiters: Arc<Semaphore>,
+    waiting_room: Arc<Semaphore>,
     id_queue: KeyedQueue<CandidateKey>,
     registry: Arc<Registry>,
     election_queue: Option<KeyedQueue<ElectionName>>,
@@ -144,7 +143,7 @@ impl Admission {
         Self {
             capacity: Arc::new(Semaphore::new(limits.candidates)),
             start_limit: StartLimit::new(limits.starting, drift),
-            id_waiters: Arc::new(Semaphore::new(limits.candidates / 2)),
+            waiting_room: Arc::new(Semaphore::new(limits.candidates / 2)),
             id_queue: KeyedQueue::new(1),
             registry,
             election_queue: limits.attempts_at_store.map(KeyedQueue::new),
@@ -173,7 +172,8 @@ impl Admission {
         let (id, turn) = {
             let queued_at = Instant::now();
             let mut queues = pin!(self.wait_in_queues(request, &terms, budget, store));
-            // Most newcomers pass the queues without waiting, and keep their start permit.
+            // Most newcomers pass the queues at once, and keep their start permit. One that has to wait gives
+            // the permit back, waits, and then queues for a new one.
             if let Poll::Ready(result) = poll_once(queues.as_mut()).await {
                 result?
             } else {
@@ -219,11 +219,10 @@ impl Admission {
         store: &impl StoreProbe,
     ) -> Result<(IdGuard, Option<Turn<ElectionName>>), CandidateError> {
         let wait_end = Instant::now() + budget.wait;
-        if budget.may_wait() {
-            self.wait_for_id(&request.key, wait_end).await;
-        }
-        // Nothing yields between that wait and this first try, so the next waiter cannot take the id first.
-        let id = self.register(request, budget, store).await?;
+        let id_turn =
+            if budget.may_wait() { self.wait_for_id(&request.key, wait_end).await } else { None };
+        let id = self.take_id(request, budget, store).await?;
+        drop(id_turn);
 
         let mut turn = None;
         if let Some(queue) = self.election_queue.as_ref().filter(|_| budget.may_wait()) {
@@ -245,20 +244,28 @@ impl Admission {
         Ok((id, turn))
     }
 
-    /// Steps 3 and 4: waits for the earlier requests with this id, and then for its holder. If the id is
-    /// still in use afterwards, [`Self::register`] reports that.
-    async fn wait_for_id(&self, key: &CandidateKey, wait_end: Instant) {
-        let Ok(_place) = self.id_waiters.try_acquire() else { return };
+    /// Steps 3 and 4: waits for the earlier requests with this id, and then for its holder. The turn keeps
+    /// later requests back until this one has taken the id.
+    ///
+    /// Returns `None` if the waiting room is full or the wait runs out. The caller then still tries to take the
+    /// id, because that step finds out whether to report a busy lock or an outage.
+    async fn wait_for_id(
+        &self,
+        key: &CandidateKey,
+        wait_end: Instant,
+    ) -> Option<Turn<CandidateKey>> {
+        let _place = self.waiting_room.try_acquire().ok()?;
         let id_is_free = async {
-            let _turn = self.id_queue.wait(key).await;
+            let turn = self.id_queue.wait(key).await;
             self.registry.wait_until_free(key).await;
+            turn
         };
-        let _ = timeout_at(wait_end, id_is_free).await;
+        timeout_at(wait_end, id_is_free).await.ok()
     }
 
     /// Takes the id. To a single attempt, an id in use means a busy lock. But a holder of the id that is
-    /// still starting says nothing about the lock, so the attempt waits until it is queued or has left.
-    async fn register(
+    /// still starting says nothing about the lock, so the attempt waits until that has a position or has left.
+    async fn take_id(
         &self,
         request: &CandidateRequest,
         budget: TimeBudget,
@@ -270,8 +277,9 @@ impl Admission {
                 Err(CandidateError::IdInUse(_)) if request.is_single_attempt() => {}
                 result => return result,
             }
+            // If the holder has left, or leaves before it has a position, try again.
             let Ok(holder) = self.registry.find(key) else { continue };
-            if with_store_deadline(budget.final_deadline(), holder.wait_until_queued()).await? {
+            if with_store_deadline(budget.final_deadline(), holder.wait_for_position()).await? {
                 // A valid lease shows that the lock is held. A place in a queue may date from before an outage.
                 if !holder.leads() {
                     ensure_store_responds(store, &key.election, budget).await?;
@@ -304,7 +312,7 @@ async fn wait_for_turn(
         return turn.ok();
     }
     // Others are ahead of this candidate, so a request with the same id can be told that the lock is busy.
-    registration.mark_queued();
+    registration.mark_has_position();
     tokio::select! {
         biased;
         turn = turn => turn.ok(),

@@ -31,16 +31,18 @@ pub(super) async fn wait_for_exit(
     lines: &mut JsonLinesWriter,
 ) -> ClientExit {
     let registration = candidate.registration();
+    let work_stopped = async {
+        candidate.wait_for_stop().await;
+        if registration.is_released() { ClientExit::Released } else { ClientExit::Died }
+    };
     tokio::select! {
-           biased;
-           () = candidate.wait_for_stop() => {
-    if registration.is_released() { ClientExit::Released } else { ClientExit::Died }
+        biased;
+        exit = work_stopped => exit,
+        () = registration.reconnect_notify.notified() => ClientExit::Reconnected,
+        () = lines.wait_for_disconnect() => ClientExit::Disconnected,
+        () = registration.wait_for_crash() => ClientExit::Crashed,
+        () = wait_until_checks_stop(candidate) => ClientExit::ChecksStopped,
     }
-           () = registration.reconnect_notify.notified() => ClientExit::Reconnected,
-           () = lines.wait_for_disconnect() => ClientExit::Disconnected,
-           () = registration.wait_for_crash() => ClientExit::Crashed,
-           () = wait_until_checks_stop(candidate) => ClientExit::ChecksStopped,
-       }
 }
 
 async fn wait_until_checks_stop(candidate: &Candidate) {

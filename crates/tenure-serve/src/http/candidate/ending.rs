@@ -35,7 +35,7 @@ pub(super) struct TenureEnd {
 /// What the candidate does after a tenure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NextStep {
-    /// Release the tenure, and contend again: the lease was lost, but the client is still there.
+    /// Release the tenure, and contend again.
     Contend,
     /// Release the tenure, and leave.
     Leave,
@@ -73,6 +73,27 @@ fn choose_wait(reason: EndReason, has_ticket: bool, is_process_watched: bool) ->
     }
 }
 
+/// Decides what follows the wait. `has_stopped` says that the client has released or died by then.
+fn choose_next_step(
+    reason: EndReason,
+    has_stopped: bool,
+    has_ticket: bool,
+    has_crashed: bool,
+) -> NextStep {
+    if has_stopped {
+        NextStep::Leave
+    } else if has_ticket {
+        // The client may be working under another port's promise. That holds even if it is still connected,
+        // and only the lease was lost here. It then contends again with a new request.
+        NextStep::Abandon
+    } else if matches!(reason, EndReason::Lost(_)) && !has_crashed {
+        // The promised deadline has passed, and the client is still there.
+        NextStep::Contend
+    } else {
+        NextStep::Leave
+    }
+}
+
 /// Waits until the work has certainly stopped, or the tenure must be left to another port.
 pub(super) async fn wait_for_work_to_end(
     candidate: &Candidate,
@@ -81,37 +102,50 @@ pub(super) async fn wait_for_work_to_end(
 ) -> NextStep {
     let registration = candidate.registration();
     let (promised_until, has_ticket) = (registration.start_ending(), registration.has_ticket());
-    let deadline = match choose_wait(reason, has_ticket, candidate.terms.process.is_some()) {
-        Wait::No => Moment::default(),
-        Wait::Briefly => promised_until.min(clock::moment() + RELEASE_GRACE),
-        Wait::UntilPromisedDeadline => promised_until,
-    };
-    let stops_in_time = async {
-        matches!(reason, EndReason::Exit(ClientExit::Released | ClientExit::Died))
-            || client::work_stops_before(candidate, deadline).await
-    };
+    let wait = choose_wait(reason, has_ticket, candidate.terms.process.is_some());
     // During this wait, a client that has disconnected may resume and release its tenure at another port.
     // It may then contend here again at once, so its id must not stay in use.
     let may_have_moved = has_ticket && reason == EndReason::Exit(ClientExit::Disconnected);
     let has_stopped = tokio::select! {
         biased;
-        has_stopped = stops_in_time => has_stopped || registration.is_released(),
-        true = async { has_ended_in_store(leadership.lost().await.loss) }, if may_have_moved => {
-            return NextStep::Abandon;
-        }
+        has_stopped = work_stops(candidate, reason, wait, promised_until) => has_stopped,
+        () = wait_for_end_in_store(leadership), if may_have_moved => return NextStep::Abandon,
     };
 
-    if has_ticket && !has_stopped {
+    let next_step = choose_next_step(reason, has_stopped, has_ticket, registration.has_crashed());
+    if next_step == NextStep::Abandon {
         let CandidateKey { election, id } = &candidate.request.key;
         let is_frozen = reason == EndReason::Exit(ClientExit::ChecksStopped);
         let cause = if is_frozen { "froze or is unreachable" } else { "disconnected" };
         tracing::info!(%election, %id, "leader {cause}; its lease expires unless it resumes on another port");
-        return NextStep::Abandon;
+    } else {
+        registration.finish_ending();
     }
-    registration.finish_ending();
-    let is_client_present =
-        matches!(reason, EndReason::Lost(_)) && !has_stopped && !registration.has_crashed();
-    if is_client_present { NextStep::Contend } else { NextStep::Leave }
+    next_step
+}
+
+/// Whether the client has released or died by the end of the wait.
+async fn work_stops(
+    candidate: &Candidate,
+    reason: EndReason,
+    wait: Wait,
+    promised_until: Moment,
+) -> bool {
+    if matches!(reason, EndReason::Exit(ClientExit::Released | ClientExit::Died)) {
+        return true;
+    }
+    let deadline = match wait {
+        Wait::No => clock::moment(),
+        Wait::Briefly => promised_until.min(clock::moment() + RELEASE_GRACE),
+        Wait::UntilPromisedDeadline => promised_until,
+    };
+    client::work_stops_before(candidate, deadline).await
+}
+
+async fn wait_for_end_in_store(leadership: &Leadership) {
+    if !has_ended_in_store(leadership.lost().await.loss) {
+        std::future::pending::<()>().await;
+    }
 }
 
 /// Whether the store has said that the tenure is over, as opposed to a lease that ran out by our own clock
@@ -143,6 +177,26 @@ mod tests {
             };
             assert_eq!(waits(true), expected, "{reason:?}");
             assert_eq!(waits(false), [UntilPromisedDeadline; 2], "{reason:?}");
+        }
+    }
+
+    #[test]
+    fn tenure_with_a_ticket_is_released_only_after_its_work_has_stopped() {
+        use {ClientExit::*, EndReason::*, NextStep::*};
+        // The step without a ticket, if the work is not known to have stopped.
+        for (reason, has_crashed, expected) in [
+            (Lost(Loss::Expired), false, Contend),
+            (Lost(Loss::Evicted), false, Contend),
+            (Lost(Loss::Expired), true, Leave),
+            (Exit(Disconnected), false, Leave),
+            (Exit(ChecksStopped), false, Leave),
+            (Exit(Crashed), true, Leave),
+        ] {
+            let step = |has_stopped, has_ticket| {
+                choose_next_step(reason, has_stopped, has_ticket, has_crashed)
+            };
+            assert_eq!([step(false, false), step(false, true)], [expected, Abandon], "{reason:?}");
+            assert_eq!([step(true, false), step(true, true)], [Leave; 2], "{reason:?}");
         }
     }
 }

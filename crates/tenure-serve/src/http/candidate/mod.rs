@@ -28,7 +28,7 @@
 //!             v
 //!         Abandoned: stops renewing without a release, and frees the id
 //!
-//! (1) only a campaign that has lost its lease, and whose client is still there
+//! (1) only a campaign without a ticket that has lost its lease, and whose client is still there
 //! ```
 //!
 //! A client *exits* when it releases, dies, disconnects, reports a crash or stops checking
@@ -39,7 +39,7 @@
 //! that its client was promised.
 //!
 //! On a quorum, a client can ask for a *ticket*, with which it resumes its tenure at another port if
-//! this one fails. The HTTP API calls it a resume key. That port may promise a later deadline.
+//! this one fails. The HTTP API and its messages call it a *key*. That port may promise a later deadline.
 //!
 //! **Invariant:** once a client may have a ticket, only its release or its death releases the tenure.
 //! Otherwise this port stops renewing, and the lease expires unless another port has taken it over.
@@ -49,16 +49,17 @@
 //! dropping them only stops its renewals. Only `Leadership::resign` then releases. So to *abandon* a
 //! tenure is to drop it without that call.
 //!
-//! # When a leader's client vanishes
+//! # When a leader's client fails
 //!
 //! | the client | is noticed by | without a ticket | with a ticket |
 //! |---|---|---|---|
 //! | dies, and its process is watched | its pidfd | released at once | released at once |
 //! | dies otherwise, or disconnects | its closed connection | released at its deadline | abandoned |
 //! | freezes, or is cut off | its missing checks | released after its hang timeout | abandoned |
-//! | freezes, and never sent checks | only a full buffer | keeps its tenure until then | tickets need checks |
+//! | is cut off, and never sent checks | a TCP timeout of 30 s | released at its deadline | tickets need checks |
+//! | freezes, and never sent checks | only a full buffer | keeps its tenure for many minutes | tickets need checks |
 //!
-//! The last row is why the client libraries always send checks.
+//! The last two rows are why the client libraries always send checks.
 
 mod admission;
 mod attempt;

@@ -1,5 +1,16 @@
-//! Chooses the error that makes a client do the right thing. A client skips its work if it is told that
-//! the election is busy, and retries, at another port if it has one, if the store seems unavailable.
+//! Chooses the error that makes a client do the right thing. A client skips its work on `NotElected`. On
+//! `ShuttingDown` and `StoreTimedOut` it retries, at another port if it has one.
+//!
+//! The first row that applies counts. A *try* is a lock or job that does not wait.
+//!
+//! | situation | error | becomes | why |
+//! |---|---|---|---|
+//! | the port shuts down, and no slot was taken | any | `ShuttingDown` | the shutdown may have caused the error |
+//! | a try, while an earlier request that timed out is being withdrawn | busy, or a duplicate id | `StoreTimedOut` | that request may be the holder, and does no work |
+//! | a try by a client with only this port | a duplicate id | `NotElected` | another of its threads holds the lock |
+//!
+//! A client with several ports keeps the error of a duplicate id. The duplicate may be its own request to
+//! another port, which would not mean that the lock is busy.
 
 use std::time::Duration;
 
@@ -9,6 +20,7 @@ use super::{error::CandidateError, request::CandidateRequest};
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Circumstances {
     pub(super) is_shutting_down: bool,
+    /// `ShuttingDown` promises the client that no slot was taken, so this rules it out.
     pub(super) may_have_taken_slot: bool,
     /// An earlier request for this election had timed out, and was still being withdrawn when this
     /// campaign began.
@@ -20,28 +32,19 @@ pub(super) fn reclassify(
     request: &CandidateRequest,
     circumstances: Circumstances,
 ) -> CandidateError {
-    // The shutdown may be what has ended the attempt, and then the client should try another port. But
-    // that error also promises that no slot was taken.
-    if circumstances.is_shutting_down && !circumstances.may_have_taken_slot {
-        return CandidateError::ShuttingDown;
-    }
-    // The other two rules concern holders that are about to leave, or that share the client's id. A client
-    // that waits has given them time, so its error stands.
-    if request.wait() != Some(Duration::ZERO) {
-        return error;
-    }
-    // The holder may be the request that timed out, which does no work. If its retry were told that the
-    // election is busy, nobody would do the work.
+    let Circumstances { is_shutting_down, may_have_taken_slot, has_pending_withdrawal } =
+        circumstances;
+    let is_try = request.wait() == Some(Duration::ZERO);
     let is_busy = error.is_duplicate() || matches!(error, CandidateError::NotElected(_));
-    if is_busy && circumstances.has_pending_withdrawal {
-        return CandidateError::StoreTimedOut;
+    if is_shutting_down && !may_have_taken_slot {
+        CandidateError::ShuttingDown
+    } else if is_try && is_busy && has_pending_withdrawal {
+        CandidateError::StoreTimedOut
+    } else if is_try && error.is_duplicate() && !request.fails_over() {
+        CandidateError::NotElected(request.key.clone())
+    } else {
+        error
     }
-    // A second thread has tried a lock under the id of its holder, so the lock is simply busy. But for a
-    // client that fails over, the duplicate may be its own earlier request, and it needs to know that.
-    if error.is_duplicate() && !request.fails_over() {
-        return CandidateError::NotElected(request.key.clone());
-    }
-    error
 }
 
 #[cfg(test)]

@@ -1,9 +1,19 @@
 //! The state that a candidate's task shares with its client's checks and release, which arrive on other
 //! connections, and with a shutdown.
 //!
-//! Requests and a shutdown change this state, and then notify the task. Each `Notify` keeps one
-//! notification until it is awaited. That suffices, because only the candidate itself awaits them, in one
-//! place at a time.
+//! The candidate's own steps change the phase and the tenure:
+//!
+//! | after | phase | `lead` | a check promises time |
+//! |---|---|---|---|
+//! | `new` | `Active` | none | no |
+//! | `start_taking_slot`, for a job | `TakingSlot` | none yet | no |
+//! | `start_response`, `start_leading` | `Active` | the tenure, once elected | yes, unless released or crashed |
+//! | `start_ending` | `Ending` | the tenure | no |
+//! | `finish_ending`, unless abandoned | `Active` | none | no |
+//! | `start_leaving` | `Leaving` | none, or the abandoned tenure | no |
+//!
+//! A release and a crash can be reported in any phase. They set a flag that is never cleared, and wake the
+//! candidate. Each `Notify` wakes one waiter, which suffices because only the candidate awaits them.
 
 use std::time::Duration;
 
@@ -37,8 +47,9 @@ pub(crate) struct Registration {
 /// What other requests for the same id wait for.
 #[derive(Debug, Default)]
 struct Progress {
-    /// The candidate leads, or waits behind another one, at the store or in this port's election queue.
-    is_queued: bool,
+    /// Its position is known: it leads, or waits behind another candidate, at the store or in this port's
+    /// election queue. Either way, the election is busy.
+    has_position: bool,
     /// It has left this port, and its id is free.
     is_unregistered: bool,
 }
@@ -46,9 +57,9 @@ struct Progress {
 /// The states of the diagram in `mod.rs`, as far as other requests have to tell them apart.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// It is being admitted, starts, waits or leads.
+    /// The states from `Admitting` to `Leading`. `lead` says whether it has been elected.
     #[default]
-    Contending,
+    Active,
     /// A job that has been elected records its slot. A shutdown waits for that, so that it can still run.
     TakingSlot,
     /// The tenure ends at this port, so checks promise no more time.
@@ -67,7 +78,7 @@ struct State {
     last_check_at: Moment,
     /// Checks give the client a ticket.
     wants_ticket: bool,
-    /// The ticket that the client may have.
+    /// The ticket that the client may have, from its request or a check, until `finish_ending`.
     ticket: Option<Ticket>,
     /// The client has released, or a shutdown has done that for a waiting one. This can happen in any phase.
     is_released: bool,
@@ -126,6 +137,8 @@ impl Registration {
     }
 
     /// Promises the client the rest of its lease, and records that. `None` if it may not act.
+    ///
+    /// If the client wants a ticket, this also issues it. From then on, no deadline releases the tenure.
     pub(super) fn promise(&self) -> Option<Promise> {
         let mut state = self.state.lock();
         let lead = state.active_lead().filter(|_| !state.has_crashed)?;
@@ -179,8 +192,8 @@ impl Registration {
         }
     }
 
-    pub(super) fn mark_queued(&self) {
-        self.progress.send_modify(|it| it.is_queued = true);
+    pub(super) fn mark_has_position(&self) {
+        self.progress.send_modify(|it| it.has_position = true);
     }
 
     /// Returns false if the candidate has been released, and so must not take its slot.
@@ -195,7 +208,7 @@ impl Registration {
     /// The client could not send a check before its response started, so its silence counts from here.
     pub(super) fn start_response(&self, lead: Option<Lead>, wants_ticket: bool) {
         let mut state = self.state.lock();
-        (state.phase, state.lead, state.wants_ticket) = (Phase::Contending, lead, wants_ticket);
+        (state.phase, state.lead, state.wants_ticket) = (Phase::Active, lead, wants_ticket);
         state.last_check_at = clock::moment();
     }
 
@@ -213,7 +226,7 @@ impl Registration {
     /// The tenure's work has stopped, and the candidate may be elected again.
     pub(super) fn finish_ending(&self) {
         let mut state = self.state.lock();
-        (state.phase, state.lead, state.ticket) = (Phase::Contending, None, None);
+        (state.phase, state.lead, state.ticket) = (Phase::Active, None, None);
     }
 
     pub(super) fn start_leaving(&self) {
@@ -253,6 +266,9 @@ impl Registration {
 
     /// Returns when the client releases, or when the process that does its work dies.
     pub(super) async fn wait_for_stop(&self, process: Option<&Process>) {
+        if self.is_released() {
+            return;
+        }
         match process {
             Some(process) => tokio::select! {
                 () = process.exited() => {}
@@ -275,22 +291,20 @@ impl Registration {
 
 /// What other requests and a shutdown ask.
 impl Registration {
-    /// Called for a newcomer that wants this id. Returns whether this candidate is about to free it. If
-    /// the newcomer has this tenure's ticket, it is the same client, and so this connection is told to end.
-    pub(super) fn makes_way_for(&self, ticket: Option<Ticket>) -> bool {
-        let state = self.state.lock();
-        let is_same_client = ticket.is_some() && state.ticket == ticket;
-        if is_same_client {
-            self.reconnect_notify.notify_one();
-        }
-        is_same_client || state.is_leaving()
+    pub(super) fn is_leaving(&self) -> bool {
+        self.state.lock().is_leaving()
     }
 
-    /// Returns false if the candidate leaves before it is elected or queued.
-    pub(super) async fn wait_until_queued(&self) -> bool {
+    /// Whether this is the ticket of this candidate's tenure, so that its sender is the same client.
+    pub(super) fn has_this_ticket(&self, ticket: Ticket) -> bool {
+        self.state.lock().ticket == Some(ticket)
+    }
+
+    /// Returns false if the candidate leaves before it has a position.
+    pub(super) async fn wait_for_position(&self) -> bool {
         let mut progress = self.progress.subscribe();
-        let progress = progress.wait_for(|it| it.is_queued || it.is_unregistered).await;
-        progress.is_ok_and(|it| it.is_queued)
+        let progress = progress.wait_for(|it| it.has_position || it.is_unregistered).await;
+        progress.is_ok_and(|it| it.has_position)
     }
 
     pub(crate) async fn wait_until_unregistered(&self) {
@@ -308,16 +322,19 @@ impl Registration {
         OwnTenure::of(self.key.id.as_str(), self.state.lock().active_lead()?)
     }
 
-    /// For a shutdown: releases the candidate if it only waits. Returns whether the shutdown has to wait
-    /// for it, because it is leaving or taking its slot.
-    pub(super) fn release_if_waiting(&self) -> bool {
+    /// For a shutdown: releases the candidate if it only waits.
+    pub(super) fn release_if_waiting(&self) {
         let mut state = self.state.lock();
-        let is_taking_slot = state.phase == Phase::TakingSlot;
-        if state.lead.is_none() && state.ticket.is_none() && !is_taking_slot {
+        if state.lead.is_none() && state.ticket.is_none() && state.phase != Phase::TakingSlot {
             state.is_released = true;
             self.release_notify.notify_one();
         }
-        state.is_leaving() || is_taking_slot
+    }
+
+    /// Whether a shutdown has to wait for this candidate, because it is leaving or taking its slot.
+    pub(super) fn delays_shutdown(&self) -> bool {
+        let state = self.state.lock();
+        state.is_leaving() || state.phase == Phase::TakingSlot
     }
 
     /// For a shutdown: asks a leader to hand over, and returns the length of its lease. One that can

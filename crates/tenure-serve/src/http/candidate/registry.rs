@@ -66,7 +66,12 @@ impl Registry {
                     registrations.insert(key.clone(), Arc::clone(&registration));
                     return Ok(IdGuard { registry: Arc::clone(self), registration });
                 };
-                holder.makes_way_for(ticket)
+                // A client that resumes its tenure on a new connection ends its old one.
+                let is_same_client = ticket.is_some_and(|ticket| holder.has_this_ticket(ticket));
+                if is_same_client {
+                    holder.reconnect_notify.notify_one();
+                }
+                is_same_client || holder.is_leaving()
             };
             let limit = if is_holder_leaving { LEAVING_HOLDER_WAIT } else { ACTIVE_HOLDER_WAIT };
             if started_at.elapsed() >= limit {

@@ -120,7 +120,7 @@ pub(super) enum ProcessWatch {
 /// The options of a client that sends checks.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Checks {
-    /// The client counts as gone after this long without a check.
+    /// The client counts as gone after this long without a check. `terms.rs` may choose another time.
     pub(super) hang_timeout: Option<Duration>,
     /// Each check returns a ticket.
     pub(super) wants_ticket: bool,

@@ -1,18 +1,17 @@
-//! Records a tenure's work in the store: as a run of a job, or else as the use of a lock.
+//! Records the work of a tenure that is no service: as a run of a job, or else as the use of a lock.
 //!
-//! A run that starts and gets no result counts as lost. So the start is recorded only for a single
-//! attempt that has promised a result (`run=true`). A failure to record never affects the tenure.
+//! Normally a client that reports a result has run a job, and its report creates that job. But a program may
+//! take a lock on a name, and not know whether `tenure run` also starts a job of that name. It then sends
+//! `create_job=false`, and its work counts as a run only if the store has that job. [`WorkKind::of`] decides.
 //!
-//! The kind of request does not settle whether its election is a job: a program may take a lock on the
-//! name of a job that `tenure run` also starts. It then sends `create_job=false`, which means that its
-//! work is a run only if the store already has that job.
+//! | kind | recorded at the start | recorded at the end, if there is a result |
+//! |---|---|---|
+//! | `Job` | the run | the result |
+//! | `Lock` | a lock | nothing |
+//! | `Unknown` | a lock, which erases no job | the result, once a later read has found the job |
 //!
-//! | `create_job` | the job | recorded at the start | recorded at the end |
-//! |---|---|---|---|
-//! | true | any | the run | its result |
-//! | false | exists | the run | its result |
-//! | false | does not exist | a lock | nothing |
-//! | false | could not be read | a lock, which erases no job | its result, once a later read finds the job |
+//! A run that starts and gets no result counts as lost. So a single attempt that has not promised a result
+//! (`run=true`) is recorded as a lock at its start, and a campaign records no start at all.
 //!
 //! **Invariant:** with `create_job=false`, no run is written until a read has shown that the job exists.
 //! A lock that became a job would never run again, so the alarm for its failure would never end.
@@ -21,13 +20,13 @@ use std::time::Duration;
 
 use tenure::{Elector, Error, Lead, StoreError, job::driver};
 use tenure_core::{
-    Backoff, WallTime,
+    Backoff,
     work::{Run, WorkReport},
 };
 use tenure_quorum::clock;
 use tokio::{
     sync::oneshot,
-    time::{Instant, sleep, timeout, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 
 use super::{
@@ -45,13 +44,31 @@ const LATE_READ_TIME: Duration = Duration::from_secs(300);
 /// Nobody waits for those reads, so they are spaced widely to spare a store that is recovering.
 const LATE_READ_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 
-/// How to record the work of a tenure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WorkKind {
     Job,
     Lock,
-    /// It depends on whether the job exists, and the store has not responded.
+    /// It depends on whether the job exists, and the store has not said.
     Unknown,
+}
+
+/// What a read has shown about the job with this election's name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum JobStatus {
+    Exists,
+    Missing,
+    /// It was not read, or the read has failed.
+    Unknown,
+}
+
+impl WorkKind {
+    fn of(options: JobOptions, job: JobStatus) -> Self {
+        match (options.creates_job, job) {
+            (true, _) | (false, JobStatus::Exists) => Self::Job,
+            (false, JobStatus::Missing) => Self::Lock,
+            (false, JobStatus::Unknown) => Self::Unknown,
+        }
+    }
 }
 
 /// Records the run of one tenure.
@@ -59,34 +76,28 @@ pub(super) struct RunRecorder {
     lead: Lead,
     run: Run,
     options: JobOptions,
-    /// The tenure began on another port, so only the stored record has the run's slot and start
-    /// time.
+    /// The tenure began on another port, so only the stored record has the run's slot and start time.
     is_resumed: bool,
-    /// Whether the job existed at the start. It closes without a value if that was not read.
-    job_existed: oneshot::Receiver<bool>,
+    /// From the task that records the start. If that reads nothing, the channel closes, and this is `Unknown`.
+    job_at_start: oneshot::Receiver<JobStatus>,
 }
 
 impl RunRecorder {
     /// Sends the first report in the background, so that the work does not wait for it.
     pub(super) fn start(lead: Lead, request: &CandidateRequest, elector: &Elector) -> Self {
-        let slot = request.slot().map_or("", |slot| slot.name.as_str());
-        let run = Run::start(
-            slot,
-            FIRST_ATTEMPT,
-            request.key.id.as_str(),
-            lead.token(),
-            clock::wall_time(),
-        );
-        let (options, (sender, job_existed)) = (request.job_options, oneshot::channel());
+        let (slot, host) =
+            (request.slot().map_or("", |slot| slot.name.as_str()), request.key.id.as_str());
+        let run = Run::start(slot, FIRST_ATTEMPT, host, lead.token(), clock::wall_time());
+        let options = request.job_options;
+        let (sender, job_at_start) = oneshot::channel();
         if request.is_single_attempt() {
             let run = request.promises_result.then(|| run.clone());
             tokio::spawn(record_start(elector.clone(), lead.clone(), run, options, sender));
         }
-        Self { lead, run, options, is_resumed: request.ticket().is_some(), job_existed }
+        Self { lead, run, options, is_resumed: request.ticket().is_some(), job_at_start }
     }
 
-    /// Records the end of the run. Call this before the tenure is released. If the store does not
-    /// respond, the attempts go on in the background.
+    /// Records the end of the run. Call this before the tenure is released.
     pub(super) async fn finish(
         mut self,
         result: ReportedResult,
@@ -94,72 +105,113 @@ impl RunRecorder {
         results: &PendingResults,
     ) {
         let (pending, ended_at) = (results.add(&self.lead), clock::wall_time());
-        let read_deadline = Instant::now() + READ_TIMEOUT;
-        let mut kind = self.kind_at_start(read_deadline).await;
-        // Otherwise this recorder has written the start itself, and has nothing to learn from the store.
-        let needs_stored_run = self.is_resumed || !self.options.creates_job;
-        if kind != WorkKind::Lock && needs_stored_run {
-            match timeout_at(read_deadline, elector.job(self.lead.election().as_str())).await {
-                Ok(Ok(Some(job))) => {
-                    kind = WorkKind::Job;
-                    self.run = find_run(&job, self.run.token).cloned().unwrap_or(self.run);
-                }
-                // An operator may have removed the job meanwhile.
-                Ok(Ok(None)) if !self.options.creates_job => kind = WorkKind::Lock,
-                _ => {}
-            }
+        let (job, stored_run) = self.read_job_at_end(elector).await;
+        let Self { lead, run, options, .. } = self;
+        let kind = WorkKind::of(options, job);
+        let report = options.end_report(stored_run.unwrap_or(run), result, ended_at);
+        let needs_retry = match kind {
+            WorkKind::Job => record_now(elector, &lead, report.clone()).await.is_err(),
+            WorkKind::Lock => false,
+            WorkKind::Unknown => true,
+        };
+        if needs_retry {
+            tokio::spawn(record_late(elector.clone(), lead, kind, report, pending));
         }
-        self.record_result(kind, result, ended_at, elector, pending).await;
     }
 
-    async fn kind_at_start(&mut self, deadline: Instant) -> WorkKind {
+    /// Like [`read_job`], but reads only if the report depends on it.
+    async fn read_job_at_end(&mut self, elector: &Elector) -> (JobStatus, Option<Run>) {
+        let deadline = Instant::now() + READ_TIMEOUT;
         if self.options.creates_job {
-            return WorkKind::Job;
+            // The kind is settled. Only a run that began at another port needs its stored start.
+            if self.is_resumed {
+                return read_job(elector, &self.lead, deadline).await;
+            }
+            return (JobStatus::Unknown, None);
         }
-        match timeout_at(deadline, &mut self.job_existed).await {
-            Ok(Ok(true)) => WorkKind::Job,
-            Ok(Ok(false)) => WorkKind::Lock,
-            _ => WorkKind::Unknown,
+        let at_start = match timeout_at(deadline, &mut self.job_at_start).await {
+            Ok(Ok(status)) => status,
+            _ => JobStatus::Unknown,
+        };
+        // This is the usual case of a plain lock, which should cost no second read.
+        if at_start == JobStatus::Missing {
+            return (at_start, None);
+        }
+        // An operator may have removed the job meanwhile. If this read fails, the first one stands.
+        match read_job(elector, &self.lead, deadline).await {
+            (JobStatus::Unknown, _) => (at_start, None),
+            found => found,
         }
     }
+}
 
-    /// Writes the result while the tenure lasts if that is possible, and otherwise in the background.
-    async fn record_result(
-        self,
-        kind: WorkKind,
-        result: ReportedResult,
-        ended_at: WallTime,
-        elector: &Elector,
-        pending: PendingResult,
-    ) {
-        let (lead, report) = (self.lead, self.options.end_report(self.run, result, ended_at));
-        match kind {
-            WorkKind::Lock => return,
-            WorkKind::Job => {
-                let Err(error) = driver::record(elector, &lead, report.clone()).await else {
-                    return;
-                };
-                let is_retried = matches!(error, StoreError::Unavailable { .. });
-                tracing::warn!(election = %lead.election(), %error, is_retried, "could not record the result of a run");
-                if !is_retried {
-                    return;
-                }
-            }
-            WorkKind::Unknown => {}
+/// Whether the job exists, and its stored run of this tenure.
+async fn read_job(elector: &Elector, lead: &Lead, deadline: Instant) -> (JobStatus, Option<Run>) {
+    match timeout_at(deadline, elector.job(lead.election().as_str())).await {
+        Ok(Ok(Some(job))) => (JobStatus::Exists, find_run(&job, lead.token()).cloned()),
+        Ok(Ok(None)) => (JobStatus::Missing, None),
+        _ => (JobStatus::Unknown, None),
+    }
+}
+
+/// Records the start of `run`, or else that the election is a lock.
+async fn record_start(
+    elector: Elector,
+    lead: Lead,
+    run: Option<Run>,
+    options: JobOptions,
+    job_at_start: oneshot::Sender<JobStatus>,
+) {
+    let mut report = WorkReport::Lock;
+    if let Some(run) = run {
+        // The job's status decides the kind with `create_job=false`, and the deadline with `next_run`.
+        let mut job = JobStatus::Unknown;
+        if !options.creates_job || options.next_run.is_some() {
+            (job, _) = read_job(&elector, &lead, Instant::now() + READ_TIMEOUT).await;
         }
-        let elector = elector.clone();
-        tokio::spawn(async move {
-            let _pending = pending;
-            if kind == WorkKind::Unknown && !turns_out_to_be_job(&elector, &lead).await {
-                return;
-            }
-            match driver::record_late(&elector, &lead, report).await {
-                Ok(()) => tracing::info!(election = %lead.election(), "recorded the result"),
-                Err(error) => {
-                    tracing::warn!(election = %lead.election(), %error, "gave up recording the result");
-                }
-            }
-        });
+        if job != JobStatus::Unknown {
+            // This fails if the tenure has already ended without a result.
+            let _ = job_at_start.send(job);
+        }
+        if WorkKind::of(options, job) == WorkKind::Job {
+            // With `next_run`, only a success sets the deadline. A new job has had none, so its first run could
+            // hang unnoticed. It gets a deadline at its start instead.
+            let is_new = job == JobStatus::Missing;
+            let deadline =
+                if is_new { options.deadline_after(Duration::ZERO) } else { options.deadline };
+            report = WorkReport::JobRun { run, deadline };
+        }
+    }
+    if let Err(error) = driver::record(&elector, &lead, report).await {
+        // An older cluster refuses the report of every lock, so this is no warning.
+        tracing::debug!(election = %lead.election(), %error, "could not record a start");
+    }
+}
+
+/// Records a result while its tenure lasts. Fails only if a retry may help, so not if the store refuses it.
+async fn record_now(elector: &Elector, lead: &Lead, report: WorkReport) -> Result<(), StoreError> {
+    let Err(error) = driver::record(elector, lead, report).await else { return Ok(()) };
+    let is_retried = matches!(error, StoreError::Unavailable { .. });
+    tracing::warn!(election = %lead.election(), %error, is_retried, "could not record the result of a run");
+    if is_retried { Err(error) } else { Ok(()) }
+}
+
+/// Keeps trying to record a result after its tenure was released. It counts as pending until then.
+async fn record_late(
+    elector: Elector,
+    lead: Lead,
+    kind: WorkKind,
+    report: WorkReport,
+    _pending: PendingResult,
+) {
+    if kind == WorkKind::Unknown && !turns_out_to_be_job(&elector, &lead).await {
+        return;
+    }
+    match driver::record_late(&elector, &lead, report).await {
+        Ok(()) => tracing::info!(election = %lead.election(), "recorded the result"),
+        Err(error) => {
+            tracing::warn!(election = %lead.election(), %error, "gave up recording the result");
+        }
     }
 }
 
@@ -177,37 +229,5 @@ async fn turns_out_to_be_job(elector: &Elector, lead: &Lead) -> bool {
             return false;
         }
         sleep(backoff.next_delay()).await;
-    }
-}
-
-/// Records the start of `run`, or else that the election is a lock.
-async fn record_start(
-    elector: Elector,
-    lead: Lead,
-    run: Option<Run>,
-    options: JobOptions,
-    job_existed: oneshot::Sender<bool>,
-) {
-    let mut report = WorkReport::Lock;
-    if let Some(run) = run {
-        let mut exists = None;
-        if (!options.creates_job || options.next_run.is_some())
-            && let Ok(Ok(job)) = timeout(READ_TIMEOUT, elector.job(lead.election().as_str())).await
-        {
-            exists = Some(job.is_some());
-            // This fails if the tenure has already ended without a result.
-            let _ = job_existed.send(job.is_some());
-        }
-        if options.creates_job || exists == Some(true) {
-            // Only a success moves a deadline, so a first run must set one, or it could hang unnoticed.
-            let is_first = exists == Some(false);
-            let deadline =
-                if is_first { options.deadline_after(Duration::ZERO) } else { options.deadline };
-            report = WorkReport::JobRun { run, deadline };
-        }
-    }
-    if let Err(error) = driver::record(&elector, &lead, report).await {
-        // An older cluster refuses the report of every lock, so this is no warning.
-        tracing::debug!(election = %lead.election(), %error, "could not record a start");
     }
 }

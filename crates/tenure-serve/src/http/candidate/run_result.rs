@@ -83,14 +83,17 @@ impl JobOptions {
         })
     }
 
-    /// The job's deadline after a run that succeeded, and took this long.
+    /// The job's deadline after a run that succeeded, and took this long. With `next_run`, it is the time until
+    /// the next tick, plus a margin for that run.
     pub(super) fn deadline_after(self, duration: Duration) -> Deadline {
         self.next_run.map_or(self.deadline, |interval| Deadline::for_next_tick(interval, duration))
     }
 
-    /// The report of a run that has ended. A job's deadline counts from its last success, so only a success
-    /// may change it. Suppose that a weekday job succeeded on Friday, with three days to its next tick. If
-    /// Monday's run set that to one day before it has succeeded, the job would be overdue at once.
+    /// The report of a run that has ended. A deadline that the client has named is always sent. One that is
+    /// derived from `next_run` is sent only with a success, because it counts from the last success.
+    ///
+    /// Suppose that a weekday job succeeded on Friday, which set a deadline of three days. If a failure on
+    /// Monday set that to one day, the job would seem to have been overdue since Saturday.
     pub(crate) fn end_report(self, run: Run, result: ReportedResult, at: WallTime) -> WorkReport {
         if result == ReportedResult::Failed {
             let run = run.finish(RunResult::Failed(None), at);

@@ -20,41 +20,49 @@ const RESPONSE_GRACE: Duration = Duration::from_millis(100);
 /// Refuses newcomers, withdraws the waiting candidates, and waits for the store to confirm that.
 pub(crate) async fn withdraw_waiting(registry: &Registry) {
     registry.close();
-    while release_waiting(registry) {
+    loop {
+        release_waiting(registry);
+        if !is_any_pending(registry) {
+            return;
+        }
         sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Does all that, and asks the leaders to hand over. Waits until they have left, for the longest of their
-/// leases at most. Leaders that can resume at another port are asked only if `even_if_resumable`.
+/// Like [`withdraw_waiting`], and also asks the leaders to hand over. Waits until they have left, for the longest
+/// of their leases at most. Leaders that can resume at another port are asked only if `even_if_resumable`.
 pub(crate) async fn drain(registry: &Registry, even_if_resumable: bool) {
     registry.close();
-    let (started_at, mut longest_lease) = (Instant::now(), None::<Duration>);
+    let started_at = Instant::now();
+    let (mut deadline, mut had_leaders) = (started_at + WITHDRAW_TIMEOUT, false);
     // A job that was taking its slot becomes a leader later, so each round looks at all candidates again.
-    while started_at.elapsed()
-        < longest_lease.unwrap_or_default().clamp(WITHDRAW_TIMEOUT, MAX_DRAIN_TIME)
-    {
-        let candidates = registry.all();
-        let leases = candidates.iter().filter_map(|it| it.ask_to_hand_over(even_if_resumable));
-        let longest_now = leases.max();
-        longest_lease = longest_lease.max(longest_now);
-        if !release_waiting(registry) && longest_now.is_none() {
+    while Instant::now() < deadline {
+        let mut has_leaders = false;
+        for candidate in registry.all() {
+            if let Some(lease) = candidate.ask_to_hand_over(even_if_resumable) {
+                deadline = deadline.max(started_at + lease.min(MAX_DRAIN_TIME));
+                has_leaders = true;
+            }
+        }
+        had_leaders |= has_leaders;
+        release_waiting(registry);
+        if !has_leaders && !is_any_pending(registry) {
             break;
         }
         sleep(POLL_INTERVAL).await;
     }
-    if longest_lease.is_some() {
+    if had_leaders {
         sleep(RESPONSE_GRACE).await;
     }
 }
 
-/// Returns whether any candidate is still leaving, or taking its slot.
-fn release_waiting(registry: &Registry) -> bool {
-    let mut is_any_pending = false;
-    for registration in registry.all() {
-        is_any_pending |= registration.release_if_waiting();
-    }
-    is_any_pending
+fn release_waiting(registry: &Registry) {
+    registry.all().iter().for_each(|candidate| candidate.release_if_waiting());
+}
+
+/// Whether any candidate is still leaving, or taking its slot.
+fn is_any_pending(registry: &Registry) -> bool {
+    registry.all().iter().any(|candidate| candidate.delays_shutdown())
 }
 
 #[cfg(test)]

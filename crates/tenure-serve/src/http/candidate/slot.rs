@@ -3,10 +3,18 @@
 //! The store records only the latest slot that was taken, and refuses any that does not sort after it.
 //! A slot is never given back, so it is taken last of all, when the job can certainly start.
 //!
-//! Some schedulers do not tell a job which tick it runs for. Suppose that a handler is called late, at
-//! 09:00:02, and knows only that its tick came at 09:00:00 or after. Taking 09:00:02 would succeed even if a
-//! rival had just run the same tick as 09:00:00. So it first takes its *earliest* possible slot, 09:00:00,
-//! which fails in that case, and then 09:00:02, which keeps out rivals that are as late as it is.
+//! Most jobs name their slot, and that is all. But some schedulers call a handler late, and do not tell it
+//! for which tick. Two hosts would then name different slots for one tick, and both would run. So such a
+//! client gives a range, and takes both of its ends. For a tick at 09:00:00:
+//!
+//! | host | called at | its range | takes the earliest | takes the latest | result |
+//! |---|---|---|---|---|---|
+//! | a | 09:00:00 | only 09:00:00 | | 09:00:00: taken | runs |
+//! | b | 09:00:02 | 08:59:59 to 09:00:02 | 08:59:59: refused, as 09:00:00 is recorded | | skips |
+//!
+//! A wide range can also reach back to the slot of the *previous* tick. If the job runs every two seconds, and
+//! nobody has run 09:00:02 yet, host b must not skip it. So the client may also say that its tick came after
+//! 09:00:01. The slot 09:00:00 was taken before then, so it is no obstacle, and b goes on to take 09:00:02.
 
 use std::time::Duration;
 
@@ -40,18 +48,15 @@ pub(super) async fn take(
         return Err(CandidateError::NotElected(candidate.request.key.clone()));
     }
     if let Some(earliest) = &slot.earliest
-        && let Some(obstacle) = try_take(leadership, earliest).await?
+        && let Err(obstacle) = try_take(leadership, earliest).await?
     {
-        // A rival's slot in that range counts as this tick, unless it was taken before this tick came.
+        // A rival has taken a slot in the client's range, or a later one.
         let is_for_earlier_tick = precedes_tick(&obstacle, slot, &candidate.elector).await;
         if !is_for_earlier_tick {
             return Err(CandidateError::SlotTaken(earliest.clone(), obstacle.into()));
         }
     }
-    match try_take(leadership, &slot.name).await? {
-        Some(obstacle) => Err(refusal(&slot.name, obstacle)),
-        None => Ok(()),
-    }
+    try_take(leadership, &slot.name).await?.map_err(|obstacle| refusal(&slot.name, obstacle))
 }
 
 /// Returns the refusal as soon as another candidate has taken the slot.
@@ -90,11 +95,15 @@ async fn wait_for_time_to_start(
     Err(CandidateError::StoreTimedOut)
 }
 
-/// Takes the slot and returns `None`, or returns the same or later slot that was taken already.
-async fn try_take(leadership: &Leadership, slot: &Value) -> Result<Option<Slot>, CandidateError> {
+/// Fails if the store does not say what happened. The inner error is the same or a later slot, which was taken
+/// already.
+async fn try_take(
+    leadership: &Leadership,
+    slot: &Value,
+) -> Result<Result<(), Slot>, CandidateError> {
     let reason = match timeout(STORE_TIMEOUT, leadership.take(slot.as_str())).await {
-        Ok(Ok(SlotOutcome::Ours)) => return Ok(None),
-        Ok(Ok(SlotOutcome::Before(obstacle))) => return Ok(Some(obstacle)),
+        Ok(Ok(SlotOutcome::Ours)) => return Ok(Ok(())),
+        Ok(Ok(SlotOutcome::Before(obstacle))) => return Ok(Err(obstacle)),
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("the store did not respond within {STORE_TIMEOUT:?}"),
     };

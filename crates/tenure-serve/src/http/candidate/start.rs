@@ -110,7 +110,7 @@ async fn wait_until_started(
         return Err(CandidateError::StoreTimedOut);
     };
     let leadership = response?;
-    candidate.registration().mark_queued();
+    candidate.registration().mark_has_position();
 
     match candidate.request.purpose {
         Purpose::Campaign { ticket, .. } => {

@@ -5,10 +5,11 @@
 //! | a job or lock | a release with a result | that result, by `run_recorder.rs` |
 //! | a service | a release with a result | it has finished, or failed |
 //! | a service | it reports a crash, and then vanishes | it has failed |
-//! | a service | it vanishes without that report | it has stopped, and its leader has vanished |
-//! | a service | in any other way, including a freeze | it has stopped |
+//! | a service | it vanishes without that report | its leader has vanished, unless the lease was lost or abandoned |
+//! | a service | in any other way, including by missing checks | nothing |
 //!
-//! A client *vanishes* if it dies or disconnects without a release, and no operator had asked it to stop.
+//! A client *vanishes* if it dies or disconnects without a release, and no operator had asked it to stop. One that
+//! only stops checking, because it is frozen or cut off, does not count: it may be healthy, and just be slow.
 
 use std::time::Duration;
 
@@ -45,8 +46,9 @@ impl<'a> WorkRecorder<'a> {
     /// Records the start in the background, so that the work does not wait for it.
     pub(super) fn start(candidate: &'a Candidate, leadership: &Leadership) -> Self {
         let (Candidate { elector, request, .. }, lead) = (candidate, leadership.lead());
-        let work = if matches!(request.purpose, Purpose::Campaign { is_service: true, .. }) {
-            Work::Service(ServiceRecorder::start(elector, lead.clone(), true), lead)
+        let is_service = matches!(request.purpose, Purpose::Campaign { is_service: true, .. });
+        let work = if is_service {
+            Work::Service(ServiceRecorder::start(elector, lead.clone(), is_service), lead)
         } else {
             Work::Run(RunRecorder::start(lead, request, elector).into())
         };
@@ -75,6 +77,7 @@ impl<'a> WorkRecorder<'a> {
             (Work::Service(mut service, lead), result) => {
                 // This is asked only now, because a release may have arrived after the connection closed.
                 let has_vanished = has_vanished(self.candidate, end);
+                // Without a result this writes nothing, and only ends the recorder's task.
                 service
                     .finish(result.map_or(ServiceEnd::Stopped, ReportedResult::service_end))
                     .await;

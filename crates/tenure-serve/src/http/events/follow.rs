@@ -32,8 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 impl EventHub {
     /// Starts the tasks, if the store is connected and that has not happened yet.
     ///
-    /// On a quorum, this returns only when the subscription is made. So a change that a later read does not
-    /// show yet is certain to arrive as an event.
+    /// On a quorum, this waits for the first attempt to subscribe. If that succeeds, a change that a later read
+    /// does not show yet is certain to arrive as an event.
     pub(crate) async fn start(self: &Arc<Self>) {
         let Ok(client) = self.reader.client() else { return };
         let start_tasks = async {
@@ -56,6 +56,7 @@ impl EventHub {
 }
 
 async fn subscribe_to_all(client: &Client) -> Result<Watch, ClientError> {
+    // Unlike a plain watch, this also delivers every event. The empty prefix matches all names.
     let (names, prefix) = (Vec::new(), Some(String::new()));
     client.record(names, prefix).await
 }

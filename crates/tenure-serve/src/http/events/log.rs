@@ -137,6 +137,7 @@ impl EventLog {
         let current = LastView::of(&push.sighting);
         self.last_views.insert(push.election.clone(), current);
         (0..push.events.len()).for_each(|index| self.add(push, EntryKind::Event(index)));
+        // Some changes come without an event, so a snapshot of the state is logged for them.
         let event_name = match (previous.map(|previous| previous.view), current.view) {
             // An external store has no events, so report a newly discovered election.
             (None, _) if is_from_external_store(push.candidates) => "now",

@@ -25,8 +25,10 @@ use crate::http::wire::Body;
 /// nearly all of its reserve.
 const MAX_RESERVED: usize = 4;
 /// A full port keeps up to a twelfth of its connections idle, because new ones count as idle. That is half
-/// of the sixth that candidates always leave to others.
+/// of the sixth that candidates always leave to others (`api/capacity.rs`).
 const SPARE_DIVISOR: usize = 12;
+/// Even the smallest port must leave a few new connections the time to send their requests.
+const MIN_SPARE: usize = 4;
 
 /// Hands out the connection permits of a port.
 #[derive(Debug)]
@@ -125,7 +127,7 @@ impl ConnectionLimiter {
     /// `None` if all connections have a candidate's request in progress.
     pub(super) fn acquire(self: &Arc<Self>, is_reserved: bool) -> Option<ConnectionPermit> {
         let mut table = self.lock();
-        let spare = (self.capacity / SPARE_DIVISOR).max(MAX_RESERVED);
+        let spare = (self.capacity / SPARE_DIVISOR).max(MIN_SPARE);
         // A connection on a reserved descriptor can only replace another such connection.
         let may_close = |entry: &ConnectionEntry| entry.is_reserved || !is_reserved;
         // Descriptors have run out before connections, so a reader gives one back for the next client.

@@ -83,6 +83,7 @@ pub struct BoundServer {
     token: Option<Arc<TokenFile>>,
     certificates: Option<Arc<Certificates>>,
     address: Option<SocketAddr>,
+    /// Whether it has any listener. The listeners themselves move to the server's thread.
     is_open: bool,
     is_private: bool,
     /// Set once the server thread runs and waits for its [`ServerSetup`].
@@ -90,7 +91,7 @@ pub struct BoundServer {
     shutdown: ShutdownHandle,
 }
 
-/// Withdraws a port's waiting candidates before the process exits.
+/// The process's handle to a running port. It checks the store, and winds the port down before an exit.
 #[derive(Debug, Clone, Default)]
 pub struct ShutdownHandle {
     state: Arc<OnceLock<Arc<ServerState>>>,
@@ -310,6 +311,7 @@ async fn accept(
     let rejections = Arc::new(Semaphore::new(MAX_PENDING_REJECTIONS));
     loop {
         let (stream, peer) = crate::accept::next_connection(|| listener.accept()).await;
+        // `connection_limit.rs` explains reserved descriptors, and which connection makes room.
         let is_reserved = descriptors::is_reserved(&stream);
         if let Some(state) = listener_state.state.get().filter(|_| is_reserved || limiter.is_full())
         {

@@ -106,14 +106,17 @@ impl ElectorPool {
 
     /// The existing elector for a new candidate, or `None` if it needs a new one.
     ///
-    /// Candidates are spread evenly over `electors_per_ttl` electors. An election with more candidates than
-    /// that needs extra ones. Those get no other candidates, so that they become idle and close again.
+    /// Of the oldest `electors_per_ttl` electors that lack this election, it takes the one with the fewest
+    /// candidates. While there are fewer electors than that, it prefers a new one to one that has candidates.
+    ///
+    /// An election with more candidates than electors needs extra ones. Those are younger, so the first
+    /// candidate of an election never gets one, and they close again when the crowd has gone.
     fn choose(&self, entries: &Entries, election: &ElectionName, ttl: Ttl) -> Option<u64> {
         let now = Instant::now();
         let usable = entries.by_id.iter().filter(|(_, it)| it.ttl == ttl && it.usable_from <= now);
         let may_grow = usable.clone().count() < self.electors_per_ttl;
         let available = usable.filter(|(_, entry)| !entry.elections.contains(election));
-        // Ids rise, so the extra electors come last.
+        // Ids rise, so the map is sorted by age.
         let oldest = available.take(self.electors_per_ttl);
         let (id, least_used) = oldest.min_by_key(|(_, entry)| entry.elections.len())?;
         let prefers_new = may_grow && !least_used.elections.is_empty();
@@ -183,9 +186,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn candidates_are_spread_and_only_a_crowded_election_gets_extra_electors() {
+    fn candidates_are_spread_and_the_first_of_an_election_gets_no_extra_elector() {
         // Each letter is a candidate for that election. Each digit is its elector, in order of creation.
-        for (elections, expected) in [("abcd", "0101"), ("aaa", "012"), ("aaabcd", "012010")] {
+        for (elections, expected) in
+            [("abcd", "0101"), ("aaa", "012"), ("aaabcd", "012010"), ("aaabcb", "012012")]
+        {
             let (pool, mut ids) = (ElectorPool::new(2), Vec::new());
             let chosen = elections.chars().map(|letter| {
                 let (id, _, is_new) =

@@ -5,6 +5,7 @@
 
 mod connect;
 mod elector_pool;
+pub(super) mod jobs;
 mod leads;
 mod listing;
 mod overview;
@@ -15,4 +16,4 @@ pub(super) use connect::Store;
 pub use connect::StoreAccess;
 pub(super) use elector_pool::ElectorClaim;
 pub use leads::Leads;
-pub(super) use reader::{STORE_TIMEOUT, StoreClient, StoreReader, with_timeout};
+pub(super) use reader::{STORE_TIMEOUT, StoreClient, StoreReader};

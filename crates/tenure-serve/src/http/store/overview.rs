@@ -1,7 +1,9 @@
-//! Lists the services, jobs and locks of an external store.
+//! Reads the *overview* of an external store: all its leaders and recorded work, and only the number of its
+//! idle names if there are many.
 //!
-//! Every lock name that was ever used stays in the store, so a list can take longer than a scrape of
-//! the metrics may. The read then goes on in the background, and its result serves the next request.
+//! Even counting a million idle names can take longer than a scrape of the metrics may. So a read of the whole
+//! store runs in the background, and goes on after its request has given up. If it was slow, its result is
+//! kept as a *fallback*, which a later request gets when its own read takes too long.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,7 +11,7 @@ use parking_lot::Mutex;
 use tenure::Elector;
 use tokio::{
     sync::OwnedMutexGuard,
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
@@ -33,7 +35,7 @@ const MAX_AGE: Duration = Duration::from_secs(150);
 /// out as the overview does, or they would keep the store busy.
 const MAX_STREAMED: usize = 50_000;
 
-/// Reads the overview: a list that only counts the idle names if there are many. Clones share their state.
+/// Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct OverviewReader {
     latest: Arc<Mutex<Latest>>,
@@ -49,37 +51,69 @@ struct Latest {
     fallback: Option<(Overview, Instant)>,
 }
 
+/// How a request would read the store.
+#[derive(Debug)]
+enum Scan {
+    /// It starts the one read in the background.
+    Background(OwnedMutexGuard<()>),
+    /// Another request has started that. This one uses the fallback, or reads for itself if there is none.
+    UnderWay,
+    /// It reads for itself, and the result is not kept.
+    Private,
+}
+
 impl OverviewReader {
+    /// Goes by the latest read. The first call makes one, only to learn the number of idle names.
     pub(super) async fn has_too_many_to_stream(&self, elector: &Elector) -> bool {
         if self.latest.lock().omitted.is_none() {
-            drop(self.read(elector, "").await);
+            let _ = self.read(elector, "").await;
         }
-        self.latest.lock().omitted > Some(MAX_STREAMED)
+        self.latest.lock().omitted.is_some_and(|omitted| omitted > MAX_STREAMED)
     }
 
+    /// The overview of the names with this prefix.
     pub(crate) async fn read(&self, elector: &Elector, prefix: &str) -> Result<Overview, Problem> {
         let fallback = self.latest.lock().fallback.clone().filter(|(_, at)| at.elapsed() < MAX_AGE);
-        let guard = Arc::clone(&self.background).try_lock_owned().ok();
-        let read = async {
-            match guard.filter(|_| prefix.is_empty() && elector.has_controls()) {
-                // In a task, so that the read continues after this request has given up.
-                Some(guard) => {
-                    let task = tokio::spawn(self.clone().refresh(elector.clone(), guard));
-                    task.await.map_err(Problem::no_quorum)?
-                }
-                // Another request's scan is under way, and a second one would only slow it down.
-                None if fallback.is_some() && prefix.is_empty() => std::future::pending().await,
-                None => health::store::overview(elector, prefix).await.map_err(Problem::no_quorum),
-            }
+        let scan = self.choose_scan(elector, prefix);
+        let Some((mut fallback, _)) = fallback else {
+            let read = self.read_fresh(elector, prefix, scan);
+            return timeout(TIMEOUT, read).await.map_err(|_| list_timed_out())?;
         };
-        let result = timeout(if fallback.is_some() { FALLBACK_DELAY } else { TIMEOUT }, read).await;
-        result.unwrap_or_else(|_| {
-            let (mut overview, _) = fallback.ok_or_else(list_timed_out)?;
-            overview.list.retain(|entry| entry.name().as_str().starts_with(prefix));
-            Ok(overview)
-        })
+        if matches!(scan, Scan::UnderWay) {
+            // The store is known to be slow, and a second scan would only slow the first one down. So this
+            // request reads nothing, and gets the fallback after the same time as any other.
+            sleep(FALLBACK_DELAY).await;
+        } else if let Ok(fresh) =
+            timeout(FALLBACK_DELAY, self.read_fresh(elector, prefix, scan)).await
+        {
+            return fresh;
+        }
+        fallback.list.retain(|entry| entry.name().as_str().starts_with(prefix));
+        Ok(fallback)
     }
 
+    fn choose_scan(&self, elector: &Elector, prefix: &str) -> Scan {
+        // Only a list of all names can serve other requests, and only stores with controls count idle names.
+        if !prefix.is_empty() || !elector.has_controls() {
+            return Scan::Private;
+        }
+        Arc::clone(&self.background).try_lock_owned().map_or(Scan::UnderWay, Scan::Background)
+    }
+
+    async fn read_fresh(
+        &self,
+        elector: &Elector,
+        prefix: &str,
+        scan: Scan,
+    ) -> Result<Overview, Problem> {
+        if let Scan::Background(guard) = scan {
+            let task = tokio::spawn(self.clone().refresh(elector.clone(), guard));
+            return task.await.map_err(Problem::no_quorum)?;
+        }
+        health::store::overview(elector, prefix).await.map_err(Problem::no_quorum)
+    }
+
+    /// The read in the background.
     async fn refresh(
         self,
         elector: Elector,
@@ -88,8 +122,10 @@ impl OverviewReader {
         let started_at = Instant::now();
         let result = timeout(MAX_AGE, health::store::overview(&elector, "")).await;
         let mut latest = self.latest.lock();
+        // After a failure, requests must report the outage, and not an old list.
         latest.fallback = None;
         let overview = result.map_err(|_| list_timed_out())?.map_err(Problem::no_quorum)?;
+        // Without idle names to blame, a slow read is a fault of the store, which a fallback would hide.
         let is_slow = overview.omitted > 0 && started_at.elapsed() > SLOW_READ;
         *latest = Latest {
             omitted: Some(overview.omitted),

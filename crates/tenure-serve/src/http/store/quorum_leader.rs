@@ -1,5 +1,5 @@
 //! Reads from the quorum leader, the only node that knows each lease's remaining time. Concurrent
-//! callers share one request, so a thousand open dashboards cost the leader no more than a single
+//! callers of the first page share one request, so a thousand open dashboards cost the leader no more than a single
 //! one.
 
 use std::time::{Duration, Instant};

@@ -54,7 +54,7 @@ pub(crate) struct StoreReader {
     client: Arc<OnceLock<StoreClient>>,
     /// Why the last connection attempt failed.
     last_error: Arc<Mutex<Option<String>>>,
-    pub(crate) overview: OverviewReader,
+    pub(super) overview: OverviewReader,
 }
 
 impl StoreReader {
@@ -171,7 +171,7 @@ impl StoreReader {
     }
 }
 
-pub(crate) async fn with_timeout<T>(request: impl Future<Output = T>) -> Result<T, Problem> {
+pub(super) async fn with_timeout<T>(request: impl Future<Output = T>) -> Result<T, Problem> {
     let result = timeout(STORE_TIMEOUT, request).await;
     result.map_err(|_| Problem::no_quorum("the store did not respond in time"))
 }

@@ -3,43 +3,76 @@
 use hyper::StatusCode;
 
 /// The field `code` of an error response. Clients branch on it, so a released code keeps its name
-/// and its status. `tenure explain CODE` says what each means.
+/// and its status. A new one needs an entry in `tenure explain`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ErrorCode {
+    /// A parameter or the body is invalid.
     BadRequest,
+    /// The caller needs an access token or a certificate.
     Unauthorized,
+    /// An operator has banned this candidate.
     Banned,
+    /// The node does not allow this port the request.
     Denied,
+    /// A write from a page of another site.
     OtherOrigin,
+    /// Another local user, who may not do this without the access token.
     OtherUser,
+    /// This port, or the quorum, does not have that candidate.
     NoCandidate,
+    /// The store does not have that election.
     NoElection,
+    /// No run was recorded under that name.
     NoJob,
+    /// There is no such path.
     NoPage,
+    /// The path does not allow this method.
     Method,
+    /// Another candidate has this id.
     Duplicate,
+    /// An election cannot be forgotten, because it is still in use.
     InUse,
+    /// A handover has nobody to hand over to.
     NoSuccessor,
+    /// The election is busy, so a single attempt should skip its work.
     NotElected,
+    /// A transfer would leave a paused election without a leader.
     Paused,
+    /// The ledger has refused a command for a reason without a code of its own.
     Refused,
+    /// The slot is later than the recorded one, but sorts before it.
     SlotOrder,
+    /// The slot, or a later one, has been taken.
     SlotTaken,
+    /// The tenure that a client wants to resume has ended.
     TenureOver,
+    /// The request names another tenure than the current one.
     TokenChanged,
+    /// The command needs a leader, and there is none.
     Vacant,
+    /// A `POST` without the content type of JSON.
     NotJson,
+    /// The `Host` header is a name that a web site could have pointed here.
     OtherHost,
+    /// The request is for another port behind the same address.
     WrongPort,
+    /// This external store does not support the request.
     OnlyLeases,
+    /// The node's reply does not match the request.
     Unexpected,
+    /// This port has no room for more connections, streams or candidates.
     Full,
+    /// The ledger cannot apply the command yet.
     Later,
+    /// The store is unavailable, or this port cannot use it now. No slot was taken.
     NoQuorum,
     /// The store is up, but too slow to list its elections. Clients see it as `no_quorum`.
     SlowList,
+    /// This port cannot connect to any node.
     Unreachable,
+    /// A change may or may not have happened.
     UnknownOutcome,
+    /// The cluster has its maximum of elections, sessions or candidates.
     Limit,
 }
 

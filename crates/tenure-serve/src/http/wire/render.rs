@@ -85,12 +85,13 @@ pub(crate) fn cluster(view: &ClusterView) -> Value {
 /// The names of the voters that a node can reach. `None` if it has not reported recently.
 fn voters_reachable_from(view: &ClusterView, id: NodeId) -> Option<Vec<&NodeName>> {
     let peers = &view.status.peers;
-    let can_reach = |other: NodeId| {
-        if view.status.id == id && peers.iter().all(|peer| peer.id != id) {
-            Some(peers.iter().any(|peer| peer.id == other && peer.reachable))
-        } else {
-            Some(peers.iter().find(|peer| peer.id == id)?.hears.as_ref()?.contains(&other))
-        }
+    // The responding node lists its peers, each with the voters that the peer says it hears. It lists itself
+    // only in unusual states, such as a slow disk. Otherwise it hears the peers that it marks as reachable.
+    let entry = peers.iter().find(|peer| peer.id == id);
+    let can_reach = |other: NodeId| match entry {
+        Some(entry) => Some(entry.hears.as_ref()?.contains(&other)),
+        None if id == view.status.id => Some(peers.iter().any(|it| it.id == other && it.reachable)),
+        None => None,
     };
     let mut reachable = Vec::new();
     for voter in voting_members(view).filter(|voter| voter.id != id) {

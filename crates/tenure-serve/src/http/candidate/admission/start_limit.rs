@@ -1,9 +1,17 @@
 //! Limits how many candidates start at a time, and starts none while the leaders of a crowded port fall
 //! behind with their renewals.
 //!
-//! A lease is renewed every tenth of its length, so a lease of 15 s every 1.5 s. Its *age* is the time since
-//! its last acknowledged renewal was sent, which is normally below 3 s. Its leader is *behind* if that age
-//! exceeds 6 s, or if this thread runs the leader's timer over 0.75 s late. Newcomers then pause for 3 s.
+//! The *age* of a lease is the time since its last acknowledged renewal was sent. A leader is *behind* if that
+//! age is unusually high, or if this thread runs the leader's timer late. Newcomers then pause.
+//!
+//! | lease | usual age | behind at an age of | or with a timer late by | pause |
+//! |---|---|---|---|---|
+//! | 5 s | up to 1 s | 2 s | 0.25 s | 1 s |
+//! | 15 s | up to 3 s | 6 s | 0.75 s | 3 s |
+//! | 60 s | up to 3 s | 15 s | 3 s | 3 s |
+//!
+//! Lower limits would refuse newcomers during harmless delays. Higher ones would leave the leaders less of
+//! their leases in which to recover.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,11 +32,10 @@ const MIN_CROWD: usize = 2 * MAX_STARTING;
 /// A request waits for a permit for this share of its time. With less than the remaining third, it would
 /// load the store only to time out there.
 const MAX_WAIT_SHARE: f64 = 2.0 / 3.0;
-/// This thread is overloaded if it wakes a leader later than this share of the lease, which is half a
-/// renewal interval. The same delay hits the checks that it serves.
+/// This thread is overloaded if it wakes a leader later than this share of the lease. The same delay hits the checks that it serves.
 const MAX_WAKEUP_LAG_SHARE: f64 = 1.0 / 20.0;
-/// The store is overloaded if a renewal is later than usual by this share of the lease. That is two
-/// renewal intervals, so one slow request does not count, and over half of the lease is left.
+/// The store is overloaded if a renewal is later than usual by this share of the lease. One slow
+/// request does not reach that, and over half of the lease is still left.
 const MAX_RENEWAL_DELAY_SHARE: f64 = 1.0 / 5.0;
 
 /// Who wants to start.
@@ -93,7 +100,8 @@ impl StartLimit {
         let is_thread_overloaded = lag > ttl.get().mul_f64(MAX_WAKEUP_LAG_SHARE);
         let is_store_overloaded = age > usual_age(ttl) + ttl.get().mul_f64(MAX_RENEWAL_DELAY_SHARE);
         if candidates > MIN_CROWD && (is_thread_overloaded || is_store_overloaded) {
-            // In this time every leader normally gets a renewal. Any that is still behind extends the pause.
+            // With a lease under 30 s, this outlasts the next tick, which extends the pause if the leader is
+            // still behind. With a longer one, newcomers can start between its ticks.
             let pause = usual_age(ttl);
             let mut paused_until = self.paused_until.lock();
             *paused_until = (*paused_until).max(Instant::now() + pause);
@@ -107,10 +115,12 @@ impl StartLimit {
     }
 }
 
-/// The age that a lease reaches without any delay. That is two renewal intervals, because a shared elector
-/// that keeps getting grants learns of each renewal one interval late.
+/// The age that a lease reaches without any delay, which is two renewal intervals. The first passes until the
+/// next renewal is sent. The second can pass on a shared elector: a renewal counts only once it covers all the
+/// elector's leases, so one that overlaps with a new grant has to wait for the next.
 fn usual_age(ttl: Ttl) -> Duration {
-    // The stores with controls, PostgreSQL and Redis, renew a longer lease as often as one of 15 s.
+    // The interval is a tenth of the lease, but at most 1.5 s on a store with controls. Other stores renew a
+    // long lease less often. The allowance of `MAX_RENEWAL_DELAY_SHARE` covers that difference.
     let has_controls = true;
     2 * ttl.for_intervals(has_controls).renew_interval()
 }

@@ -46,7 +46,7 @@ enum Obstacle {
     /// Leaders have fallen behind, which pauses newcomers for three seconds.
     LateLeaders,
     /// The id is in use, and so are all places for its waiters.
-    IdWaiters,
+    WaitingRoom,
     /// Another candidate has the id, and waits at the store.
     Id,
     /// Another candidate has the id, and the store has not responded to it.
@@ -87,7 +87,7 @@ impl Port {
     /// A candidate that the store has queued.
     async fn queued(&self, id: &str, query: &str) -> AdmissionGuard {
         let (mut guard, ..) = self.admit(id, query, Store::Up).await.unwrap();
-        guard.registration().mark_queued();
+        guard.registration().mark_has_position();
         guard.release_start_permit();
         guard
     }
@@ -110,8 +110,11 @@ impl Port {
                 }
                 self.0.on_leader_tick(Ttl::new(ms(15_000)).unwrap(), ms(1000), ms(0));
             }
-            Obstacle::IdWaiters => {
-                return Box::new((self.queued("a", CAMPAIGN).await, take_all(&self.0.id_waiters)));
+            Obstacle::WaitingRoom => {
+                return Box::new((
+                    self.queued("a", CAMPAIGN).await,
+                    take_all(&self.0.waiting_room),
+                ));
             }
             Obstacle::Id => return Box::new(self.queued("a", CAMPAIGN).await),
             Obstacle::StartingId => {
@@ -134,13 +137,13 @@ impl Port {
         let Admission {
             capacity,
             start_limit,
-            id_waiters,
+            waiting_room,
             id_queue,
             registry,
             election_queue,
             vacancies: _,
         } = &self.0;
-        let permits = [capacity, &start_limit.newcomers, &start_limit.leaders, id_waiters];
+        let permits = [capacity, &start_limit.newcomers, &start_limit.leaders, waiting_room];
         assert_eq!(permits.map(|it| it.available_permits()), [6, 2, 2, 3], "{situation}");
         assert!(id_queue.is_empty() && election_queue.as_ref().unwrap().is_empty(), "{situation}");
         assert_eq!(registry.count(), 0, "{situation}");
@@ -159,7 +162,7 @@ async fn newcomer_waits_or_is_refused_at_a_full_queue() {
         (LateLeaders, CAMPAIGN, Store::Up, "Overloaded", 2000),
         (LateLeaders, "timeout_ms=9000", Store::Up, "admitted", 3000),
         (LateLeaders, RESUME, Store::Up, "admitted", 0),
-        (IdWaiters, LOCK, Store::Up, "IdInUse", 20),
+        (WaitingRoom, LOCK, Store::Up, "IdInUse", 20),
         (Id, LOCK, Store::Up, "IdInUse", 1020),
         (Id, TRY_LOCK, Store::Up, "IdInUse", 20),
         (Id, CAMPAIGN, Store::Silent, "IdInUse", 20),

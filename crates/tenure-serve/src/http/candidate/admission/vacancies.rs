@@ -2,7 +2,7 @@
 //!
 //! Without notifications, as behind PgBouncer, an ordinary standby looks only twice in a lease, apart from
 //! a few early polls. Callers in a loop would take the lock again within milliseconds, so it would hardly
-//! ever find the lock free.
+//! ever find the lock free. Such a standby is called *slow*.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -35,7 +35,7 @@ pub(super) struct Vacancies {
 impl Vacancies {
     /// Starts a vacancy of half the time that the lock was held. So a standby that was killed, and stays
     /// listed for a minute, costs at most a third of the throughput. It lasts 250 ms at most, as long as
-    /// the store reserves a lock for a fast waiter.
+    /// the store reserves a lock for a waiter that polls often.
     pub(super) fn on_release(&self, election: &ElectionName, held_for: Duration) {
         let (mut entries, now) = (self.entries.lock(), Instant::now());
         if entries.pruned_at.is_none_or(|at| at + READ_INTERVAL <= now) {
