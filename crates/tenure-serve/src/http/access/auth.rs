@@ -36,22 +36,13 @@ impl std::fmt::Debug for AuthToken {
 }
 
 impl AuthToken {
-    /// Creates the token. If the secret is quoted, it is accepted with or without its quotes:
-    /// people omit them when typing, but `$(cat FILE)` keeps them.
-    fn new(secret: &str) -> Self {
-        let unquoted = |quote| secret.strip_prefix(quote)?.strip_suffix(quote);
-        let secrets = ['"', '\''].into_iter().filter_map(unquoted).chain([secret]);
-        let to_credentials = |secret: &str| {
-            let basic = BASE64_STANDARD.encode(format!("tenure:{secret}"));
-            [("Bearer", secret.to_owned()), ("Basic", basic)]
-        };
-        Self { accepted_credentials: secrets.flat_map(to_credentials).collect() }
-    }
-
-    /// Accepts each of the secrets.
+    /// Accepts each of the secrets: as a bearer token, and as the password of the user `tenure`.
     pub(super) fn any_of(secrets: &[String]) -> Self {
-        let credentials = secrets.iter().flat_map(|secret| Self::new(secret).accepted_credentials);
-        Self { accepted_credentials: credentials.collect() }
+        let to_credentials = |secret: &String| {
+            let basic = BASE64_STANDARD.encode(format!("tenure:{secret}"));
+            [("Bearer", secret.clone()), ("Basic", basic)]
+        };
+        Self { accepted_credentials: secrets.iter().flat_map(to_credentials).collect() }
     }
 
     pub(super) fn accepts(&self, authorization: &[u8]) -> bool {
@@ -234,7 +225,7 @@ mod tests {
 
     #[test]
     fn remote_callers_need_a_token_or_certificate() {
-        let token = AuthToken::new("secret");
+        let token = AuthToken::any_of(&[String::from("secret")]);
         let with_authorization = |authorization| {
             request("GET", &[("host", "n1.example"), ("authorization", authorization)])
         };
@@ -270,18 +261,6 @@ mod tests {
         let page = ("origin", "http://evil.example");
         assert!(authorize(&request("PUT", &[]), &certified, None).is_ok());
         assert!(authorize(&request("PUT", &[page]), &certified, None).is_err());
-    }
-
-    #[test]
-    fn quotes_around_a_token_may_be_left_out() {
-        for secret in ["\"secret\"", "'secret'"] {
-            let token = AuthToken::new(secret);
-            assert!(
-                token.accepts(b"Bearer secret")
-                    && token.accepts(format!("Bearer {secret}").as_bytes())
-            );
-        }
-        assert!(!AuthToken::new("\"secret").accepts(b"Bearer secret"));
     }
 
     /// Regression: the node's own user was told that the request came from another machine.

@@ -1,7 +1,7 @@
 //! A release with a ticket. It must work even after the candidate's port has died, so any port serves it.
 //!
-//! A success means that the quorum has both the run's result and the release, and the client repeats its
-//! request until it gets one. So each step here first looks whether it has been done already.
+//! A success means that the quorum has the release, and has recorded or refused the run's result. The client
+//! repeats its request until it gets one. So each step here first looks whether it has been done already.
 
 use tenure::{Error, Loss, Ticket};
 use tenure_core::{ElectionName, Token, WallTime, ledger::Outcome, work::Run};
@@ -62,8 +62,8 @@ impl TicketRelease<'_> {
         Ok(())
     }
 
-    /// A tenure that has ended never resumes, so a lagging node is good enough to show that. Only if it
-    /// does not, this pays for a read that is confirmed by the quorum.
+    /// This node may lag. If it shows that the tenure has ended, that is final. Otherwise this reads again,
+    /// after the node has caught up with the quorum.
     async fn read_election(&self, client: &Client) -> Result<Option<ElectionDetail>, Problem> {
         match client.brief(&self.key.election).await? {
             Some(detail) if has_ended(&detail, self.ticket.token) => Ok(Some(detail)),

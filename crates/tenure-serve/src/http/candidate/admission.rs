@@ -11,7 +11,7 @@
 //! | 4. id queue | waiters | one at a time for each id | threads that share an id overtake each other | waits, then goes on |
 //! | the id itself | all | one holder (`registry.rs`) | a check finds the wrong candidate | `IdInUse` |
 //! | 5. election queue | waiters, on PostgreSQL and Redis | [`Limits::attempts_at_store`] for each election | one busy lock needs many electors | waits, then `NotElected` |
-//! | 6. vacancy | all, if those send no notifications | none just after a release, while a standby polls | callers in a loop starve that standby | waits briefly |
+//! | 6. vacancy | all, if PostgreSQL or Redis sends no notifications | none just after a release, while a standby polls | callers in a loop starve that standby | waits briefly |
 //!
 //! A leader that moves here with a ticket has start permits of its own, and so has a release that must take
 //! over a session. Checks and other releases take none of these steps.
@@ -76,7 +76,7 @@ const MAX_VACANCY_SHARE_OF_TIMEOUT: f64 = 1.0 / 8.0;
 pub(super) struct Limits {
     /// Maximum number of candidates, from their request until they have left.
     candidates: usize,
-    /// Maximum number of newcomers that wait for the store's first response.
+    /// Maximum number of start permits.
     starting: usize,
     /// Maximum number of single attempts that hold or await one election at the store. There is no limit
     /// on stores where each candidate has its own elector.
@@ -111,7 +111,8 @@ pub(super) struct AdmissionGuard {
     _capacity: OwnedSemaphorePermit,
 }
 
-/// Lets one candidate connect an elector, and send its first request to the store.
+/// Lets one candidate put load on the store: connect an elector, send its campaign, and take its slot or
+/// withdraw. The candidate gives it back when its response starts, or as soon as it has to wait for a holder.
 #[derive(Debug)]
 pub(crate) struct StartPermit {
     _permit: OwnedSemaphorePermit,

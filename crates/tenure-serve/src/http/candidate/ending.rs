@@ -1,5 +1,9 @@
 //! The state `Ending`: decides when a tenure may be released, once its client has exited or its lease is
-//! lost. This file upholds the two invariants of `mod.rs`.
+//! lost. This file upholds the two invariants of `mod.rs`, in three steps:
+//!
+//! 1. [`choose_wait`] says how long to wait for the client's release or death.
+//! 2. [`wait_for_work_to_end`] waits. It gives up early if the tenure is released through another port.
+//! 3. [`choose_next_step`] says whether to release the tenure or to abandon it.
 
 use std::time::Duration;
 
@@ -35,7 +39,7 @@ pub(super) struct TenureEnd {
 /// What the candidate does after a tenure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NextStep {
-    /// Release the tenure, and contend again.
+    /// Release the tenure. A campaign then contends again, while a lock or job leaves.
     Contend,
     /// Release the tenure, and leave.
     Leave,
@@ -56,9 +60,12 @@ enum Wait {
 /// which the client may not have noticed. With a ticket no deadline does, so a wait only gives a release or
 /// a death the time to arrive, and is as long as that is likely.
 fn choose_wait(reason: EndReason, has_ticket: bool, is_process_watched: bool) -> Wait {
-    use ClientExit::{ChecksStopped, Disconnected, Reconnected};
+    use ClientExit::{ChecksStopped, Died, Disconnected, Reconnected, Released};
     use EndReason::{Exit, Lost};
 
+    if matches!(reason, Exit(Released | Died)) {
+        return Wait::No;
+    }
     if !has_ticket {
         return Wait::UntilPromisedDeadline;
     }
@@ -69,7 +76,8 @@ fn choose_wait(reason: EndReason, has_ticket: bool, is_process_watched: bool) ->
         Exit(Disconnected) if !is_process_watched => Wait::Briefly,
         // The client has released through another port, and may be about to tell this one too.
         Lost(loss) if has_ended_in_store(loss) => Wait::Briefly,
-        _ => Wait::UntilPromisedDeadline,
+        // The client is watched, about to exit, or still connected. Its death or release may well arrive.
+        Exit(_) | Lost(_) => Wait::UntilPromisedDeadline,
     }
 }
 

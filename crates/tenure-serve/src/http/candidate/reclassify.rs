@@ -1,11 +1,12 @@
 //! Chooses the error that makes a client do the right thing. A client skips its work on `NotElected`. On
 //! `ShuttingDown` and `StoreTimedOut` it retries, at another port if it has one.
 //!
-//! The first row that applies counts. A *try* is a lock or job that does not wait.
+//! This applies to the errors of admission and of the campaign. The first row that fits counts. A *try* is a
+//! lock or job that does not wait. One that waits keeps the error of a duplicate id, as released clients expect.
 //!
 //! | situation | error | becomes | why |
 //! |---|---|---|---|
-//! | the port shuts down, and no slot was taken | any | `ShuttingDown` | the shutdown may have caused the error |
+//! | the port shuts down during the campaign, and no slot was taken | any | `ShuttingDown` | the shutdown may have caused the error |
 //! | a try, while an earlier request that timed out is being withdrawn | busy, or a duplicate id | `StoreTimedOut` | that request may be the holder, and does no work |
 //! | a try by a client with only this port | a duplicate id | `NotElected` | another of its threads holds the lock |
 //!

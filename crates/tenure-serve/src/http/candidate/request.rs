@@ -98,11 +98,11 @@ pub(super) enum Purpose {
 #[derive(Debug, PartialEq)]
 pub(super) struct SlotRequest {
     pub(super) name: Value,
-    /// Some schedulers do not tell a job its tick. Its slot then lies between this one and `name`.
-    /// The parameter is `slot_since`, and `slot.rs` has an example.
+    /// Some schedulers do not tell a job its tick. The job then gives a range of slots, from this one to
+    /// `name`, and skips if a rival has taken any of them. It comes from the parameter `slot_since`.
     pub(super) earliest: Option<Value>,
-    /// The tick came after this time, so a slot that was taken before then was for another tick.
-    /// The client sends it as an age, `slot_since_ms`, because its clock may differ.
+    /// An exception to that: a slot that was taken before this time was for an earlier tick. The parameter
+    /// `slot_since_ms` gives it as an age in milliseconds, because the client's clock may differ from ours.
     pub(super) tick_after: Option<WallTime>,
     /// The wait ends as soon as another candidate has taken the slot.
     pub(super) skips_if_taken: bool,

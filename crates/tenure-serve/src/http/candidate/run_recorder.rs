@@ -8,10 +8,10 @@
 //! |---|---|---|
 //! | `Job` | the run | the result |
 //! | `Lock` | a lock | nothing |
-//! | `Unknown` | a lock, which erases no job | the result, once a later read has found the job |
+//! | `Undecided` | a lock, which erases no job | the result, once a later read has found the job |
 //!
-//! A run that starts and gets no result counts as lost. So a single attempt that has not promised a result
-//! (`run=true`) is recorded as a lock at its start, and a campaign records no start at all.
+//! A run that starts and gets no result counts as lost. So its start is recorded only if a single attempt
+//! promises a result, with `run=true`. Any other attempt is recorded as a lock, and a campaign not at all.
 //!
 //! **Invariant:** with `create_job=false`, no run is written until a read has shown that the job exists.
 //! A lock that became a job would never run again, so the alarm for its failure would never end.
@@ -49,7 +49,7 @@ enum WorkKind {
     Job,
     Lock,
     /// It depends on whether the job exists, and the store has not said.
-    Unknown,
+    Undecided,
 }
 
 /// What a read has shown about the job with this election's name.
@@ -66,7 +66,7 @@ impl WorkKind {
         match (options.creates_job, job) {
             (true, _) | (false, JobStatus::Exists) => Self::Job,
             (false, JobStatus::Missing) => Self::Lock,
-            (false, JobStatus::Unknown) => Self::Unknown,
+            (false, JobStatus::Unknown) => Self::Undecided,
         }
     }
 }
@@ -112,7 +112,7 @@ impl RunRecorder {
         let needs_retry = match kind {
             WorkKind::Job => record_now(elector, &lead, report.clone()).await.is_err(),
             WorkKind::Lock => false,
-            WorkKind::Unknown => true,
+            WorkKind::Undecided => true,
         };
         if needs_retry {
             tokio::spawn(record_late(elector.clone(), lead, kind, report, pending));
@@ -204,7 +204,7 @@ async fn record_late(
     report: WorkReport,
     _pending: PendingResult,
 ) {
-    if kind == WorkKind::Unknown && !turns_out_to_be_job(&elector, &lead).await {
+    if kind == WorkKind::Undecided && !turns_out_to_be_job(&elector, &lead).await {
         return;
     }
     match driver::record_late(&elector, &lead, report).await {

@@ -120,8 +120,8 @@ async fn wait_until_started(
             Ok((campaign, leadership))
         }
         Purpose::Lock { .. } | Purpose::Job { .. } => {
-            // The start permit limits writes to the store, such as a slot or a withdrawal. A candidate that
-            // now waits for another holder makes none for a while, so it gives its permit back early.
+            // This candidate now only waits for another holder, which costs the store little. One that has won,
+            // or will not wait, still takes its slot or withdraws, and keeps its start permit until then.
             if leadership.is_none() && budget.may_wait() {
                 candidate.admission_guard.release_start_permit();
             }

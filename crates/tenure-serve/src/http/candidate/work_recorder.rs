@@ -8,7 +8,7 @@
 //! | a service | it vanishes without that report | its leader has vanished, unless the lease was lost or abandoned |
 //! | a service | in any other way, including by missing checks | nothing |
 //!
-//! A client *vanishes* if it dies or disconnects without a release, and no operator had asked it to stop. One that
+//! A client *vanishes* if it dies, disconnects or lingers after a crash without a release, and no operator had asked it to stop. One that
 //! only stops checking, because it is frozen or cut off, does not count: it may be healthy, and just be slow.
 
 use std::time::Duration;

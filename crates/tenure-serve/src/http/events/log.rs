@@ -118,7 +118,8 @@ impl EventLog {
         self.entries.push_back(entry);
     }
 
-    /// Returns whether this token is higher than an earlier one, which means that the leader has changed.
+    /// An external store sends no events, so the metrics count a change of leader whenever the token rises.
+    /// This records the token, and returns whether it has risen.
     pub(super) fn record_token(
         &mut self,
         election: &ElectionName,
@@ -137,19 +138,9 @@ impl EventLog {
         let current = LastView::of(&push.sighting);
         self.last_views.insert(push.election.clone(), current);
         (0..push.events.len()).for_each(|index| self.add(push, EntryKind::Event(index)));
-        // Some changes come without an event, so a snapshot of the state is logged for them.
-        let event_name = match (previous.map(|previous| previous.view), current.view) {
-            // An external store has no events, so report a newly discovered election.
-            (None, _) if is_from_external_store(push.candidates) => "now",
-            (None, _) => return,
-            (Some(view), ViewKind::Unknown) if view != ViewKind::Unknown => "quorum_lost",
-            (Some(ViewKind::Unknown), view) if view != ViewKind::Unknown => "quorum_restored",
-            // The election changed while no node was reachable, or the store gives no details. What
-            // happened in between is in the election's history, if it has one.
-            _ if push.events.is_empty() && previous != Some(current) => "now",
-            _ => return,
-        };
-        self.add(push, EntryKind::Snapshot(event_name, clock::wall_time()));
+        if let Some(event_name) = snapshot_event_name(push, previous, current) {
+            self.add(push, EntryKind::Snapshot(event_name, clock::wall_time()));
+        }
     }
 
     /// Records that a stream has sent this election from an external store, so that it is not reported
@@ -191,6 +182,25 @@ impl EventLog {
     pub(super) fn operator_actions(&self) -> Value {
         let since = self.recording_started_at.map(json::rfc3339);
         json!({ "since": since, "done": self.operator_events })
+    }
+}
+
+/// Some changes come without an event. The log then gets a snapshot of the election's state, under this name.
+/// `now` is the event that only says how things stand.
+fn snapshot_event_name(
+    push: &Push,
+    previous: Option<LastView>,
+    current: LastView,
+) -> Option<&'static str> {
+    let Some(previous) = previous else {
+        // A quorum announces a new election with its own events. An external store has none.
+        return is_from_external_store(push.candidates).then_some("now");
+    };
+    match (previous.view == ViewKind::Unknown, current.view == ViewKind::Unknown) {
+        (false, true) => Some("quorum_lost"),
+        (true, false) => Some("quorum_restored"),
+        // The election has changed while no node was reachable, or the store gives no details.
+        _ => (push.events.is_empty() && previous != current).then_some("now"),
     }
 }
 

@@ -3,8 +3,8 @@
 //! When very many elections change at once, all streams miss events and list everything, page by
 //! page. For each page the node scans all its elections, on the thread that renews leases.
 //!
-//! **Invariant:** long listings take at most a quarter of the node's time, however many streams
-//! there are.
+//! So after each page but the last, the node gets a pause of three times as long. However many streams there
+//! are, long listings then take about a quarter of its time.
 
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ const COOLDOWN_FACTOR: u32 = 3;
 pub(super) struct ListThrottle(Arc<Mutex<()>>);
 
 impl ListThrottle {
-    /// Waits for the earlier requests, then runs this one. `is_long` says whether its response is one of
-    /// several pages.
+    /// Waits for the earlier requests, then runs this one. `is_long` says whether more pages
+    /// follow its response.
     pub(super) async fn run<T>(
         &self,
         request: impl Future<Output = T>,

@@ -3,7 +3,7 @@
 //! A leader that cannot send a check loses its tenure, and a process that fails a probe is killed. So a
 //! full port does not refuse a new connection, but closes another. It prefers that of a *reader*, which is
 //! any client but a candidate, such as a dashboard. It never closes one with a candidate's request in
-//! progress, and responds with 503 if it has only those.
+//! progress, and refuses the new one if it has only those.
 //!
 //! The process may run out of file descriptors first. A new connection then gets a *reserved* descriptor,
 //! one of those that are kept for the node's own needs. Only a few connections may hold one.

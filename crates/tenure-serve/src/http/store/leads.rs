@@ -22,7 +22,7 @@ pub struct Leads {
     work: Arc<Mutex<OwnWork>>,
 }
 
-// Released with these auto traits, which `parking_lot` does not provide.
+// Published versions of this type had these auto traits, and `parking_lot`'s mutex does not provide them.
 impl std::panic::UnwindSafe for Leads {}
 impl std::panic::RefUnwindSafe for Leads {}
 

@@ -1,4 +1,8 @@
 //! Adds the elections that get series of their own to a scrape, and counts all others by their view.
+//!
+//! A service with partitions, such as `orders`, has no election of its own. Each partition is one, such as
+//! `orders/0`, and an internal election holds their count. A list adds an entry for `orders` with the verdict on
+//! them all, and sets each partition's field `service` to that name.
 
 use tenure_core::{ElectionName, View, partitions::count_name};
 use tenure_quorum::client::Client;
@@ -101,12 +105,12 @@ pub(super) async fn read_partitions(
     let elections = &mut snapshot.elections;
     let own = elections.iter().find(|entry| entry.name() == name && entry.kind != Kind::Job);
     let Some(own) = own else { return };
-    let Some(mut family) = find_partitions(reader, own).await else { return };
-    family.sort_by_key(|entry| (entry.name() != name, !entry.is_problem()));
+    let Some(mut entries) = find_partitions(reader, own).await else { return };
+    entries.sort_by_key(|entry| (entry.name() != name, !entry.is_problem()));
     // The first entry replaces an existing one, so it needs no room.
-    family.truncate(1 + MAX_LABELED_ELECTIONS.saturating_sub(elections.len()));
-    elections.retain(|known| family.iter().all(|entry| entry.name() != known.name()));
-    elections.extend(family);
+    entries.truncate(1 + MAX_LABELED_ELECTIONS.saturating_sub(elections.len()));
+    elections.retain(|known| entries.iter().all(|entry| entry.name() != known.name()));
+    elections.extend(entries);
 }
 
 /// The service with this name and its partitions. `None` if it has none, or if a read fails.
@@ -119,8 +123,9 @@ async fn find_partitions(reader: &StoreReader, service: &Assessment) -> Option<V
         count.view.leader()?;
     }
     let (mut list, _) = reader.assess_page(name.as_str(), None).await.ok()?;
+    // The list is sorted by name, so the entry for the service comes first.
     let has_partitions =
-        list.first().is_some_and(|it| it.name() == name && it.kind.coverage().is_some());
+        list.first().is_some_and(|it| it.name() == name && matches!(it.kind, Kind::Partitioned(_)));
     // The list has every name with this prefix, also those of other services.
     list.retain(|it| it.service.as_ref().unwrap_or(it.name()) == name && it.kind != Kind::Internal);
     has_partitions.then_some(list)
