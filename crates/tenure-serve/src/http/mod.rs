@@ -24,6 +24,7 @@
 //! - The *store* is a *quorum* of Tenure's own nodes, or an *external store* such as PostgreSQL or etcd.
 //! - An external store has *controls* if it also keeps standbys, a history and an operator's commands. Only
 //!   PostgreSQL and Redis do.
+//! - A *token* is a tenure's fencing token, except in `access/`, where it is the secret that a caller presents.
 //! - An *elector* is the library's handle to a session at the store. It renews leases on its own thread.
 //! - An election's *view* says that it is led, vacant or unknown. An *assessment* adds a verdict on its work.
 //! - An *idle* name has no leader and no recorded work. Every lock that was ever used leaves one behind.

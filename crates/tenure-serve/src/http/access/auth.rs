@@ -1,12 +1,14 @@
 //! Access control for the HTTP port.
 //!
 //! Any web page can make a local browser send requests to this port, and any local user can connect
-//! to it. So a request without a token is accepted only
+//! to it. So a request without a token or a client certificate is accepted only
 //!
 //! - if it comes from this host, and its `Host` is an IP address or `localhost` (a web site's name
 //!   could be rebound to this host),
-//! - and, for a write, if it comes from this process's user or root, is not cross-origin, and has
-//!   a form that browsers do not send cross-origin without a CORS preflight.
+//! - and, for a write or on a private port, if it comes from this process's user or root.
+//!
+//! Every write must also be same-origin, and have a form that browsers do not send cross-origin without a
+//! CORS preflight.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use hyper::{
@@ -55,7 +57,7 @@ impl AuthToken {
     }
 }
 
-/// Applies the rules above. `token` holds the port's secrets, if it has any.
+/// Applies the rules above. `token` holds the port's secrets, if it has any and the request presents one.
 pub(crate) fn authorize(
     request: &Parts,
     caller: &Caller,

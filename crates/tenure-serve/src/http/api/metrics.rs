@@ -67,10 +67,12 @@ pub(super) async fn handle(
     snapshot.is_store_up = matches!(can_commit, Ok(Ok(true))) && !has_slow_majority(&snapshot);
 
     // A service or job without a series raises no alert, so there is an alert for omissions. But an outage
-    // has its own alert, and what is missing during one does not count.
-    let lacks_everything = agents_store.is_some() && !matches!(read, Ok(Ok(())));
-    snapshot.omits_elections |= lacks_everything && snapshot.is_store_up;
-    snapshot.omits_jobs = (snapshot.omits_jobs || lacks_everything) && snapshot.is_store_up;
+    // has its own alert, so a read that has failed counts as an omission only while the store is up.
+    if !snapshot.is_store_up {
+        snapshot.omits_jobs = false;
+    } else if agents_store.is_some() && !matches!(read, Ok(Ok(()))) {
+        (snapshot.omits_elections, snapshot.omits_jobs) = (true, true);
+    }
 
     elections::count_leaders_that_were_read(&mut snapshot);
     snapshot.own_service = own_service(state, &snapshot);
@@ -175,8 +177,8 @@ fn has_slow_majority(snapshot: &ScrapeSnapshot) -> bool {
         && snapshot.cluster.as_ref().is_some_and(|view| !view.health().slow_disks.is_empty())
 }
 
-/// The service of this process, if this process leads, or if it has resigned before a restart and
-/// the election is vacant.
+/// The state of this process's command, but only while it describes the whole service. That is so while this
+/// process leads, and while it waits for a restart and nobody has taken over.
 fn own_service(
     state: &ServerState,
     snapshot: &ScrapeSnapshot,

@@ -1,8 +1,8 @@
 //! Chooses the error that makes a client do the right thing. A client skips its work on `NotElected`. On
 //! `ShuttingDown` and `StoreTimedOut` it retries, at another port if it has one.
 //!
-//! This applies to the errors of admission and of the campaign. The first row that fits counts. A *try* is a
-//! lock or job that does not wait. One that waits keeps the error of a duplicate id, as released clients expect.
+//! The first row that fits counts. Only the last one can fit an error of admission. A *try* is a
+//! lock or job that does not wait. One that waits keeps the error of a duplicate id, which the client libraries expect.
 //!
 //! | situation | error | becomes | why |
 //! |---|---|---|---|
@@ -10,8 +10,8 @@
 //! | a try, while an earlier request that timed out is being withdrawn | busy, or a duplicate id | `StoreTimedOut` | that request may be the holder, and does no work |
 //! | a try by a client with only this port | a duplicate id | `NotElected` | another of its threads holds the lock |
 //!
-//! A client with several ports keeps the error of a duplicate id. The duplicate may be its own request to
-//! another port, which would not mean that the lock is busy.
+//! A client with several ports keeps the error of a duplicate id. The store may have refused the id because
+//! of its own request to another port, which would not mean that the lock is busy.
 
 use std::time::Duration;
 

@@ -170,8 +170,8 @@ impl Registration {
         Ok(())
     }
 
-    /// Makes the coming end of the client a failure of its service. It gets no more time, and is
-    /// withdrawn at its last deadline.
+    /// Handles the client's report that it has crashed and is about to exit. It gets no more time, and is
+    /// withdrawn at its last deadline. If it runs a service, that is recorded as failed.
     pub(crate) fn mark_crashed(&self) {
         self.state.lock().has_crashed = true;
         self.crash_notify.notify_one();

@@ -17,7 +17,8 @@ const MAX_DRAIN_TIME: Duration = Duration::from_secs(30);
 /// this much longer.
 const RESPONSE_GRACE: Duration = Duration::from_millis(100);
 
-/// Refuses newcomers, withdraws the waiting candidates, and waits for the store to confirm that.
+/// Refuses newcomers, withdraws the waiting candidates, and waits until they have left. Each waits briefly for
+/// the store to confirm its withdrawal.
 pub(crate) async fn withdraw_waiting(registry: &Registry) {
     registry.close();
     loop {

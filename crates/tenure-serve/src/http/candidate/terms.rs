@@ -29,7 +29,8 @@ pub(super) struct Terms {
     pub(super) ttl: Ttl,
     /// The process with which the client's work ends, if this port watches it.
     pub(super) process: Option<Process>,
-    /// Set if the client sends checks. It counts as gone after this long without one.
+    /// Set if the client sends checks. It counts as gone after this long without one, or sooner if it has a
+    /// ticket (`client.rs`).
     pub(super) hang_timeout: Option<Duration>,
 }
 

@@ -58,7 +58,7 @@ pub enum StoreAccess {
         /// Whether to also export these nodes' own metrics, because no other port exports them.
         for_all: bool,
     },
-    /// An external store (not a Tenure quorum) that holds only leases, identified by its URL.
+    /// An external store, such as PostgreSQL or Redis, identified by its URL.
     Leases(StoreUrl),
 }
 

@@ -76,8 +76,8 @@ impl ElectorPool {
     }
 
     /// Claims an elector, and calls `connect` if none is suitable. One that is already connected must
-    /// respond to a ping, or else the next one is tried. During an outage that ends with a new elector, whose
-    /// failure to connect sends the client to another port.
+    /// respond to a ping, or else the next one is tried. If none responds, a new one is connected. Its
+    /// failure then sends the client to another port.
     pub(super) async fn get<F>(
         &self,
         election: &ElectionName,

@@ -45,7 +45,8 @@ pub(crate) async fn find(
 }
 
 /// A quorum returns one page of at most the limit, with alerting jobs chosen first. So a page that has a healthy
-/// job also has all remaining alerting ones. Otherwise this reads the next page, up to `alerting_factor` in all.
+/// job also has all remaining alerting ones. Otherwise this reads the next page, until it has
+/// `alerting_factor` times the limit.
 async fn read_pages(
     client: &Client,
     mut query: JobQuery,
@@ -54,7 +55,7 @@ async fn read_pages(
     let (mut jobs, mut has_more) = (Vec::new(), false);
     for _ in 0..alerting_factor {
         let (summaries, is_truncated) = client.jobs(query.clone()).await?;
-        // A truncated page has left out healthy jobs that sort before the next one, so this stays true.
+        // Later pages begin after this one's last name, and so never return the healthy jobs that it skipped.
         has_more |= is_truncated;
         query.after = summaries.last().map(|summary| summary.election.clone());
         summaries.iter().try_for_each(ensure_current)?;

@@ -33,7 +33,7 @@ impl StoreReader {
         prefix: &str,
         after: Option<ElectionName>,
     ) -> Result<Page<Assessment>, Problem> {
-        // An external store keeps the work apart from the leases. If it refuses to list the work, this
+        // An external store keeps the work apart from the leases. If the work cannot be listed, this
         // falls back on the leases alone.
         if let StoreClient::External(elector, _) = self.client()?
             && let Ok(list) = with_list_timeout(health::store::list(elector, prefix)).await?

@@ -82,24 +82,24 @@ pub(crate) fn cluster(view: &ClusterView) -> Value {
     with(json::cluster(view, hears), extra)
 }
 
-/// The names of the voters that a node can reach. `None` if it has not reported recently.
+/// The names of the other voters that a node can reach. `None` if it has not reported that recently.
 fn voters_reachable_from(view: &ClusterView, id: NodeId) -> Option<Vec<&NodeName>> {
-    let peers = &view.status.peers;
-    // The responding node lists its peers, each with the voters that the peer says it hears. It lists itself
-    // only in unusual states, such as a slow disk. Otherwise it hears the peers that it marks as reachable.
-    let entry = peers.iter().find(|peer| peer.id == id);
-    let can_reach = |other: NodeId| match entry {
-        Some(entry) => Some(entry.hears.as_ref()?.contains(&other)),
-        None if id == view.status.id => Some(peers.iter().any(|it| it.id == other && it.reachable)),
-        None => None,
-    };
-    let mut reachable = Vec::new();
-    for voter in voting_members(view).filter(|voter| voter.id != id) {
-        if can_reach(voter.id)? {
-            reachable.push(&voter.name);
-        }
+    let others: Vec<_> = voting_members(view).filter(|voter| voter.id != id).collect();
+    if others.is_empty() {
+        return Some(Vec::new());
     }
-    Some(reachable)
+    let peers = &view.status.peers;
+    let reachable: Vec<NodeId> = match peers.iter().find(|peer| peer.id == id) {
+        // Each peer reports whom it can reach.
+        Some(peer) => peer.hears.clone()?,
+        // The responding node is normally not among its own peers, and knows at first hand.
+        None if id == view.status.id => {
+            peers.iter().filter(|peer| peer.reachable).map(|peer| peer.id).collect()
+        }
+        None => return None,
+    };
+    let others = others.into_iter().filter(|voter| reachable.contains(&voter.id));
+    Some(others.map(|voter| &voter.name).collect())
 }
 
 fn voting_members(view: &ClusterView) -> impl Iterator<Item = &MemberView> {
