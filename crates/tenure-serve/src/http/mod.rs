@@ -27,7 +27,8 @@
 //! - A *token* is a tenure's fencing token, except in `access/`, where it is the secret that a caller presents.
 //! - An *elector* is the library's handle to a session at the store. It renews leases on its own thread.
 //! - An election's *view* says that it is led, vacant or unknown. An *assessment* adds a verdict on its work.
-//! - An *idle* name has no leader and no recorded work. Every lock that was ever used leaves one behind.
+//! - An *idle* name has no leader and no recorded work. On PostgreSQL and Redis, every lock that was ever
+//!   used leaves one behind.
 //!
 //! # The way of one lock
 //!

@@ -77,8 +77,8 @@ impl Process {
     pub(crate) async fn exited(&self) {
         loop {
             let Ok(mut guard) = self.0.readable().await else {
-                // The exit can no longer be detected. Never return, so that the client is treated
-                // like one that is not watched.
+                // The exit can no longer be detected. Never return, so that only a release, a
+                // disconnect or missing checks end the tenure.
                 return std::future::pending().await;
             };
             if is_dead(self.0.get_ref()) {

@@ -86,10 +86,10 @@ pub(crate) async fn readiness(state: Option<&ServerState>) -> (bool, Option<Stri
 /// | who leads | how this port knows |
 /// |---|---|
 /// | a candidate of this process or an HTTP client, unless its command is down | its own valid lease |
-/// | a child process, as for a partition, if the query names no id | that child has said so |
+/// | a child process, as for a partition, if the query names no id | its parent's latest view of the store |
 /// | the candidate whose id the query names, wherever it runs | the store's view |
 ///
-/// The first two need no response from the store, so a slow store does not take a healthy leader out of service.
+/// The first case needs no response from the store, so a slow store does not take such a leader out of service.
 async fn leader(state: &ServerState, target: &RequestTarget) -> Result<Response<Body>, Problem> {
     target.allow_only(&["election", "id"])?;
     let elections: Vec<ElectionName> =

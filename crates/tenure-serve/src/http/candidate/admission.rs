@@ -13,6 +13,8 @@
 //! | 5. election queue | waiters, on PostgreSQL and Redis | [`Limits::attempts_at_store`] for each election | one busy lock needs many electors | waits, then `NotElected` |
 //! | 6. vacancy | all, if PostgreSQL or Redis sends no notifications | none just after a release, while a standby polls | callers in a loop starve that standby | waits briefly |
 //!
+//! Step 2 also reserves file descriptors, and fails with `OutOfDescriptors` if there are too few.
+//!
 //! A leader that moves here with a ticket has start permits of its own, and so has a release that must take
 //! over a session. Checks and other releases take none of these steps.
 //!

@@ -18,7 +18,7 @@ pub(crate) enum ErrorCode {
     OtherOrigin,
     /// Another local user, who may not do this without the access token.
     OtherUser,
-    /// This port, or the quorum, does not have that candidate.
+    /// This port, or the store, does not have that candidate.
     NoCandidate,
     /// The store does not have that election.
     NoElection,

@@ -35,7 +35,7 @@ const MAX_WAIT_SHARE: f64 = 2.0 / 3.0;
 /// This thread is overloaded if it wakes a leader later than this share of the lease. The same delay hits the checks that it serves.
 const MAX_WAKEUP_LAG_SHARE: f64 = 1.0 / 20.0;
 /// The store is overloaded if a renewal is later than usual by this share of the lease. One slow
-/// request does not reach that, and over half of the lease is still left.
+/// request does not reach that, and over half of a default lease is still left.
 const MAX_RENEWAL_DELAY_SHARE: f64 = 1.0 / 5.0;
 
 /// Who wants to start.
@@ -119,7 +119,7 @@ impl StartLimit {
 /// next renewal is sent. The second can pass on a shared elector: a renewal counts only once it covers all the
 /// elector's leases, so one that overlaps with a new grant has to wait for the next.
 fn usual_age(ttl: Ttl) -> Duration {
-    // The interval is a tenth of the lease, but at most 1.5 s on a store with controls. Other stores renew a
+    // The interval grows with the lease, but only up to 1.5 s on a store with controls. Other stores renew a
     // long lease less often. The allowance of `MAX_RENEWAL_DELAY_SHARE` covers that difference.
     let has_controls = true;
     2 * ttl.for_intervals(has_controls).renew_interval()
