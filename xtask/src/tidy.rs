@@ -161,6 +161,12 @@ fn file_rules(file: &Path, text: &str) -> Vec<String> {
             found.push(format!("{at}: includes a file that is not in the crate's package"));
         }
     }
+    if file.starts_with("crates") && advises_listen_for_any_node(text) {
+        found.push(format!(
+            "{name}: advises --listen with --join, which makes `tenure run --peers` fail; end \
+             the advice with KEEP_ADDRESS_ADVICE instead"
+        ));
+    }
     if file.ends_with("Cargo.toml") && text.contains("[package]") && !text.contains(LINTS) {
         found
             .push(format!("{name}: does not inherit the workspace's lints, which forbid `unsafe`"));
@@ -173,6 +179,17 @@ fn file_rules(file: &Path, text: &str) -> Vec<String> {
         found.push(format!("{name}: {lines} lines, {MAX_FILE_LINES} are allowed; split it"));
     }
     found
+}
+
+/// Whether a message names `--join` and `--listen`, and leaves out the exception for `tenure run`. A
+/// complete command line of `tenure node` needs none.
+fn advises_listen_for_any_node(text: &str) -> bool {
+    text.replace("\\\n", "").lines().any(|line| {
+        line.contains("--join")
+            && line.contains("--listen")
+            && !line.contains("`tenure run")
+            && !line.contains("tenure node --id")
+    })
 }
 
 /// Cargo discovers a new file in `tests/stores/tests`, and `cargo test --workspace` would run it.
@@ -341,6 +358,20 @@ mod tests {
             let text = format!("//! Fine.\nconst A: &str = include_str!(\"{path}\");\n");
             assert_eq!(count_violations("crates/a/src/b.rs", &text), rules, "{path}");
             assert_eq!(count_violations("crates/a/tests/b.rs", &text), 0, "{path}");
+        }
+    }
+
+    #[test]
+    fn advice_to_join_names_listen_only_with_the_exception_for_tenure_run() {
+        for (message, rules) in [
+            ("start it with --join", 0),
+            ("start it with --join and --listen", 1),
+            ("start it with --join, \\\n    and with --listen", 1),
+            ("use --join and --listen; `tenure run` needs only --join", 0),
+            ("tenure node --id n4 --listen 127.0.0.1:7404 --join 127.0.0.1:7401", 0),
+        ] {
+            let text = format!("//! Fine.\nconst A: &str = \"{message}\";\n");
+            assert_eq!(count_violations("crates/a/src/b.rs", &text), rules, "{message}");
         }
     }
 

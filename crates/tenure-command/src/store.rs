@@ -8,6 +8,7 @@ use tenure_core::{
     backend::{ConnectError, StoreError, StoreProfile, StoreUrl},
     timing::Ttl,
 };
+use tenure_replica::KEEP_ADDRESS_ADVICE;
 
 use crate::{
     cluster_client, dirs,
@@ -174,9 +175,8 @@ pub fn to_failure(error: &Error) -> Failure {
             ),
             format!(
                 "if a node has lost its data and created this cluster by mistake: move that \
-                 node's data directory aside, and start it with --join, and with its former \
-                 address as --listen\nif you intend to use the new cluster: add ?cluster={found} to \
-                 the URL; once is enough"
+                 node's data directory aside, and start it with --join. {KEEP_ADDRESS_ADVICE}\nif you \
+                 intend to use the new cluster: add ?cluster={found} to the URL; once is enough"
             ),
         ),
         Error::Name(_)

@@ -76,8 +76,8 @@ pub use replica::{
     ReplicaResponse, StartError,
 };
 pub use status::{
-    JOIN_COMMAND, LogPosition, PeerStatus, REJOIN_ADVICE, RaftRole, SLOW_DISK, SnapshotProgress,
-    Status, divergence_message, removal_message,
+    JOIN_COMMAND, KEEP_ADDRESS_ADVICE, LogPosition, PeerStatus, REJOIN_ADVICE, RaftRole, SLOW_DISK,
+    SnapshotProgress, Status, divergence_message, removal_message,
 };
 #[cfg(feature = "replica")]
 pub use transfer::{DecodedSnapshot, SnapshotAck, SnapshotChunk, SnapshotTransfer};

@@ -130,7 +130,7 @@ fn removed_node() {
     // Its peer list does not undo the removal, and trying it does not spoil the directory.
     cluster.start_node("n3");
     cluster.wait_for_log("n3", "replace --peers with --join");
-    cluster.wait_for_log("n3", "keep its address with `tenure node --listen`");
+    cluster.wait_for_log("n3", "Give `tenure node` its own address as --listen");
     cluster.kill("n3");
     join(&mut cluster, "n3");
     acknowledged.assert_kept(&cluster);
@@ -191,7 +191,7 @@ fn diverged_node() {
     cluster.kill_all(&cluster.live());
     let advice = recover(&cluster, "n1").expect(0).err;
     assert!(advice.contains("aside, and start them with --join"), "{advice}");
-    assert!(advice.contains("--listen with its own address"), "{advice}");
+    assert!(advice.contains("its own address as --listen"), "{advice}");
     assert!(advice.contains("`tenure run --peers` line, only add --join"), "{advice}");
     cluster.start_node("n1");
     for name in ["n2", "n3"] {

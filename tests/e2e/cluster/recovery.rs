@@ -284,6 +284,7 @@ fn restore_does_not_replace_running_cluster() {
     let restore = format!("cluster restore {} {own_dir_flag} --id n3", backup.display());
     let unconfirmed = tenure(&format!("{restore} --longest-lease 10ms")).run().expect(2);
     assert!(unconfirmed.err.contains("that cluster still runs"), "{unconfirmed:?}");
+    assert!(unconfirmed.err.contains("`tenure run --peers` line, only add"), "{unconfirmed:?}");
     let restored = tenure(&format!("{restore} --longest-lease 10ms --yes")).ok().err;
     assert!(!restored.contains("restart all"), "candidates stay where they are: {restored}");
 

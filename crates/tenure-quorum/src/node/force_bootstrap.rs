@@ -5,7 +5,7 @@ use tenure_core::{
     ClusterId, NodeId, NodeName, Revision,
     ledger::{Ledger, Member, Members},
 };
-use tenure_replica::{Membership, RecoveredState, Restored, Snapshot, encode};
+use tenure_replica::{KEEP_ADDRESS_ADVICE, Membership, RecoveredState, Restored, Snapshot, encode};
 use tokio::task::JoinSet;
 
 use super::{NodeConfig, NodeError, error::random_id};
@@ -93,7 +93,8 @@ async fn probe_founder(name: NodeName, address: String, options: ClientOptions) 
             }) => {
                 return Some(format!(
                     "{address} has already founded a replacement, cluster {ours}. Let {name} join \
-                     it (`tenure node --join {address}`, with `--listen` to keep its address)"
+                     it, with --join {address} in place of --peers and --founders-missing. \
+                     {KEEP_ADDRESS_ADVICE}"
                 ));
             }
             // Another waiting founder, no node at all, or a node of another cluster.

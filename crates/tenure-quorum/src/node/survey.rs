@@ -3,6 +3,7 @@
 
 use core::time::Duration;
 use tenure_protocol::rejoin::{Decision, EmptyNode, PeerReport, WaitReason};
+use tenure_replica::KEEP_ADDRESS_ADVICE;
 use tokio::task::JoinSet;
 
 use super::{NodeConfig, Start, founders::cluster_id};
@@ -62,15 +63,13 @@ impl Survey {
             }
             WaitReason::NoQuorum => format!(
                 "no majority of --peers confirms a quorum. Start the other nodes. If `tenure \
-                 cluster status` shows a quorum, start {name} with --join instead, and keep its \
-                 address with `tenure node --listen`; `tenure run` needs only --join added. If most \
-                 nodes have lost their data, stop one that has not, and run `tenure cluster \
-                 recover` there"
+                 cluster status` shows a quorum, start {name} with --join \
+                 instead. {KEEP_ADDRESS_ADVICE}. If most nodes have lost their data, stop one that \
+                 has not, and run `tenure cluster recover` there"
             ),
             WaitReason::NotListed => format!(
                 "that cluster has no member {name} at {address}, or another --cluster name. To add \
-                 {name}, replace --peers with --join {contacts}, and keep its address with `tenure \
-                 node --listen`; `tenure run` needs only --join added"
+                 {name}, replace --peers with --join {contacts}. {KEEP_ADDRESS_ADVICE}"
             ),
             WaitReason::StillRunning => format!("another {name} is still running there"),
         };

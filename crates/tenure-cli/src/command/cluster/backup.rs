@@ -19,7 +19,7 @@ use tenure_quorum::{
     clock,
     storage::{self, Backup, DataDir, Identity, StorageError},
 };
-use tenure_replica::RecoveredState;
+use tenure_replica::{KEEP_ADDRESS_ADVICE, RecoveredState};
 
 use super::{
     node_data::{self, NodeData, NodeSelector},
@@ -129,7 +129,7 @@ pub(super) async fn restore(args: RestoreArgs, global: &GlobalArgs, output: Outp
             output.info(&format!(
                 "that cluster still runs: {live_node} has a quorum, and will keep running alongside \
                  the new one. If only {name} has lost its data, restore nothing: start it with \
-                 --join, and with its former address as --listen"
+                 --join. {KEEP_ADDRESS_ADVICE}"
             ));
         }
         Ok::<bool, Failure>(live_node.is_some())

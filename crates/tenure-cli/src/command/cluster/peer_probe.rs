@@ -15,7 +15,7 @@ use tenure_quorum::{
     tls::Credentials,
     wire::{ClusterView, Rejected},
 };
-use tenure_replica::{RaftRole, RecoveredState};
+use tenure_replica::{KEEP_ADDRESS_ADVICE, RaftRole, RecoveredState};
 use tokio::{net::lookup_host, task::JoinSet};
 
 use super::node_data::NodeData;
@@ -263,8 +263,7 @@ fn check_recovery_is_safe(
     let join_advice = |address: &str| {
         format!(
             "move the data directory of {name} aside, and start it with --join {address} in \
-             place of --peers, and with its own address from --peers as --listen (to a \
-             `tenure run --peers` line, only add --join)"
+             place of --peers. {KEEP_ADDRESS_ADVICE}"
         )
     };
     for ProbedPeer { node: NodeInfo { name: peer_name, address, .. }, result } in peers {
@@ -282,8 +281,8 @@ fn check_recovery_is_safe(
                     &format!("{peer_name} is running in cluster {cluster}"),
                     format!("{name} would replace that cluster"),
                     format!(
-                        "if it has a quorum (tenure cluster status --url tenure://{address}), {}; \
-                         if not, stop {peer_name} permanently",
+                        "if it has a quorum (tenure cluster status --url tenure://{address}), {}\nif \
+                         it has none, stop {peer_name} permanently",
                         join_advice(address)
                     ),
                 );

@@ -21,7 +21,7 @@ use tenure_quorum::{
     tls::Credentials,
     transport::random_u64,
 };
-use tenure_replica::RecoveredState;
+use tenure_replica::{KEEP_ADDRESS_ADVICE, RecoveredState};
 use tokio::time::sleep;
 
 use super::{
@@ -195,9 +195,8 @@ pub(super) async fn run(args: RecoverArgs, global: &GlobalArgs, output: Output) 
         output.info(&format!(
             "{name} is cluster {cluster} now; what it knew before is kept in {}\nstart it as \
              usual. It refuses the other nodes with their old data: move their data directories \
-             aside, and start them with --join {address} in place of --peers. Also give each \
-             one --listen with its own address from --peers, or it moves to port \
-             7400. To a `tenure run --peers` line, only add --join\n{RESTART_CLIENTS_NOTICE}",
+             aside, and start them with --join {address} in place of \
+             --peers. {KEEP_ADDRESS_ADVICE}\n{RESTART_CLIENTS_NOTICE}",
             backup_path.display(),
         ));
     }
