@@ -24,7 +24,6 @@
 //! **Invariant:** a single attempt is told that a lock is busy only if that is known. A client skips its
 //! work on that response, so an outage must never look like it.
 
-mod keyed_queue;
 mod start_limit;
 mod vacancies;
 
@@ -47,12 +46,12 @@ use tokio::{
 };
 
 use self::{
-    keyed_queue::{KeyedQueue, Turn},
     start_limit::{MAX_STARTING, StartLimit},
     vacancies::Vacancies,
 };
 use super::{
     error::CandidateError,
+    keyed_queue::{KeyedQueue, Turn},
     registration::Registration,
     registry::{IdGuard, Registry},
     request::{CandidateKey, CandidateRequest},

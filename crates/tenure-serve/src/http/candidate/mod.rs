@@ -66,6 +66,7 @@ mod attempt;
 mod client;
 mod ending;
 mod error;
+mod keyed_queue;
 mod leading;
 mod pending;
 pub(super) mod port_id;
