@@ -50,7 +50,7 @@
 //! 6. The response starts, and stays open. `candidate/task.rs` and `candidate/leading.rs` write a line of
 //!    JSON for each event, while the elector renews the lease.
 //! 7. On a second connection the worker sends `POST .../check`, again and again. Each time,
-//!    `candidate/registration.rs` tells it how long it may act, and remembers that promise.
+//!    `candidate/promise.rs` tells it how long it may act, and remembers that promise.
 //! 8. The worker finishes, and sends `DELETE`. `api/candidates.rs` marks the candidate as released.
 //!    `candidate/ending.rs` then needs no wait, so `candidate/leading.rs` records any result, and resigns.
 //! 9. `candidate/task.rs` withdraws the campaign, writes the last line, and frees the id and the permits.

@@ -26,18 +26,18 @@ use crate::{
 
 /// The secrets that grant access to this port.
 #[derive(Clone)]
-pub(crate) struct AuthToken {
+pub(crate) struct AcceptedTokens {
     /// The accepted `Authorization` schemes, each with its credentials.
     accepted_credentials: Vec<(&'static str, String)>,
 }
 
-impl std::fmt::Debug for AuthToken {
+impl std::fmt::Debug for AcceptedTokens {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Token")
     }
 }
 
-impl AuthToken {
+impl AcceptedTokens {
     /// Accepts each of the secrets: as a bearer token, and as the password of the user `tenure`.
     pub(super) fn any_of(secrets: &[String]) -> Self {
         let to_credentials = |secret: &String| {
@@ -61,11 +61,11 @@ impl AuthToken {
 pub(crate) fn authorize(
     request: &Parts,
     caller: &Caller,
-    token: Option<&AuthToken>,
+    token: Option<&AcceptedTokens>,
 ) -> Result<(), Problem> {
     let is_write = !matches!(request.method, Method::GET | Method::HEAD | Method::OPTIONS);
     if is_write {
-        check_origin(request)?;
+        refuse_cross_site(request)?;
     }
     if caller.has_client_cert {
         return Ok(());
@@ -123,8 +123,8 @@ fn check_host(headers: &HeaderMap) -> Result<(), Problem> {
     ))
 }
 
-/// Refuses cross-site writes.
-fn check_origin(request: &Parts) -> Result<(), Problem> {
+/// Refuses a write that comes from another site, or has a form that a browser would send from one.
+fn refuse_cross_site(request: &Parts) -> Result<(), Problem> {
     let header = |name: &str| request.headers.get(name).map(|value| value.as_bytes());
     let is_same_origin = |origin: &[u8]| {
         let host = header(HOST.as_str()).unwrap_or_default();
@@ -179,7 +179,7 @@ mod tests {
         Caller { peer: address(1), local: address(2), has_client_cert: false, is_private: false }
     }
 
-    fn code(request: &Parts, ip: &str, token: Option<&AuthToken>) -> &'static str {
+    fn code(request: &Parts, ip: &str, token: Option<&AcceptedTokens>) -> &'static str {
         authorize(request, &caller_at(ip), token)
             .err()
             .map_or("ok", |problem| problem.code.status_and_name().1)
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn remote_callers_need_a_token_or_certificate() {
-        let token = AuthToken::any_of(&[String::from("secret")]);
+        let token = AcceptedTokens::any_of(&[String::from("secret")]);
         let with_authorization = |authorization| {
             request("GET", &[("host", "n1.example"), ("authorization", authorization)])
         };

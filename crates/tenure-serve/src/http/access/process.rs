@@ -23,13 +23,6 @@ use tokio::{
 /// Limits the threads that read `/proc`, so that a burst of clients leaves the processor to the
 /// threads that renew leases.
 static LOOKUPS: Semaphore = Semaphore::const_new(2);
-/// The number of the descriptor at which a client's socket was last found.
-static LAST_DESCRIPTOR: AtomicU32 = AtomicU32::new(0);
-/// The result of the last full scan of a client's descriptors, as a map from file to number.
-static SEEN_FILES: Mutex<BTreeMap<OsString, u32>> = Mutex::new(BTreeMap::new());
-/// How far to search on each side of [`LAST_DESCRIPTOR`]. A client's concurrent requests arrive out
-/// of order, so the very next number is often not the right one.
-const NEARBY_DESCRIPTORS: u32 = 64;
 
 /// A client process, tracked by pidfd so that pid reuse cannot affect it.
 #[derive(Debug)]
@@ -150,10 +143,17 @@ fn start_time(pid: i32) -> Option<u64> {
     stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()
 }
 
-/// Whether a process has this socket open.
 fn holds_socket(pid: i32, link: &OsString) -> bool {
     open_files(pid).any(|(file, _)| file == *link)
 }
+
+/// The number of the descriptor at which a client's socket was last found.
+static LAST_DESCRIPTOR: AtomicU32 = AtomicU32::new(0);
+/// The result of the last full scan of a client's descriptors, as a map from file to number.
+static SEEN_FILES: Mutex<BTreeMap<OsString, u32>> = Mutex::new(BTreeMap::new());
+/// How far to search on each side of [`LAST_DESCRIPTOR`]. A client's concurrent requests arrive out
+/// of order, so the very next number is often not the right one.
+const NEARBY_DESCRIPTORS: u32 = 64;
 
 /// Like [`holds_socket`], for a process that may have thousands of sockets. Scanning them all for each
 /// of its candidates would take quadratic time. So this first tries the number from the last scan, and

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tenure_core::backend::decode_text;
 use tenure_quorum::secrets;
 
-use super::auth::AuthToken;
+use super::auth::AcceptedTokens;
 
 /// The port does not limit wrong guesses, so a token must be too long to guess.
 const MIN_TOKEN_LEN: usize = 16;
@@ -26,7 +26,7 @@ pub(crate) struct TokenFile {
 
 #[derive(Debug)]
 struct State {
-    token: Arc<AuthToken>,
+    token: Arc<AcceptedTokens>,
     has_logged_error: bool,
 }
 
@@ -37,17 +37,18 @@ impl TokenFile {
         if tokens.iter().any(|token| token.starts_with('#')) {
             tracing::warn!(path = %path.display(), "the only line begins with #, and is used as the token");
         }
-        let state = State { token: Arc::new(AuthToken::any_of(&tokens)), has_logged_error: false };
+        let state =
+            State { token: Arc::new(AcceptedTokens::any_of(&tokens)), has_logged_error: false };
         Ok(Self { path: path.into(), is_reloadable: path.is_file(), state: Mutex::new(state) })
     }
 
     /// The tokens that the file holds now, or else the last valid ones. This blocks, but only to read a tiny
     /// file that the kernel has cached.
-    pub(crate) fn current(&self) -> Arc<AuthToken> {
+    pub(crate) fn current(&self) -> Arc<AcceptedTokens> {
         let mut state = self.state.lock();
         match self.is_reloadable.then(|| read(&self.path)) {
             Some(Ok(tokens)) => {
-                state.token = Arc::new(AuthToken::any_of(&tokens));
+                state.token = Arc::new(AcceptedTokens::any_of(&tokens));
                 state.has_logged_error = false;
             }
             Some(Err(error)) if !state.has_logged_error => {

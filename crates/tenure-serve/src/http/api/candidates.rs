@@ -58,11 +58,7 @@ pub(super) fn check(
 ) -> Result<Value, Problem> {
     port_id::ensure_addressed_here(target)?;
     let (key, has_crashed) = (CandidateKey::parse(election, id)?, target.flag("crashed")?);
-    let registration = state.candidates.registry.find(&key)?;
-    if has_crashed {
-        registration.mark_crashed();
-    }
-    Ok(registration.check(state.store.drift))
+    Ok(state.candidates.registry.find(&key)?.check(has_crashed, state.store.drift))
 }
 
 /// `DELETE`: the client reports that its work has stopped. Without a ticket, that only wakes the
@@ -88,6 +84,7 @@ pub(super) async fn release(
             let release = TicketRelease {
                 key: &key,
                 ticket,
+                // A request that names another port was refused above.
                 is_connected_here: target.text("port").is_some(),
                 result,
                 options,

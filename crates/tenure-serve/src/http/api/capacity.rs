@@ -1,5 +1,6 @@
 //! How many connections a port has, and how many of them may stay open for candidates and for event
-//! streams. Each gets only a share, so that a probe or a check always finds room.
+//! streams. The two shares overlap, because a full port closes streams to make room. Candidates cannot be
+//! closed, so their share always leaves room for a probe.
 
 use rustix::process::{Resource, getrlimit};
 
@@ -13,7 +14,7 @@ pub(crate) fn max_connections() -> usize {
     connections_for(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX))
 }
 
-/// A port takes a quarter of the file limit. The rest is for electors, pidfds and this process's node.
+/// A listener takes a quarter of the file limit. The rest is for electors, pidfds and this process's node.
 pub(crate) fn connections_for(files: u64) -> usize {
     usize::try_from(files / 4).unwrap_or(MAX_CONNECTIONS).clamp(MIN_CONNECTIONS, MAX_CONNECTIONS)
 }
@@ -25,8 +26,8 @@ pub(crate) fn max_candidates(connections: usize, shares_electors: bool) -> usize
     connections * sixths / 6 / 2
 }
 
-/// Event streams may use three quarters of the connections, since they give way when a candidate needs
-/// one. Every event wakes all of them, so their number also has a fixed limit.
+/// Event streams may use three quarters of the connections. Every event wakes all of them, so their number
+/// also has a fixed limit.
 pub(crate) fn max_streams(connections: usize) -> usize {
     (connections * 3 / 4).min(MAX_CONNECTIONS / 4)
 }

@@ -100,7 +100,7 @@ pub(super) async fn history(
     target: &RequestTarget,
 ) -> Result<Value, Problem> {
     target.allow_only(&[])?;
-    let detail = state.store.reader.brief(&parse("election", name)?).await?;
+    let detail = state.store.reader.with_history(&parse("election", name)?).await?;
     let history: Vec<_> = json::history(&detail).collect();
     Ok(json!({ "election": detail.line.election, "history": history }))
 }

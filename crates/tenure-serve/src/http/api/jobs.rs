@@ -29,8 +29,8 @@ pub(super) async fn list(reader: &StoreReader, target: &RequestTarget) -> Result
         with_runs: target.non_empty_value("runs")?.unwrap_or(false),
     };
     // Unlike the metrics, a client gets no more than its limit, even if more jobs have problems.
-    let alerting_factor = 1;
-    let (jobs, has_more) = jobs::find(reader, &query, alerting_factor).await?;
+    let max_pages = 1;
+    let (jobs, has_more) = jobs::find(reader, &query, max_pages).await?;
     // A response with a limit skips names, so no cursor could continue it.
     let next_cursor =
         jobs.iter().map(Assessment::name).max().filter(|_| has_more && query.limit.is_none());

@@ -13,9 +13,13 @@
 //! `tenure cron` is like `tenure run`, and on a quorum too reports only the jobs of its crontab.
 //!
 //! The reads write into the snapshot as they go, so that a timeout keeps what they have found.
+//!
+//! Work without a series can raise no alert. So the snapshot also says whether it *omits* any elections or
+//! jobs, because of a limit or a failed read, and there is an alert for that.
 
 mod elections;
 mod jobs;
+mod partitions;
 
 use std::time::Duration;
 
@@ -66,15 +70,17 @@ pub(super) async fn handle(
     );
     snapshot.is_store_up = matches!(can_commit, Ok(Ok(true))) && !has_slow_majority(&snapshot);
 
-    // A service or job without a series raises no alert, so there is an alert for omissions. But an outage
-    // has its own alert, so a read that has failed counts as an omission only while the store is up.
     if !snapshot.is_store_up {
+        // An outage has an alert of its own, so the read that it made fail must not raise a second one.
         snapshot.omits_jobs = false;
     } else if agents_store.is_some() && !matches!(read, Ok(Ok(()))) {
+        // The store is up, but its list has failed.
         (snapshot.omits_elections, snapshot.omits_jobs) = (true, true);
     }
 
-    elections::count_leaders_that_were_read(&mut snapshot);
+    // The hub's counts may lack the elections of an external store that this scrape has just read.
+    let [led, _, _] = elections::count_views(&snapshot.elections);
+    snapshot.view_counts[0] = snapshot.view_counts[0].max(led);
     snapshot.own_service = own_service(state, &snapshot);
     snapshot.is_external_store =
         matches!(state.store.reader.client(), Ok(StoreClient::External(..)));
@@ -115,41 +121,39 @@ async fn read_whole_store(
 ) -> Result<(), Problem> {
     let (work, idle_names) = state.store.reader.list_work(elector).await?;
     elections::add_services(&work, idle_names, snapshot);
-    jobs::add_from_list(work, snapshot);
+    snapshot.omits_jobs = jobs::add_from_list(work, snapshot);
     // The hub follows an external store only for event streams, so a scrape has to show it the leaders.
     for entry in snapshot.elections.iter().filter(|entry| entry.is_listed) {
-        state.events.infer_leader_change(entry.name(), &entry.summary.sighting);
+        state.events.record_observation(entry.name(), &entry.summary.sighting);
     }
     Ok(())
 }
 
-/// Adds the elections and jobs of every other row of the table above.
+/// Adds the elections and jobs for any scrape that does not list a whole external store.
 async fn read_selection(
     state: &ServerState,
     requested: &[ElectionName],
     snapshot: &mut ScrapeSnapshot,
 ) -> Result<(), Problem> {
     let reader = &state.store.reader;
-    let own_elections = match reader.client()? {
+    match reader.client()? {
         StoreClient::Quorum(client) => {
             elections::read_quorum(reader, client, requested, snapshot).await?;
-            None
         }
         StoreClient::External(_, own) => {
             let names = if requested.is_empty() { own } else { requested };
             elections::read_external(reader, names, snapshot).await?;
-            Some(own.as_slice())
         }
-    };
+    }
     let crontab = state.leads.jobs();
-    jobs::read(
-        reader,
-        jobs::Selection::new(requested, crontab.as_deref(), own_elections),
-        snapshot,
-    )
-    .await;
+    let job_names = if requested.is_empty() { crontab.as_deref() } else { Some(requested) };
+    // A timeout cancels this function, so the jobs count as omitted until their read has succeeded.
+    snapshot.omits_jobs = true;
+    if let Ok(has_more) = jobs::read(reader, job_names, snapshot).await {
+        snapshot.omits_jobs = has_more;
+    }
     for name in requested {
-        elections::read_partitions(reader, name, snapshot).await;
+        partitions::read(reader, name, snapshot).await;
     }
     Ok(())
 }
@@ -157,10 +161,7 @@ async fn read_selection(
 /// Whether the store could grant a lease. A response alone does not show that: a node without a quorum
 /// still responds, and so does a store that rejects all writes.
 async fn can_commit(state: &ServerState, requested: &[ElectionName]) -> Result<bool, Problem> {
-    // The view of any election will do, but a user may be allowed to read only its own.
-    let own_election = state.own_candidates.first().map(|(election, _)| election);
-    let election = own_election.or(requested.first()).cloned();
-    let election = election.map_or_else(|| parse("election", "any"), Ok)?;
+    let election = state.election_to_probe(requested.first())?;
     let is_known = state.store.reader.view(&election).await?.view != View::Unknown;
     match state.store.reader.client()? {
         StoreClient::External(elector, _) if is_known => {

@@ -89,7 +89,7 @@ pub(super) async fn apply(
     let election: ElectionName = parse("election", name)?;
     let command = command_for_action(action_name, election.clone(), parse_body(body)?)?;
     // A paused election grants no new tenure, but the store would still make its leader stop.
-    if action_name == "transfer" && reader.brief(&election).await?.line.paused {
+    if action_name == "transfer" && reader.with_history(&election).await?.line.paused {
         return Err(Problem::new(
             ErrorCode::Paused,
             "transfer failed",
@@ -97,10 +97,10 @@ pub(super) async fn apply(
             "resume it first",
         ));
     }
+    let is_supported_by_controls = Marks::election_of(&command).is_some();
     let begin = || OperatorAction::begin(action_name, election.as_str(), caller);
     let (action, outcome) = match reader.elector_with_controls() {
-        // PostgreSQL and Redis support only some of the commands.
-        Some(elector) if Marks::election_of(&command).is_some() => {
+        Some(elector) if is_supported_by_controls => {
             let action = begin();
             let outcome = elector.operate(command).await.map_err(Problem::no_quorum)?;
             (action, outcome.ok_or_else(|| Problem::unsupported_by_store(action_name))?)
@@ -142,7 +142,7 @@ pub(super) async fn transfer_quorum(
 /// The actions that this port has seen. Only a quorum sends them as events.
 pub(super) fn past_actions(state: &ServerState, target: &RequestTarget) -> Result<Value, Problem> {
     target.allow_only(&[])?;
-    state.store.reader.ensure_quorum()?;
+    state.store.reader.quorum()?;
     Ok(state.events.operator_actions())
 }
 

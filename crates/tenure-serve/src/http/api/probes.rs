@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::state::ServerState;
 use crate::{
-    http::wire::{Body, Problem, RequestTarget, json_response, parse, render},
+    http::wire::{Body, Problem, RequestTarget, json_response, render},
     json,
     local_node::{self, PROBE_TIMEOUT},
     own_tenure::OwnTenure,
@@ -68,12 +68,7 @@ async fn liveness(state: Option<&ServerState>) -> Response<Body> {
 /// Whether this process has a current view from its quorum or store, and the reason if it knows one.
 pub(crate) async fn readiness(state: Option<&ServerState>) -> (bool, Option<String>) {
     let Some(state) = state else { return (false, Some(String::from(STARTING))) };
-    // The view of any election will do, but a user may be allowed to read only its own.
-    let own_election = state.own_candidates.first().map(|(election, _)| election.clone());
-    let view = async {
-        let election = own_election.map_or_else(|| parse("election", "any"), Ok)?;
-        state.store.reader.view(&election).await
-    };
+    let view = async { state.store.reader.view(&state.election_to_probe(None)?).await };
     match timeout(PROBE_TIMEOUT, view).await {
         Ok(Ok(observation)) => (observation.view != View::Unknown, observation.reason),
         Ok(Err(problem)) => (false, Some(problem.detail)),
@@ -95,8 +90,8 @@ async fn leader(state: &ServerState, target: &RequestTarget) -> Result<Response<
     let elections: Vec<ElectionName> =
         target.value("election")?.map_or_else(|| state.own_elections(), |election| vec![election]);
     let id: Option<CandidateId> = target.value("id")?;
-    let led_by_children = state.leads.delegated();
-    let led_by_child = elections.iter().find(|it| id.is_none() && led_by_children.contains(it));
+    let delegated = state.leads.delegated();
+    let led_by_child = elections.iter().find(|it| id.is_none() && delegated.contains(it));
 
     // A process can contend for several elections. The response describes one that it leads, if there is any.
     let (election, view_timeout) = match own_tenure(state, &elections, id.as_ref()) {
@@ -110,7 +105,7 @@ async fn leader(state: &ServerState, target: &RequestTarget) -> Result<Response<
     let observation = observation.ok().and_then(Result::ok);
     let observed = observation.as_ref().and_then(|observation| observation.view.leader());
 
-    // The lease may have expired during that read, so the verdict looks at it again.
+    // The lease may have expired during that read, so the verdict goes by the tenures that are valid now.
     let held = own_tenure(state, &elections, id.as_ref());
     let is_named_leader = observed.is_some_and(|leader| id.as_ref() == Some(&leader.id));
     let leads = held.is_some() || led_by_child.is_some() || is_named_leader;
@@ -177,7 +172,7 @@ mod tests {
         let probe_leader = || async {
             let target = RequestTarget::from_uri(&"/leader".parse().unwrap()).unwrap();
             let (head, body) = leader(&state, &target).await.unwrap().into_parts();
-            let Body::Full(Some(text)) = body else { panic!("no text") };
+            let text = http_body_util::BodyExt::collect(body).await.unwrap().to_bytes();
             (head.status, serde_json::from_slice::<Value>(&text).unwrap())
         };
         let (status, body) = probe_leader().await;

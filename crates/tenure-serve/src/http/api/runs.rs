@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::state::ServerState;
 use crate::http::{
     candidate::{
-        CandidateKey, Priority, WITHDRAW_TIMEOUT, choose_ttl,
+        CandidateKey, StartPriority, WITHDRAW_TIMEOUT, choose_ttl,
         run_result::{FIRST_ATTEMPT, JobOptions, find_run, read_result},
         with_store_deadline,
     },
@@ -154,7 +154,7 @@ pub(super) async fn add(
     let report = parse_report(&key, target)?;
     state.candidates.registry.ensure_open()?;
     let deadline = Instant::now() + STORE_TIMEOUT;
-    let _start_permit = admission.start_permit(Priority::Newcomer, deadline).await?;
+    let _start_permit = admission.start_permit(StartPriority::Newcomer, deadline).await?;
     let ttl = with_store_deadline(deadline, choose_ttl(&store.reader, None)).await??;
     let (elector, claim) =
         with_store_deadline(deadline, store.elector(&key.election, ttl, None)).await??;

@@ -11,6 +11,7 @@ use crate::{
         candidate::Candidates,
         events::EventHub,
         store::{Leads, Store, StoreAccess},
+        wire::{Problem, parse},
     },
     metrics::Metrics,
     own_tenure::OwnTenure,
@@ -81,6 +82,16 @@ impl ServerState {
 
     pub(super) fn own_elections(&self) -> Vec<ElectionName> {
         self.own_candidates.iter().map(|(election, _)| election.clone()).collect()
+    }
+
+    /// The election whose view shows whether the store responds. Any name will do, but a user may be allowed to
+    /// read only its own elections, or those that it asks about.
+    pub(super) fn election_to_probe(
+        &self,
+        requested: Option<&ElectionName>,
+    ) -> Result<ElectionName, Problem> {
+        let own = self.own_candidates.first().map(|(election, _)| election);
+        own.or(requested).cloned().map_or_else(|| parse("election", "any"), Ok)
     }
 
     /// The valid tenures of this process's own candidates, and of its HTTP clients.

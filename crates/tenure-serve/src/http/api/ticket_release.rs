@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::{runs::has_result, state::ServerState};
 use crate::http::{
     candidate::{
-        CandidateError, CandidateKey, Priority, WITHDRAW_TIMEOUT,
+        CandidateError, CandidateKey, StartPriority, WITHDRAW_TIMEOUT,
         run_result::{FIRST_ATTEMPT, JobOptions, ReportedResult, find_run, granted_at},
     },
     store::STORE_TIMEOUT,
@@ -52,7 +52,7 @@ impl TicketRelease<'_> {
     async fn release_local_candidate(&self, state: &ServerState) -> Result<(), CandidateError> {
         let Ok(registration) = state.candidates.registry.find(self.key) else { return Ok(()) };
         match registration.release(Some(self.ticket.token), self.result) {
-            Ok(()) => registration.wait_until_unregistered().await,
+            Ok(()) => registration.wait_until_left().await,
             // The client's own candidate has lost that tenure, and has been elected again or still waits. The
             // client must not believe that it has left, so it gets the error.
             Err(error) if self.is_connected_here => return Err(error),
@@ -108,7 +108,7 @@ async fn resume_and_resign(
     ticket: Ticket,
 ) -> Result<(), CandidateError> {
     let deadline = Instant::now() + STORE_TIMEOUT;
-    let _permit = state.candidates.admission.start_permit(Priority::Leader, deadline).await?;
+    let _permit = state.candidates.admission.start_permit(StartPriority::Leader, deadline).await?;
     let (elector, _claim) = state.store.elector(election, ticket.ttl, Some(ticket)).await?;
     let resigned = async {
         let mut campaign = elector.campaign(election.as_str(), id.as_str()).start()?;
@@ -119,7 +119,8 @@ async fn resume_and_resign(
     match resigned.await {
         // The quorum says that the tenure is over. An expiry only says that it has not responded.
         Err(Error::Lost(lost)) if lost.loss != Loss::Expired => return Ok(()),
-        other => other?,
+        Err(error) => return Err(error.into()),
+        Ok(()) => {}
     }
     match read_confirmed(state.store.reader.quorum()?, election).await? {
         // The release has not arrived in time. This error makes the client retry.

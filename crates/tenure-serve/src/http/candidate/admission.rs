@@ -7,9 +7,8 @@
 //! |---|---|---|---|---|
 //! | 1. capacity | all | [`Limits::candidates`], and free file descriptors | candidates take all connections | `Full` |
 //! | 2. start permit | all | [`Limits::starting`] at a time, and none while leaders fall behind | starts delay renewals | waits, then `Overloaded` |
-//! | 3. waiting room | waiters | half of the capacity | waiters for busy ids fill the port | skips step 4 |
-//! | 4. id queue | waiters | one at a time for each id | threads that share an id overtake each other | waits, then goes on |
-//! | the id itself | all | one holder (`registry.rs`) | a check finds the wrong candidate | `IdInUse` |
+//! | 3. waiting room | waiters | half of the capacity | waiters for busy ids fill the port | does not wait for its id |
+//! | 4. id | all | one holder, with a queue of waiters | a check finds the wrong candidate | `IdInUse` |
 //! | 5. election queue | waiters, on PostgreSQL and Redis | [`Limits::attempts_at_store`] for each election | one busy lock needs many electors | waits, then `NotElected` |
 //! | 6. vacancy | all, if PostgreSQL or Redis sends no notifications | none just after a release, while a standby polls | callers in a loop starve that standby | waits briefly |
 //!
@@ -27,14 +26,9 @@
 mod start_limit;
 mod vacancies;
 
-use std::{
-    future::poll_fn,
-    pin::{Pin, pin},
-    sync::Arc,
-    task::Poll,
-    time::Duration,
-};
+use std::{pin::pin, sync::Arc, time::Duration};
 
+use futures_util::FutureExt;
 use tenure_core::{
     ElectionName,
     timing::{Drift, Ttl},
@@ -51,16 +45,17 @@ use self::{
 };
 use super::{
     error::CandidateError,
+    id_queue::IdQueue,
     keyed_queue::{KeyedQueue, Turn},
     registration::Registration,
     registry::{IdGuard, Registry},
-    request::{CandidateKey, CandidateRequest},
+    request::CandidateRequest,
     store_probe::{StoreProbe, ensure_store_responds},
     terms::Terms,
-    timing::{TimeBudget, with_store_deadline},
+    timing::TimeBudget,
 };
 
-pub(crate) use start_limit::Priority;
+pub(crate) use start_limit::StartPriority;
 
 /// Each attempt at one election needs another elector. This many keep a successor ready at the store,
 /// and fit into the electors that a port on PostgreSQL has anyway.
@@ -96,8 +91,7 @@ impl Limits {
 pub(crate) struct Admission {
     capacity: Arc<Semaphore>,
     start_limit: StartLimit,
-    waiting_room: Arc<Semaphore>,
-    id_queue: KeyedQueue<CandidateKey>,
+    id_queue: IdQueue,
     registry: Arc<Registry>,
     election_queue: Option<KeyedQueue<ElectionName>>,
     vacancies: Vacancies,
@@ -145,8 +139,7 @@ impl Admission {
         Self {
             capacity: Arc::new(Semaphore::new(limits.candidates)),
             start_limit: StartLimit::new(limits.starting, drift),
-            waiting_room: Arc::new(Semaphore::new(limits.candidates / 2)),
-            id_queue: KeyedQueue::new(1),
+            id_queue: IdQueue::new(Arc::clone(&registry), limits.candidates / 2),
             registry,
             election_queue: limits.attempts_at_store.map(KeyedQueue::new),
             vacancies: Vacancies::default(),
@@ -167,8 +160,11 @@ impl Admission {
         store: &impl StoreProbe,
     ) -> Result<(AdmissionGuard, Terms, TimeBudget), CandidateError> {
         let capacity = self.reserve_capacity()?;
-        let priority =
-            if request.ticket().is_some() { Priority::Leader } else { Priority::Newcomer };
+        let priority = if request.ticket().is_some() {
+            StartPriority::Leader
+        } else {
+            StartPriority::Newcomer
+        };
         let mut start_permit = self.start_permit(priority, budget.store_deadline).await?;
         let terms = terms.await?;
         let (id, turn) = {
@@ -176,7 +172,7 @@ impl Admission {
             let mut queues = pin!(self.wait_in_queues(request, &terms, budget, store));
             // Most newcomers pass the queues at once, and keep their start permit. One that has to wait gives
             // the permit back, waits, and then queues for a new one.
-            if let Poll::Ready(result) = poll_once(queues.as_mut()).await {
+            if let Some(result) = queues.as_mut().now_or_never() {
                 result?
             } else {
                 drop(start_permit);
@@ -202,7 +198,7 @@ impl Admission {
     /// Step 2. Every request that connects an elector needs it.
     pub(crate) async fn start_permit(
         &self,
-        priority: Priority,
+        priority: StartPriority,
         store_deadline: Instant,
     ) -> Result<StartPermit, CandidateError> {
         let permit = self.start_limit.acquire(priority, store_deadline).await;
@@ -221,10 +217,7 @@ impl Admission {
         store: &impl StoreProbe,
     ) -> Result<(IdGuard, Option<Turn<ElectionName>>), CandidateError> {
         let wait_end = Instant::now() + budget.wait;
-        let id_turn =
-            if budget.may_wait() { self.wait_for_id(&request.key, wait_end).await } else { None };
-        let id = self.take_id(request, budget, store).await?;
-        drop(id_turn);
+        let id = self.id_queue.take_id(request, budget, store).await?;
 
         let mut turn = None;
         if let Some(queue) = self.election_queue.as_ref().filter(|_| budget.may_wait()) {
@@ -246,51 +239,6 @@ impl Admission {
         Ok((id, turn))
     }
 
-    /// Steps 3 and 4: waits for the earlier requests with this id, and then for its holder. The turn keeps
-    /// later requests back until this one has taken the id.
-    ///
-    /// Returns `None` if the waiting room is full or the wait runs out. The caller then still tries to take the
-    /// id, because that step finds out whether to report a busy lock or an outage.
-    async fn wait_for_id(
-        &self,
-        key: &CandidateKey,
-        wait_end: Instant,
-    ) -> Option<Turn<CandidateKey>> {
-        let _place = self.waiting_room.try_acquire().ok()?;
-        let id_is_free = async {
-            let turn = self.id_queue.wait(key).await;
-            self.registry.wait_until_free(key).await;
-            turn
-        };
-        timeout_at(wait_end, id_is_free).await.ok()
-    }
-
-    /// Takes the id. To a single attempt, an id in use means a busy lock. But a holder of the id that is
-    /// still starting says nothing about the lock, so the attempt waits until that has a position or has left.
-    async fn take_id(
-        &self,
-        request: &CandidateRequest,
-        budget: TimeBudget,
-        store: &impl StoreProbe,
-    ) -> Result<IdGuard, CandidateError> {
-        let key = &request.key;
-        loop {
-            match self.registry.register(key, request.ticket()).await {
-                Err(CandidateError::IdInUse(_)) if request.is_single_attempt() => {}
-                result => return result,
-            }
-            // If the holder has left, or leaves before it has a position, try again.
-            let Ok(holder) = self.registry.find(key) else { continue };
-            if with_store_deadline(budget.final_deadline(), holder.wait_for_position()).await? {
-                // A valid lease shows that the lock is held. A place in a queue may date from before an outage.
-                if !holder.leads() {
-                    ensure_store_responds(store, &key.election, budget).await?;
-                }
-                return Err(CandidateError::IdInUse(key.clone()));
-            }
-        }
-    }
-
     /// Each leader calls this once per renewal interval: see [`StartLimit::on_leader_tick`].
     pub(super) fn on_leader_tick(&self, ttl: Ttl, remaining: Duration, lag: Duration) {
         self.start_limit.on_leader_tick(ttl, remaining, lag, self.registry.count());
@@ -310,21 +258,16 @@ async fn wait_for_turn(
     wait_end: Instant,
 ) -> Option<Turn<ElectionName>> {
     let mut turn = pin!(timeout_at(wait_end, queue.wait(&registration.key.election)));
-    if let Poll::Ready(turn) = poll_once(turn.as_mut()).await {
+    if let Some(turn) = turn.as_mut().now_or_never() {
         return turn.ok();
     }
     // Others are ahead of this candidate, so a request with the same id can be told that the lock is busy.
-    registration.mark_has_position();
+    registration.update(|status| status.flags.is_elected_or_queued = true);
     tokio::select! {
         biased;
         turn = turn => turn.ok(),
         () = registration.wait_for_stop(terms.process.as_ref()) => None,
     }
-}
-
-/// Runs a future until it would have to wait. If it is still pending, it can be awaited afterwards.
-async fn poll_once<F: Future>(mut future: Pin<&mut F>) -> Poll<F::Output> {
-    poll_fn(|context| Poll::Ready(future.as_mut().poll(context))).await
 }
 
 /// Takes a permit for a connection that stays open, unless the process is short of file descriptors.

@@ -6,7 +6,7 @@ use tenure_core::Moment;
 use tenure_quorum::clock;
 use tokio::time::sleep;
 
-use super::{state::Candidate, timing::POLL_INTERVAL};
+use super::{registration::Registration, state::Candidate, timing::POLL_INTERVAL};
 use crate::http::wire::JsonLinesWriter;
 
 /// How a client has stopped using its connection. Only the first two prove that its work has stopped.
@@ -33,29 +33,39 @@ pub(super) async fn wait_for_exit(
     let registration = candidate.registration();
     let work_stopped = async {
         candidate.wait_for_stop().await;
-        if registration.is_released() { ClientExit::Released } else { ClientExit::Died }
+        if registration.flags().is_released { ClientExit::Released } else { ClientExit::Died }
     };
     tokio::select! {
         biased;
         exit = work_stopped => exit,
-        () = registration.reconnect_notify.notified() => ClientExit::Reconnected,
+        () = registration.wait_until(|flags| flags.has_reconnected) => ClientExit::Reconnected,
         () = lines.wait_for_disconnect() => ClientExit::Disconnected,
-        () = registration.wait_for_crash() => ClientExit::Crashed,
+        () = wait_for_crash(registration) => ClientExit::Crashed,
         () = wait_until_checks_stop(candidate) => ClientExit::ChecksStopped,
     }
+}
+
+/// A client that has reported a crash may work until its last deadline, and will probably die before then.
+async fn wait_for_crash(registration: &Registration) {
+    registration.wait_until(|flags| flags.has_crashed).await;
+    let remaining = registration.status().promised_until.since(clock::moment());
+    sleep(remaining).await;
 }
 
 async fn wait_until_checks_stop(candidate: &Candidate) {
     let Some(hang_timeout) = candidate.terms.hang_timeout else { return pending().await };
     // A tenure with a ticket is not released, so its successor waits one more lease. To make up for that,
-    // its limit is a lease shorter, but at least half a lease. A client that was only slow can resume.
+    // the hang timeout is a lease shorter, but at least half a lease. A client that was only slow can resume.
     // With a lease of 5 s, a hang timeout of 30 s becomes 25 s, and one of 5 s becomes 2.5 s.
     let ttl = candidate.terms.ttl.get();
     let limit_with_ticket = hang_timeout.saturating_sub(ttl).max(ttl / 2);
     loop {
-        let registration = candidate.registration();
-        let limit = if registration.has_ticket() { limit_with_ticket } else { hang_timeout };
-        let Some(remaining) = limit.checked_sub(registration.time_since_check()) else { return };
+        let remaining = {
+            let status = candidate.registration().status();
+            let limit = if status.ticket.is_some() { limit_with_ticket } else { hang_timeout };
+            limit.checked_sub(clock::moment().since(status.last_check_at))
+        };
+        let Some(remaining) = remaining else { return };
         // The client may get a ticket during this sleep, so it must not exceed the shorter limit.
         sleep(remaining.min(limit_with_ticket).max(POLL_INTERVAL)).await;
     }
@@ -73,7 +83,7 @@ pub(super) async fn work_stops_before(candidate: &Candidate, deadline: Moment) -
     tokio::select! {
         biased;
         () = candidate.wait_for_stop() => true,
-        () = candidate.registration().reconnect_notify.notified() => false,
+        () = candidate.registration().wait_until(|flags| flags.has_reconnected) => false,
         () = expired => false,
     }
 }

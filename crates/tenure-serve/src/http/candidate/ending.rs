@@ -1,18 +1,19 @@
 //! The state `Ending`: decides when a tenure may be released, once its client has exited or its lease is
 //! lost. This file upholds the two invariants of `mod.rs`, in three steps:
 //!
-//! 1. [`choose_wait`] says how long to wait for the client's release or death.
+//! 1. Unless the client has released or died already, [`choose_wait`] says how long to wait for that.
 //! 2. [`wait_for_work_to_end`] waits. It gives up early if the tenure is released through another port.
 //! 3. [`choose_next_step`] says whether to release the tenure or to abandon it.
 
 use std::time::Duration;
 
 use tenure::{Leadership, Loss};
-use tenure_core::{Moment, WallTime};
+use tenure_core::WallTime;
 use tenure_quorum::clock;
 
 use super::{
     client::{self, ClientExit},
+    registration::Phase,
     request::CandidateKey,
     state::Candidate,
 };
@@ -60,12 +61,9 @@ enum Wait {
 /// which the client may not have noticed. With a ticket no deadline does, so a wait only gives a release or
 /// a death the time to arrive, and is as long as that is likely.
 fn choose_wait(reason: EndReason, has_ticket: bool, is_process_watched: bool) -> Wait {
-    use ClientExit::{ChecksStopped, Died, Disconnected, Reconnected, Released};
+    use ClientExit::{ChecksStopped, Disconnected, Reconnected};
     use EndReason::{Exit, Lost};
 
-    if matches!(reason, Exit(Released | Died)) {
-        return Wait::No;
-    }
     if !has_ticket {
         return Wait::UntilPromisedDeadline;
     }
@@ -109,45 +107,40 @@ pub(super) async fn wait_for_work_to_end(
     reason: EndReason,
 ) -> NextStep {
     let registration = candidate.registration();
-    let (promised_until, has_ticket) = (registration.start_ending(), registration.has_ticket());
-    let wait = choose_wait(reason, has_ticket, candidate.terms.process.is_some());
-    // During this wait, a client that has disconnected may resume and release its tenure at another port.
-    // It may then contend here again at once, so its id must not stay in use.
-    let may_have_moved = has_ticket && reason == EndReason::Exit(ClientExit::Disconnected);
-    let has_stopped = tokio::select! {
-        biased;
-        has_stopped = work_stops(candidate, reason, wait, promised_until) => has_stopped,
-        () = wait_for_end_in_store(leadership), if may_have_moved => return NextStep::Abandon,
+    // From now on the client gets no later deadline, and no ticket.
+    let (promised_until, has_ticket) = registration.update(|status| {
+        status.phase = Phase::Ending(leadership.lead());
+        (status.promised_until, status.ticket.is_some())
+    });
+    let has_stopped = if let EndReason::Exit(ClientExit::Released | ClientExit::Died) = reason {
+        true
+    } else {
+        let deadline = match choose_wait(reason, has_ticket, candidate.terms.process.is_some()) {
+            Wait::No => clock::moment(),
+            Wait::Briefly => promised_until.min(clock::moment() + RELEASE_GRACE),
+            Wait::UntilPromisedDeadline => promised_until,
+        };
+        // During this wait, a client that has disconnected may resume and release its tenure at another
+        // port. It may then contend here again at once, so its id must not stay in use.
+        let may_have_moved = has_ticket && reason == EndReason::Exit(ClientExit::Disconnected);
+        tokio::select! {
+            biased;
+            has_stopped = client::work_stops_before(candidate, deadline) => has_stopped,
+            () = wait_for_end_in_store(leadership), if may_have_moved => return NextStep::Abandon,
+        }
     };
 
-    let next_step = choose_next_step(reason, has_stopped, has_ticket, registration.has_crashed());
+    let has_crashed = registration.flags().has_crashed;
+    let next_step = choose_next_step(reason, has_stopped, has_ticket, has_crashed);
     if next_step == NextStep::Abandon {
         let CandidateKey { election, id } = &candidate.request.key;
         let is_frozen = reason == EndReason::Exit(ClientExit::ChecksStopped);
         let cause = if is_frozen { "froze or is unreachable" } else { "disconnected" };
         tracing::info!(%election, %id, "leader {cause}; its lease expires unless it resumes on another port");
     } else {
-        registration.finish_ending();
+        registration.update(|status| (status.phase, status.ticket) = (Phase::Waiting, None));
     }
     next_step
-}
-
-/// Whether the client has released or died by the end of the wait.
-async fn work_stops(
-    candidate: &Candidate,
-    reason: EndReason,
-    wait: Wait,
-    promised_until: Moment,
-) -> bool {
-    if matches!(reason, EndReason::Exit(ClientExit::Released | ClientExit::Died)) {
-        return true;
-    }
-    let deadline = match wait {
-        Wait::No => clock::moment(),
-        Wait::Briefly => promised_until.min(clock::moment() + RELEASE_GRACE),
-        Wait::UntilPromisedDeadline => promised_until,
-    };
-    client::work_stops_before(candidate, deadline).await
 }
 
 async fn wait_for_end_in_store(leadership: &Leadership) {

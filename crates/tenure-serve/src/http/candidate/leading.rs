@@ -9,6 +9,7 @@ use tokio::time::interval;
 use super::{
     client::{self, ClientExit},
     ending::{self, EndReason, NextStep, TenureEnd},
+    registration::Phase,
     state::Candidate,
     work_recorder::WorkRecorder,
 };
@@ -28,7 +29,7 @@ pub(super) async fn lead(
     lines: &mut JsonLinesWriter,
 ) -> (TenureEnd, NextStep) {
     let mut recorder = WorkRecorder::start(candidate, &leadership);
-    candidate.registration().start_leading(leadership.lead());
+    candidate.registration().set_phase(Phase::Leading(leadership.lead()));
 
     let end = serve_client(candidate, &leadership, lines).await;
     recorder.on_ending(end).await;
@@ -88,7 +89,7 @@ async fn wait_for_handover_request(
 ) -> HandoverCause {
     tokio::select! {
         () = leadership.handover_asked() => HandoverCause::Operator,
-        () = candidate.registration().drain_notify.notified() => HandoverCause::Shutdown,
+        () = candidate.registration().wait_until(|flags| flags.should_hand_over) => HandoverCause::Shutdown,
     }
 }
 
@@ -98,7 +99,7 @@ async fn wait_for_handover_request(
 fn send_lease_event(candidate: &Candidate, lines: &mut JsonLinesWriter, event: &str, token: Token) {
     if candidate.request.checks.is_some() {
         lines.send(&json!({ "event": event, "token": token }));
-    } else if let Some(promise) = candidate.registration().promise() {
+    } else if let Some(promise) = candidate.registration().issue_promise() {
         let deadline = uptime(promise.deadline);
         lines.send(&json!({ "event": event, "token": promise.token, "until_uptime": deadline }));
     }

@@ -4,6 +4,10 @@
 //! holds and renews the lease. The client does the work, and may act until the *deadline* that this
 //! port has promised it. It gets a later deadline with each *check*, a request on a second connection.
 //!
+//! A client asks for one of three things. A *campaign* contends until its client leaves, and may be elected
+//! many times. A *lock* is elected once, or fails after a limited wait. A *job* is a lock that must also take a
+//! *slot*, such as today's date, so that it runs only once for that slot.
+//!
 //! ```text
 //!            PUT                                                           request.rs
 //!             │
@@ -39,7 +43,7 @@
 //! that its client was promised.
 //!
 //! On a quorum, a client can ask for a *ticket*, with which it resumes its tenure at another port if
-//! this one fails. The HTTP API and its messages call it a *key*. That port may promise a later deadline.
+//! this one fails. That port may promise a later deadline. The HTTP API and its messages call a ticket a *key*.
 //!
 //! **Invariant:** once a client may have a ticket, only its release or its death releases the tenure.
 //! Otherwise this port stops renewing, and the lease expires unless another port has taken it over.
@@ -66,14 +70,16 @@ mod attempt;
 mod client;
 mod ending;
 mod error;
+mod id_queue;
 mod keyed_queue;
 mod leading;
-mod pending;
 pub(super) mod port_id;
+mod promise;
 mod reclassify;
 mod registration;
 mod registry;
 mod request;
+mod result_delivery;
 mod run_recorder;
 pub(super) mod run_result;
 pub(super) mod shutdown;
@@ -86,7 +92,7 @@ mod terms;
 mod timing;
 mod work_recorder;
 
-pub(super) use admission::{Priority, try_reserve_connection};
+pub(super) use admission::{StartPriority, try_reserve_connection};
 pub(super) use error::CandidateError;
 pub(super) use request::{CandidateKey, CandidateRequest};
 pub(super) use start::contend;

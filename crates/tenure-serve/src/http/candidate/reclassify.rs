@@ -1,17 +1,7 @@
-//! Chooses the error that makes a client do the right thing. A client skips its work on `NotElected`. On
-//! `ShuttingDown` and `StoreTimedOut` it retries, at another port if it has one.
+//! Corrects the error of a failed start where it would mislead the client.
 //!
-//! The first row that fits counts. Only the last one can fit an error of admission. A *try* is a
-//! lock or job that does not wait. One that waits keeps the error of a duplicate id, which the client libraries expect.
-//!
-//! | situation | error | becomes | why |
-//! |---|---|---|---|
-//! | the port shuts down during the campaign, and no slot was taken | any | `ShuttingDown` | the shutdown may have caused the error |
-//! | a try, while an earlier request that timed out is being withdrawn | busy, or a duplicate id | `StoreTimedOut` | that request may be the holder, and does no work |
-//! | a try by a client with only this port | a duplicate id | `NotElected` | another of its threads holds the lock |
-//!
-//! A client with several ports keeps the error of a duplicate id. The store may have refused the id because
-//! of its own request to another port, which would not mean that the lock is busy.
+//! On `NotElected` a client skips its work, because somebody else is doing it. On `ShuttingDown` and
+//! `StoreTimedOut` it retries, at another port if it has one.
 
 use std::time::Duration;
 
@@ -21,7 +11,6 @@ use super::{error::CandidateError, request::CandidateRequest};
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Circumstances {
     pub(super) is_shutting_down: bool,
-    /// `ShuttingDown` promises the client that no slot was taken, so this rules it out.
     pub(super) may_have_taken_slot: bool,
     /// An earlier request for this election had timed out, and was still being withdrawn when this
     /// campaign began.
@@ -33,18 +22,24 @@ pub(super) fn reclassify(
     request: &CandidateRequest,
     circumstances: Circumstances,
 ) -> CandidateError {
-    let Circumstances { is_shutting_down, may_have_taken_slot, has_pending_withdrawal } =
-        circumstances;
-    let is_try = request.wait() == Some(Duration::ZERO);
-    let is_busy = error.is_duplicate() || matches!(error, CandidateError::NotElected(_));
-    if is_shutting_down && !may_have_taken_slot {
-        CandidateError::ShuttingDown
-    } else if is_try && is_busy && has_pending_withdrawal {
+    // The shutdown may have caused the error. But `ShuttingDown` also promises that no slot was taken.
+    if circumstances.is_shutting_down && !circumstances.may_have_taken_slot {
+        return CandidateError::ShuttingDown;
+    }
+    // The rest concerns only a lock or job that does not wait, and has found the election or its id in use.
+    let is_in_use = error.is_duplicate() || matches!(error, CandidateError::NotElected(_));
+    if request.wait() != Some(Duration::ZERO) || !is_in_use {
+        return error;
+    }
+    if circumstances.has_pending_withdrawal {
+        // The holder may be that earlier request, which does no work. So this client must not skip its own.
         CandidateError::StoreTimedOut
-    } else if is_try && error.is_duplicate() && !request.fails_over() {
-        CandidateError::NotElected(request.key.clone())
-    } else {
+    } else if request.fails_over() {
+        // A duplicate id may be this client's own request to another port, so it does not show a busy lock.
         error
+    } else {
+        // A client with only this port finds its id in use because another of its threads holds the lock.
+        CandidateError::NotElected(request.key.clone())
     }
 }
 

@@ -40,7 +40,7 @@ pub(super) struct IdGuard {
 impl Drop for IdGuard {
     fn drop(&mut self) {
         self.registry.registrations.lock().remove(&self.registration.key);
-        self.registration.mark_unregistered();
+        self.registration.update(|status| status.flags.has_left = true);
     }
 }
 
@@ -67,11 +67,11 @@ impl Registry {
                     return Ok(IdGuard { registry: Arc::clone(self), registration });
                 };
                 // A client that resumes its tenure on a new connection ends its old one.
-                let is_same_client = ticket.is_some_and(|ticket| holder.has_this_ticket(ticket));
+                let is_same_client = ticket.is_some() && holder.status().ticket == ticket;
                 if is_same_client {
-                    holder.reconnect_notify.notify_one();
+                    holder.update(|status| status.flags.has_reconnected = true);
                 }
-                is_same_client || holder.is_leaving()
+                is_same_client || holder.status().is_released_or_leaving()
             };
             let limit = if is_holder_leaving { LEAVING_HOLDER_WAIT } else { ACTIVE_HOLDER_WAIT };
             if started_at.elapsed() >= limit {
@@ -86,7 +86,7 @@ impl Registry {
         let mut is_closed = self.is_closed.subscribe();
         while let Ok(holder) = self.find(key) {
             tokio::select! {
-                () = holder.wait_until_unregistered() => {}
+                () = holder.wait_until_left() => {}
                 _ = is_closed.wait_for(|is_closed| *is_closed) => return,
             }
         }
@@ -118,7 +118,9 @@ impl Registry {
     /// The tenures of connected clients.
     pub(crate) fn held_tenures(&self) -> Vec<OwnTenure> {
         let registrations = self.registrations.lock();
-        registrations.values().filter_map(|registration| registration.held_tenure()).collect()
+        let tenure =
+            |it: &Registration| OwnTenure::of(it.key.id.as_str(), it.status().active_lead()?);
+        registrations.values().filter_map(|registration| tenure(registration)).collect()
     }
 }
 
@@ -138,6 +140,6 @@ mod tests {
             drop(previous);
         };
         let (next, ()) = tokio::join!(registry.register(&key, None), leaves);
-        assert!(!next.unwrap().registration.is_released());
+        assert!(!next.unwrap().registration.flags().is_released);
     }
 }

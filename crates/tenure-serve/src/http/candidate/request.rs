@@ -101,8 +101,8 @@ pub(super) struct SlotRequest {
     /// Some schedulers do not tell a job its tick. The job then gives a range of slots, from this one to
     /// `name`, and skips if a rival has taken any of them. It comes from the parameter `slot_since`.
     pub(super) earliest: Option<Value>,
-    /// An exception to that: a slot that was taken before this time was for an earlier tick. The parameter
-    /// `slot_since_ms` gives it as an age in milliseconds, because the client's clock may differ from ours.
+    /// A slot in that range is ignored if it was taken before this time, because it was for an earlier tick.
+    /// The client's clock may differ from ours, so the parameter `slot_since_ms` gives it as an age.
     pub(super) tick_after: Option<WallTime>,
     /// The wait ends as soon as another candidate has taken the slot.
     pub(super) skips_if_taken: bool,

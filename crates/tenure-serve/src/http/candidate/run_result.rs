@@ -61,47 +61,60 @@ pub(crate) fn read_result(
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct JobOptions {
     /// When the job becomes overdue, counted from its last success.
-    pub(super) deadline: Deadline,
-    /// The time from this run's tick to the next one. It sets the deadline if the client gave none.
-    pub(super) next_run: Option<Duration>,
+    overdue_after: Deadline,
+    /// The time from this run's tick to the next one, if the client has given no `overdue_after`.
+    next_run: Option<Duration>,
     /// If false, the run is recorded only if the election is a job already.
     pub(crate) creates_job: bool,
 }
 
 impl JobOptions {
     pub(crate) fn parse(target: &RequestTarget) -> Result<Self, Problem> {
-        let deadline = match target.value("expect_every_ms")? {
+        let overdue_after = match target.value("expect_every_ms")? {
             None => Deadline::Unchanged,
             Some(0) => Deadline::Never,
             Some(millis) => Deadline::Every(Duration::from_millis(millis)),
         };
         let next_run = target.value("next_run_ms")?.map(Duration::from_millis);
         Ok(Self {
-            deadline,
-            next_run: next_run.filter(|_| deadline == Deadline::Unchanged),
+            overdue_after,
+            next_run: next_run.filter(|_| overdue_after == Deadline::Unchanged),
             creates_job: target.value("create_job")?.unwrap_or(true),
         })
     }
 
-    /// The job's deadline after a run that succeeded, and took this long. With `next_run`, it is the time until
-    /// the next tick, plus a margin for that run.
-    pub(super) fn deadline_after(self, duration: Duration) -> Deadline {
-        self.next_run.map_or(self.deadline, |interval| Deadline::for_next_tick(interval, duration))
+    /// Whether the report of a start depends on the job being in the store.
+    pub(super) fn start_depends_on_job(self) -> bool {
+        !self.creates_job || self.next_run.is_some()
     }
 
-    /// The report of a run that has ended. A deadline that the client has named is always sent. One that is
-    /// derived from `next_run` is sent only with a success, because it counts from the last success.
+    /// The report of a run that starts. Normally `next_run` counts only after a success. But a new job has had
+    /// none, so its first run could hang without ever becoming overdue.
+    pub(super) fn start_report(self, run: Run, is_new_job: bool) -> WorkReport {
+        let deadline =
+            if is_new_job { self.until_next_run(Duration::ZERO) } else { self.overdue_after };
+        WorkReport::JobRun { run, deadline }
+    }
+
+    /// The report of a run that has ended. `next_run` counts only after a success.
     ///
-    /// Suppose that a weekday job succeeded on Friday, which set a deadline of three days. If a failure on
-    /// Monday set that to one day, the job would seem to have been overdue since Saturday.
+    /// Suppose that a weekday job succeeded on Friday, with its next run in three days. If a failure on Monday
+    /// changed that to one day, the job would seem to have been overdue since Saturday.
     pub(crate) fn end_report(self, run: Run, result: ReportedResult, at: WallTime) -> WorkReport {
         if result == ReportedResult::Failed {
             let run = run.finish(RunResult::Failed(None), at);
-            return WorkReport::JobRun { run, deadline: self.deadline };
+            return WorkReport::JobRun { run, deadline: self.overdue_after };
         }
         let mut run = run.finish(RunResult::Succeeded, at);
         run.reason = (result == ReportedResult::Unknown).then_some(RunReason::OutcomeUnknown);
-        WorkReport::JobRun { deadline: self.deadline_after(at.since(run.started)), run }
+        WorkReport::JobRun { deadline: self.until_next_run(at.since(run.started)), run }
+    }
+
+    /// The time until the next tick, plus a margin for a run of this duration. Without `next_run`, it is
+    /// `overdue_after`.
+    fn until_next_run(self, duration: Duration) -> Deadline {
+        let Some(interval) = self.next_run else { return self.overdue_after };
+        Deadline::for_next_tick(interval, duration)
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::{
+    registration::Status,
     registry::Registry,
     timing::{POLL_INTERVAL, WITHDRAW_TIMEOUT},
 };
@@ -21,11 +22,7 @@ const RESPONSE_GRACE: Duration = Duration::from_millis(100);
 /// the store to confirm its withdrawal.
 pub(crate) async fn withdraw_waiting(registry: &Registry) {
     registry.close();
-    loop {
-        release_waiting(registry);
-        if !is_any_pending(registry) {
-            return;
-        }
+    while release_waiting(registry) {
         sleep(POLL_INTERVAL).await;
     }
 }
@@ -40,14 +37,16 @@ pub(crate) async fn drain(registry: &Registry, even_if_resumable: bool) {
     while Instant::now() < deadline {
         let mut has_leaders = false;
         for candidate in registry.all() {
-            if let Some(lease) = candidate.ask_to_hand_over(even_if_resumable) {
+            if let Some(lease) =
+                candidate.update(|status| ask_to_hand_over(status, even_if_resumable))
+            {
                 deadline = deadline.max(started_at + lease.min(MAX_DRAIN_TIME));
                 has_leaders = true;
             }
         }
         had_leaders |= has_leaders;
-        release_waiting(registry);
-        if !has_leaders && !is_any_pending(registry) {
+        let is_any_pending = release_waiting(registry);
+        if !has_leaders && !is_any_pending {
             break;
         }
         sleep(POLL_INTERVAL).await;
@@ -57,13 +56,27 @@ pub(crate) async fn drain(registry: &Registry, even_if_resumable: bool) {
     }
 }
 
-fn release_waiting(registry: &Registry) {
-    registry.all().iter().for_each(|candidate| candidate.release_if_waiting());
+/// Returns the length of the lease, or `None` if this candidate is not asked.
+fn ask_to_hand_over(status: &mut Status, even_if_resumable: bool) -> Option<Duration> {
+    let is_resumable = status.wants_ticket || status.ticket.is_some();
+    let lease = status.lead().filter(|_| even_if_resumable || !is_resumable)?.ttl();
+    status.flags.should_hand_over = true;
+    Some(lease)
 }
 
-/// Whether any candidate is still leaving, or taking its slot.
-fn is_any_pending(registry: &Registry) -> bool {
-    registry.all().iter().any(|candidate| candidate.delays_shutdown())
+/// Releases the candidates that only wait. Returns whether any candidate has yet to leave, or is taking its slot.
+fn release_waiting(registry: &Registry) -> bool {
+    let mut is_any_pending = false;
+    for candidate in registry.all() {
+        is_any_pending |= candidate.update(|status| {
+            // One that has a ticket is resuming a tenure, so its work is running.
+            if status.lead().is_none() && status.ticket.is_none() && !status.is_taking_slot() {
+                status.flags.is_released = true;
+            }
+            status.is_released_or_leaving() || status.is_taking_slot()
+        });
+    }
+    is_any_pending
 }
 
 #[cfg(test)]
@@ -71,7 +84,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::http::candidate::CandidateKey;
+    use crate::http::candidate::{CandidateKey, slot};
 
     #[tokio::test(start_paused = true)]
     async fn shutdown_waits_for_a_slot_that_is_being_taken_and_allows_no_new_one() {
@@ -79,9 +92,9 @@ mod tests {
         let key = |id| CandidateKey::parse("jobs", id).unwrap();
         let taking = registry.register(&key("a"), None).await.unwrap();
         let waiting = registry.register(&key("b"), None).await.unwrap();
-        assert!(taking.registration.start_taking_slot());
+        assert!(slot::begin(&taking.registration));
         assert!(tokio::time::timeout(Duration::ZERO, withdraw_waiting(&registry)).await.is_err());
-        assert!(!taking.registration.is_released());
-        assert!(!waiting.registration.start_taking_slot());
+        assert!(!taking.registration.flags().is_released);
+        assert!(!slot::begin(&waiting.registration));
     }
 }

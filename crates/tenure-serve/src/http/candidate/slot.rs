@@ -5,16 +5,16 @@
 //!
 //! Most jobs name their slot, and that is all. But some schedulers call a handler late, and do not tell it
 //! for which tick. Two hosts would then name different slots for one tick, and both would run. So such a
-//! client gives a range, and takes both of its ends. For a tick at 09:00:00:
+//! client gives the range of slots in which its tick must lie. It takes the earliest slot first, which the
+//! store refuses if a rival has taken any slot since. For a tick at 09:00:00:
 //!
 //! | host | called at | its range | takes the earliest | takes the latest | result |
 //! |---|---|---|---|---|---|
-//! | a | 09:00:00 | only 09:00:00 | | 09:00:00: taken | runs |
-//! | b | 09:00:02 | 08:59:59 to 09:00:02 | 08:59:59: refused, as 09:00:00 is recorded | | skips |
+//! | a | 09:00:00 | 08:59:57 to 09:00:00 | 08:59:57: taken | 09:00:00: taken | runs |
+//! | b | 09:00:02 | 08:59:59 to 09:00:02 | 08:59:59: refused | | skips |
 //!
-//! A wide range can also reach back to the slot of the *previous* tick. If the job runs every two seconds, and
-//! nobody has run 09:00:02 yet, host b must not skip it. So the client may also say that its tick came after
-//! 09:00:01. The slot 09:00:00 was taken before then, so it is no obstacle, and b goes on to take 09:00:02.
+//! With a job that runs every few seconds, a range can also include the slot of the previous tick. So the client
+//! may give a time after which its own tick came. A slot that was taken before that time is ignored.
 
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     error::CandidateError,
+    registration::{Phase, Registration},
     request::SlotRequest,
     run_result::{find_run, granted_at},
     state::Candidate,
@@ -44,7 +45,7 @@ pub(super) async fn take(
     slot: &SlotRequest,
 ) -> Result<(), CandidateError> {
     wait_for_time_to_start(leadership.ttl(), || leadership.remaining()).await?;
-    if !candidate.registration().start_taking_slot() {
+    if !begin(candidate.registration()) {
         return Err(CandidateError::NotElected(candidate.request.key.clone()));
     }
     if let Some(earliest) = &slot.earliest
@@ -57,6 +58,16 @@ pub(super) async fn take(
         }
     }
     try_take(leadership, &slot.name).await?.map_err(|obstacle| refusal(&slot.name, obstacle))
+}
+
+/// Keeps a shutdown from releasing the candidate. Returns false if it has been released already.
+pub(super) fn begin(registration: &Registration) -> bool {
+    registration.update(|status| {
+        if !status.flags.is_released {
+            status.phase = Phase::TakingSlot;
+        }
+        !status.flags.is_released
+    })
 }
 
 /// Returns the refusal as soon as another candidate has taken the slot.

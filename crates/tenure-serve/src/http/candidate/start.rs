@@ -11,6 +11,7 @@ use super::{
     attempt,
     error::CandidateError,
     reclassify::{Circumstances, reclassify},
+    registration::Phase,
     request::{CandidateRequest, Purpose},
     state::{Candidate, Candidates},
     task,
@@ -44,16 +45,18 @@ pub(crate) async fn contend(
     let (campaign, leadership) = started.map_err(|error| {
         let circumstances = Circumstances {
             is_shutting_down: candidate.shared.registry.ensure_open().is_err(),
-            may_have_taken_slot: candidate.registration().is_taking_slot(),
+            may_have_taken_slot: candidate.registration().status().is_taking_slot(),
             has_pending_withdrawal,
         };
         reclassify(error, &candidate.request, circumstances)
     })?;
 
-    let wants_ticket = candidate.request.checks.is_some_and(|checks| checks.wants_ticket);
-    candidate
-        .registration()
-        .start_response(leadership.as_ref().map(Leadership::lead), wants_ticket);
+    candidate.registration().update(|status| {
+        status.phase = leadership.as_ref().map_or(Phase::Waiting, |it| Phase::Leading(it.lead()));
+        status.wants_ticket = candidate.request.checks.is_some_and(|checks| checks.wants_ticket);
+        // The client could not send a check before its response started, so its silence counts from here.
+        status.last_check_at = clock::moment();
+    });
     let (lines, response) = JsonLinesWriter::new();
     tokio::spawn(task::run(candidate, campaign, leadership, lines, received_at));
     Ok(response)
@@ -110,7 +113,7 @@ async fn wait_until_started(
         return Err(CandidateError::StoreTimedOut);
     };
     let leadership = response?;
-    candidate.registration().mark_has_position();
+    candidate.registration().update(|status| status.flags.is_elected_or_queued = true);
 
     match candidate.request.purpose {
         Purpose::Campaign { ticket, .. } => {

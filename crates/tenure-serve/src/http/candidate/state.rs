@@ -1,18 +1,22 @@
 //! What all candidates of a port share, and what each one owns.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+};
 
-use tenure::Elector;
+use parking_lot::Mutex;
+use tenure::{Campaign, ElectionName, Elector};
 
 use super::{
     admission::{Admission, AdmissionGuard, Limits},
-    pending::{PendingResults, PendingWithdrawals},
     registration::Registration,
     registry::Registry,
     request::CandidateRequest,
+    result_delivery::PendingResults,
     terms::Terms,
 };
-use crate::http::store::{ElectorClaim, Store};
+use crate::http::store::{ElectorClaim, STORE_TIMEOUT, Store};
 
 /// The candidates of one port.
 #[derive(Debug)]
@@ -35,6 +39,33 @@ impl Candidates {
             pending_results: PendingResults::default(),
             pending_withdrawals: PendingWithdrawals::default(),
         }
+    }
+}
+
+/// For each election, the number of campaigns whose request has timed out, and whose withdrawal the store
+/// has not confirmed yet.
+#[derive(Debug, Default)]
+pub(super) struct PendingWithdrawals(Arc<Mutex<BTreeMap<ElectionName, usize>>>);
+
+impl PendingWithdrawals {
+    /// Withdraws the campaign in the background, and keeps its elector open until then.
+    pub(super) fn spawn(&self, campaign: Campaign, elector: Elector) {
+        let (counts, election) = (Arc::clone(&self.0), campaign.election().clone());
+        *counts.lock().entry(election.clone()).or_default() += 1;
+        tokio::spawn(async move {
+            campaign.withdraw(STORE_TIMEOUT).await;
+            drop(elector);
+            if let Entry::Occupied(mut count) = counts.lock().entry(election) {
+                *count.get_mut() -= 1;
+                if *count.get() == 0 {
+                    count.remove();
+                }
+            }
+        });
+    }
+
+    pub(super) fn contains(&self, election: &ElectionName) -> bool {
+        self.0.lock().contains_key(election)
     }
 }
 

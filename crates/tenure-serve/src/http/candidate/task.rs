@@ -10,7 +10,8 @@ use tenure_quorum::transport::this_host;
 use tokio::time::{Instant, interval, sleep, timeout};
 
 use super::{
-    client, ending::NextStep, leading, port_id, state::Candidate, timing::WITHDRAW_TIMEOUT,
+    client, ending::NextStep, leading, port_id, registration::Phase, state::Candidate,
+    timing::WITHDRAW_TIMEOUT,
 };
 use crate::{
     http::wire::{JsonLinesWriter, KEEPALIVE_INTERVAL},
@@ -51,7 +52,7 @@ pub(super) async fn run(
     let departure = wait_and_lead(&candidate, &mut campaign, leadership, &mut lines).await;
 
     // A client that contends again from now on waits for the id, instead of being refused as a duplicate.
-    candidate.registration().start_leaving();
+    candidate.registration().set_phase(Phase::Leaving);
     if !departure.is_abandoned {
         campaign.withdraw(WITHDRAW_TIMEOUT).await;
         // The next caller is woken when the id becomes free, so the vacancy has to exist before then.
@@ -111,7 +112,7 @@ fn first_line(candidate: &Candidate, campaign: &Campaign, received_at: Moment) -
         "ttl_ms": millis(terms.ttl.get()), "hang_ms": terms.hang_timeout.map(millis), "ends": ends,
         "position": campaign.position(), "boot": this_host().boot, "port": port_id::get() });
     if request.checks.is_some_and(|checks| checks.wants_first_promise)
-        && let Some(promise) = candidate.registration().promise()
+        && let Some(promise) = candidate.registration().issue_promise()
     {
         promise.add_to(&mut line, received_at, candidate.shared.store.drift);
     }
@@ -157,7 +158,7 @@ async fn wait_for_outage(candidate: &Candidate) {
     }
 }
 
-/// Waits while the election is vacant and has a standby.
+/// Waits while the election is vacant and has a standby. The store lists both in its `marks`.
 async fn wait_for_successor(candidate: &Candidate) {
     let election = &candidate.request.key.election;
     while let Ok([marks]) = candidate.elector.marks(vec![election.clone()]).await.as_deref()

@@ -8,8 +8,8 @@
 //! | a service | it vanishes without that report | its leader has vanished, unless the lease was lost or abandoned |
 //! | a service | in any other way, including by missing checks | nothing |
 //!
-//! A client *vanishes* if it dies, disconnects or lingers after a crash without a release, and no operator had asked it to stop. One that
-//! only stops checking, because it is frozen or cut off, does not count: it may be healthy, and just be slow.
+//! A client *vanishes* if it dies, disconnects or lingers after a crash, without a release and without an
+//! operator's request to stop. One that only stops checking does not count: it may be healthy, and just be slow.
 
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ impl<'a> WorkRecorder<'a> {
         let work = if is_service {
             Work::Service(ServiceRecorder::start(elector, lead.clone(), is_service), lead)
         } else {
-            Work::Run(RunRecorder::start(lead, request, elector).into())
+            Work::Run(RunRecorder::start(elector.clone(), lead, request).into())
         };
         Self { candidate, work }
     }
@@ -59,7 +59,7 @@ impl<'a> WorkRecorder<'a> {
     /// which is not called for a tenure that is abandoned.
     pub(super) async fn on_ending(&mut self, end: TenureEnd) {
         if let Work::Service(service, _) = &mut self.work
-            && self.candidate.registration().has_crashed()
+            && self.candidate.registration().flags().has_crashed
             && has_vanished(self.candidate, end)
         {
             service.finish(ServiceEnd::Failed).await;
@@ -69,18 +69,16 @@ impl<'a> WorkRecorder<'a> {
 
     /// Call this once the work has stopped, and before the release.
     pub(super) async fn finish(self, end: TenureEnd) {
-        let Candidate { elector, request, shared, .. } = self.candidate;
-        match (self.work, self.candidate.registration().take_result()) {
-            (Work::Run(run), Some(result)) => {
-                run.finish(result, elector, &shared.pending_results).await;
-            }
+        let Candidate { request, shared, .. } = self.candidate;
+        let result = self.candidate.registration().status().result;
+        match (self.work, result) {
+            (Work::Run(run), Some(result)) => run.finish(result, &shared.pending_results).await,
             (Work::Service(mut service, lead), result) => {
                 // This is asked only now, because a release may have arrived after the connection closed.
                 let has_vanished = has_vanished(self.candidate, end);
-                // Without a result this writes nothing, and only ends the recorder's task.
-                service
-                    .finish(result.map_or(ServiceEnd::Stopped, ReportedResult::service_end))
-                    .await;
+                // `Stopped` is not recorded. It only ends the recorder's task.
+                let service_end = result.map_or(ServiceEnd::Stopped, ReportedResult::service_end);
+                service.finish(service_end).await;
                 // Without a valid lease, the client may have left because the store was down.
                 if has_vanished && lead.check().is_ok() {
                     let failure =
@@ -99,5 +97,5 @@ fn has_vanished(candidate: &Candidate, end: TenureEnd) -> bool {
     use ClientExit::{Crashed, Died, Disconnected};
     matches!(end.reason, EndReason::Exit(Died | Disconnected | Crashed))
         && !end.by_operator
-        && !candidate.registration().is_released()
+        && !candidate.registration().flags().is_released
 }

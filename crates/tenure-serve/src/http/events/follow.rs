@@ -139,8 +139,8 @@ fn known_except<'a>(
     others.map(|(name, last)| (name.clone(), *last)).collect()
 }
 
-/// An unknown or deleted election has no revision, so its observation would be dropped as outdated. This
-/// gives it at least the revision of the state that it replaces.
+/// An unknown or deleted election has no revision, so [`poll_store`] would drop its observation as
+/// outdated. This gives it at least the revision of the state that it replaces.
 fn replacing(election: ElectionName, last: LastView, observation: Observation) -> ElectionSummary {
     let revision = last.revision.max(observation.revision);
     lease_only_summary(election, Observation { revision, ..observation })

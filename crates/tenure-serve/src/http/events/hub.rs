@@ -50,8 +50,8 @@ impl EventHub {
         })
     }
 
-    /// An external store has no events, so a higher token counts as one change.
-    pub(crate) fn infer_leader_change(&self, election: &ElectionName, observation: &Observation) {
+    /// Notes who leads on an external store. That has no events, so a higher token counts as one change of leader.
+    pub(crate) fn record_observation(&self, election: &ElectionName, observation: &Observation) {
         self.last_leaders.record(election, &observation.view);
         let has_changed = self.log.lock().record_token(election, observation);
         if has_changed {
@@ -68,7 +68,7 @@ impl EventHub {
     pub(super) fn on_push(&self, push: &Arc<Push>) {
         self.metrics.count_events(&push.events);
         if is_from_external_store(push.candidates) {
-            self.infer_leader_change(&push.election, &push.sighting);
+            self.record_observation(&push.election, &push.sighting);
         } else {
             self.last_leaders.record(&push.election, &push.sighting.view);
         }

@@ -24,7 +24,6 @@ const MAX_OPERATOR_EVENTS: usize = 256;
 /// Maximum number of events in one chunk of a response, which limits what a stalled client holds.
 const MAX_EVENTS_PER_CHUNK: usize = 64;
 
-/// One event in the log.
 #[derive(Debug)]
 struct LogEntry {
     push: Arc<Push>,
@@ -118,8 +117,7 @@ impl EventLog {
         self.entries.push_back(entry);
     }
 
-    /// An external store sends no events, so the metrics count a change of leader whenever the token rises.
-    /// This records the token, and returns whether it has risen.
+    /// Records the leader's token, and returns whether it is higher than the earlier ones of this election.
     pub(super) fn record_token(
         &mut self,
         election: &ElectionName,
@@ -143,9 +141,9 @@ impl EventLog {
         }
     }
 
-    /// Records that a stream has sent this election from an external store, so that it is not reported
-    /// as new.
-    pub(super) fn mark_sent(&mut self, summary: &ElectionSummary) {
+    /// Adds an election of an external store that a stream has just sent. Otherwise the next poll would report
+    /// it again as new, and could not tell whether its leader has changed.
+    pub(super) fn insert_if_absent(&mut self, summary: &ElectionSummary) {
         if is_from_external_store(summary.candidates)
             && !self.last_views.contains(&summary.election)
         {
@@ -258,7 +256,7 @@ mod tests {
         // This election was already sent to a reader.
         let Push { election, sighting: observation, .. } =
             Arc::unwrap_or_clone(vacant_push("old", 1));
-        log.mark_sent(&lease_only_summary(election, observation));
+        log.insert_if_absent(&lease_only_summary(election, observation));
         for _ in 0..2 {
             log.apply(&vacant_push("old", 1));
             log.apply(&vacant_push("new", 2));

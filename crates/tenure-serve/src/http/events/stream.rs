@@ -11,7 +11,11 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-use super::{follow::RETRY_DELAY, hub::EventHub, log::summary_to_push};
+use super::{
+    follow::RETRY_DELAY,
+    hub::EventHub,
+    log::{is_from_external_store, summary_to_push},
+};
 use crate::{
     http::wire::{KEEPALIVE_INTERVAL, render},
     json::with,
@@ -115,7 +119,7 @@ impl EventStream {
                 // Do not track an election requested by name: a client can name anything, and
                 // entries are never removed.
                 if self.filter.election.is_none() {
-                    self.hub.log.lock().mark_sent(&summary);
+                    self.hub.log.lock().insert_if_absent(&summary);
                 }
                 let _ = write!(text, "data: {}\n\n", snapshot_event(summary));
                 if text.len() > SNAPSHOT_CHUNK_SIZE {
@@ -148,7 +152,7 @@ impl EventStream {
 }
 
 fn snapshot_event(summary: ElectionSummary) -> Value {
-    let paused = render::known_candidate_count(summary.candidates).map(|_| summary.paused);
+    let paused = (!is_from_external_store(summary.candidates)).then_some(summary.paused);
     let event = render::snapshot(&summary_to_push(summary), "now", clock::wall_time());
     with(event, json!({ "paused": paused }))
 }

@@ -1,27 +1,20 @@
 //! Serves one connection, with optional TLS and with timeouts for idle and slow clients.
 
-use std::{
-    convert::Infallible,
-    io::{self, IoSlice},
-    net::SocketAddr,
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{convert::Infallible, net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
 
 use hyper::{Request, body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustix::net::sockopt;
 use tenure_quorum::tls::Certificate;
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncWrite},
     net::TcpStream,
-    time::{Instant, Sleep, timeout},
+    time::timeout,
 };
+use tokio_io_timeout::TimeoutWriter;
 use tokio_rustls::TlsAcceptor;
 
-use super::connection_limit::{ConnectionPermit, TrackedBody};
+use super::connection_limit::ConnectionPermit;
 use crate::{
     accept::serve_http1,
     http::{
@@ -81,8 +74,7 @@ async fn handle(
     let is_private = listener_state.is_private;
     let caller = Caller { peer, local, has_client_cert: false, is_private };
     let Some(certificates) = &listener_state.certificates else {
-        return serve_http(WriteTimeoutStream::new(stream), caller, None, listener_state, permit)
-            .await;
+        return serve_http(with_write_timeout(stream), caller, None, listener_state, permit).await;
     };
     let mut first_byte = [0];
     match timeout(READ_TIMEOUT, stream.peek(&mut first_byte)).await {
@@ -100,7 +92,7 @@ async fn handle(
     }
     let mut config = (*certificates.current()).clone();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    let handshake = TlsAcceptor::from(Arc::new(config)).accept(WriteTimeoutStream::new(stream));
+    let handshake = TlsAcceptor::from(Arc::new(config)).accept(with_write_timeout(stream));
     if let Ok(Ok(stream)) = timeout(READ_TIMEOUT, handshake).await {
         // The handshake has already rejected untrusted certificates.
         let der = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
@@ -133,7 +125,7 @@ async fn serve_http(
             if !response.status().is_success() {
                 active.mark_refused();
             }
-            Ok(response.map(|body| TrackedBody::new(body, active)))
+            Ok(response.map(|body| body.holding(active)))
         }
     })
     .await;
@@ -159,7 +151,7 @@ async fn refuse(stream: TcpStream, problem: &Problem) {
     let mut builder = http1::Builder::new();
     let builder =
         builder.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT).keep_alive(false);
-    let _ = builder.serve_connection(TokioIo::new(WriteTimeoutStream::new(stream)), service).await;
+    let _ = builder.serve_connection(TokioIo::new(with_write_timeout(stream)), service).await;
 }
 
 /// Makes the kernel detect dead peers, and limits its buffer for slow ones.
@@ -174,73 +166,35 @@ fn set_socket_options(stream: &TcpStream) -> rustix::io::Result<()> {
     )
 }
 
-/// A stream whose writes fail when the peer stops reading for too long.
-struct WriteTimeoutStream {
-    stream: TcpStream,
-    /// Runs while a write is blocked.
-    timer: Option<Pin<Box<Sleep>>>,
+/// Makes a write fail when the peer has stopped reading for too long.
+fn with_write_timeout(stream: TcpStream) -> Pin<Box<TimeoutWriter<TcpStream>>> {
+    let mut stream = TimeoutWriter::new(stream);
+    stream.set_timeout(Some(WRITE_TIMEOUT));
+    Box::pin(stream)
 }
 
-impl WriteTimeoutStream {
-    fn new(stream: TcpStream) -> Self {
-        Self { stream, timer: None }
-    }
+#[cfg(test)]
+mod tests {
+    use tokio::{io::AsyncWriteExt, net::TcpListener, time::Instant};
 
-    fn apply_timeout<T>(
-        &mut self,
-        context: &mut Context<'_>,
-        write_result: Poll<io::Result<T>>,
-    ) -> Poll<io::Result<T>> {
-        if write_result.is_ready() {
-            self.timer = None;
-            return write_result;
-        }
-        let start_timer = || Box::pin(tokio::time::sleep_until(Instant::now() + WRITE_TIMEOUT));
-        match self.timer.get_or_insert_with(start_timer).as_mut().poll(context) {
-            Poll::Ready(()) => Poll::Ready(Err(io::ErrorKind::TimedOut.into())),
-            Poll::Pending => Poll::Pending,
-        }
-    }
-}
+    use super::*;
 
-impl AsyncRead for WriteTimeoutStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, buffer)
-    }
-}
-
-impl AsyncWrite for WriteTimeoutStream {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let write_result = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.apply_timeout(context, write_result)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let write_result = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
-        self.apply_timeout(context, write_result)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        true
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
+    #[tokio::test]
+    async fn write_fails_when_the_peer_has_stopped_reading() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _peer = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let mut stream = with_write_timeout(listener.accept().await.unwrap().0);
+        tokio::time::pause();
+        let (started_at, chunk) = (Instant::now(), vec![0; 1 << 20]);
+        let fill = async {
+            loop {
+                if let Err(error) = stream.write_all(&chunk).await {
+                    break error;
+                }
+            }
+        };
+        let error = timeout(100 * WRITE_TIMEOUT, fill).await.unwrap();
+        assert_eq!(error.kind(), std::io::ErrorKind::TimedOut);
+        assert!(started_at.elapsed() >= WRITE_TIMEOUT);
     }
 }

@@ -6,26 +6,19 @@
 //! progress, and refuses the new one if it has only those.
 //!
 //! The process may run out of file descriptors first. A new connection then gets a *reserved* descriptor,
-//! one of those that are kept for the node's own needs. Only a few connections may hold one.
+//! one of those that are kept for the node's own needs. Only a few connections may hold one, so they have a
+//! limit of their own.
 
-use std::{
-    collections::BTreeMap,
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
-use hyper::body::{Body as HttpBody, Frame, SizeHint};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
-
-use crate::http::wire::Body;
 
 /// Maximum number of connections on reserved descriptors. That is enough for probes, and leaves the node
 /// nearly all of its reserve.
 const MAX_RESERVED: usize = 4;
-/// A full port keeps up to a twelfth of its connections idle, because new ones count as idle. That is half
-/// of the sixth that candidates always leave to others (`api/capacity.rs`).
+/// A new connection is idle until its request is read, so a full port spares this fraction of its connections
+/// if they are idle. It must be less than the sixth that candidates leave to others (`api/capacity.rs`).
 const SPARE_DIVISOR: usize = 12;
 /// Even the smallest port must leave a few new connections the time to send their requests.
 const MIN_SPARE: usize = 4;
@@ -64,32 +57,43 @@ impl ConnectionTable {
         self.tick
     }
 
-    /// Chooses the reader to close, among those that `may_close` allows: the one that has been idle longest.
-    /// But a leader's new connection looks like an idle reader until its request is read. So while fewer than
-    /// `spare` are idle, this chooses the reader that has been active longest instead.
-    fn choose_reader(
-        &self,
-        spare: usize,
-        may_close: impl Fn(&ConnectionEntry) -> bool,
-    ) -> Option<u64> {
+    /// Makes room for a new connection on an ordinary descriptor. Returns false if there is none.
+    fn make_room(&mut self, capacity: usize) -> bool {
+        self.by_id.len() < capacity || self.close_one(capacity, |_| true)
+    }
+
+    /// The same for one on a reserved descriptor.
+    fn make_reserved_room(&mut self, capacity: usize) -> bool {
+        // This frees an ordinary descriptor, so that the next client needs no reserved one.
+        self.close_reader(capacity, |entry| !entry.is_reserved);
+        let reserved = self.by_id.values().filter(|entry| entry.is_reserved).count();
+        reserved < MAX_RESERVED || self.close_one(capacity, |entry| entry.is_reserved)
+    }
+
+    /// Closes one of the connections that `may_close` allows: a reader, or else the one that has been idle longest.
+    fn close_one(&mut self, capacity: usize, may_close: fn(&ConnectionEntry) -> bool) -> bool {
+        self.close_reader(capacity, may_close)
+            || self.close_oldest(|entry| may_close(entry) && entry.is_idle())
+    }
+
+    /// Closes the reader that has been idle longest. But a leader's new connection looks like an idle reader.
+    /// So while only a few are idle, this closes the reader that has been active longest instead.
+    fn close_reader(&mut self, capacity: usize, may_close: fn(&ConnectionEntry) -> bool) -> bool {
         let is_reader = |entry: &ConnectionEntry| may_close(entry) && !entry.is_candidate;
         let idle = self.by_id.values().filter(|entry| is_reader(entry) && entry.is_idle());
-        if idle.count() >= spare {
-            self.oldest(|entry| is_reader(entry) && entry.is_idle())
-        } else {
-            self.oldest(|entry| is_reader(entry) && !entry.is_idle())
-        }
+        let closes_idle = idle.count() >= (capacity / SPARE_DIVISOR).max(MIN_SPARE);
+        self.close_oldest(|entry| is_reader(entry) && entry.is_idle() == closes_idle)
     }
 
-    fn oldest(&self, matches: impl Fn(&ConnectionEntry) -> bool) -> Option<u64> {
+    /// Returns false if no connection matches.
+    fn close_oldest(&mut self, matches: impl Fn(&ConnectionEntry) -> bool) -> bool {
         let entries = self.by_id.iter().filter(|(_, entry)| matches(entry));
-        entries.min_by_key(|(_, entry)| entry.since_tick).map(|(id, _)| *id)
-    }
-
-    fn evict(&mut self, id: u64) {
-        if let Some(entry) = self.by_id.remove(&id) {
-            entry.evict_notify.notify_one();
-        }
+        let Some((&id, entry)) = entries.min_by_key(|(_, entry)| entry.since_tick) else {
+            return false;
+        };
+        entry.evict_notify.notify_one();
+        self.by_id.remove(&id);
+        true
     }
 }
 
@@ -104,45 +108,32 @@ impl ConnectionLimiter {
         Arc::new(Self { capacity, table: Mutex::default() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, ConnectionTable> {
-        self.table.lock()
-    }
-
     pub(super) fn is_full(&self) -> bool {
-        self.lock().by_id.len() >= self.capacity
+        self.table.lock().by_id.len() >= self.capacity
     }
 
     /// Clients keep their connections after a candidate has left. Each present candidate needs only one
     /// idle connection, for its checks, so older ones beyond their number count as those of readers.
     /// If that hits a present candidate, its next check gets a new connection.
     pub(super) fn forget_former_candidates(&self, candidates: usize) {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let entries = table.by_id.values_mut();
         let mut idle = Vec::from_iter(entries.filter(|it| it.is_candidate && it.is_idle()));
         idle.sort_unstable_by_key(|entry| entry.since_tick);
         idle.into_iter().rev().skip(candidates).for_each(|entry| entry.is_candidate = false);
     }
 
-    /// Takes a free permit, or evicts a reader, or else the connection that has been idle longest.
-    /// `None` if all connections have a candidate's request in progress.
+    /// The permit for a new connection, whose descriptor may be a reserved one. `None` if the port is full,
+    /// and no connection may be closed.
     pub(super) fn acquire(self: &Arc<Self>, is_reserved: bool) -> Option<ConnectionPermit> {
-        let mut table = self.lock();
-        let spare = (self.capacity / SPARE_DIVISOR).max(MIN_SPARE);
-        // A connection on a reserved descriptor can only replace another such connection.
-        let may_close = |entry: &ConnectionEntry| entry.is_reserved || !is_reserved;
-        // Descriptors have run out before connections, so a reader gives one back for the next client.
-        if is_reserved && let Some(id) = table.choose_reader(spare, |entry| !entry.is_reserved) {
-            table.evict(id);
-        }
-        let is_full = if is_reserved {
-            table.by_id.values().filter(|entry| entry.is_reserved).count() >= MAX_RESERVED
+        let mut table = self.table.lock();
+        let has_room = if is_reserved {
+            table.make_reserved_room(self.capacity)
         } else {
-            table.by_id.len() >= self.capacity
+            table.make_room(self.capacity)
         };
-        if is_full {
-            let idle = || table.oldest(|entry| may_close(entry) && entry.is_idle());
-            let id = table.choose_reader(spare, may_close).or_else(idle)?;
-            table.evict(id);
+        if !has_room {
+            return None;
         }
         let id = table.next_tick();
         let evict_notify = Arc::new(Notify::new());
@@ -170,7 +161,7 @@ pub(super) struct ConnectionPermit {
 impl ConnectionPermit {
     /// Marks the connection as active until the returned guard is dropped.
     pub(super) fn begin_request(&self, is_candidate: bool) -> ActiveRequest {
-        let mut table = self.limiter.lock();
+        let mut table = self.limiter.table.lock();
         let tick = table.next_tick();
         if let Some(entry) = table.by_id.get_mut(&self.id) {
             entry.active_requests += 1;
@@ -182,7 +173,7 @@ impl ConnectionPermit {
 
     /// Whether the connection has sent any request.
     pub(super) fn has_requested(&self) -> bool {
-        self.limiter.lock().by_id.get(&self.id).is_some_and(|entry| entry.has_requested)
+        self.limiter.table.lock().by_id.get(&self.id).is_some_and(|entry| entry.has_requested)
     }
 
     /// Waits until the connection is evicted.
@@ -193,7 +184,7 @@ impl ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.limiter.lock().by_id.remove(&self.id);
+        self.limiter.table.lock().by_id.remove(&self.id);
     }
 }
 
@@ -207,7 +198,7 @@ pub(super) struct ActiveRequest {
 impl ActiveRequest {
     /// Anybody can send a candidate's request, so a refused one does not protect its connection.
     pub(super) fn mark_refused(&self) {
-        if let Some(entry) = self.limiter.lock().by_id.get_mut(&self.id) {
+        if let Some(entry) = self.limiter.table.lock().by_id.get_mut(&self.id) {
             entry.is_candidate = false;
         }
     }
@@ -215,44 +206,11 @@ impl ActiveRequest {
 
 impl Drop for ActiveRequest {
     fn drop(&mut self) {
-        let mut table = self.limiter.lock();
+        let mut table = self.limiter.table.lock();
         let tick = table.next_tick();
         if let Some(entry) = table.by_id.get_mut(&self.id) {
             (entry.active_requests, entry.since_tick) = (entry.active_requests - 1, tick);
         }
-    }
-}
-
-/// A response body that keeps its request active for as long as it streams, which may be days.
-#[derive(Debug)]
-pub(super) struct TrackedBody {
-    body: Body,
-    _active: ActiveRequest,
-}
-
-impl TrackedBody {
-    pub(super) fn new(body: Body, active: ActiveRequest) -> Self {
-        Self { body, _active: active }
-    }
-}
-
-impl HttpBody for TrackedBody {
-    type Data = <Body as HttpBody>::Data;
-    type Error = <Body as HttpBody>::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Self::Data>, Self::Error>>> {
-        Pin::new(&mut self.body).poll_frame(context)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
     }
 }
 
@@ -269,7 +227,8 @@ mod tests {
         drop(permits[1].begin_request(true));
         // The second connection was active after the third was opened.
         let fourth = limiter.acquire(false).unwrap();
-        let is_evicted = |permit: &ConnectionPermit| !limiter.lock().by_id.contains_key(&permit.id);
+        let is_evicted =
+            |permit: &ConnectionPermit| !limiter.table.lock().by_id.contains_key(&permit.id);
         assert_eq!(permits.iter().map(is_evicted).collect::<Vec<_>>(), [false, false, true]);
         let active = [permits[1].begin_request(true), fourth.begin_request(true)];
         assert!(limiter.acquire(false).is_none());
@@ -281,7 +240,7 @@ mod tests {
     }
 
     fn is_open(permit: &ConnectionPermit) -> bool {
-        permit.limiter.lock().by_id.contains_key(&permit.id)
+        permit.limiter.table.lock().by_id.contains_key(&permit.id)
     }
 
     /// Regression: event streams took the connections that leaders needed for their checks.

@@ -130,7 +130,7 @@ impl ShutdownHandle {
     pub async fn close(&self, limit: std::time::Duration) {
         self.close.notify_one();
         if let Some(state) = self.state.get() {
-            state.candidates.pending_results.flush(limit).await;
+            state.candidates.pending_results.wait_until_recorded(limit).await;
         }
     }
 }
@@ -323,10 +323,11 @@ async fn accept(
             if limiter.is_full() {
                 tokio::task::yield_now().await;
             }
-        } else if !is_reserved && listener_state.certificates.is_none()
-            // A TLS handshake just to reject the client would cost more than most responses.
-            && let Ok(permit) = Arc::clone(&rejections).try_acquire_owned()
-        {
+            continue;
+        }
+        // A rejection must not keep a reserved descriptor, and is not worth a TLS handshake.
+        let may_respond = !is_reserved && listener_state.certificates.is_none();
+        if may_respond && let Ok(permit) = Arc::clone(&rejections).try_acquire_owned() {
             tokio::spawn(async move {
                 connection::reject_overloaded(stream).await;
                 drop(permit);

@@ -15,7 +15,7 @@ use tenure_quorum::{
 };
 
 use super::{
-    elector_pool::{ElectorClaim, ElectorPool},
+    elector_pool::{ELECTORS_ON_POSTGRES, ElectorClaim, ElectorPool},
     leads::Leads,
     quorum_leader::QuorumLeaderReader,
     reader::{StoreClient, StoreReader},
@@ -25,9 +25,6 @@ use crate::{http::wire::Problem, local_node};
 /// Initial and maximum delay between attempts to connect. The maximum is short, because the port is
 /// useless until it has connected.
 const CONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(2));
-/// An elector commits one statement at a time, so there is one for each connection of the pool that
-/// they share. Redis needs only one, since its requests are pipelined.
-const ELECTORS_ON_POSTGRES: usize = 4;
 
 /// How a server reaches the elections.
 #[derive(Debug)]
@@ -43,8 +40,8 @@ pub enum StoreAccess {
         certificates: Option<Files>,
         /// The node's cluster.
         cluster: ClusterId,
-        /// Whether this process restarts the node when the node stops. Such a process has other
-        /// work meanwhile.
+        /// Whether this process restarts the node when the node stops. If so, `/livez` ignores
+        /// the node.
         is_kept: bool,
     },
     /// Through any of these nodes.

@@ -25,12 +25,15 @@ use tokio::{
 use super::reader::ping_backend;
 use crate::http::wire::Problem;
 
+/// An elector commits one statement at a time, so there is one for each connection of the pool that
+/// they share. Redis needs only one, since its requests are pipelined.
+pub(super) const ELECTORS_ON_POSTGRES: usize = 4;
 /// An elector without candidates closes after one or two such intervals. That is long enough for a
 /// client that takes a lock every few seconds to find it still connected.
 const IDLE_TIME: Duration = Duration::from_secs(10);
 /// Clients that ask for another TTL each time would leave an idle elector behind with every request.
-/// This limit still keeps all electors of one TTL on PostgreSQL.
-const MAX_IDLE: usize = 4;
+/// So only as many stay as one TTL can need.
+const MAX_IDLE: usize = ELECTORS_ON_POSTGRES;
 /// An elector whose connection has failed gets no candidates for this long, so that they try another
 /// one. It reconnects by itself meanwhile.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);

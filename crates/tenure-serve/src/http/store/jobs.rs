@@ -2,7 +2,7 @@
 //!
 //! A store may have more jobs than a response should hold, and an *alerting* one, such as a failed or overdue
 //! job, must not be cut off in favour of a healthy one. So a query with a limit chooses alerting jobs first.
-//! For the metrics, those may even exceed the limit by a factor. With a limit of 1000 and a factor of 10:
+//! If they fill the page, the metrics get further pages of them. With a limit of 1000 and up to 10 pages:
 //!
 //! | the store has | the result has |
 //! |---|---|
@@ -30,32 +30,31 @@ use crate::{
 pub(crate) async fn find(
     reader: &StoreReader,
     query: &JobQuery,
-    alerting_factor: usize,
+    max_pages: usize,
 ) -> Result<Page<Assessment>, Problem> {
     let (mut jobs, is_truncated) = match reader.client()? {
-        StoreClient::Quorum(client) => read_pages(client, query.clone(), alerting_factor).await?,
+        StoreClient::Quorum(client) => read_pages(client, query.clone(), max_pages).await?,
         StoreClient::External(elector, _) => {
             let mut list = reader.overview.read(elector, &query.prefix).await?.list;
             list.retain(|entry| Some(entry.name()) > query.after.as_ref());
             (list, false)
         }
     };
-    let has_dropped = select(&mut jobs, query, alerting_factor);
+    let has_dropped = select(&mut jobs, query, max_pages);
     Ok((jobs, is_truncated || has_dropped))
 }
 
-/// A quorum returns one page of at most the limit, with alerting jobs chosen first. So a page that has a healthy
-/// job also has all remaining alerting ones. Otherwise this reads the next page, until it has
-/// `alerting_factor` times the limit.
+/// A quorum fills each page with alerting jobs first, and then sorts it by name. So a page that has a healthy
+/// job also has all remaining alerting ones, and no further page is needed.
 async fn read_pages(
     client: &Client,
     mut query: JobQuery,
-    alerting_factor: usize,
+    max_pages: usize,
 ) -> Result<Page<Assessment>, Problem> {
     let (mut jobs, mut has_more) = (Vec::new(), false);
-    for _ in 0..alerting_factor {
+    for _ in 0..max_pages {
         let (summaries, is_truncated) = client.jobs(query.clone()).await?;
-        // Later pages begin after this one's last name, and so never return the healthy jobs that it skipped.
+        // A truncated page may have skipped healthy jobs for good, so a later page does not clear this.
         has_more |= is_truncated;
         query.after = summaries.last().map(|summary| summary.election.clone());
         summaries.iter().try_for_each(ensure_current)?;
@@ -68,12 +67,12 @@ async fn read_pages(
 }
 
 /// Reduces a list of elections to its jobs, as in the table above. Returns whether it dropped a job.
-pub(crate) fn select(jobs: &mut Vec<Assessment>, query: &JobQuery, alerting_factor: usize) -> bool {
+pub(crate) fn select(jobs: &mut Vec<Assessment>, query: &JobQuery, max_pages: usize) -> bool {
     let page_len = query.limit.map_or(usize::MAX, |limit| limit as usize);
     health::retain_jobs(jobs, query.now);
     jobs.sort_by_key(|job| is_healthy(job, query));
     let alerting = jobs.partition_point(|job| !is_healthy(job, query));
-    let limit = alerting.min(page_len.saturating_mul(alerting_factor)).max(page_len);
+    let limit = alerting.min(page_len.saturating_mul(max_pages)).max(page_len);
     let has_more = jobs.len() > limit;
     jobs.truncate(limit);
     has_more

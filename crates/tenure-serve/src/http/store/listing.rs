@@ -12,11 +12,10 @@
 use tenure::{Elector, Error};
 use tenure_core::{ElectionName, backend::StoreError};
 use tenure_quorum::{clock, wire::ElectionSummary};
-use tokio::time::timeout;
 
 use super::{
-    overview::list_timed_out,
-    reader::{STORE_TIMEOUT, StoreClient, StoreReader},
+    overview::with_list_timeout,
+    reader::{StoreClient, StoreReader},
 };
 use crate::{
     health::{self, Assessment, lease_only_summary},
@@ -33,8 +32,8 @@ impl StoreReader {
         prefix: &str,
         after: Option<ElectionName>,
     ) -> Result<Page<Assessment>, Problem> {
-        // An external store keeps the work apart from the leases. If the work cannot be listed, this
-        // falls back on the leases alone.
+        // An external store keeps the work apart from the leases. If it refuses to list the work,
+        // this falls back on the leases alone. After a timeout there is no time for that.
         if let StoreClient::External(elector, _) = self.client()?
             && let Ok(list) = with_list_timeout(health::store::list(elector, prefix)).await?
         {
@@ -104,8 +103,4 @@ impl StoreReader {
 /// leader.
 fn group_complete_list(list: Vec<Assessment>) -> Vec<Assessment> {
     health::group(list, true)
-}
-
-async fn with_list_timeout<T>(request: impl Future<Output = T>) -> Result<T, Problem> {
-    timeout(STORE_TIMEOUT, request).await.map_err(|_| list_timed_out())
 }

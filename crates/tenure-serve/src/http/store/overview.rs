@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// How long a request waits for a list: as long as for any other read.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long it waits before it falls back to an earlier result. A scrape allows 3 s for its reads.
 const FALLBACK_DELAY: Duration = Duration::from_millis(2750);
 /// A read that took this long is close to that limit, so its result is kept as a fallback.
@@ -51,17 +51,6 @@ struct Latest {
     fallback: Option<(Overview, Instant)>,
 }
 
-/// How a request would read the store.
-#[derive(Debug)]
-enum Scan {
-    /// It starts the one read in the background.
-    Background(OwnedMutexGuard<()>),
-    /// Another request has started that. This one uses the fallback, or reads for itself if there is none.
-    UnderWay,
-    /// It reads for itself, and the result is not kept.
-    Private,
-}
-
 impl OverviewReader {
     /// Goes by the latest read. The first call makes one, only to learn the number of idle names.
     pub(super) async fn has_too_many_to_stream(&self, elector: &Elector) -> bool {
@@ -74,46 +63,34 @@ impl OverviewReader {
     /// The overview of the names with this prefix.
     pub(crate) async fn read(&self, elector: &Elector, prefix: &str) -> Result<Overview, Problem> {
         let fallback = self.latest.lock().fallback.clone().filter(|(_, at)| at.elapsed() < MAX_AGE);
-        let scan = self.choose_scan(elector, prefix);
         let Some((mut fallback, _)) = fallback else {
-            let read = self.read_fresh(elector, prefix, scan);
-            return timeout(TIMEOUT, read).await.map_err(|_| list_timed_out())?;
+            return with_list_timeout(self.read_fresh(elector, prefix)).await?;
         };
-        if matches!(scan, Scan::UnderWay) {
-            // The store is known to be slow, and a second scan would only slow the first one down. So this
-            // request reads nothing, and gets the fallback after the same time as any other.
+        if prefix.is_empty() && self.background.try_lock().is_err() {
+            // A second scan would only slow the first one down. The delay keeps a client that asks in a
+            // loop from doing so at full speed.
             sleep(FALLBACK_DELAY).await;
-        } else if let Ok(fresh) =
-            timeout(FALLBACK_DELAY, self.read_fresh(elector, prefix, scan)).await
-        {
+        } else if let Ok(fresh) = timeout(FALLBACK_DELAY, self.read_fresh(elector, prefix)).await {
             return fresh;
         }
         fallback.list.retain(|entry| entry.name().as_str().starts_with(prefix));
         Ok(fallback)
     }
 
-    fn choose_scan(&self, elector: &Elector, prefix: &str) -> Scan {
-        // Only a list of all names can serve other requests, and only stores with controls count idle names.
-        if !prefix.is_empty() || !elector.has_controls() {
-            return Scan::Private;
-        }
-        Arc::clone(&self.background).try_lock_owned().map_or(Scan::UnderWay, Scan::Background)
-    }
-
-    async fn read_fresh(
-        &self,
-        elector: &Elector,
-        prefix: &str,
-        scan: Scan,
-    ) -> Result<Overview, Problem> {
-        if let Scan::Background(guard) = scan {
+    async fn read_fresh(&self, elector: &Elector, prefix: &str) -> Result<Overview, Problem> {
+        // Only a list of all names can be a fallback, and only stores with controls count idle names.
+        if prefix.is_empty()
+            && elector.has_controls()
+            && let Ok(guard) = Arc::clone(&self.background).try_lock_owned()
+        {
+            // In a task, the read goes on if this request times out.
             let task = tokio::spawn(self.clone().refresh(elector.clone(), guard));
             return task.await.map_err(Problem::no_quorum)?;
         }
         health::store::overview(elector, prefix).await.map_err(Problem::no_quorum)
     }
 
-    /// The read in the background.
+    /// Reads the whole store, and keeps the result as the fallback if that was slow.
     async fn refresh(
         self,
         elector: Elector,
@@ -135,7 +112,11 @@ impl OverviewReader {
     }
 }
 
-pub(super) fn list_timed_out() -> Problem {
+pub(super) async fn with_list_timeout<T>(request: impl Future<Output = T>) -> Result<T, Problem> {
+    timeout(LIST_TIMEOUT, request).await.map_err(|_| list_timed_out())
+}
+
+fn list_timed_out() -> Problem {
     Problem {
         code: ErrorCode::SlowList,
         hint: SLOW_LIST_ADVICE.into(),

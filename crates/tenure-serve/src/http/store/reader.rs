@@ -4,7 +4,7 @@
 //! |---|---|---|---|---|
 //! | `view` | who leads | yes | yes | yes |
 //! | `assess` | also its work, and a verdict on its health | not used | yes | yes |
-//! | `brief` | also its history | yes | yes | fails |
+//! | `with_history` | also its history | yes | yes | fails |
 
 use std::{
     sync::{Arc, OnceLock},
@@ -95,11 +95,6 @@ impl StoreReader {
         }
     }
 
-    /// Fails on an external store.
-    pub(crate) fn ensure_quorum(&self) -> Result<(), Problem> {
-        self.quorum().map(drop)
-    }
-
     /// The current leader of an election.
     pub(crate) async fn view(&self, election: &ElectionName) -> Result<Observation, Problem> {
         match self.client()? {
@@ -149,15 +144,16 @@ impl StoreReader {
         Ok((Assessment::new(summary, None, clock::wall_time()), None))
     }
 
-    /// The elector, if the store is PostgreSQL or Redis. Among the external stores, only these have
-    /// controls: an operator's commands, standbys and a history.
+    /// The elector, if the store is PostgreSQL or Redis.
     pub(crate) fn elector_with_controls(&self) -> Option<&Elector> {
         let StoreClient::External(elector, _) = self.client.get()? else { return None };
         elector.has_controls().then_some(elector)
     }
 
-    /// An election's state and history. It is brief in that it leaves out a quorum's waiting candidates.
-    pub(crate) async fn brief(&self, election: &ElectionName) -> Result<ElectionDetail, Problem> {
+    pub(crate) async fn with_history(
+        &self,
+        election: &ElectionName,
+    ) -> Result<ElectionDetail, Problem> {
         let detail = match self.elector_with_controls() {
             Some(elector) => {
                 let read =

@@ -1,9 +1,10 @@
 //! The bodies of responses: complete or streamed.
 
 use std::{
+    any::Any,
     convert::Infallible,
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use hyper::{
@@ -16,11 +17,24 @@ use tokio::sync::mpsc;
 
 /// The body of every response.
 #[derive(Debug)]
-pub(crate) enum Body {
-    /// A complete body.
+pub(crate) struct Body {
+    content: Content,
+    _guard: Option<Box<dyn Any + Send>>,
+}
+
+#[derive(Debug)]
+enum Content {
+    /// `None` once it has been sent.
     Full(Option<Bytes>),
-    /// A stream that buffers at most one chunk, so the reader applies backpressure.
+    /// Buffers at most one chunk, so that a slow client slows down the sender.
     Stream(mpsc::Receiver<Bytes>),
+}
+
+impl Body {
+    /// Keeps `guard` until the response has ended, which for a stream may take days.
+    pub(crate) fn holding(self, guard: impl Any + Send) -> Self {
+        Self { _guard: Some(Box::new(guard)), ..self }
+    }
 }
 
 impl HttpBody for Body {
@@ -31,35 +45,33 @@ impl HttpBody for Body {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        match self.get_mut() {
-            Self::Full(text) => Poll::Ready(text.take().map(|text| Ok(Frame::data(text)))),
-            Self::Stream(chunks) => {
-                chunks.poll_recv(context).map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk))))
-            }
-        }
+        let chunk = match &mut self.get_mut().content {
+            Content::Full(text) => text.take(),
+            Content::Stream(chunks) => ready!(chunks.poll_recv(context)),
+        };
+        Poll::Ready(chunk.map(|chunk| Ok(Frame::data(chunk))))
     }
 
     fn is_end_stream(&self) -> bool {
-        matches!(self, Self::Full(None))
+        matches!(self.content, Content::Full(None))
     }
 
     fn size_hint(&self) -> SizeHint {
-        match self {
-            Self::Full(text) => {
+        match &self.content {
+            Content::Full(text) => {
                 SizeHint::with_exact(text.as_ref().map_or(0, |text| text.len() as u64))
             }
-            Self::Stream(_) => SizeHint::default(),
+            Content::Stream(_) => SizeHint::default(),
         }
     }
 }
 
-/// A complete response.
 pub(crate) fn full_response(
     status: StatusCode,
     content_type: &'static str,
     text: impl Into<Bytes>,
 ) -> Response<Body> {
-    response(status, content_type, Body::Full(Some(text.into())))
+    response(status, content_type, Content::Full(Some(text.into())))
 }
 
 pub(crate) fn json_response(status: StatusCode, value: &Value) -> Response<Body> {
@@ -72,14 +84,14 @@ pub(crate) fn streaming_response(
     content_type: &'static str,
 ) -> (mpsc::Sender<Bytes>, Response<Body>) {
     let (sender, chunks) = mpsc::channel(1);
-    let mut response = response(StatusCode::OK, content_type, Body::Stream(chunks));
+    let mut response = response(StatusCode::OK, content_type, Content::Stream(chunks));
     // Disable nginx's response buffering.
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
     (sender, response)
 }
 
-fn response(status: StatusCode, content_type: &'static str, body: Body) -> Response<Body> {
-    let mut response = Response::new(body);
+fn response(status: StatusCode, content_type: &'static str, content: Content) -> Response<Body> {
+    let mut response = Response::new(Body { content, _guard: None });
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));

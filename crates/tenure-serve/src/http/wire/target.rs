@@ -53,9 +53,7 @@ impl RequestTarget {
 
     /// All values of a repeatable parameter.
     pub(crate) fn all_values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        let matching =
-            move |(key, value): &'a (String, String)| (key == name).then_some(value.as_str());
-        self.params.iter().filter_map(matching)
+        self.params.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
     pub(crate) fn value<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Problem> {

@@ -1,10 +1,9 @@
-//! Adds the elections that get series of their own to a scrape, and counts all others by their view.
+//! Adds the elections that get series of their own to a scrape.
 //!
-//! A service with partitions, such as `orders`, has no election of its own. Each partition is one, such as
-//! `orders/0`, and an internal election holds their count. A list adds an entry for `orders` with the verdict on
-//! them all, and sets each partition's field `service` to that name.
+//! The metrics also count all elections by their view: led, vacant or unknown. The snapshot starts with the
+//! counts of the event hub, which these reads correct where they know better.
 
-use tenure_core::{ElectionName, View, partitions::count_name};
+use tenure_core::{ElectionName, View};
 use tenure_quorum::client::Client;
 
 use crate::{
@@ -52,7 +51,7 @@ pub(super) async fn read_quorum(
     Ok(())
 }
 
-/// Adds these elections of an external store. Fails if the store is down.
+/// Adds these elections of an external store. Fails if the store is down, so that the scrape skips its other reads.
 pub(super) async fn read_external(
     reader: &StoreReader,
     names: &[ElectionName],
@@ -71,7 +70,8 @@ pub(super) async fn read_external(
     if is_up { Ok(()) } else { Err(Problem::no_quorum("no election is known")) }
 }
 
-/// Adds the services from a list of all work in an external store, problems first.
+/// Adds the services from a list of all work in an external store, problems first. The list only counts the
+/// `idle_names`, which are all vacant.
 pub(super) fn add_services(work: &[Assessment], idle_names: usize, snapshot: &mut ScrapeSnapshot) {
     let [led, vacant, unknown] = count_views(work);
     snapshot.view_counts = [led, vacant + idle_names, unknown];
@@ -95,51 +95,8 @@ fn may_be_service(entry: &Assessment) -> bool {
     }
 }
 
-/// If a requested name is a service with partitions, replaces its entry by the verdict on them all, and adds
-/// the partitions, problems first.
-pub(super) async fn read_partitions(
-    reader: &StoreReader,
-    name: &ElectionName,
-    snapshot: &mut ScrapeSnapshot,
-) {
-    let elections = &mut snapshot.elections;
-    let own = elections.iter().find(|entry| entry.name() == name && entry.kind != Kind::Job);
-    let Some(own) = own else { return };
-    let Some(mut entries) = find_partitions(reader, own).await else { return };
-    entries.sort_by_key(|entry| (entry.name() != name, !entry.is_problem()));
-    // The first entry replaces an existing one, so it needs no room.
-    entries.truncate(1 + MAX_LABELED_ELECTIONS.saturating_sub(elections.len()));
-    elections.retain(|known| entries.iter().all(|entry| entry.name() != known.name()));
-    elections.extend(entries);
-}
-
-/// The service with this name and its partitions. `None` if it has none, or if a read fails.
-async fn find_partitions(reader: &StoreReader, service: &Assessment) -> Option<Vec<Assessment>> {
-    let name = service.name();
-    // Finding them takes a list, which may scan the whole store. A name that has a leader itself is usually a
-    // plain election. So first ask whether the election that holds a service's partition count is led.
-    if *service.view() != View::Vacant {
-        let count = reader.view(&count_name(name.as_str()).ok()?).await.ok()?;
-        count.view.leader()?;
-    }
-    let (mut list, _) = reader.assess_page(name.as_str(), None).await.ok()?;
-    // The list is sorted by name, so the entry for the service comes first.
-    let has_partitions =
-        list.first().is_some_and(|it| it.name() == name && matches!(it.kind, Kind::Partitioned(_)));
-    // The list has every name with this prefix, also those of other services.
-    list.retain(|it| it.service.as_ref().unwrap_or(it.name()) == name && it.kind != Kind::Internal);
-    has_partitions.then_some(list)
-}
-
-/// The counts come from the event hub. On an external store, that may not follow the elections that this
-/// scrape has read, and so count too few leaders.
-pub(super) fn count_leaders_that_were_read(snapshot: &mut ScrapeSnapshot) {
-    let ([read, ..], [led, ..]) = (count_views(&snapshot.elections), &mut snapshot.view_counts);
-    *led = read.max(*led);
-}
-
 /// The numbers of led, vacant and unknown elections.
-fn count_views(list: &[Assessment]) -> [usize; 3] {
+pub(super) fn count_views(list: &[Assessment]) -> [usize; 3] {
     let [mut led, mut vacant, mut unknown] = [0; 3];
     for entry in list.iter().filter(|entry| entry.is_listed) {
         match entry.view() {

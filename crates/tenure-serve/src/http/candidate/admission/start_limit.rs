@@ -40,7 +40,7 @@ const MAX_RENEWAL_DELAY_SHARE: f64 = 1.0 / 5.0;
 
 /// Who wants to start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Priority {
+pub(crate) enum StartPriority {
     Newcomer,
     /// A leader that moves here from another port. Its work is running, so it waits only for other such
     /// leaders, and never for a pause.
@@ -66,11 +66,11 @@ impl StartLimit {
     /// Returns `None` if no permit becomes free well before the deadline.
     pub(super) async fn acquire(
         &self,
-        priority: Priority,
+        priority: StartPriority,
         deadline: Instant,
     ) -> Option<OwnedSemaphorePermit> {
         let permit = async {
-            if priority == Priority::Leader {
+            if priority == StartPriority::Leader {
                 return Arc::clone(&self.leaders).acquire_owned().await;
             }
             let permit = Arc::clone(&self.newcomers).acquire_owned().await;
@@ -88,7 +88,7 @@ impl StartLimit {
     }
 
     /// Pauses newcomers if a leader has fallen behind. `remaining` is the rest of its lease, `lag` is how
-    /// late this thread has woken it, and `candidates` is their number at this port.
+    /// late this thread has woken it, and `candidates` is the number of candidates at this port.
     pub(super) fn on_leader_tick(
         &self,
         ttl: Ttl,
@@ -96,33 +96,26 @@ impl StartLimit {
         lag: Duration,
         candidates: usize,
     ) {
-        let age = self.validity_when_renewed(ttl).saturating_sub(remaining);
+        // A holder deducts a margin for clock drift from its lease. That margin must not count as age.
+        let sent_at = Moment::default();
+        let full_lease = holder_deadline(sent_at, ttl, self.drift.of_both_sides()).since(sent_at);
+        let age = full_lease.saturating_sub(remaining);
         let is_thread_overloaded = lag > ttl.get().mul_f64(MAX_WAKEUP_LAG_SHARE);
         let is_store_overloaded = age > usual_age(ttl) + ttl.get().mul_f64(MAX_RENEWAL_DELAY_SHARE);
         if candidates > MIN_CROWD && (is_thread_overloaded || is_store_overloaded) {
-            // With a lease under 30 s, this outlasts the next tick, which extends the pause if the leader is
-            // still behind. With a longer one, newcomers can start between its ticks.
-            let pause = usual_age(ttl);
+            // A leader that is still behind extends the pause at its next tick.
             let mut paused_until = self.paused_until.lock();
-            *paused_until = (*paused_until).max(Instant::now() + pause);
+            *paused_until = (*paused_until).max(Instant::now() + usual_age(ttl));
         }
-    }
-
-    /// A holder deducts a margin for clock drift from its lease. That margin must not count as age.
-    fn validity_when_renewed(&self, ttl: Ttl) -> Duration {
-        let sent_at = Moment::default();
-        holder_deadline(sent_at, ttl, self.drift.of_both_sides()).since(sent_at)
     }
 }
 
-/// The age that a lease reaches without any delay, which is two renewal intervals. The first passes until the
-/// next renewal is sent. The second can pass on a shared elector: a renewal counts only once it covers all the
-/// elector's leases, so one that overlaps with a new grant has to wait for the next.
+/// The age that a lease reaches without any delay. That is two renewal intervals, because a shared elector
+/// does not count a renewal that overlaps with a new grant.
 fn usual_age(ttl: Ttl) -> Duration {
-    // The interval grows with the lease, but only up to 1.5 s on a store with controls. Other stores renew a
-    // long lease less often. The allowance of `MAX_RENEWAL_DELAY_SHARE` covers that difference.
-    let has_controls = true;
-    2 * ttl.for_intervals(has_controls).renew_interval()
+    // PostgreSQL and Redis renew every lease at least as often as a job's default one. Other stores renew a
+    // long lease less often, which `MAX_RENEWAL_DELAY_SHARE` of that lease still covers.
+    2 * ttl.min(Ttl::OF_JOBS).renew_interval()
 }
 
 #[cfg(test)]
@@ -143,9 +136,12 @@ mod tests {
             let limit = StartLimit::new(1, Drift::from_ppm(drift_percent * 10_000));
             let ttl = Ttl::new(seconds(ttl)).unwrap();
             limit.on_leader_tick(ttl, seconds(remaining), seconds(lag), candidates);
-            let permit = limit.acquire(Priority::Newcomer, Instant::now()).await;
+            let permit = limit.acquire(StartPriority::Newcomer, Instant::now()).await;
             assert_eq!(permit.is_some(), is_admitted, "{situation}");
-            assert!(limit.acquire(Priority::Leader, Instant::now()).await.is_some(), "{situation}");
+            assert!(
+                limit.acquire(StartPriority::Leader, Instant::now()).await.is_some(),
+                "{situation}"
+            );
         }
     }
 }

@@ -5,7 +5,10 @@ use std::{any::Any, cell::Cell, future::pending};
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::http::{candidate::shutdown, wire::Problem};
+use crate::http::{
+    candidate::{CandidateKey, shutdown, slot},
+    wire::Problem,
+};
 
 const LIMITS: Limits = Limits { candidates: 6, starting: 2, attempts_at_store: Some(1) };
 const LOCK: &str = "wait_ms=1000&timeout_ms=3000";
@@ -87,7 +90,7 @@ impl Port {
     /// A candidate that the store has queued.
     async fn queued(&self, id: &str, query: &str) -> AdmissionGuard {
         let (mut guard, ..) = self.admit(id, query, Store::Up).await.unwrap();
-        guard.registration().mark_has_position();
+        guard.registration().update(|status| status.flags.is_elected_or_queued = true);
         guard.release_start_permit();
         guard
     }
@@ -113,7 +116,7 @@ impl Port {
             Obstacle::WaitingRoom => {
                 return Box::new((
                     self.queued("a", CAMPAIGN).await,
-                    take_all(&self.0.waiting_room),
+                    take_all(&self.0.id_queue.waiting_room),
                 ));
             }
             Obstacle::Id => return Box::new(self.queued("a", CAMPAIGN).await),
@@ -134,18 +137,15 @@ impl Port {
 
     #[track_caller]
     fn assert_all_returned(&self, situation: &str) {
-        let Admission {
-            capacity,
-            start_limit,
-            waiting_room,
-            id_queue,
-            registry,
-            election_queue,
-            vacancies: _,
-        } = &self.0;
-        let permits = [capacity, &start_limit.newcomers, &start_limit.leaders, waiting_room];
+        let Admission { capacity, start_limit, id_queue, registry, election_queue, vacancies: _ } =
+            &self.0;
+        let permits =
+            [capacity, &start_limit.newcomers, &start_limit.leaders, &id_queue.waiting_room];
         assert_eq!(permits.map(|it| it.available_permits()), [6, 2, 2, 3], "{situation}");
-        assert!(id_queue.is_empty() && election_queue.as_ref().unwrap().is_empty(), "{situation}");
+        assert!(
+            id_queue.turns.is_empty() && election_queue.as_ref().unwrap().is_empty(),
+            "{situation}"
+        );
         assert_eq!(registry.count(), 0, "{situation}");
     }
 }
@@ -367,7 +367,7 @@ async fn shutdown_during_a_vacancy_withdraws_the_candidate() {
     let candidate = async {
         let (guard, ..) = port.admit("a", LOCK, Store::Up).await.unwrap();
         timeout(ms(0), guard.registration().wait_for_stop(None)).await.unwrap();
-        assert!(!guard.registration().start_taking_slot());
+        assert!(!slot::begin(guard.registration()));
     };
     let shut_down = async {
         sleep(ms(100)).await;

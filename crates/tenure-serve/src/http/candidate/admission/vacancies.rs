@@ -33,9 +33,9 @@ pub(super) struct Vacancies {
 }
 
 impl Vacancies {
-    /// Starts a vacancy of half the time that the lock was held. So a standby that was killed, and stays
-    /// listed for a minute, costs at most a third of the throughput. It lasts 250 ms at most, as long as
-    /// the store reserves a lock for a waiter that polls often.
+    /// Starts a vacancy. It is wasted if the standby was killed, which stays listed for a minute. So it lasts
+    /// only half as long as the lock was held, which costs at most a third of the throughput. It also lasts no
+    /// longer than the 250 ms for which the store reserves a lock for a waiter that polls often.
     pub(super) fn on_release(&self, election: &ElectionName, held_for: Duration) {
         let (mut entries, now) = (self.entries.lock(), Instant::now());
         if entries.pruned_at.is_none_or(|at| at + READ_INTERVAL <= now) {
