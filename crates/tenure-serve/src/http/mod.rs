@@ -27,6 +27,7 @@
 //! - A *token* is a tenure's fencing token, except in `access/`, where it is the secret that a caller presents.
 //! - An *elector* is the library's handle to a session at the store. It renews leases on its own thread.
 //! - An election's *view* says that it is led, vacant or unknown. An *assessment* adds a verdict on its work.
+//! - In the types of a node's replies, a *line* is an election's summary, and a *sighting* is a view with its age.
 //! - An *idle* name has no leader and no recorded work. On PostgreSQL and Redis, every lock that was ever
 //!   used leaves one behind.
 //!
@@ -56,8 +57,8 @@
 //! 9. `candidate/task.rs` withdraws the campaign, writes the last line, and frees the id and the permits.
 //!
 //! If the worker is killed instead, its death takes the place of step 8. If it only falls silent, the lock
-//! is released once the last promise of step 7 has run out. `candidate/mod.rs` draws all these states, and
-//! `internals/client-protocol.md` has the client's side.
+//! is released once its checks are overdue, and the last promise of step 7 has run out. `candidate/mod.rs` draws
+//! all these states, and `internals/client-protocol.md` has the client's side.
 
 mod access;
 mod api;

@@ -34,10 +34,12 @@ pub(super) async fn list(state: &ServerState, target: &RequestTarget) -> Result<
     let (mut summaries, has_more) = if reads_from_leader(target)? {
         let (page, has_more) =
             state.store.quorum_leader.page(state.store.reader.quorum()?, prefix, after).await?;
-        (health::assess(page, false, clock::wall_time()), has_more)
+        let is_complete = false;
+        (health::assess(page, is_complete, clock::wall_time()), has_more)
     } else {
         state.store.reader.assess_page(prefix, after).await?
     };
+    // The entry that sums up a service's partitions is no election.
     summaries.retain(|entry| entry.is_listed);
     let has_more = has_more || summaries.len() > limit;
     summaries.truncate(limit);

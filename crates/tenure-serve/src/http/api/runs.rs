@@ -140,7 +140,8 @@ async fn record_loss(client: &Client, job: &ElectionName, run: Run) -> Result<()
 }
 
 /// Records a run that had no tenure. A run is identified by a token, so this port briefly leads the job's
-/// election to get one. If somebody else holds that until the timeout, it fails as in an outage.
+/// election to get one. If another candidate leads it until the timeout, this fails as in an outage. Unlike a
+/// candidate, it keeps its start permit during that wait.
 pub(super) async fn add(
     state: &ServerState,
     (election, id): (&str, &str),

@@ -1,26 +1,29 @@
 //! Decides when a newcomer may go to the store.
 //!
 //! Work that runs comes first: a burst of newcomers must not delay the renewals and checks of this port's
-//! leaders. So a newcomer passes these steps in order. A *waiter* is a lock or job that may wait.
+//! leaders. So a newcomer passes these steps in order. A *waiter* is a lock or job that is willing to wait.
 //!
-//! | step | for | limit | what it prevents | beyond the limit |
-//! |---|---|---|---|---|
-//! | 1. capacity | all | [`Limits::candidates`], and free file descriptors | candidates take all connections | `Full` |
-//! | 2. start permit | all | [`Limits::starting`] at a time, and none while leaders fall behind | starts delay renewals | waits, then `Overloaded` |
-//! | 3. waiting room | waiters | half of the capacity | waiters for busy ids fill the port | does not wait for its id |
-//! | 4. id | all | one holder, with a queue of waiters | a check finds the wrong candidate | `IdInUse` |
-//! | 5. election queue | waiters, on PostgreSQL and Redis | [`Limits::attempts_at_store`] for each election | one busy lock needs many electors | waits, then `NotElected` |
-//! | 6. vacancy | all, if PostgreSQL or Redis sends no notifications | none just after a release, while a standby polls | callers in a loop starve that standby | waits briefly |
-//!
-//! Step 2 also reserves file descriptors, and fails with `OutOfDescriptors` if there are too few.
+//! 1. **Capacity.** Candidates must not take all connections or file descriptors. Beyond
+//!    [`Limits::candidates`], a newcomer is refused as `Full`.
+//! 2. **Start permit.** Starts must not delay renewals. Only [`Limits::starting`] run at a time, and none while
+//!    leaders fall behind. A newcomer that gets no permit in time is refused as `Overloaded`.
+//! 3. **Waiting room.** Waiters for ids that are in use must not fill the port. They may take half of the
+//!    capacity, and any further one does not wait in step 4.
+//! 4. **Id.** A check must find the right candidate, so an id has one holder. Waiters queue for it. A newcomer
+//!    that does not get it is refused as `IdInUse`.
+//! 5. **Election queue,** on PostgreSQL and Redis. One busy lock must not need many electors. Only
+//!    [`Limits::attempts_at_store`] of its waiters go to the store at a time. One whose wait runs out here is
+//!    refused as `NotElected`.
+//! 6. **Vacancy,** if PostgreSQL or Redis sends no notifications. Callers in a loop must not starve a standby that
+//!    has to poll. So after a release, newcomers wait for up to 250 ms, in which that standby can win.
 //!
 //! A leader that moves here with a ticket has start permits of its own, and so has a release that must take
 //! over a session. Checks and other releases take none of these steps.
 //!
 //! **Invariant:** a newcomer that waits in steps 4 to 6 holds no start permit, and takes step 2 again
-//! afterwards. So one busy lock cannot keep other elections from starting.
+//! afterwards. So the waiters for one busy lock cannot keep other elections from starting.
 //!
-//! **Invariant:** a single attempt is told that a lock is busy only if that is known. A client skips its
+//! **Invariant:** a lock or job is told that its election is busy only if that is known. A client skips its
 //! work on that response, so an outage must never look like it.
 
 mod start_limit;
@@ -62,7 +65,7 @@ pub(crate) use start_limit::StartPriority;
 const MAX_ATTEMPTS_AT_STORE: usize = 4;
 /// File descriptors of an elector that is not shared, including the node's end of its connection.
 const DESCRIPTORS_PER_CANDIDATE: usize = 8;
-/// A single attempt spends at most this share of its remaining wait on a vacancy. It needs the rest to wait
+/// A lock or job spends at most this share of its remaining wait on a vacancy. It needs the rest to wait
 /// for the standby, if that takes the lock.
 const MAX_VACANCY_SHARE_OF_WAIT: f64 = 1.0 / 2.0;
 /// A campaign has no wait, so it spends a share of its timeout. It needs most of that for the store.
@@ -74,7 +77,7 @@ pub(super) struct Limits {
     candidates: usize,
     /// Maximum number of start permits.
     starting: usize,
-    /// Maximum number of single attempts that hold or await one election at the store. There is no limit
+    /// Maximum number of waiters that hold or await one election at the store. There is no limit
     /// on stores where each candidate has its own elector.
     attempts_at_store: Option<usize>,
 }
@@ -195,7 +198,7 @@ impl Admission {
         try_reserve_connection(&self.capacity).ok_or(CandidateError::Full)
     }
 
-    /// Step 2. Every request that connects an elector needs it.
+    /// Step 2. Every request that connects an elector needs it. It also reserves the descriptors for that.
     pub(crate) async fn start_permit(
         &self,
         priority: StartPriority,

@@ -6,7 +6,7 @@
 //!
 //! A client asks for one of three things. A *campaign* contends until its client leaves, and may be elected
 //! many times. A *lock* is elected once, or fails after a limited wait. A *job* is a lock that must also take a
-//! *slot*, such as today's date, so that it runs only once for that slot.
+//! *slot*, such as today's date, so that it runs only once for that slot. Locks and jobs are *single attempts*.
 //!
 //! ```text
 //!            PUT                                                           request.rs

@@ -60,9 +60,10 @@ pub(crate) fn read_result(
 /// What a request says about the job that its run belongs to.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct JobOptions {
-    /// When the job becomes overdue, counted from its last success.
+    /// How long after its last success the job becomes overdue.
     overdue_after: Deadline,
-    /// The time from this run's tick to the next one, if the client has given no `overdue_after`.
+    /// For a client that gives no `overdue_after`: the time from this run's scheduled start to the next one.
+    /// The job then becomes overdue soon after that.
     next_run: Option<Duration>,
     /// If false, the run is recorded only if the election is a job already.
     pub(crate) creates_job: bool,
@@ -83,20 +84,7 @@ impl JobOptions {
         })
     }
 
-    /// Whether the report of a start depends on the job being in the store.
-    pub(super) fn start_depends_on_job(self) -> bool {
-        !self.creates_job || self.next_run.is_some()
-    }
-
-    /// The report of a run that starts. Normally `next_run` counts only after a success. But a new job has had
-    /// none, so its first run could hang without ever becoming overdue.
-    pub(super) fn start_report(self, run: Run, is_new_job: bool) -> WorkReport {
-        let deadline =
-            if is_new_job { self.until_next_run(Duration::ZERO) } else { self.overdue_after };
-        WorkReport::JobRun { run, deadline }
-    }
-
-    /// The report of a run that has ended. `next_run` counts only after a success.
+    /// The report of a run that has ended. Only a success takes the job's deadline from `next_run`.
     ///
     /// Suppose that a weekday job succeeded on Friday, with its next run in three days. If a failure on Monday
     /// changed that to one day, the job would seem to have been overdue since Saturday.
@@ -110,7 +98,20 @@ impl JobOptions {
         WorkReport::JobRun { deadline: self.until_next_run(at.since(run.started)), run }
     }
 
-    /// The time until the next tick, plus a margin for a run of this duration. Without `next_run`, it is
+    /// Whether the report of a start depends on the job being in the store.
+    pub(super) fn start_depends_on_job(self) -> bool {
+        !self.creates_job || self.next_run.is_some()
+    }
+
+    /// The report of a run that starts. A new job also gets its deadline from `next_run`, so that a first run
+    /// that hangs makes it overdue. Other jobs keep the deadline of their last success.
+    pub(super) fn start_report(self, run: Run, is_new_job: bool) -> WorkReport {
+        let deadline =
+            if is_new_job { self.until_next_run(Duration::ZERO) } else { self.overdue_after };
+        WorkReport::JobRun { run, deadline }
+    }
+
+    /// The time until the next run, plus a margin for a run of this duration. Without `next_run`, it is
     /// `overdue_after`.
     fn until_next_run(self, duration: Duration) -> Deadline {
         let Some(interval) = self.next_run else { return self.overdue_after };

@@ -64,7 +64,7 @@ fn ask_to_hand_over(status: &mut Status, even_if_resumable: bool) -> Option<Dura
     Some(lease)
 }
 
-/// Releases the candidates that only wait. Returns whether any candidate has yet to leave, or is taking its slot.
+/// Releases the candidates that only wait. Returns whether any candidate is still leaving, or taking its slot.
 fn release_waiting(registry: &Registry) -> bool {
     let mut is_any_pending = false;
     for candidate in registry.all() {

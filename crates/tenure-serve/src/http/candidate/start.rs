@@ -84,7 +84,8 @@ fn start_campaign(
     Candidate { elector, request, .. }: &Candidate,
     budget: TimeBudget,
 ) -> Result<Campaign, tenure::Error> {
-    // Every waiter for a lock has work to do, so they take turns. Any instance of a job or service will do.
+    // Every waiter for a lock has work to do, so they take turns. For a job or service, it does not
+    // matter which instance wins.
     let waits_for_lock = matches!(request.purpose, Purpose::Lock { .. }) && budget.may_wait();
     elector
         .campaign(request.key.election.as_str(), request.key.id.as_str())

@@ -42,8 +42,8 @@ impl Candidates {
     }
 }
 
-/// For each election, the number of campaigns whose request has timed out, and whose withdrawal the store
-/// has not confirmed yet.
+/// For each election, the number of campaigns whose request has timed out, and whose withdrawal is still in
+/// progress.
 #[derive(Debug, Default)]
 pub(super) struct PendingWithdrawals(Arc<Mutex<BTreeMap<ElectionName, usize>>>);
 

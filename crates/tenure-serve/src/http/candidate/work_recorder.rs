@@ -46,11 +46,11 @@ impl<'a> WorkRecorder<'a> {
     /// Records the start in the background, so that the work does not wait for it.
     pub(super) fn start(candidate: &'a Candidate, leadership: &Leadership) -> Self {
         let (Candidate { elector, request, .. }, lead) = (candidate, leadership.lead());
-        let is_service = matches!(request.purpose, Purpose::Campaign { is_service: true, .. });
-        let work = if is_service {
-            Work::Service(ServiceRecorder::start(elector, lead.clone(), is_service), lead)
-        } else {
-            Work::Run(RunRecorder::start(elector.clone(), lead, request).into())
+        let work = match request.purpose {
+            Purpose::Campaign { is_service: true, .. } => {
+                Work::Service(ServiceRecorder::start(elector, lead.clone(), true), lead)
+            }
+            _ => Work::Run(RunRecorder::start(elector.clone(), lead, request).into()),
         };
         Self { candidate, work }
     }

@@ -117,7 +117,7 @@ impl EventLog {
         self.entries.push_back(entry);
     }
 
-    /// Records the leader's token, and returns whether it is higher than the earlier ones of this election.
+    /// Records the leader's token, and returns whether it is higher than one that was recorded before.
     pub(super) fn record_token(
         &mut self,
         election: &ElectionName,
@@ -184,7 +184,7 @@ impl EventLog {
 }
 
 /// Some changes come without an event. The log then gets a snapshot of the election's state, under this name.
-/// `now` is the event that only says how things stand.
+/// The event `now` only reports the current state.
 fn snapshot_event_name(
     push: &Push,
     previous: Option<LastView>,

@@ -37,7 +37,7 @@ pub(crate) struct EventFilter {
     pub(crate) replay: bool,
 }
 
-/// Its methods return `None` once the client has disconnected.
+/// Its async methods return `None` once the client has disconnected.
 pub(crate) struct EventStream {
     pub(crate) hub: Arc<EventHub>,
     pub(crate) filter: EventFilter,

@@ -44,8 +44,8 @@ pub(crate) async fn find(
     Ok((jobs, is_truncated || has_dropped))
 }
 
-/// A quorum fills each page with alerting jobs first, and then sorts it by name. So a page that has a healthy
-/// job also has all remaining alerting ones, and no further page is needed.
+/// With a limit, a quorum fills each page with alerting jobs first, and then sorts it by name. So a page that has a
+/// healthy job also has all remaining alerting ones, and no further page is needed.
 async fn read_pages(
     client: &Client,
     mut query: JobQuery,
@@ -72,7 +72,8 @@ pub(crate) fn select(jobs: &mut Vec<Assessment>, query: &JobQuery, max_pages: us
     health::retain_jobs(jobs, query.now);
     jobs.sort_by_key(|job| is_healthy(job, query));
     let alerting = jobs.partition_point(|job| !is_healthy(job, query));
-    let limit = alerting.min(page_len.saturating_mul(max_pages)).max(page_len);
+    // Healthy jobs only fill up the first page. Alerting ones may fill all pages.
+    let limit = alerting.clamp(page_len, page_len.saturating_mul(max_pages));
     let has_more = jobs.len() > limit;
     jobs.truncate(limit);
     has_more

@@ -175,6 +175,7 @@ pub(super) async fn with_timeout<T>(request: impl Future<Output = T>) -> Result<
 /// Fails if this is PostgreSQL or Redis, and it does not respond within the backend's own timeout.
 pub(super) async fn ping_backend(elector: &Elector) -> Result<(), Problem> {
     let ping = elector.with_backend(|store| async move {
+        // Only PostgreSQL and Redis have these maintenance operations.
         let Some(upkeep) = store.upkeep() else { return Ok(()) };
         upkeep.ping().await
     });
