@@ -42,7 +42,7 @@ async fn read(reader: &StoreReader, now: WallTime) -> Result<(Vec<Assessment>, b
         match reader.list_work(elector).await {
             Ok((list, omitted)) => return Ok((list, omitted > 0)),
             Err(problem) if problem.code == ErrorCode::SlowList => return Err(problem),
-            // A user who may not list everything still sees some elections below.
+            // Perhaps this user may not list everything. The plain list below may still work.
             Err(_) => {}
         }
     }
@@ -52,6 +52,8 @@ async fn read(reader: &StoreReader, now: WallTime) -> Result<(Vec<Assessment>, b
     };
     // The first page by name may lack the problems, so ask the quorum for the worst services and jobs.
     let query = JobQuery { limit: Some(MAX_ELECTIONS), now, ..JobQuery::default() };
-    let (services, jobs) = tokio::try_join!(client.watched(MAX_ELECTIONS), client.jobs(query))?;
-    Ok((health::assess([services.0, jobs.0].concat(), false, now), true))
+    let ((services, _), (jobs, _)) =
+        tokio::try_join!(client.watched(MAX_ELECTIONS), client.jobs(query))?;
+    let is_complete = false;
+    Ok((health::assess([services, jobs].concat(), is_complete, now), true))
 }

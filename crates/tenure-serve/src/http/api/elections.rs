@@ -69,7 +69,7 @@ pub(super) async fn get(
         }
     };
     // A node reads its own ledger, which may lag. With `confirm`, it first catches up with the quorum.
-    // Like `past`, this parameter counts by its presence, whatever its value.
+    // This parameter counts by its presence, whatever its value.
     if target.text("confirm").is_some() {
         match client.ask(ClientRequest::Confirm).await? {
             Reply::Confirmed => {}

@@ -140,8 +140,8 @@ async fn read_confirmed(
     }
 }
 
-/// The history is short, so the tenure may have dropped out of it. But tokens only rise, so any later
-/// tenure in it also shows that this one has ended.
+/// The history has only tenures that have ended. It is short, so this one may have dropped out of it. But
+/// tokens only rise, so any later tenure in it also shows that this one has ended.
 fn has_ended(detail: &ElectionDetail, token: Token) -> bool {
     detail.history.iter().any(|past| past.token >= token)
 }

@@ -58,8 +58,8 @@ enum Wait {
 }
 
 /// Without a ticket, the promised deadline is what makes a release safe. That holds even after an eviction,
-/// which the client may not have noticed. With a ticket no deadline does, so a wait only gives a release or
-/// a death the time to arrive, and is as long as that is likely.
+/// which the client may not have noticed. With a ticket, no deadline makes a release safe. So this then waits
+/// only while the client's release or death is still likely.
 fn choose_wait(reason: EndReason, has_ticket: bool, is_process_watched: bool) -> Wait {
     use ClientExit::{ChecksStopped, Disconnected, Reconnected};
     use EndReason::{Exit, Lost};

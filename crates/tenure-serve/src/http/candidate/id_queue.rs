@@ -1,7 +1,7 @@
 //! Steps 3 and 4 of `admission.rs`: a newcomer gets its id.
 //!
 //! The threads of a program often share one id, and all want the same lock. So a request that may wait queues
-//! for its id, and they get it in their order of arrival. If it still finds the id in use, the lock is busy.
+//! for its id, and they get it in their order of arrival.
 
 use std::sync::Arc;
 

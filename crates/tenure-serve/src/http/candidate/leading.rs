@@ -54,7 +54,8 @@ async fn serve_client(
     lines: &mut JsonLinesWriter,
 ) -> TenureEnd {
     let (token, ttl) = (leadership.token(), candidate.terms.ttl);
-    // The elector renews the lease on its own thread. This timer only reports that to the client.
+    // The elector renews the lease on its own thread. This timer reports that to the client, and tells
+    // admission whether the renewals keep up.
     let mut ticks = interval(ttl.renew_interval().min(KEEPALIVE_INTERVAL));
     ticks.tick().await;
     send_lease_event(candidate, lines, "elected", token);

@@ -43,7 +43,7 @@
 //! that its client was promised.
 //!
 //! On a quorum, a client can ask for a *ticket*, with which it resumes its tenure at another port if
-//! this one fails. That port may promise a later deadline. The HTTP API and its messages call a ticket a *key*.
+//! this one fails. That port may promise a later deadline.
 //!
 //! **Invariant:** once a client may have a ticket, only its release or its death releases the tenure.
 //! Otherwise this port stops renewing, and the lease expires unless another port has taken it over.

@@ -103,7 +103,7 @@ pub(super) struct SlotRequest {
     pub(super) earliest: Option<Value>,
     /// A slot in that range is ignored if it was taken before this time, because it was for an earlier tick.
     /// The client's clock may differ from ours, so the parameter `slot_since_ms` gives it as an age.
-    pub(super) tick_after: Option<WallTime>,
+    pub(super) ignores_taken_before: Option<WallTime>,
     /// The wait ends as soon as another candidate has taken the slot.
     pub(super) skips_if_taken: bool,
 }
@@ -205,8 +205,8 @@ fn parse_purpose(
         (None, None, Some(wait)) => Purpose::Lock { wait },
         (None, Some(name), wait) => {
             let earliest = earliest.filter(|earliest| earliest.as_str() < name.as_str());
-            let tick_after = tick_age.map(|age| now.before(age));
-            let slot = SlotRequest { name, earliest, tick_after, skips_if_taken };
+            let ignores_taken_before = tick_age.map(|age| now.before(age));
+            let slot = SlotRequest { name, earliest, ignores_taken_before, skips_if_taken };
             Purpose::Job { wait: wait.unwrap_or_default(), slot }
         }
     })
@@ -289,12 +289,12 @@ mod tests {
         const TICKET: &str = "a-1-7-1388";
         let ticket: Ticket = TICKET.parse().unwrap();
         let campaign = |is_service, ticket| Purpose::Campaign { is_service, ticket };
-        let job = |wait, earliest: Option<&str>, tick_after| {
+        let job = |wait, earliest: Option<&str>, ignores_taken_before| {
             let (name, earliest) =
                 (Value::new("5").unwrap(), earliest.map(|it| Value::new(it).unwrap()));
             Purpose::Job {
                 wait,
-                slot: SlotRequest { name, earliest, tick_after, skips_if_taken: false },
+                slot: SlotRequest { name, earliest, ignores_taken_before, skips_if_taken: false },
             }
         };
         for (query, expected) in [

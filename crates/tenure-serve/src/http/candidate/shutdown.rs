@@ -92,9 +92,9 @@ mod tests {
         let key = |id| CandidateKey::parse("jobs", id).unwrap();
         let taking = registry.register(&key("a"), None).await.unwrap();
         let waiting = registry.register(&key("b"), None).await.unwrap();
-        assert!(slot::begin(&taking.registration));
+        assert!(slot::enter_taking_slot(&taking.registration));
         assert!(tokio::time::timeout(Duration::ZERO, withdraw_waiting(&registry)).await.is_err());
         assert!(!taking.registration.flags().is_released);
-        assert!(!slot::begin(&waiting.registration));
+        assert!(!slot::enter_taking_slot(&waiting.registration));
     }
 }

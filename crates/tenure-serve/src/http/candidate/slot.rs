@@ -35,7 +35,8 @@ use crate::http::store::STORE_TIMEOUT;
 /// A waiting job reads the recorded slot at growing intervals, up to this one. A short wait then ends
 /// quickly, and a long one costs the store two reads a second.
 const MAX_SLOT_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a job waits for a renewal before its slot is taken. Clients allow only a few seconds for both.
+/// How long a job waits for a renewal before its slot is taken. Clients allow only a few seconds for
+/// the renewal and the slot together.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Takes the slot for a candidate that has just been elected.
@@ -45,7 +46,7 @@ pub(super) async fn take(
     slot: &SlotRequest,
 ) -> Result<(), CandidateError> {
     wait_for_time_to_start(leadership.ttl(), || leadership.remaining()).await?;
-    if !begin(candidate.registration()) {
+    if !enter_taking_slot(candidate.registration()) {
         return Err(CandidateError::NotElected(candidate.request.key.clone()));
     }
     if let Some(earliest) = &slot.earliest
@@ -60,8 +61,8 @@ pub(super) async fn take(
     try_take(leadership, &slot.name).await?.map_err(|obstacle| refusal(&slot.name, obstacle))
 }
 
-/// Keeps a shutdown from releasing the candidate. Returns false if it has been released already.
-pub(super) fn begin(registration: &Registration) -> bool {
+/// A shutdown does not release a candidate in this phase. Returns false if it has been released already.
+pub(super) fn enter_taking_slot(registration: &Registration) -> bool {
     registration.update(|status| {
         if !status.flags.is_released {
             status.phase = Phase::TakingSlot;
@@ -123,9 +124,9 @@ async fn try_take(
 
 /// Whether `taken` is known to have been taken before the client's tick came.
 async fn precedes_tick(taken: &Slot, slot: &SlotRequest, elector: &Elector) -> bool {
-    let Some(tick_after) = slot.tick_after else { return false };
+    let Some(limit) = slot.ignores_taken_before else { return false };
     let time = timeout(STORE_TIMEOUT, taken_at(taken, elector)).await;
-    matches!(time, Ok(Some(time)) if time < tick_after)
+    matches!(time, Ok(Some(time)) if time < limit)
 }
 
 /// A slot has no time of its own, so this is when its run began, or else its tenure.
@@ -137,8 +138,8 @@ async fn taken_at(taken: &Slot, elector: &Elector) -> Option<WallTime> {
     }
 }
 
-/// The store compares bytes, so it also refuses v1.10 after v1.9. That slot has never run, and a client
-/// that skipped it would act as if its work were done. So it gets an error of its own.
+/// The store compares bytes, so it also refuses v1.10 after v1.9. `is_later_slot` compares numbers by their
+/// value, and recognizes that case. Such a slot has never run, so its client must not skip it as if it had.
 fn refusal(slot: &Value, taken: Slot) -> CandidateError {
     if is_later_slot(slot.as_str(), &taken) {
         CandidateError::SlotOutOfOrder(slot.clone(), taken.into())

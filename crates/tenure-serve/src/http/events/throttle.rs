@@ -22,17 +22,17 @@ const COOLDOWN_FACTOR: u32 = 3;
 pub(super) struct ListThrottle(Arc<Mutex<()>>);
 
 impl ListThrottle {
-    /// Waits for the earlier requests, then runs this one. `is_long` says whether more pages
+    /// Waits for the earlier requests, then runs this one. `has_more` says whether more pages
     /// follow its response.
     pub(super) async fn run<T>(
         &self,
         request: impl Future<Output = T>,
-        is_long: impl FnOnce(&T) -> bool,
+        has_more: impl FnOnce(&T) -> bool,
     ) -> T {
         let guard = Arc::clone(&self.0).lock_owned().await;
         let started_at = Instant::now();
         let response = request.await;
-        if is_long(&response) {
+        if has_more(&response) {
             let cooldown = sleep(started_at.elapsed() * COOLDOWN_FACTOR);
             tokio::spawn(async move {
                 cooldown.await;

@@ -169,7 +169,7 @@ impl Store {
         ticket: Option<Ticket>,
     ) -> Result<(Elector, Option<ElectorClaim>), Problem> {
         let connect = || {
-            // The client may go on working if this process dies, so that death must not end the session.
+            // With `local_proof`, this process's death would end the session, although the client may go on working.
             let builder = Elector::builder().ttl(ttl.get()).drift(self.drift).local_proof(false);
             let builder = ticket.map_or(builder.clone(), |ticket| builder.resume(ticket));
             let (address, leads) = (self.address.clone(), self.leads.clone());

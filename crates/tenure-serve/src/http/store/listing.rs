@@ -33,7 +33,7 @@ impl StoreReader {
         after: Option<ElectionName>,
     ) -> Result<Page<Assessment>, Problem> {
         // An external store keeps the work apart from the leases. If it refuses to list the work,
-        // this falls back on the leases alone. After a timeout there is no time for that.
+        // this falls back on the leases alone. A timeout is returned by the `?` instead.
         if let StoreClient::External(elector, _) = self.client()?
             && let Ok(list) = with_list_timeout(health::store::list(elector, prefix)).await?
         {

@@ -43,8 +43,8 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) enum StoreClient {
     /// Nodes of a quorum.
     Quorum(Client),
-    /// An external store, which knows only who holds which lease. This process's own elections are
-    /// listed with it, because not every store can list its elections.
+    /// An external store, and this process's own elections. Those stand in for a list if the store cannot
+    /// list its elections.
     External(Elector, Vec<ElectionName>),
 }
 

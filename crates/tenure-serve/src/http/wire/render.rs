@@ -34,10 +34,12 @@ pub(crate) fn held(held: &OwnTenure) -> Value {
 /// An election in a list.
 pub(crate) fn summary(entry: &Assessment) -> Value {
     let summary = &entry.summary;
+    // A summary without a count comes from a lease alone, which does not show a pause either.
+    let candidates = known_candidate_count(summary.candidates);
     let extra = json!({
         "age_ms": age(&summary.sighting),
-        "candidates": known_candidate_count(summary.candidates),
-        "paused": known_candidate_count(summary.candidates).map(|_| summary.paused),
+        "candidates": candidates,
+        "paused": candidates.map(|_| summary.paused),
         "lease_ms": summary.left.map(millis),
     });
     let extra = with(extra, entry.fields(clock::wall_time()));

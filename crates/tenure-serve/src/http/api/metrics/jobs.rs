@@ -12,9 +12,9 @@ use crate::{
     metrics::ScrapeSnapshot,
 };
 
-/// Maximum number of jobs with their own series. Every series costs Prometheus memory.
-const MAX_JOBS: u32 = 1000;
-/// Failed and overdue jobs may fill this many pages of [`MAX_JOBS`], so that some cannot hide others.
+/// Every series costs Prometheus memory, so healthy jobs get one only while they fit into one page of this size.
+const JOBS_PER_PAGE: u32 = 1000;
+/// A failed or overdue job raises its alert only if it has a series, so such jobs may fill this many pages.
 const MAX_PAGES: usize = 10;
 
 /// Adds the jobs with these `names`, or else all that this process reports. Returns whether there are more
@@ -31,7 +31,7 @@ pub(super) async fn read(
             }
             Ok(false)
         }
-        // A list would scan the whole store, so `tenure run` only looks whether its own election is a job.
+        // A list would scan the whole store, so this only reads the elections of this process, which may be jobs.
         (None, StoreClient::External(_, own_elections)) => {
             for name in own_elections {
                 // The user of a service may have no right to read the records of jobs, which is no fault.
@@ -48,7 +48,7 @@ pub(super) async fn read(
     }
 }
 
-/// Adds the jobs from a list of all work. Returns whether there are more jobs than get a series.
+/// Like [`read`], for an agent that has already listed all the work in its store.
 pub(super) fn add_from_list(mut work: Vec<Assessment>, snapshot: &mut ScrapeSnapshot) -> bool {
     let has_more = jobs::select(&mut work, &query(snapshot), MAX_PAGES);
     snapshot.jobs = work;
@@ -56,5 +56,5 @@ pub(super) fn add_from_list(mut work: Vec<Assessment>, snapshot: &mut ScrapeSnap
 }
 
 fn query(snapshot: &ScrapeSnapshot) -> JobQuery {
-    JobQuery { limit: Some(MAX_JOBS), now: snapshot.now, ..JobQuery::default() }
+    JobQuery { limit: Some(JOBS_PER_PAGE), now: snapshot.now, ..JobQuery::default() }
 }

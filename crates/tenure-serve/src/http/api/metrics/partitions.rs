@@ -1,8 +1,8 @@
 //! Adds the partitions of a service that a scrape has named.
 //!
-//! A service with partitions, such as `orders`, has no election of its own, so reading that name shows nothing.
-//! Each partition is an election, such as `orders/0`, and an internal election holds their count. Only a list
-//! puts them together, and gives `orders` an entry with the verdict on them all.
+//! A service with partitions, such as `orders`, has no election of its own, so a read shows that name as
+//! vacant. Each partition is an election, such as `orders/0`, and an internal election holds their count.
+//! Only a list puts them together, and gives `orders` an entry with the verdict on them all.
 
 use tenure_core::{ElectionName, View, partitions::count_name};
 
@@ -32,11 +32,13 @@ async fn list_with_partitions(
     service: &Assessment,
 ) -> Option<Vec<Assessment>> {
     let name = service.name();
-    // A list may scan the whole store, and a name that has a leader itself is usually a plain election. So
-    // such a name is listed only if somebody holds a count of its partitions.
+    // A list may scan the whole store, so it is worth asking first whether there are partitions at all. A name
+    // that is not vacant is usually a plain election, unless the election for its count has a leader too.
     if *service.view() != View::Vacant {
         let count = reader.view(&count_name(name.as_str()).ok()?).await.ok()?;
-        count.view.leader()?;
+        if !matches!(count.view, View::Led(_)) {
+            return None;
+        }
     }
     let (mut list, _) = reader.assess_page(name.as_str(), None).await.ok()?;
     // The list is sorted by name, so the entry for the service comes first.

@@ -4,11 +4,11 @@
 //! The *age* of a lease is the time since its last acknowledged renewal was sent. A leader is *behind* if that
 //! age is unusually high, or if this thread runs the leader's timer late. Newcomers then pause.
 //!
-//! | lease | usual age | behind at an age of | or with a timer late by | pause |
-//! |---|---|---|---|---|
-//! | 5 s | up to 1 s | 2 s | 0.25 s | 1 s |
-//! | 15 s | up to 3 s | 6 s | 0.75 s | 3 s |
-//! | 60 s | up to 3 s | 15 s | 3 s | 3 s |
+//! | lease | renewed every | usual age | behind at an age of | or with a timer late by | pause |
+//! |---|---|---|---|---|---|
+//! | 5 s | 0.5 s | up to 1 s | 2 s | 0.25 s | 1 s |
+//! | 15 s | 1.5 s | up to 3 s | 6 s | 0.75 s | 3 s |
+//! | 60 s | 1.5 s on PostgreSQL and Redis | up to 3 s | 15 s | 3 s | 3 s |
 //!
 //! Lower limits would refuse newcomers during harmless delays. Higher ones would leave the leaders less of
 //! their leases in which to recover.
@@ -28,7 +28,7 @@ use tokio::{
 /// Enough concurrent starts to keep a store busy, and few enough that a renewal behind them is not late.
 pub(super) const MAX_STARTING: usize = 32;
 /// This many candidates are too few to cause a delay, so holding newcomers back would not help.
-const MIN_CROWD: usize = 2 * MAX_STARTING;
+const MAX_UNCROWDED: usize = 2 * MAX_STARTING;
 /// A request waits for a permit for this share of its time. With less than the remaining third, it would
 /// load the store only to time out there.
 const MAX_WAIT_SHARE: f64 = 2.0 / 3.0;
@@ -97,12 +97,13 @@ impl StartLimit {
         candidates: usize,
     ) {
         // A holder deducts a margin for clock drift from its lease. That margin must not count as age.
+        // Only the difference is used, so any start time will do.
         let sent_at = Moment::default();
         let full_lease = holder_deadline(sent_at, ttl, self.drift.of_both_sides()).since(sent_at);
         let age = full_lease.saturating_sub(remaining);
         let is_thread_overloaded = lag > ttl.get().mul_f64(MAX_WAKEUP_LAG_SHARE);
         let is_store_overloaded = age > usual_age(ttl) + ttl.get().mul_f64(MAX_RENEWAL_DELAY_SHARE);
-        if candidates > MIN_CROWD && (is_thread_overloaded || is_store_overloaded) {
+        if candidates > MAX_UNCROWDED && (is_thread_overloaded || is_store_overloaded) {
             // A leader that is still behind extends the pause at its next tick.
             let mut paused_until = self.paused_until.lock();
             *paused_until = (*paused_until).max(Instant::now() + usual_age(ttl));
@@ -113,7 +114,7 @@ impl StartLimit {
 /// The age that a lease reaches without any delay. That is two renewal intervals, because a shared elector
 /// does not count a renewal that overlaps with a new grant.
 fn usual_age(ttl: Ttl) -> Duration {
-    // PostgreSQL and Redis renew every lease at least as often as a job's default one. Other stores renew a
+    // PostgreSQL and Redis renew every lease at least as often as one of 15 s. Other stores renew a
     // long lease less often, which `MAX_RENEWAL_DELAY_SHARE` of that lease still covers.
     2 * ttl.min(Ttl::OF_JOBS).renew_interval()
 }

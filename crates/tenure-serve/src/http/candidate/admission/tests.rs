@@ -367,7 +367,7 @@ async fn shutdown_during_a_vacancy_withdraws_the_candidate() {
     let candidate = async {
         let (guard, ..) = port.admit("a", LOCK, Store::Up).await.unwrap();
         timeout(ms(0), guard.registration().wait_for_stop(None)).await.unwrap();
-        assert!(!slot::begin(guard.registration()));
+        assert!(!slot::enter_taking_slot(guard.registration()));
     };
     let shut_down = async {
         sleep(ms(100)).await;
