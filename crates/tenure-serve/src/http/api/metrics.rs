@@ -15,7 +15,7 @@
 //! The reads write into the snapshot as they go, so that a timeout keeps what they have found.
 //!
 //! Work without a series can raise no alert. So the snapshot also says whether it *omits* any elections or
-//! jobs, because of a limit or a failed read, and there is an alert for that.
+//! jobs, and there is an alert for that.
 
 mod elections;
 mod jobs;

@@ -80,7 +80,7 @@ pub(crate) async fn readiness(state: Option<&ServerState>) -> (bool, Option<Stri
 ///
 /// | who leads | how this port knows |
 /// |---|---|
-/// | a candidate of this process or an HTTP client, unless the command of `tenure run` is not running | its own valid lease |
+/// | a candidate of this process or an HTTP client, unless the command of `tenure run` is not serving | its own valid lease |
 /// | a child process, as for a partition, if the query names no id | its parent's latest view of the store |
 /// | the candidate whose id the query names, wherever it runs | the store's view |
 ///

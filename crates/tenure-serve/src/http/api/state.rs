@@ -54,7 +54,9 @@ impl ServerState {
     /// Connects to the store in the background, and starts recording events. Needs a tokio runtime.
     pub(crate) fn start(setup: ServerSetup) -> Arc<Self> {
         let ServerSetup { reach: access, drift, leads, contends: own_candidates } = setup;
+        // A node that `is_kept` is restarted by this process, so its stop is no reason to restart the process.
         let liveness_needs_node = matches!(access, StoreAccess::Node { is_kept: false, .. });
+        // `for_all` says that those nodes have no port of their own to export their metrics.
         let exports_node_metrics =
             matches!(access, StoreAccess::Node { .. } | StoreAccess::Nodes { for_all: true, .. });
         let store = Arc::new(Store::new(access, drift, leads.clone()));
@@ -84,8 +86,8 @@ impl ServerState {
         self.own_candidates.iter().map(|(election, _)| election.clone()).collect()
     }
 
-    /// The election whose view shows whether the store responds. Any name will do, but a user may be allowed to
-    /// read only its own elections, or those that it asks about.
+    /// The election whose view shows whether the store responds. Any name will do, but the store's user may be
+    /// allowed to read only its own elections, or those that it asks about.
     pub(super) fn election_to_probe(
         &self,
         requested: Option<&ElectionName>,

@@ -6,7 +6,7 @@
 //! 1. **Capacity.** Candidates must not take all connections or file descriptors. Beyond
 //!    [`Limits::candidates`], a newcomer is refused as `Full`.
 //! 2. **Start permit.** Starts must not delay renewals. Only [`Limits::starting`] run at a time, and none while
-//!    leaders fall behind. A newcomer that gets no permit in time is refused as `Overloaded`.
+//!    the leaders of a crowded port fall behind. A newcomer that gets no permit in time is refused as `Overloaded`.
 //! 3. **Waiting room.** Waiters for ids that are in use must not fill the port. They may take half of the
 //!    capacity, and any further one does not wait in step 4.
 //! 4. **Id.** A check must find the right candidate, so an id has one holder. Waiters queue for it. A newcomer

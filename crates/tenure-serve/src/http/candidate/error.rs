@@ -20,7 +20,7 @@ pub(crate) enum CandidateError {
     NotElected(CandidateKey),
     /// The slot, or a later one, is taken already.
     SlotTaken(Value, Box<Slot>),
-    /// The slot is later than the one that is taken, but sorts before it.
+    /// The slot is later than the one that is taken, but sorts before it, as `v10` does before `v9`.
     SlotOutOfOrder(Value, Box<Slot>),
     /// The store may have recorded the slot, but has not confirmed it, for this reason.
     SlotInDoubt(Value, String),

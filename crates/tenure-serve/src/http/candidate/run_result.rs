@@ -1,5 +1,4 @@
-//! What an HTTP client says about its run, which is the job's options and the result, and how to find
-//! that run in the store's records.
+//! Parses what a client says about its job and its run, and turns that into reports for the store.
 
 use std::time::Duration;
 
@@ -84,7 +83,7 @@ impl JobOptions {
         })
     }
 
-    /// The report of a run that has ended. Only a success takes the job's deadline from `next_run`.
+    /// The report of a run that has ended. A failure does not take the job's deadline from `next_run`.
     ///
     /// Suppose that a weekday job succeeded on Friday, with its next run in three days. If a failure on Monday
     /// changed that to one day, the job would seem to have been overdue since Saturday.

@@ -32,7 +32,7 @@ impl TimeBudget {
     }
 
     /// What is left after waiting in this port's queues. That was a wait for other holders, so it is
-    /// taken from `wait`, and only the excess shortens the time for the store.
+    /// taken from `wait`, and the store's deadline moves later by the same amount.
     pub(super) fn after_queueing(self, elapsed: Duration) -> Self {
         let waited = elapsed.min(self.wait);
         Self { store_deadline: self.store_deadline + waited, wait: self.wait - waited }

@@ -28,7 +28,7 @@ const MAX_EVENTS_PER_CHUNK: usize = 64;
 struct LogEntry {
     push: Arc<Push>,
     kind: EntryKind,
-    /// Serialized lazily: there may be a hundred thousand events that are never read.
+    /// Serialized lazily, because most events are never read.
     text: OnceLock<String>,
 }
 

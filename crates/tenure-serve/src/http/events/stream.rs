@@ -137,8 +137,8 @@ impl EventStream {
     async fn read_page(&self, after: Option<ElectionName>) -> Option<(Vec<ElectionSummary>, bool)> {
         loop {
             let request = self.hub.reader.page_for_streams(after.clone());
-            let has_more = |page: &Result<_, _>| page.as_ref().is_ok_and(|(_, has_more)| *has_more);
-            let request = self.hub.list_throttle.run(request, has_more);
+            // The throttle pauses only after a page that is not the last.
+            let request = self.hub.list_throttle.run(request, |page| matches!(page, Ok((_, true))));
             tokio::select! {
                 page = request => if let Ok(page) = page {
                     return Some(page);

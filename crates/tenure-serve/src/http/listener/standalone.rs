@@ -66,7 +66,7 @@ impl StandalonePage {
         workers: Arc<Semaphore>,
     ) -> Response<Body> {
         let (request, _) = request.into_parts();
-        // Without a token, this admits only callers on this host.
+        // Without an access token, this admits only callers on this host.
         if let Err(problem) = authorize(&request, &caller, None) {
             return problem.response();
         }

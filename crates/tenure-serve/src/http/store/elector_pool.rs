@@ -2,8 +2,7 @@
 //!
 //! An elector of its own would cost each candidate a thread and a stream of renewals. A shared one
 //! renews all its leases in one request. They must have one length, so each TTL has its own electors.
-//! Each lease still has its own expiry in the store: older versions of Tenure read that, so a single row for
-//! the whole session would let them elect a second leader.
+//! Each lease still has its own expiry in the store, because older versions of Tenure go by that.
 //!
 //! **Invariant:** an elector serves one candidate per election, because a second campaign would
 //! replace the first. No elector is closed while it has a candidate.
@@ -109,11 +108,9 @@ impl ElectorPool {
 
     /// The existing elector for a new candidate, or `None` if it needs a new one.
     ///
-    /// Of the oldest `electors_per_ttl` electors that lack this election, it takes the one with the fewest
-    /// candidates. While there are fewer electors than that, it prefers a new one to one that has candidates.
-    ///
-    /// An election with more candidates than electors needs extra ones. Those are younger, so the first
-    /// candidate of an election never gets one, and they close again when the crowd has gone.
+    /// Candidates are spread evenly over `electors_per_ttl` electors. An election with more candidates than
+    /// that needs extra ones. This always prefers the oldest electors, so that the extra ones become idle and
+    /// close when the crowd has gone.
     fn choose(&self, entries: &Entries, election: &ElectionName, ttl: Ttl) -> Option<u64> {
         let now = Instant::now();
         let usable = entries.by_id.iter().filter(|(_, it)| it.ttl == ttl && it.usable_from <= now);
@@ -122,6 +119,7 @@ impl ElectorPool {
         // Ids rise, so the map is sorted by age.
         let oldest = available.take(self.electors_per_ttl);
         let (id, least_used) = oldest.min_by_key(|(_, entry)| entry.elections.len())?;
+        // Until there are enough electors, a new one is better than one that has candidates.
         let prefers_new = may_grow && !least_used.elections.is_empty();
         (!prefers_new).then_some(*id)
     }

@@ -99,7 +99,7 @@ impl Leads {
         self.work.lock().status.clone()
     }
 
-    /// Whether this process holds the tenure with this token, and its command is not running.
+    /// Whether this process holds the tenure with this token, and its command is not serving.
     pub(crate) fn is_down(&self, token: Token) -> bool {
         let is_down = self.work.lock().is_down;
         is_down && self.held_tenures().iter().any(|held| held.token == token)

@@ -4,7 +4,7 @@
 //! | method | for | content | names that are idle |
 //! |---|---|---|---|
 //! | `assess_page` | `/v1/elections` | leaders, work and verdicts | all |
-//! | `list_work` | metrics and the dashboard, on an external store | the same | only counted if there are many |
+//! | `list_work` | metrics and the dashboard, on an external store | the same | listed if few, otherwise only counted |
 //! | `page_for_streams` | event streams | only leaders | left out if there are very many |
 //!
 //! A quorum returns a list in pages. An external store returns it whole, as one page.

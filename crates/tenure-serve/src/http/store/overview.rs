@@ -1,9 +1,15 @@
 //! Reads the *overview* of an external store: all its leaders and recorded work, and only the number of its
 //! idle names if there are many.
 //!
-//! Even counting a million idle names can take longer than a scrape of the metrics may. So a read of the whole
-//! store runs in the background, and goes on after its request has given up. If it was slow, its result is
-//! kept as a *fallback*, which a later request gets when its own read takes too long.
+//! Even counting a million idle names can take longer than a scrape of the metrics may. So one scan of the
+//! whole store at a time runs in a task, and goes on after its request has given up. If idle names made it
+//! slow, its result is kept as a *fallback* for later requests:
+//!
+//! | there is | a request |
+//! |---|---|
+//! | no fallback | reads for itself, and fails after [`LIST_TIMEOUT`] |
+//! | a fallback | reads for itself, and gets the fallback after [`FALLBACK_DELAY`] |
+//! | a fallback, and a scan of all that it wants is running | only gets the fallback, after the same delay |
 
 use std::{sync::Arc, time::Duration};
 
@@ -39,8 +45,8 @@ const MAX_STREAMED: usize = 50_000;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct OverviewReader {
     latest: Arc<Mutex<Latest>>,
-    /// Locked during the read in the background.
-    background: Arc<tokio::sync::Mutex<()>>,
+    /// The task that scans the whole store holds this lock. Nobody waits for it.
+    scan_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Debug, Default)]
@@ -66,7 +72,8 @@ impl OverviewReader {
         let Some((mut fallback, _)) = fallback else {
             return with_list_timeout(self.read_fresh(elector, prefix)).await?;
         };
-        if prefix.is_empty() && self.background.try_lock().is_err() {
+        let is_scan_running = self.scan_lock.try_lock().is_err();
+        if is_scan_running && prefix.is_empty() {
             // A second scan would only slow the first one down. The delay keeps a client that asks in a
             // loop from doing so at full speed.
             sleep(FALLBACK_DELAY).await;
@@ -78,20 +85,17 @@ impl OverviewReader {
     }
 
     async fn read_fresh(&self, elector: &Elector, prefix: &str) -> Result<Overview, Problem> {
-        // Only a list of all names can be a fallback, and only stores with controls count idle names.
-        if prefix.is_empty()
-            && elector.has_controls()
-            && let Ok(guard) = Arc::clone(&self.background).try_lock_owned()
-        {
-            // In a task, the read goes on if this request times out.
-            let task = tokio::spawn(self.clone().refresh(elector.clone(), guard));
+        // Only a list of all names can serve other requests, and only stores with controls count idle names.
+        let may_become_fallback = prefix.is_empty() && elector.has_controls();
+        if may_become_fallback && let Ok(guard) = Arc::clone(&self.scan_lock).try_lock_owned() {
+            let task = tokio::spawn(self.clone().scan(elector.clone(), guard));
             return task.await.map_err(Problem::no_quorum)?;
         }
         health::store::overview(elector, prefix).await.map_err(Problem::no_quorum)
     }
 
     /// Reads the whole store, and keeps the result as the fallback if that was slow.
-    async fn refresh(
+    async fn scan(
         self,
         elector: Elector,
         _guard: OwnedMutexGuard<()>,

@@ -61,7 +61,7 @@ pub(crate) fn detail(detail: &ElectionDetail) -> Value {
     with(with(summary(&entry), json::succession(detail)), extra)
 }
 
-/// The phases of a leader change, as this node measured them.
+/// The phases of a leader change, as this node measured them. [`FailoverTiming`] defines each one.
 fn timing(timing: &FailoverTiming) -> Value {
     let to_fractional_ms = |length: Duration| length.as_secs_f64() * 1e3;
     json!({

@@ -23,12 +23,12 @@ pub(super) async fn read_quorum(
     snapshot: &mut ScrapeSnapshot,
 ) -> Result<(), Problem> {
     let cluster = client.cluster().await?;
-    let lists_all = cluster.elections > 0 && requested.is_empty();
+    let needs_list = cluster.elections > 0 && requested.is_empty();
     snapshot.view_counts = clamp_view_counts(snapshot.view_counts, cluster.elections);
     snapshot.voters = render::voter_count(&cluster);
     snapshot.failure_tolerance = render::failure_tolerance(&cluster);
     snapshot.cluster = Some(cluster);
-    if lists_all {
+    if needs_list {
         let limit = u32::try_from(MAX_LABELED_ELECTIONS).unwrap_or(u32::MAX);
         let (mut summaries, has_more) = client.watched(limit).await?;
         // An older node ignores the limit.
@@ -84,18 +84,18 @@ pub(super) fn add_services(work: &[Assessment], idle_names: usize, snapshot: &mu
 fn may_be_service(entry: &Assessment) -> bool {
     match entry.kind {
         Kind::Service => true,
+        // The entry that sums up all the partitions of a service.
         Kind::Partitioned(_) => entry.condition != Condition::Idle,
         // Its leader reports no state, perhaps because it runs an old version. It still counts if an earlier
-        // leader has reported one, or if it is a partition with a problem.
+        // leader has reported one, or if it is one partition of a service and has a problem.
         Kind::Election => {
-            let is_partition = entry.service.is_some();
-            entry.summary.work.is_some() || (is_partition && entry.is_problem())
+            entry.summary.work.is_some() || (entry.service.is_some() && entry.is_problem())
         }
         Kind::Job | Kind::Lock | Kind::Internal => false,
     }
 }
 
-/// The numbers of led, vacant and unknown elections.
+/// The numbers of led, vacant and unknown elections. An entry that only sums up partitions is not counted.
 pub(super) fn count_views(list: &[Assessment]) -> [usize; 3] {
     let [mut led, mut vacant, mut unknown] = [0; 3];
     for entry in list.iter().filter(|entry| entry.is_listed) {

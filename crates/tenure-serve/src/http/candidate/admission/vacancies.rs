@@ -33,7 +33,7 @@ pub(super) struct Vacancies {
 }
 
 impl Vacancies {
-    /// Starts a vacancy. It is wasted if the standby was killed, which stays listed for a minute. So it lasts
+    /// Starts a vacancy. A killed standby stays listed for a minute, and the vacancy is then wasted. So it lasts
     /// only half as long as the lock was held, which costs at most a third of the throughput. It also lasts no
     /// longer than the 250 ms for which the store reserves a lock for a waiter that polls often.
     pub(super) fn on_release(&self, election: &ElectionName, held_for: Duration) {
