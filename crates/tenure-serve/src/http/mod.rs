@@ -24,7 +24,7 @@
 //! - The *store* is a *quorum* of Tenure's own nodes, or an *external store* such as PostgreSQL or etcd.
 //! - An external store has *controls* if it also keeps standbys, a history and an operator's commands. Only
 //!   PostgreSQL and Redis do.
-//! - A *token* is a tenure's fencing token, except in `access/`. An *access token* is a caller's secret.
+//! - A *token* is a tenure's fencing token, except in `access/` and `listener/`, where it is a caller's secret.
 //! - A *ticket* lets a client resume its tenure at another port. The HTTP API and its messages call it a *key*.
 //! - An *elector* is the library's handle to a session at the store. It renews leases on its own thread.
 //! - A *service* is work that runs continuously. It has one election, or one for each of its *partitions*.

@@ -15,7 +15,7 @@
 //!    [`Limits::attempts_at_store`] of its waiters go to the store at a time. One whose wait runs out here is
 //!    refused as `NotElected`.
 //! 6. **Vacancy,** if PostgreSQL or Redis sends no notifications. Callers in a loop must not starve a standby that
-//!    has to poll. So after a release, newcomers wait for up to 250 ms, in which that standby can win.
+//!    has to poll. So if there is one, newcomers wait for up to 250 ms after a release, and it can win.
 //!
 //! A leader that moves here with a ticket has start permits of its own, and so has a release that must take
 //! over a session. Checks and other releases take none of these steps.

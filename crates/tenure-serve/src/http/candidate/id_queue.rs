@@ -38,7 +38,8 @@ impl IdQueue {
         store: &impl StoreProbe,
     ) -> Result<IdGuard, CandidateError> {
         let key = &request.key;
-        // The turn keeps later requests back until this one has registered. Without one, it still tries.
+        // The turn keeps later requests back until this one has registered. A request that gets no turn
+        // still tries to register.
         let _turn = self.wait_for_turn(key, budget).await;
         loop {
             match self.registry.register(key, request.ticket()).await {

@@ -12,7 +12,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-/// A read of the job that has failed is repeated for this long, which outlasts a failover of the database.
+/// A failed read of the job is retried for this long, which outlasts a failover of the database.
 const LATE_READ_TIME: Duration = Duration::from_secs(300);
 /// Nobody waits for those reads, so they are spaced widely to spare a store that is recovering.
 const LATE_READ_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));

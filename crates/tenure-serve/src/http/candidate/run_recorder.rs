@@ -5,7 +5,8 @@
 //! already, for example because `tenure run` starts it too.
 //!
 //! **Invariant:** with `create_job=false`, no run is written until a read has shown that the job exists.
-//! A lock that became a job would never run again, so the alarm for its failure would never end.
+//! Otherwise a lock that failed once would become a failed job. No later run is scheduled, so its alarm would
+//! never end.
 
 use std::time::Duration;
 
@@ -109,6 +110,7 @@ async fn record_start(
     options: JobOptions,
     job_existed: oneshot::Sender<bool>,
 ) {
+    // The job is read if this client may not create it, or if a new job would need its first deadline.
     let mut job_exists = None;
     if run.is_some()
         && options.start_depends_on_job()
@@ -120,7 +122,8 @@ async fn record_start(
     }
     let report = match run {
         Some(run) if options.creates_job || job_exists == Some(true) => {
-            options.start_report(run, job_exists == Some(false))
+            let is_new_job = job_exists == Some(false);
+            options.start_report(run, is_new_job)
         }
         _ => WorkReport::Lock,
     };

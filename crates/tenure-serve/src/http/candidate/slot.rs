@@ -6,7 +6,8 @@
 //! Most jobs name their slot, and that is all. But some schedulers call a handler late, and do not tell it
 //! for which tick. Two hosts would then name different slots for one tick, and both would run. So such a
 //! client gives the range of slots in which its tick must lie. It takes the earliest slot first, which the
-//! store refuses if a rival has taken any slot since. For a tick at 09:00:00:
+//! store refuses if a rival has taken any slot since. It then takes the latest, so that the store refuses
+//! every rival whose range overlaps. For a tick at 09:00:00:
 //!
 //! | host | called at | its range | takes the earliest | takes the latest | result |
 //! |---|---|---|---|---|---|
@@ -14,7 +15,8 @@
 //! | b | 09:00:02 | 08:59:59 to 09:00:02 | 08:59:59: refused | | skips |
 //!
 //! With a job that runs every few seconds, a range can also include the slot of the previous tick. So the client
-//! may give a time after which its own tick came. A slot that was taken before that time is ignored.
+//! may give a time after which its own tick came. If the slot that blocks the earliest was taken before that
+//! time, it was for an earlier tick, and the client goes on to take the latest.
 
 use std::time::Duration;
 
@@ -61,7 +63,8 @@ pub(super) async fn take(
     try_take(leadership, &slot.name).await?.map_err(|obstacle| refusal(&slot.name, obstacle))
 }
 
-/// A shutdown does not release a candidate in this phase. Returns false if it has been released already.
+/// Enters the phase in which a shutdown does not release the candidate. Returns false if it has been released
+/// already.
 pub(super) fn enter_taking_slot(registration: &Registration) -> bool {
     registration.update(|status| {
         if !status.flags.is_released {

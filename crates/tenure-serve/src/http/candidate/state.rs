@@ -43,7 +43,7 @@ impl Candidates {
 }
 
 /// For each election, the number of campaigns whose request has timed out, and whose withdrawal is still in
-/// progress.
+/// progress. Such a campaign may hold the election, so a new request must not be told that it is busy.
 #[derive(Debug, Default)]
 pub(super) struct PendingWithdrawals(Arc<Mutex<BTreeMap<ElectionName, usize>>>);
 

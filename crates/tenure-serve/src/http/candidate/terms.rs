@@ -57,7 +57,8 @@ impl Terms {
         let hang_timeout = request.checks.map(|checks| match checks.hang_timeout {
             // The client may act for a whole lease after a check, so a shorter timeout would gain nothing.
             Some(requested) if process.is_some() => requested.max(ttl.get()),
-            // Without a watched process, only missing checks show that the client has died.
+            // Without a watched process, only missing checks show that the client has died. So a requested
+            // timeout is ignored.
             _ => ttl.get(),
         });
         Ok(Self { ttl, process, hang_timeout })

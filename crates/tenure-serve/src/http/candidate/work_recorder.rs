@@ -2,7 +2,7 @@
 //!
 //! | the work | how its client ends | what is recorded |
 //! |---|---|---|
-//! | a job or lock | a release with a result | that result, by `run_recorder.rs` |
+//! | a job or lock | a release with a result | that result, if `run_recorder.rs` counts the work as a run |
 //! | a service | a release with a result | it has finished, or failed |
 //! | a service | it reports a crash, and then vanishes | it has failed |
 //! | a service | it vanishes without that report | its leader has vanished, unless the lease was lost or abandoned |

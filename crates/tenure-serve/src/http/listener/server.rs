@@ -117,8 +117,8 @@ impl ShutdownHandle {
         }
     }
 
-    /// Also asks the leaders to stop, and serves their releases for one lease at most. A tenure that
-    /// can resume at another port is left alone, unless `stops_resumable`.
+    /// Withdraws the waiting candidates, asks the leaders to stop, and serves their releases for one
+    /// lease at most. A tenure that can resume at another port is left alone, unless `stops_resumable`.
     pub async fn drain(&self, stops_resumable: bool) {
         if let Some(state) = self.state.get() {
             shutdown::drain(&state.candidates.registry, stops_resumable).await;
@@ -175,7 +175,8 @@ impl BoundServer {
         self.main_listener
     }
 
-    /// A server on a socket that is already bound. If it `is_private`, other users cannot even read.
+    /// A server on a socket that is already bound. If it `is_private`, other users of this machine
+    /// need the token even to read.
     ///
     /// # Errors
     /// If the token file cannot be used.
@@ -214,7 +215,7 @@ impl BoundServer {
         self.is_open
     }
 
-    /// Starts serving for the life of this process. Until [`BoundServer::serve`] provides the
+    /// Starts serving, up to [`ShutdownHandle::close`]. Until [`BoundServer::serve`] provides the
     /// setup, the server reports alive but not ready.
     ///
     /// # Errors

@@ -31,7 +31,7 @@ pub(super) const ELECTORS_ON_POSTGRES: usize = 4;
 /// client that takes a lock every few seconds to find it still connected.
 const IDLE_TIME: Duration = Duration::from_secs(10);
 /// Clients that ask for another TTL each time would leave an idle elector behind with every request.
-/// So only as many stay as one TTL can need.
+/// So only this many stay idle, which is the usual number for one TTL.
 const MAX_IDLE: usize = ELECTORS_ON_POSTGRES;
 /// An elector whose connection has failed gets no candidates for this long, so that they try another
 /// one. It reconnects by itself meanwhile.

@@ -32,7 +32,7 @@ impl StoreReader {
         prefix: &str,
         after: Option<ElectionName>,
     ) -> Result<Page<Assessment>, Problem> {
-        // An external store keeps the work apart from the leases. If it refuses to list the work,
+        // An external store keeps the work apart from the leases. If listing the work fails,
         // this falls back on the leases alone. A timeout is returned by the `?` instead.
         if let StoreClient::External(elector, _) = self.client()?
             && let Ok(list) = with_list_timeout(health::store::list(elector, prefix)).await?

@@ -33,9 +33,9 @@ pub(super) struct Vacancies {
 }
 
 impl Vacancies {
-    /// Starts a vacancy. A killed standby stays listed for a minute, and the vacancy is then wasted. So it lasts
-    /// only half as long as the lock was held, which costs at most a third of the throughput. It also lasts no
-    /// longer than the 250 ms for which the store reserves a lock for a waiter that polls often.
+    /// Starts a vacancy, which lasts half as long as the lock was held. So a standby that was killed, and stays
+    /// listed for a minute, costs at most a third of the throughput. A vacancy also lasts no longer than the
+    /// 250 ms for which the store reserves a lock for a waiter that polls often.
     pub(super) fn on_release(&self, election: &ElectionName, held_for: Duration) {
         let (mut entries, now) = (self.entries.lock(), Instant::now());
         if entries.pruned_at.is_none_or(|at| at + READ_INTERVAL <= now) {
