@@ -175,8 +175,9 @@ pub fn to_failure(error: &Error) -> Failure {
             ),
             format!(
                 "if a node has lost its data and created this cluster by mistake: move that \
-                 node's data directory aside, and start it with --join. {KEEP_ADDRESS_ADVICE}\nif you \
-                 intend to use the new cluster: add ?cluster={found} to the URL; once is enough"
+                 node's data directory aside, and start it with --join in place of --peers. \
+                 {KEEP_ADDRESS_ADVICE}\nif you intend to use the new cluster: add ?cluster={found} \
+                 to the URL; once is enough"
             ),
         ),
         Error::Name(_)

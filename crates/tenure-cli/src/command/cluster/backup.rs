@@ -129,7 +129,7 @@ pub(super) async fn restore(args: RestoreArgs, global: &GlobalArgs, output: Outp
             output.info(&format!(
                 "that cluster still runs: {live_node} has a quorum, and will keep running alongside \
                  the new one. If only {name} has lost its data, restore nothing: start it with \
-                 --join. {KEEP_ADDRESS_ADVICE}"
+                 --join in place of --peers. {KEEP_ADDRESS_ADVICE}"
             ));
         }
         Ok::<bool, Failure>(live_node.is_some())
