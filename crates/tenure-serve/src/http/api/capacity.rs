@@ -1,5 +1,5 @@
 //! How many connections a port has, and how many of them may stay open for candidates and for event
-//! streams. The two limits add up to more than the total, because a full port closes streams to make room.
+//! streams. The two limits can add up to more than the total, because a full port closes streams to make room.
 //! Candidates cannot be closed, so their share always leaves room for a probe.
 
 use rustix::process::{Resource, getrlimit};

@@ -9,7 +9,7 @@
 //! |---|---|
 //! | no fallback | reads for itself, and fails after [`LIST_TIMEOUT`] |
 //! | a fallback | reads for itself, and gets the fallback after [`FALLBACK_DELAY`] |
-//! | a fallback, and a scan of all that it wants is running | only gets the fallback, after the same delay |
+//! | a fallback, and a running scan | the same, but reads nothing unless it has a prefix |
 
 use std::{sync::Arc, time::Duration};
 

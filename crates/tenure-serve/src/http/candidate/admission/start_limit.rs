@@ -2,13 +2,14 @@
 //! behind with their renewals.
 //!
 //! The *age* of a lease is the time since its last acknowledged renewal was sent. A leader is *behind* if that
-//! age is unusually high, or if this thread runs the leader's timer late. Newcomers then pause.
+//! age is unusually high, or if this thread runs the leader's timer late. Newcomers then pause. On PostgreSQL
+//! and Redis:
 //!
 //! | lease | renewed every | usual age | behind at an age of | or with a timer late by | pause |
 //! |---|---|---|---|---|---|
 //! | 5 s | 0.5 s | up to 1 s | 2 s | 0.25 s | 1 s |
 //! | 15 s | 1.5 s | up to 3 s | 6 s | 0.75 s | 3 s |
-//! | 60 s | 1.5 s on PostgreSQL and Redis | up to 3 s | 15 s | 3 s | 3 s |
+//! | 60 s | 1.5 s | up to 3 s | 15 s | 3 s | 3 s |
 //!
 //! Lower limits would refuse newcomers during harmless delays. Higher ones would leave the leaders less of
 //! their leases in which to recover.
