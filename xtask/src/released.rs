@@ -90,27 +90,49 @@ pub(crate) fn run_tests(mut cargo: Command, profile: &str, filter: &str, jobs: u
 /// Builds the program of a commit, once. It is kept by the commit's hash, since a name such as
 /// `HEAD` moves on.
 pub(crate) fn program_of(commit: &str, jobs: &str) -> Outcome<PathBuf> {
+    cached_program(commit, Profile::Debug, jobs)
+}
+
+/// Like [`program_of`], for benchmarks.
+pub(crate) fn optimised_program_of(commit: &str, jobs: &str) -> Outcome<PathBuf> {
+    cached_program(commit, Profile::Release, jobs)
+}
+
+#[derive(Clone, Copy)]
+enum Profile {
+    Debug,
+    Release,
+}
+
+fn cached_program(commit: &str, profile: Profile, jobs: &str) -> Outcome<PathBuf> {
     let mut git = Command::new("git");
     git.args(["rev-parse", "--verify", "--short=8", &format!("{commit}^{{commit}}")]);
     let hash = crate::tidy::output(git.current_dir(install::workspace()))
         .map_err(|why| failure(&format!("cannot find the commit {commit}: {why}")))?;
-    let dir = install::target().join("released").join(hash.trim());
+    let dir = install::target().join("released").join(match profile {
+        Profile::Debug => hash.trim().to_owned(),
+        Profile::Release => format!("{}-optimised", hash.trim()),
+    });
     let binary = dir.join("tenure");
     if !binary.is_file() {
-        build(hash.trim(), &dir, &binary, jobs)?;
+        build(hash.trim(), profile, &dir, &binary, jobs)?;
     }
     Ok(binary)
 }
 
-fn build(commit: &str, dir: &Path, binary: &Path, jobs: &str) -> Outcome {
+fn build(commit: &str, profile: Profile, dir: &Path, binary: &Path, jobs: &str) -> Outcome {
     eprintln!("==> building commit {commit} (this takes a while, once)");
     let source = dir.join("source");
     unpack(commit, &source)?;
     let target = dir.join("target");
     let mut cargo = install::cargo();
     cargo.args(["build", "--locked", "--package", "tenure-cli", "--features", "stores", jobs]);
-    run_checked(cargo.arg("--target-dir").arg(&target).current_dir(&source))?;
-    fs::rename(target.join("debug/tenure"), binary).map_err(|error| failure(&error))?;
+    let (flag, output) = match profile {
+        Profile::Debug => ("--profile=dev", "debug/tenure"),
+        Profile::Release => ("--profile=release", "release/tenure"),
+    };
+    run_checked(cargo.arg(flag).arg("--target-dir").arg(&target).current_dir(&source))?;
+    fs::rename(target.join(output), binary).map_err(|error| failure(&error))?;
     for built in [source, target] {
         fs::remove_dir_all(built).map_err(|error| failure(&error))?;
     }

@@ -113,7 +113,11 @@ impl Plan {
     /// The packages are linted and built beside the first stage, and tested after the last.
     fn add_clients(&mut self, is_full: bool) {
         let lint = |client: &&str| client_check(client, &["--lint"]).at_idle_priority();
-        let lints: Vec<_> = CLIENTS.concat().iter().map(lint).collect();
+        let mut lints: Vec<_> = CLIENTS.concat().iter().map(lint).collect();
+        // This benchmark is in Python, and shares the Python package's linters.
+        let path = "bench/contention/check";
+        let action = Action::Script { path: path.into(), flags: &[] };
+        lints.push(Step::new(path, path, action).at_idle_priority());
         match self.stages.first_mut() {
             Some(stage) => stage.extend(lints),
             None => self.stages.push(lints),
