@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
+from collections.abc import Callable
 
 from fixture import LONG, SHORT, STEADY, Fixture, case
 from processes import TIMEOUT, expect, expect_safe, pause, until
@@ -211,11 +212,7 @@ def twin(fixture: Fixture) -> None:
 def lost_slot(fixture: Fixture, code: str) -> None:
     """The first attempt may have recorded the slot, whose work nobody else will do."""
     port = Scripted(fixture, STEADY)
-
-    def unanswered(put: Request) -> None:
-        put.close_connection = True
-
-    port.on_put = in_sequence(unanswered, lambda r: r.send_problem(409, code))
+    port.on_put = in_sequence(disconnect, lambda r: r.send_problem(409, code))
     a = fixture.worker("a", port.url, "--slot", "1", ttl=STEADY)
     a.wait_exit(1)
     a.assert_never("skipped", "its own attempt may have taken the slot")
@@ -229,6 +226,72 @@ def lost_slot_taken(fixture: Fixture) -> None:
 @case(16, "not_elected after a lost response is an error")
 def lost_slot_held(fixture: Fixture) -> None:
     lost_slot(fixture, "not_elected")
+
+
+def outage(put: Request) -> None:
+    put.send_problem(503, "no_quorum")
+
+
+def duplicate(put: Request) -> None:
+    """Waits for the id first, as a real port does."""
+    time.sleep(int(put.query["wait_ms"]) / 1000)
+    put.send_problem(409, "duplicate")
+
+
+def disconnect(put: Request) -> None:
+    put.close_connection = True
+
+
+def busy_after(fixture: Fixture, failure: Callable[[Request], None]) -> None:
+    port, both_arrived = Scripted(fixture, STEADY), threading.Barrier(2)
+
+    def fail_together(put: Request) -> None:
+        both_arrived.wait(TIMEOUT)
+        failure(put)
+
+    port.on_put = in_sequence(fail_together, fail_together, Request.elect, duplicate)
+    # The holder outlasts the other caller's wait, and any retries after it.
+    flags = ("--try", "--callers", 2, "--wait-ms", 4000, "--steps", 1, "--step-ms", 14_000)
+    a = fixture.worker("a", port.url, *flags, ttl=STEADY)
+    a.wait_for_exit()
+    a.wait_for("skipped")
+
+
+@case(16, "duplicate after an outage is a skip if another caller of the process leads")
+def busy_after_outage(fixture: Fixture) -> None:
+    busy_after(fixture, outage)
+
+
+@case(16, "duplicate after a lost response is a skip if another caller of the process leads")
+def busy_after_lost_response(fixture: Fixture) -> None:
+    busy_after(fixture, disconnect)
+
+
+@case(16, "duplicate soon after an outage is an error")
+def own_duplicate(fixture: Fixture) -> None:
+    port = Scripted(fixture, STEADY)
+    port.on_put = in_sequence(outage, duplicate)
+    a = fixture.worker("a", port.url, "--try", ttl=STEADY)
+    a.wait_exit(1)
+    a.assert_never("skipped", "its own request may hold the id")
+
+
+@case(16, "duplicate two leases after an outage is a skip")
+def late_duplicate(fixture: Fixture) -> None:
+    port = Scripted(fixture, SHORT)
+    port.on_put = in_sequence(outage, duplicate)
+    a = fixture.worker("a", port.url, "--try", "--wait-ms", round(3000 * SHORT), ttl=SHORT)
+    a.wait_for_exit()
+    a.wait_for("skipped")
+
+
+@case(16, "duplicate two leases after a lost response is an error for a slot")
+def late_duplicate_with_slot(fixture: Fixture) -> None:
+    port = Scripted(fixture, SHORT)
+    port.on_put = in_sequence(disconnect, duplicate)
+    a = fixture.worker("a", port.url, "--slot", "1", "--wait-ms", round(3000 * SHORT), ttl=SHORT)
+    a.wait_exit(1)
+    a.assert_never("skipped", "its own attempt may have taken the slot")
 
 
 @case(16, "a tenure whose checks all fail is given up, although resumes succeed")

@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -32,6 +33,7 @@ type campaign struct {
 	slot      string
 	waitUntil time.Duration // by now()
 	killTimer *killTimer    // nil without WithKill
+	failedPut failedPut
 }
 
 func (c *Client) newCampaign(election string, options []Option) (*campaign, error) {
@@ -51,6 +53,7 @@ func (c *Client) newCampaign(election string, options []Option) (*campaign, erro
 	}
 	path := electionPath(election) + "/candidates/" + url.PathEscape(config.id)
 	campaign := &campaign{config: config, ports: ports, log: ports.log, path: path}
+	campaign.failedPut.key = strings.Join(c.urls, " ") + path
 	if config.kill {
 		campaign.killTimer, err = newKillTimer()
 	}
@@ -58,6 +61,7 @@ func (c *Client) newCampaign(election string, options []Option) (*campaign, erro
 }
 
 func (c *campaign) close() {
+	c.failedPut.close()
 	if c.killTimer != nil {
 		c.killTimer.close()
 	}
@@ -123,12 +127,13 @@ func (c *campaign) contend(ctx context.Context, params url.Values) (*registratio
 		}
 		reg, err := c.register(ctx, params, timeout, timeout+responseTimeout+c.wait)
 		exhausted := c.single && now() > giveUp && c.ports.failures+1 >= max(len(c.ports.client.urls), minTries)
+		mayHoldID := err != nil && c.failedPut.mayHoldID()
 		switch {
 		case err == nil:
 			return reg, nil
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
-		case hasCode(err, "duplicate") && inDoubt != nil && !exhausted:
+		case hasCode(err, "duplicate") && mayHoldID && !exhausted:
 			// Probably this attempt's earlier request, which its port is about to withdraw.
 		case hasCode(err, "duplicate") && now() < c.waitUntil:
 			// Another caller of this process has its turn. The port is fine.
@@ -137,8 +142,12 @@ func (c *campaign) contend(ctx context.Context, params url.Values) (*registratio
 			}
 			continue
 		case c.single && hasCode(err, "not_elected", "slot_taken", "duplicate", "banned"):
-			if inDoubt != nil && (hasCode(err, "duplicate") || !hasCode(inDoubt, "no_quorum")) {
+			mayHaveWon := inDoubt != nil && !hasCode(inDoubt, "no_quorum")
+			if mayHaveWon && c.slot != "" {
 				return nil, fmt.Errorf("tenure: the slot is already claimed, perhaps by a request of this process that failed: %w", inDoubt)
+			}
+			if mayHoldID && (mayHaveWon || hasCode(err, "duplicate")) {
+				return nil, fmt.Errorf("tenure: the election or the id is in use, perhaps by a request of this process that failed: %w", inDoubt)
 			}
 			return nil, fmt.Errorf("%w: %w", ErrSkipped, err)
 		case c.ports.isFatal(err):
@@ -147,6 +156,9 @@ func (c *campaign) contend(ctx context.Context, params url.Values) (*registratio
 			return nil, fmt.Errorf("tenure: no port can serve the request, so the work may not be running anywhere: %w", err)
 		case errors.As(err, new(unknownOutcome)) && (inDoubt == nil || hasCode(inDoubt, "no_quorum")):
 			inDoubt = err
+		}
+		if c.single && !hasCode(err, "duplicate") {
+			c.failedPut.onFailure(errors.As(err, new(unknownOutcome)), c.ttl)
 		}
 		if err := c.ports.failed(ctx, err); err != nil {
 			return nil, err

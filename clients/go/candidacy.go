@@ -206,6 +206,9 @@ func (c *candidacy) extend(granted lease, sent time.Duration) {
 		c.resumeKey = granted.Resume
 	}
 	c.deadline = max(c.deadline, sent+time.Duration(granted.ValidMS)*time.Millisecond)
+	if c.deadline > now() {
+		c.failedPut.onLease()
+	}
 	if c.running != nil && c.running.extend(c.deadline) {
 		c.stopTimer.Reset(c.deadline - now() - c.stopTime())
 		c.armKillTimer()

@@ -5,6 +5,7 @@ import { Candidacy } from './candidacy.js';
 import { CandidateRequest } from './candidate-request.js';
 import { reportOnCrash } from './crash.js';
 import { hasCode, messageOf, Refused, Unavailable } from './errors.js';
+import { FailedPut } from './failed-put.js';
 import { type Leadership, LeadershipMonitor } from './leadership.js';
 import type { LeadOptions, TryOptions } from './options.js';
 import { PortSelector } from './port-selector.js';
@@ -80,8 +81,8 @@ class Campaign<T> {
   #result = failedRun('the body did not start');
   /** Whether the body has ended without having been told to stop. Only then does a service have a result. */
   #hasFinished = false;
-  /** Whether a failed `PUT` of this campaign may still be registered, or may have taken the slot. */
-  #registeredUntil = 0;
+  readonly #failedPut: FailedPut;
+  /** Whether a failed `PUT` of this campaign may have taken the slot. */
   #mayHaveSlot = false;
 
   constructor(election: string, body: Body<T>, options: TryOptions) {
@@ -90,6 +91,7 @@ class Campaign<T> {
     this.#signal = options.signal;
     this.#selector = new PortSelector(options, options.waitMs !== undefined);
     this.#request = new CandidateRequest(election, options);
+    this.#failedPut = new FailedPut(this.#selector.names, election, this.#request.id);
   }
 
   log(message: string): void {
@@ -105,19 +107,20 @@ class Campaign<T> {
       return { status: 'stopped' };
     } finally {
       this.#request.end();
+      this.#failedPut.end();
     }
   }
 
   /** Runs one candidacy. Returns undefined if another should follow. */
   async #contend(): Promise<Outcome<T> | undefined> {
-    const candidacy = new Candidacy(this.#request, this.#selector);
+    const candidacy = new Candidacy(this.#request, this.#selector, () => this.#failedPut.onLease());
     try {
       await candidacy.open(this.#signal);
     } catch (error) {
       if (this.#signal?.aborted) return undefined;
-      if (candidacy.putSent && !hasCode(error, 'duplicate') && (!(error instanceof Refused) || error.retryable)) {
-        this.#registeredUntil = now() + 2 * candidacy.ttlMs;
-        this.#mayHaveSlot ||= !hasCode(error, 'no_quorum');
+      if (!hasCode(error, 'duplicate') && (!(error instanceof Refused) || error.retryable)) {
+        this.#failedPut.onFailure(candidacy.putSent, candidacy.ttlMs);
+        this.#mayHaveSlot ||= candidacy.putSent && !hasCode(error, 'no_quorum');
       }
       return this.#onRejected(error);
     }
@@ -131,7 +134,7 @@ class Campaign<T> {
       await candidacy.close(isJob ? this.#result : {}, isService && this.#hasFinished ? this.#result : {});
     }
     const { failure, ttlMs } = candidacy;
-    this.#registeredUntil = now() + 2 * ttlMs;
+    this.#failedPut.onFailure(true, ttlMs);
     if (candidacy.isStranded) {
       const what = `giving up the tenure of ${this.#request.election}: no check has confirmed it for a whole lease`;
       this.#selector.log(`${what}. Is ${this.#selector.current.name} a load balancer?`);
@@ -148,21 +151,24 @@ class Campaign<T> {
     const subject = options.slot === undefined ? election : `${election} for slot ${options.slot}`;
     const unknown = (why: string) =>
       new Unavailable(`cannot determine the leader of ${subject}: ${why}. The body did not run`, { cause: error });
-    if (hasCode(error, 'slot_taken', 'not_elected') && this.#mayHaveSlot && options.slot !== undefined) {
+    // After a port's crash, the candidate with our id is our own until its lease expires.
+    const isExpected = hasCode(error, 'duplicate') && this.#failedPut.mayHoldId;
+    const isIdInUse = isSingleAttempt && hasCode(error, 'duplicate') && !isExpected && now() >= waitUntil;
+    const isBusy = isIdInUse || hasCode(error, 'not_elected', 'slot_taken');
+    if (isBusy && this.#mayHaveSlot && options.slot !== undefined) {
       throw unknown('an earlier request of this process may have taken the slot');
     }
-    const isIdInUse = hasCode(error, 'duplicate') && this.#registeredUntil === 0 && now() >= waitUntil;
-    if (hasCode(error, 'not_elected', 'slot_taken') || (isSingleAttempt && (isIdInUse || hasCode(error, 'banned')))) {
+    if (isBusy || (isSingleAttempt && hasCode(error, 'banned'))) {
       this.#selector.succeeded();
       if (options.slot !== undefined) this.#logSkippedSlot(error as Refused, options.slot);
       return { status: 'skipped' };
     }
     const nextMaySupport = hasCode(error, 'too_old') && this.#selector.count > 1;
     if (!this.#selector.mayRetry(error) && !nextMaySupport) throw error;
-    // After a port's crash, the candidate with our id is our own until its lease expires.
-    const isExpected = hasCode(error, 'duplicate') && now() < this.#registeredUntil;
     await this.#selector.failed(error, this.#signal, isExpected);
-    if (isSingleAttempt && this.#selector.triedEnough && now() > waitUntil + ttlMs) throw unknown(messageOf(error));
+    if (isSingleAttempt && this.#selector.triedEnough && now() > waitUntil + ttlMs) {
+      throw unknown(isExpected ? 'an earlier request failed, and may still hold this id' : messageOf(error));
+    }
     return undefined;
   }
 

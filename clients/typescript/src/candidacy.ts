@@ -46,6 +46,7 @@ export class Candidacy {
 
   readonly #request: CandidateRequest;
   readonly #selector: PortSelector;
+  readonly #onLease: () => void;
   readonly #closed = new AbortController();
   #hangMs: number;
   #connection: Connection | undefined;
@@ -58,8 +59,9 @@ export class Candidacy {
   #movedAt = Number.NEGATIVE_INFINITY;
   #unconfirmedSince = Number.POSITIVE_INFINITY;
 
-  constructor(request: CandidateRequest, selector: PortSelector) {
+  constructor(request: CandidateRequest, selector: PortSelector, onLease: () => void) {
     this.#request = request;
+    this.#onLease = onLease;
     this.#selector = selector;
     this.ttlMs = this.#hangMs = request.ttlMs;
   }
@@ -326,6 +328,7 @@ export class Candidacy {
     if (isDuration(ttl_ms)) this.ttlMs = ttl_ms;
     if (typeof resume === 'string') this.#resumeKey = this.#releaseKey = resume;
     this.deadline = Math.max(this.deadline, sent + valid_ms);
+    if (now() < this.deadline) this.#onLease();
     if (this.hasTime) this.#unconfirmedSince = Number.POSITIVE_INFINITY;
     this.changes.notify();
   }

@@ -54,6 +54,10 @@ export class PortSelector {
     return this.#all[this.#index % this.#all.length] as Port;
   }
 
+  get names(): string {
+    return this.#names;
+  }
+
   get count(): number {
     return this.#all.length;
   }

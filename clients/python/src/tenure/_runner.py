@@ -10,6 +10,7 @@ import asyncio
 import math
 import os
 import threading
+import weakref
 from typing import TYPE_CHECKING
 
 from ._candidacy import Candidacy, Config
@@ -28,6 +29,16 @@ NOT_OUR_TURN = ("not_elected", "slot_taken")
 REJECTED = ("duplicate", "banned")
 # A store may queue a candidate briefly even if the election is vacant.
 MAX_UNCONTESTED_WAIT = 0.5
+
+
+class _SharedId:
+    """What the callers of this process know about an id that they share in one election."""
+
+    #: When one of them was last seen to hold the lease.
+    led_at = -math.inf
+
+
+_shared_ids: weakref.WeakValueDictionary[object, _SharedId] = weakref.WeakValueDictionary()
 
 
 class Runner:
@@ -50,7 +61,9 @@ class Runner:
         self._started = self._ended = self._contested = False
         # Whether an earlier PUT of this runner may still be registered, or may have taken the slot.
         self._may_have_slot = False
-        self._registered_until = 0.0
+        self._failed_at = self._registered_until = -math.inf
+        self._id_key = (*ports._ports, config.election, config.id)
+        self._id = _SharedId()
 
     # Called by the application's thread or task.
 
@@ -129,6 +142,7 @@ class Runner:
 
     async def _run(self) -> None:
         try:
+            self._id = _shared_ids.setdefault(self._id_key, self._id)  # Not thread-safe.
             if is_runserver_parent():
                 log.info("not contending for %s in the parent of a reloader", self.config.election)
                 return
@@ -177,27 +191,36 @@ class Runner:
             return False
         if not isinstance(failure, Error) or not self._selector.may_retry(failure):
             raise failure
-        if clock() >= self._give_up and self._selector.tried_enough:
-            raise Unavailable(
-                f"cannot determine the leader of {config.election}: {failure}; "
-                "check that a port is running and can reach its store"
-            )
-        if candidacy.put_sent and code not in REJECTED and not is_access_error(failure):
-            self._registered_until = clock() + 2 * candidacy.ttl
-            self._may_have_slot |= code != "no_quorum"
         # After a port's crash, the candidate with our id is our own until its lease expires.
-        expected = code == "duplicate" and clock() < self._registered_until
+        expected = code == "duplicate" and self._may_be_registered()
+        if clock() >= self._give_up and self._selector.tried_enough:
+            cause = f"{failure}; check that a port is running and can reach its store"
+            if expected:
+                cause = "an earlier request failed, and may still hold this id; retry in a lease"
+            raise Unavailable(f"cannot determine the leader of {config.election}: {cause}")
+        if code not in REJECTED and not is_access_error(failure):
+            self._may_have_slot |= candidacy.put_sent and code != "no_quorum"
+            # A store may not expire leases while it is down, so count from the last failure.
+            if candidacy.put_sent or self._failed_at > self._id.led_at:
+                self._failed_at = clock()
+                self._registered_until = self._failed_at + 2 * candidacy.ttl
         backoff = asyncio.ensure_future(self._selector.failed(failure, expected))
         backoff.add_done_callback(lambda _: self.notifier.notify())
         await self.notifier.wait_async(lambda: self.stopped or backoff.done())
         backoff.cancel()
         return True
 
+    def _may_be_registered(self) -> bool:
+        """Whether a failed PUT may still hold the id. It cannot if another caller has led since."""
+        return self._failed_at > self._id.led_at and clock() < self._registered_until
+
     def _is_skipped(self, code: str | None, failure: BaseException) -> bool:
         """Whether a single attempt ends because it is another candidate's turn."""
         election = self.config.election
         slot = self.config.slot
-        if code in NOT_OUR_TURN and slot is not None and self._may_have_slot:
+        may_retry = self._may_be_registered() or clock() < (self.config.wait_until or 0)
+        is_skipped = code in NOT_OUR_TURN or (code in REJECTED and not may_retry)
+        if is_skipped and slot is not None and self._may_have_slot:
             raise Unavailable(
                 f"cannot tell who took slot {slot} of {election}: an earlier request of this "
                 "process may have taken it; check whether another process has done the work"
@@ -212,9 +235,7 @@ class Runner:
                 "or rename the task on other stores",
                 *(slot, election, taken, election),
             )
-        is_waiting = clock() < (self.config.wait_until or 0)
-        may_retry = self._registered_until > 0 or is_waiting
-        return code in NOT_OUR_TURN or (code in REJECTED and not may_retry)
+        return is_skipped
 
     async def _offer_leases(self, candidacy: Candidacy) -> None:
         """Offers the tenure whenever it has time left. Returns only while no body runs."""
@@ -268,6 +289,8 @@ class Runner:
     def _on_change(self) -> None:
         """Applies the state of the candidacy to the running body."""
         candidacy = self._candidacy
+        if candidacy and not candidacy.lost and clock() < candidacy.deadline:
+            self._id.led_at = clock()
         lease = self._offer._lease if self._offer else None
         if lease is None or lease.returned or candidacy is None:
             self.notifier.notify()

@@ -39,6 +39,7 @@ final class Candidacy implements Registration.Listener {
     private final CandidateSpec spec;
     private final Body<?> body;
     private final Ports ports;
+    private final FailedPut failedPut;
     private Ports.Picker picker;
     private Deadline giveUp;
     private Deadline waitUntil;
@@ -52,8 +53,8 @@ final class Candidacy implements Registration.Listener {
     /** A slot may be recorded for this candidate although its body has not run. */
     private boolean inDoubt;
 
-    /** An earlier request failed, and its port may not have withdrawn it yet. */
-    private boolean mayBeRegistered;
+    /** An earlier request may have won the election, although its response never arrived. */
+    private boolean mayHaveWon;
 
     private Deadline nextMove = Deadline.past();
     private Deadline nextWarning = Deadline.past();
@@ -70,6 +71,7 @@ final class Candidacy implements Registration.Listener {
         this.ports = ports;
         this.spec = spec;
         this.body = body;
+        failedPut = new FailedPut(ports, spec);
     }
 
     void start() {
@@ -218,6 +220,9 @@ final class Candidacy implements Registration.Listener {
 
     private void onReleased() {
         releasing = false;
+        if (outcome != null) {
+            failedPut.end();
+        }
         if (error != null) {
             // Wrapped, or the future would treat a body's CancellationException as its own cancellation.
             end.completeExceptionally(new CompletionException(error));
@@ -260,6 +265,9 @@ final class Candidacy implements Registration.Listener {
         lastLoggedError = "";
         grant.idleUntil = null;
         setDeadline(grant.deadline.max(until));
+        if (grant.deadline.left() > 0) {
+            failedPut.onLease();
+        }
         if (!response.text("resume").isEmpty()) {
             grant.key = response.text("resume");
         }
@@ -343,8 +351,10 @@ final class Candidacy implements Registration.Listener {
             grant.ending = true;
         } else if (spec.singleAttempt()) {
             boolean failed = sent && !cause.isAccessError() && (cause.status() == 0 || cause.status() >= 500);
-            mayBeRegistered |= failed;
-            inDoubt |= failed && !cause.is("no_quorum"); // That response never follows a recorded slot.
+            if (cause.status() == 0 || cause.status() >= 500) {
+                failedPut.onFailure(failed);
+            }
+            mayHaveWon |= failed && !cause.is("no_quorum"); // That response never follows a recorded slot.
             onAttemptFailed(cause);
         } else if (!isRetryable(cause)) {
             finishWith(Outcome.STOPPED, cause);
@@ -390,7 +400,8 @@ final class Candidacy implements Registration.Listener {
             return; // Another caller of this process has its turn.
         }
         boolean exhausted = giveUp.left() == 0 && picker.failures() + 1 >= Math.max(ports.size(), MIN_TRIES);
-        if (cause.is("duplicate") && mayBeRegistered) {
+        boolean mayHoldId = failedPut.mayHoldId();
+        if (cause.is("duplicate") && mayHoldId) {
             inDoubt |= exhausted;
             if (!exhausted) {
                 return; // Probably this attempt's earlier request, which its port is about to withdraw.
@@ -401,6 +412,7 @@ final class Candidacy implements Registration.Listener {
                 EventLoop.log(Level.WARNING, spec + " is skipping its slot: " + cause.getMessage(), null);
             }
             // The conflict may be with this candidate's own earlier request, and then nobody does the work.
+            inDoubt |= mayHaveWon && (mayHoldId || spec.slot() != null);
             String message = "the body of " + spec + " has not run, and perhaps no other has: an earlier request"
                     + " was cut off, and now " + cause.getMessage();
             finishWith(Outcome.SKIPPED, inDoubt ? TenureException.permanent("unknown_outcome", message) : null);
