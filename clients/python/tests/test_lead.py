@@ -11,6 +11,7 @@ import queue
 import subprocess
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from support import LONG_TTL, TIMEOUT, Harness, free_address, request_json, until
@@ -298,6 +299,42 @@ def test_a_block_holds_the_election_and_a_wait_is_bounded(at: Ports, election: s
         assert time.monotonic() - began >= 0.6
     assert not first.check()
     assert asyncio.run(wait_for_it()) > first.token
+
+
+def test_callers_with_one_id_get_a_lock_in_order(
+    at: Ports, election: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    order: list[int] = []
+
+    async def take(number: int, wait: float | None = None) -> None:
+        async with campaign.aleadership(wait):
+            order.append(number)
+
+    async def main() -> None:
+        tasks = []
+        async with campaign.aleadership() as holder:
+            for number, wait in enumerate([None, TIMEOUT, None, None, TIMEOUT, None]):
+                tasks.append(asyncio.ensure_future(take(number, wait)))
+                await asyncio.sleep(0.3)  # Nothing shows that a request waits for its id.
+            quitter = tasks.pop(2)
+            quitter.cancel()
+            await asyncio.wait([quitter])
+            assert holder.check() and not order
+        await asyncio.gather(*tasks)
+
+    campaign = tenure.campaign(election, at=at, ttl=LONG_TTL)
+    asyncio.run(main())
+    assert order == [0, 1, 3, 4, 5]
+    assert "already a candidate" not in caplog.text
+
+
+def test_an_outage_during_a_wait_is_not_reported_as_busy() -> None:
+    holder = tenure.campaign("jobs", id="a", ttl=LONG_TTL)
+    with Store() as store, holder.leadership(), ThreadPoolExecutor() as pool:
+        waiter = pool.submit(tenure.campaign("jobs", id="b").leadership(wait=2).__enter__)
+        time.sleep(0.3)
+        with store.outage():
+            assert isinstance(waiter.exception(), tenure.Unavailable)
 
 
 def test_an_awaited_lead_with_a_lambda_does_not_block_the_loop() -> None:

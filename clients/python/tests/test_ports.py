@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import signal
 import socket
 import socketserver
 import subprocess
 import threading
+import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Callable
 
 import pytest
 from support import LONG_TTL, Harness, free_address, until
@@ -191,6 +195,85 @@ def test_slot_taken_after_a_lost_response_is_an_error() -> None:
         assert not campaign.try_lead(lambda _: None, slot="1")
         with pytest.raises(tenure.Unavailable, match="may have taken"):
             campaign.try_lead(lambda _: None, slot="2", timeout=60)
+
+
+CAN_LOCK = b'HTTP/1.1 200 OK\r\n\r\n{"can":["lock","wait_ms","resume"]}'
+WAITS = b'{"event":"waits"}\n'
+CONTENDS = b'{"event":"contends"}\n'
+
+
+def puts(requests: list[str]) -> list[str]:
+    return [request for request in requests if request.startswith("PUT")]
+
+
+def test_only_an_unlimited_lock_asks_for_a_place() -> None:
+    def asks(can: bytes | None, use: Callable[[tenure.Campaign], object]) -> bool:
+        with scripted(CONTENDS + ELECTED, LEADS, can) as (url, requests):
+            use(tenure.campaign("jobs", at=url, ttl=LONG_TTL, service=False))
+        return "lock=true" in puts(requests)[0]
+
+    def lock(campaign: tenure.Campaign, wait: float | None = None) -> None:
+        with campaign.leadership(wait):
+            pass
+
+    assert asks(CAN_LOCK, lock)
+    assert not asks(None, lock)
+    assert not asks(CAN_LOCK, lambda campaign: lock(campaign, 5))
+    assert not asks(CAN_LOCK, lambda campaign: campaign.lead(lambda _: None))
+    assert not asks(CAN_LOCK, lambda campaign: campaign.try_lead(lambda _: None))
+
+
+def test_a_lock_retries_a_failed_start_and_resumes_without_a_place() -> None:
+    start = b"HTTP/1.1 200 OK\r\n\r\n" + WAITS
+    refused = start + b'{"event":"refused","why":"the store is down"}\n'
+    lines, check = WAITS * 2 + CONTENDS + ELECTED, LEADS[:-1] + b',"resume":"key"}'
+    script = (CAN_LOCK, refused, CAN_LOCK, start, CAN_LOCK, None, None, b"", b"", CAN_LOCK)
+    with scripted(lines, check, *script) as (url, requests):
+        campaign = tenure.campaign("jobs", at=url, ttl=4)
+        with campaign.leadership():
+            until("a resume", lambda: len(puts(requests)) == 4)
+    assert [request[:3] for request in requests[:6]] == ["GET", "PUT"] * 3
+    assert ["lock=true" in put for put in puts(requests)] == [True, True, True, False]
+    assert "resume=key" in puts(requests)[3]
+
+
+def test_a_port_that_falls_silent_before_contends_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("KEEPALIVE_INTERVAL", "STORE_TIMEOUT", "PUT_TIMEOUT_SLACK"):
+        monkeypatch.setattr(f"tenure._candidacy.{name}", 0.3)
+    with scripted(WAITS, LEADS, *[CAN_LOCK, None] * 9) as (url, requests):
+        campaign = tenure.campaign("jobs", at=url)
+        with ThreadPoolExecutor() as pool, campaign:
+            pool.submit(campaign.leadership().__enter__)
+            until("a second request", lambda: len(puts(requests)) > 1)
+
+
+@pytest.mark.parametrize("how", ["close", "cancel", "interrupt"])
+def test_a_waiter_for_its_id_sends_no_check_or_release(harness: Harness, how: str) -> None:
+    """They would reach the caller that has the id."""
+    source = """if True:
+        import asyncio, signal, sys, tenure
+        campaign = tenure.campaign("jobs", ttl=1, hang=1)
+        async def wait():
+            async with campaign.aleadership():
+                sys.exit("it led")
+        async def cancel():
+            task = asyncio.ensure_future(wait())
+            asyncio.get_running_loop().add_signal_handler(signal.SIGINT, task.cancel)
+            await task
+        handlers = {"close": lambda *_: campaign.close(wait=False)}
+        signal.signal(signal.SIGINT, handlers.get(sys.argv[1], signal.default_int_handler))
+        try:
+            asyncio.run(cancel()) if sys.argv[1] == "cancel" else campaign.leadership().__enter__()
+        except (tenure.NotElected, asyncio.CancelledError, KeyboardInterrupt):
+            sys.exit(7)
+    """
+    with scripted(WAITS, LEADS, CAN_LOCK) as (url, requests):
+        process = harness.python("-c", source, how, TENURE_HTTP=url)
+        until("the request", lambda: puts(requests))
+        time.sleep(1)  # Four intervals of a waiter's checks.
+        process.send(signal.SIGINT)
+        assert process.exit_code() == 7
+    assert [request[:3] for request in requests] == ["GET", "PUT"]
 
 
 def test_a_slow_port_is_kept_if_there_is_no_other() -> None:

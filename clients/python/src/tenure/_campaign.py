@@ -303,7 +303,7 @@ class Campaign:
         """A runner for work that runs once."""
         config = dataclasses.replace(self._config, is_service=False)
         if wait is None:
-            return Runner(config, resolve_ports(self._at))
+            return Runner(dataclasses.replace(config, queues=True), resolve_ports(self._at))
         if not 0 <= wait < math.inf:
             raise ValueError(f"wait is {wait}; give 0 or more seconds")
         config = dataclasses.replace(config, wait_until=clock() + wait, **options)

@@ -22,6 +22,8 @@ STORE_TIMEOUT = 5.0
 SHORT_STORE_TIMEOUT = 1.5
 # A port may also wait 2 s for the id to become free, and 5 s to record a slot.
 PUT_TIMEOUT_SLACK = 7.0
+# How often a port sends `waits`.
+KEEPALIVE_INTERVAL = 15.0
 # Consecutive checks that may time out at the only port: two leases for a leader.
 MAX_CHECK_TIMEOUTS = 8
 BALANCER_HINT = "if that address is a load balancer, upgrade its nodes or list each node instead"
@@ -44,6 +46,8 @@ class Config:
     expect_every: float | None = None
     #: Whether the work is recorded as a service.
     is_service: bool = False
+    #: Whether it waits for a lock without limit, and so asks for a place in the queue.
+    queues: bool = False
     #: For a single attempt: when it stops waiting for its turn, by `clock`.
     wait_until: float | None = None
     slot: str | None = None
@@ -233,6 +237,8 @@ class Candidacy:
                 with timeout_after(timeout, port):
                     await stream.request("PUT", self._path + query_string(query))
                     first = parse_json(await stream.line(), port)
+                if "lock" in query:
+                    first = await _wait_for_id(stream, port, first, KEEPALIVE_INTERVAL + timeout)
             finally:
                 self._put_pending = False
                 self._notifier.notify()
@@ -276,6 +282,8 @@ class Candidacy:
             if required not in features:
                 raise Error(f"{port} does not offer `{required}`, which try_lead needs; upgrade it")
             query.update(wait_ms=math.ceil(wait * 1000), slot=config.slot)
+        elif config.queues and "lock" in features:
+            query["lock"] = "true"
         optional = {
             "hang_ms": round(max(config.hang, config.ttl) * 1000),
             "timeout_ms": round(store_timeout * 1000),
@@ -400,6 +408,23 @@ class Candidacy:
                 self._unconfirmed_since = math.inf
             if isinstance(key := response.get("resume"), str):
                 self._resume_key = key
+
+
+async def _wait_for_id(
+    stream: Stream, port: Port, line: dict[str, Any], timeout: float
+) -> dict[str, Any]:
+    """Reads on from `line`, and returns `contends`.
+
+    Until then the id belongs to another caller, whom a check or a `DELETE` would reach.
+    """
+    while line.get("event") != "contends":
+        if line.get("event") == "refused":
+            message = f"{port} could not register the candidate: {line.get('why')}"
+            raise Refused(message, retryable=True, status=503)
+        await asyncio.sleep(0)  # A flood of events must not starve other campaigns.
+        with timeout_after(timeout, port):
+            line = parse_json(await stream.line() or b"{}", port)
+    return line
 
 
 async def _get_features(port: Port) -> list[Any]:

@@ -10,6 +10,7 @@ import contextlib
 import json
 import os
 import re
+from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
@@ -17,7 +18,7 @@ from typing import Any, Callable
 from urllib.parse import parse_qsl, unquote
 
 from ._errors import Error, Refused, Unavailable
-from ._io_thread import call, log
+from ._io_thread import RequestTimeout, call, log, timeout_after
 from ._job_context import current_leadership, current_tick
 from ._leadership import Leadership
 from ._notify import clock
@@ -99,6 +100,7 @@ class _Stream:
         self._memory = memory
         self._election: _Election | None = None
         self._lines: asyncio.Queue[str | None] = asyncio.Queue()
+        self._entry: asyncio.Future[None] | None = None
 
     @property
     def ttl(self) -> float:
@@ -116,10 +118,34 @@ class _Stream:
         self._election = election
         if method == "PUT":
             self.id = rest[1]
-            await election.enter(self)
+            if "lock" in self.query:
+                self.send("waits")
+                self._entry = asyncio.ensure_future(self._enter_in_turn(election))
+                return
+            if wait := int(self.query.get("wait_ms", 0)) / 1000:
+                with contextlib.suppress(RequestTimeout), timeout_after(wait, self._memory):
+                    await self._wait_for_turn(election)
+            election.enter(self)
         elif rest == ["events"]:
             election.observers.append(self)
             self.send_event(election.view("now"))
+
+    async def _enter_in_turn(self, election: _Election) -> None:
+        try:
+            await self._wait_for_turn(election)
+            election.enter(self)
+        except Error as error:
+            self.send("refused", why=str(error))
+
+    async def _wait_for_turn(self, election: _Election) -> None:
+        """Waits for the id in order of arrival. A single attempt also waits for a vacancy."""
+        async with election.id_queues[self.id]:
+            while True:
+                self._memory.ensure_up()
+                is_busy = election.leader and "wait_ms" in self.query
+                if not (is_busy or election.candidate(self.id)):
+                    return
+                await asyncio.sleep(0.01)
 
     async def json(self) -> dict[str, Any]:
         return self._election.view("now") if self._election else {}
@@ -137,6 +163,8 @@ class _Stream:
 
     def close(self) -> None:
         self._lines.put_nowait(None)
+        if self._entry:
+            self._entry.cancel()
         if self._election:
             self._election.drop(self)
 
@@ -153,6 +181,7 @@ class _Election:
     slot: bytes | None = None
     waiting: list[_Stream] = field(default_factory=list)
     observers: list[_Stream] = field(default_factory=list)
+    id_queues: dict[str, asyncio.Lock] = field(default_factory=lambda: defaultdict(asyncio.Lock))
 
     def view(self, event: str) -> dict[str, Any]:
         leader = self.leader and {
@@ -166,14 +195,11 @@ class _Election:
     def candidate(self, name: str) -> _Stream | None:
         return next((s for s in (self.leader, *self.waiting) if s and s.id == name), None)
 
-    async def enter(self, stream: _Stream) -> None:
+    def enter(self, stream: _Stream) -> None:
         if self.candidate(stream.id):
             what = f"{stream.id} is already a candidate of {self.name}; use a unique id"
             raise Refused(what, "duplicate")
         slot = stream.query.get("slot")
-        give_up = clock() + int(stream.query.get("wait_ms", 0)) / 1000
-        while self.leader and clock() < give_up:
-            await asyncio.sleep(0.01)
         if self.leader and "wait_ms" in stream.query:
             raise Refused("another candidate leads", "not_elected")
         if slot is not None:
@@ -273,10 +299,13 @@ class _MemoryPort:
     def election(self, name: str) -> _Election:
         return self._elections.setdefault(name, _Election(name))
 
-    def find(self, target: str) -> tuple[_Election, list[str], dict[str, str]]:
-        """The election of a request, the rest of its path, and its parameters."""
+    def ensure_up(self) -> None:
         if self.is_down:
             raise Unavailable(f"{self} simulates an outage")
+
+    def find(self, target: str) -> tuple[_Election, list[str], dict[str, str]]:
+        """The election of a request, the rest of its path, and its parameters."""
+        self.ensure_up()
         path, _, query = target.partition("?")
         name, *rest = map(unquote, path.split("/")[3:])
         return self.election(name), rest, dict(parse_qsl(query, keep_blank_values=True))
@@ -293,7 +322,7 @@ class _MemoryPort:
 
     async def call(self, method: str, path: str) -> dict[str, Any]:
         if path == "/v1":
-            return {"can": ["wait_ms", "slot"]}
+            return {"can": ["wait_ms", "slot", "lock"]}
         if "/runs?" in path:
             return {}
         election, rest, query = self.find(path)
