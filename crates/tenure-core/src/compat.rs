@@ -4,7 +4,9 @@
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
-use crate::backend::{Hints, StoreAdapter, StoreError, StoreResponse};
+use crate::backend::{
+    Announcement, Hints, MAX_STANDBYS, Queueing, StoreAdapter, StoreError, StoreResponse,
+};
 use crate::candidate::{Contender, HolderStatus};
 use crate::ledger::records::{Blob, KeyRange, Query, QueryResult, Record};
 use crate::ledger::{Command, Ledger, Members, Outcome};
@@ -353,6 +355,19 @@ impl StoreAdapter {
     ) {
         self.on_result(operation_id, result, now);
     }
+
+    pub fn wait_for_lock(&mut self, election: &ElectionName, _is_notified: bool, now: Moment) {
+        self.set_queueing(election, Queueing::Join, now);
+    }
+
+    pub fn on_announced(&mut self, _election: &ElectionName, _has_slow_rival: bool, _now: Moment) {}
+}
+
+#[doc(hidden)]
+impl Announcement {
+    pub const EAGER_LIFETIME: Duration = Self::PLACE_LIFETIME;
+    pub const TURN: Duration = Duration::from_millis(250);
+    pub const MAX_STANDBYS_FOR_TURNS: usize = MAX_STANDBYS - 3;
 }
 
 #[doc(hidden)]

@@ -24,19 +24,22 @@ WITH here AS MATERIALIZED ({here}),
           WHERE grace.lineage = here.lineage AND grace.until <= here.now AND NOT EXISTS (TABLE returned)
      ),
      paused AS (SELECT FROM {leases} WHERE election = $3 || '!paused' AND value = 'true'),
+     queue AS (SELECT ({ahead})::bigint AS ahead FROM here),
      granted AS (
          INSERT INTO {leases} AS lease
                 (election, revision, token, process, session, candidate, value, ttl_ms,
                  since, expires_at, reserved_for, reserved_until)
          SELECT $3, may.micros, may.micros, $4, $5, $6, $7, $2,
                 may.now, may.now + $2 * interval '1 millisecond', '', 'epoch'
-           FROM may
+           FROM may, queue
           -- A refusal writes nothing and locks nothing. The decision itself is made below, on
           -- the row as it is once it is locked.
           WHERE NOT EXISTS (
                 SELECT FROM {leases} AS lease
                  WHERE lease.election = $3
-                   AND NOT ({own_seen} OR ({older_seen} OR {free_seen})
+                   -- The queue can refuse a grant, and never allows one. A handover goes before it.
+                   AND NOT ({own_seen} OR ({older_seen} OR {free_seen} AND (
+                                           queue.ahead = 0 OR (lease.reserved_for = $6 AND lease.reserved_until > may.now) IS TRUE))
                                           AND NOT EXISTS (SELECT FROM paused)))
             AND (NOT EXISTS (SELECT FROM paused) OR EXISTS (SELECT FROM {leases} WHERE election = $3))
          ON CONFLICT (election) DO UPDATE SET
@@ -73,6 +76,7 @@ WITH here AS MATERIALIZED ({here}),
      )
 SELECT {holding}, EXISTS (SELECT FROM granted WHERE granted.since = here.now) AS fresh,
        EXISTS (SELECT FROM granted) AS is_granted, NOT EXISTS (SELECT FROM may) AS in_grace_period,
+       (TABLE queue) AS ahead, EXISTS (SELECT FROM paused) AS is_paused,
        EXISTS (SELECT FROM marked) OR grace.lineage <> here.lineage AS is_grace_outdated, here.lineage,
        (extract(epoch FROM least(lease.since, greatest(grace.until, lease.reserved_until))) * 1000000)::bigint AS free_micros
   FROM here CROSS JOIN {line} AS line CROSS JOIN grace LEFT JOIN stands AS lease ON true,

@@ -192,7 +192,6 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
     let spare_client = Arc::new(ReconnectingClient::new(&dialer, false, idle_timeout));
     let state = Arc::new(StoreState {
         capabilities: guarantees::capabilities(&connection.server, notify_support),
-        lazy_since: is_lazy.then_some(sent_at),
         sql,
         client,
         spare_client: if is_shared {

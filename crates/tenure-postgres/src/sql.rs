@@ -130,6 +130,8 @@ pub(crate) struct Statements {
     pub(crate) subscription: String,
     pub(crate) revoke_slots: String,
     pub(crate) acquire: String,
+    pub(crate) acquire_in_turn: String,
+    pub(crate) read_in_turn: String,
     pub(crate) read_one: String,
     pub(crate) read_many: String,
     pub(crate) list: String,
@@ -206,10 +208,7 @@ impl Statements {
                 .replace("{too_quiet}", GRACE_TOO_LONG)
                 .replace("{holding}", ELECTION_STATE_COLUMNS)
                 .replace("{floor}", FLOOR)
-                .replace("{eager_ms}", &Announcement::EAGER_LIFETIME.as_millis().to_string())
-                .replace("{turn_ms}", &Announcement::TURN.as_millis().to_string())
-                .replace("{max_for_turns}", &Announcement::MAX_STANDBYS_FOR_TURNS.to_string())
-                .replace("{usual_ms}", &Announcement::USUAL_LIFETIME.as_millis().to_string())
+                .replace("{place_ms}", &Announcement::PLACE_LIFETIME.as_millis().to_string())
                 .replace("{own}", &is_own(from_upsert))
                 .replace("{older}", &is_of_older_session(from_upsert))
                 .replace("{free}", &is_free(from_upsert))
@@ -230,6 +229,7 @@ impl Statements {
         let renew = include_str!("../sql/renew.sql");
         let survey = substitute(include_str!("../sql/survey.sql"));
         let frequent = |text: &str| format!("{FREQUENT}{}", substitute(text));
+        let (acquire, look) = (include_str!("../sql/acquire.sql"), include_str!("../sql/look.sql"));
         Self {
             create_tables: substitute(include_str!("../sql/schema.sql")),
             first_use: substitute(include_str!("../sql/first_use.sql")),
@@ -238,10 +238,12 @@ impl Statements {
             open_tables: substitute(include_str!("../sql/open_tables.sql")),
             subscription: substitute(include_str!("../sql/subscription.sql")),
             revoke_slots: revoke(&slots_table),
-            acquire: frequent(include_str!("../sql/acquire.sql")),
-            read_one: frequent(include_str!("../sql/look.sql")),
+            acquire: frequent(&without_queue(acquire)),
+            acquire_in_turn: frequent(&with_queue(acquire, "$3", "$4")),
+            read_in_turn: frequent(&with_queue(look, "asked.election", "$2")),
+            read_one: frequent(&without_queue(look)),
             // A batch is planned for its size each time.
-            read_many: substitute(include_str!("../sql/look.sql")),
+            read_many: substitute(&without_queue(look)),
             list: substitute(include_str!("../sql/list.sql")),
             survey: survey.replace("{cursor}", "NULL::text").replace("{page}", ""),
             survey_page: survey
@@ -258,7 +260,7 @@ impl Statements {
             read_marks: substitute(include_str!("../sql/marks.sql")),
             set_paused: substitute(include_str!("../sql/pause.sql")),
             set_request: substitute(include_str!("../sql/request.sql")),
-            announce: substitute(include_str!("../sql/announce.sql")),
+            announce: frequent(include_str!("../sql/announce.sql")),
             close_session: substitute(include_str!("../sql/close.sql")),
             open_session: substitute(include_str!("../sql/open.sql")),
             notify: frequent(include_str!("../sql/hint.sql")),
@@ -286,6 +288,18 @@ impl Statements {
             slots_table,
         }
     }
+}
+
+/// The form of a statement for a waiter for a lock. The arguments are SQL expressions.
+fn with_queue(statement: &str, lock: &str, waiter: &str) -> String {
+    let ahead =
+        include_str!("../sql/ahead.sql").replace("{lock}", lock).replace("{waiter}", waiter);
+    statement.replace("{ahead}", &ahead)
+}
+
+/// The form for all others. Counting places would make their requests up to a fifth dearer.
+fn without_queue(statement: &str) -> String {
+    statement.replace("{ahead}", "0")
 }
 
 /// SQL expressions for an acquire request's current time, process, session, candidate and value.

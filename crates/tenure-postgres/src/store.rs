@@ -29,8 +29,8 @@ use tenure_core::{
     CandidateId, ElectionName, Incarnation, Leader, Moment, NameError, Revision, SessionId, Token,
     Value, WallTime,
     backend::{
-        AcquireRequest, Announcement, Backend, Capabilities, Change, Controls, ElectionState,
-        HeldLease, Hints, RecordKind, RunRecords, Slot, StoreError, StoreFuture, Upkeep,
+        AcquireRequest, Backend, Capabilities, Change, Controls, ElectionState, HeldLease, Hints,
+        RecordKind, RunRecords, Slot, StoreError, StoreFuture, Upkeep,
     },
     timing::Ttl,
 };
@@ -80,8 +80,6 @@ pub(crate) struct StoreState {
     /// The last statement on the slots table has failed, for example because that is locked.
     pub(crate) slots_are_failing: AtomicBool,
     pub(crate) capabilities: Capabilities,
-    /// When it connected, if it serves one lock or job and so listens lazily.
-    pub(crate) lazy_since: Option<Moment>,
     /// The value for the server's `lock_timeout` setting.
     pub(crate) lock_timeout: String,
     /// The `GRANT` to advise when a read or a write of the slots table is denied.
@@ -144,7 +142,8 @@ fn parse_election_state(row: &Row, grace: Option<Duration>) -> Result<ElectionSt
         None
     };
     let revision = Revision::new(revision.map_or(0, to_unsigned));
-    Ok(ElectionState { holder, revision, position: 1, again: retry_after.or(grace) })
+    let position = u32::try_from(row.get::<_, i64>("ahead") + 1).unwrap_or(u32::MAX);
+    Ok(ElectionState { holder, revision, position, again: retry_after.or(grace) })
 }
 
 fn parse_session(row: &Row) -> SessionId {
@@ -202,8 +201,10 @@ impl StoreState {
         Ok(self.has_tables.load(Ordering::Relaxed))
     }
 
+    /// The states have the positions of the `waiter`, if there is one.
     async fn read_elections(
         &self,
+        waiter: Option<Incarnation>,
         elections: Vec<ElectionName>,
     ) -> Result<Vec<ElectionState>, StoreError> {
         if !self.has_tables().await? {
@@ -217,8 +218,14 @@ impl StoreState {
         }
         let sent_at = tenure_clock::now();
         let names: Vec<_> = elections.iter().map(ElectionName::as_str).collect();
-        let statement = if names.len() > 1 { &self.sql.read_many } else { &self.sql.read_one };
-        let rows = self.client.query(statement, &[(&names, Type::TEXT_ARRAY)]).await?;
+        let process = waiter.map(|process| process.get().cast_signed());
+        let params: &[SqlParam<'_>] = &[(&names, Type::TEXT_ARRAY), (&process, Type::INT8)];
+        let (statement, params) = match waiter {
+            Some(_) => (&self.sql.read_in_turn, params),
+            None if names.len() > 1 => (&self.sql.read_many, &params[..1]),
+            None => (&self.sql.read_one, &params[..1]),
+        };
+        let rows = self.client.query(statement, params).await?;
         if rows.len() != elections.len() {
             return Err(self.missing_lineage_error());
         }
@@ -260,10 +267,7 @@ impl StoreState {
         successor: Option<CandidateId>,
     ) -> Result<bool, StoreError> {
         let successor = successor.as_ref().map(CandidateId::as_str);
-        let reservation_ms = millis(match successor {
-            Some(_) => self.capabilities.reservation(hold.ttl, hold.ttl.get() / 2),
-            None => Announcement::TURN,
-        });
+        let reservation_ms = millis(self.capabilities.reservation(hold.ttl, hold.ttl.get() / 2));
         let names = vec![hold.election.as_str()];
         let params: &[SqlParam<'_>] = &[
             (&self.lock_timeout, Type::TEXT),
@@ -371,7 +375,12 @@ impl Backend for Postgres {
 
     fn acquire(&self, acquire: AcquireRequest) -> StoreFuture<'_, ElectionState> {
         self.acquisitions.fetch_add(1, Ordering::Relaxed);
-        Box::pin(Arc::clone(&self.state).acquire(acquire))
+        Box::pin(self.state.acquire(&self.state.sql.acquire, acquire))
+    }
+
+    fn acquire_in_turn(&self, acquire: AcquireRequest) -> StoreFuture<'_, ElectionState> {
+        self.acquisitions.fetch_add(1, Ordering::Relaxed);
+        Box::pin(self.state.acquire(&self.state.sql.acquire_in_turn, acquire))
     }
 
     fn withdraw(&self, session: SessionId, election: ElectionName) -> StoreFuture<'_, ()> {
@@ -409,7 +418,15 @@ impl Backend for Postgres {
     }
 
     fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {
-        Box::pin(self.state.read_elections(elections))
+        Box::pin(self.state.read_elections(None, elections))
+    }
+
+    fn look_in_turn(
+        &self,
+        process: Incarnation,
+        elections: Vec<ElectionName>,
+    ) -> StoreFuture<'_, Vec<ElectionState>> {
+        Box::pin(self.state.read_elections(Some(process), elections))
     }
 
     fn list(&self, prefix: String) -> StoreFuture<'_, Vec<ElectionName>> {

@@ -1,9 +1,10 @@
 -- Contends for one election.
 -- KEYS: witness, lease, record, next, longest
 -- ARGV: server, process, session, candidate, value, ttl in ms, floor of the token, channel, the
--- longest lease of any candidate, and the longest that this one has seen, in ms; 1 under Sentinel
+-- longest lease of any candidate, and the longest that this one has seen, in ms; 1 under Sentinel;
+-- and for a waiter for a lock, the lifetime of a place in ms
 -- Gives {'moved', server}, {'quiet', ms}, {'shorter', ms}, {'evicts', policy}, or
--- {'stands', now, token, lease, again in ms}. A vacancy in the grace period has 'empty' or
+-- {'stands', now, token, lease, again in ms, position}. A vacancy in the grace period has 'empty' or
 -- 'restarted' in place of 'stands', and one after a holder without a copy has 'uncopied'.
 local witness, lease_key, record_key, next_key = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 local longest_key, longest = KEYS[5], tonumber(ARGV[9])
@@ -42,6 +43,10 @@ local function is_too_long(left, made_for)
   return left < 0 or left > made_for * 1.5
 end
 
+-- The position is 0 if the candidate would be kept out even if it were first.
+local ahead = ARGV[12] and queue(record_key, process, ARGV[12]) or 0
+local position = (record[3] or wait > 0) and 0 or ahead + 1
+
 local lease, left = lease_of(lease_key, record_key)
 if lease then
   local token, holder, its, its_ttl, id_and_value = string.match(lease, '^(%d+) (%d+) (%d+) (%d+) %d+ (.*)')
@@ -54,7 +59,7 @@ if lease then
     if wait > 0 then return { 'quiet', wait } end
     if is_own then
       extend(lease_key, record_key, lease, ttl, now)
-      return { 'stands', now, last, lease, ttl }
+      return { 'stands', now, last, lease, ttl, 1 }
     end
   else
     local others = expects_too_little()
@@ -63,7 +68,7 @@ if lease then
       left = its_ttl
       extend(lease_key, record_key, lease, left, now)
     end
-    return { 'stands', now, last, lease, math.max(left + 1, wait) }
+    return { 'stands', now, last, lease, math.max(left + 1, wait), position }
   end
 else
   local others = expects_too_little()
@@ -74,8 +79,8 @@ else
     left = forgotten
     redis.call('HSET', record_key, 'lease', record[1], 'until', string.format('%.0f', now + left * 1000))
   end
-  if wait > 0 then return { was_empty and 'empty' or 'restarted', now, last or false, false, wait } end
-  if (left or 0) > 0 then return { 'uncopied', now, last, false, left } end
+  if wait > 0 then return { was_empty and 'empty' or 'restarted', now, last or false, false, wait, 0 } end
+  if (left or 0) > 0 then return { 'uncopied', now, last, false, left, 0 } end
   local reserved = redis.call('GET', next_key)
   if reserved and reserved ~= candidate then
     -- It is kept for a part of a lease.
@@ -84,10 +89,12 @@ else
       left = math.ceil(longest / 2)
       redis.call('PEXPIRE', next_key, left)
     end
-    return { 'stands', now, last or false, false, left + 1 }
+    return { 'stands', now, last or false, false, left + 1, position }
   end
+  -- The queue can refuse a grant, and never allows one. A handover goes before it.
+  if ahead > 0 and not reserved then return { 'stands', now, last or false, false, ttl, position } end
 end
-if record[3] then return { 'stands', now, last or false, lease, ttl } end
+if record[3] then return { 'stands', now, last or false, lease, ttl, position } end
 
 -- The token, and with it the mark that shuts out every lower one, rise before anybody is told.
 -- A name without a token may have been removed by sweep.lua.
@@ -103,4 +110,4 @@ extend(lease_key, record_key, lease, ttl, now)
 redis.call('DEL', next_key)
 -- Only a hint: a user who may not send it leads all the same.
 redis.pcall('PUBLISH', ARGV[8], '')
-return { 'stands', now, token, lease, ttl }
+return { 'stands', now, token, lease, ttl, 1 }

@@ -1,5 +1,6 @@
 -- How elections stand. KEYS: witness, longest, lease, record, lease, record, ...
--- Gives the clock, then for each election: token, lease, again in ms (-1: nothing to wait for).
+-- ARGV, for a waiter for locks: its process, and the lifetime of a place in ms
+-- Gives the clock, then for each election: token, lease, again in ms (-1: nothing to wait for), position.
 local time = redis.call('TIME')
 local answer = { tonumber(time[1]) * 1000000 + tonumber(time[2]) }
 -- A vacancy lasts at least as long as the grace period.
@@ -16,6 +17,7 @@ for at = 3, #KEYS, 2 do
     if again >= 0 then again = again + 1 end
     token = math.max(token or 0, tonumber(string.match(lease, '^(%d+)')))
   end
-  answer[#answer + 1] = { token or false, lease, again }
+  local ahead = ARGV[1] and queue(KEYS[at + 1], ARGV[1], ARGV[2]) or 0
+  answer[#answer + 1] = { token or false, lease, again, ahead + 1 }
 end
 return answer

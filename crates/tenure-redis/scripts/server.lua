@@ -62,19 +62,26 @@ local function vacate(lease_key, record_key, token)
   redis.call('HSET', record_key, 'lease', token, 'until', 0)
 end
 
--- The standby that has waited longest, other than this process: its id, and the lifetime of its entry.
--- Also gives the number of such standbys.
-local function first_standby(record_key, process)
-  local now, fields, first, count = micros(), redis.call('HGETALL', record_key), nil, 0
+-- How many waiters for a lock have an older place than this process; all of them if it has none. Also
+-- gives the number of standbys. A place is a standby whose lifetime is place_ms. One that seems to last
+-- too long dates from before the clock was set back.
+local function queue(record_key, process, place_ms)
+  local now, fields, places, own_since, count = micros(), redis.call('HGETALL', record_key), {}, math.huge, 0
   for at = 1, #fields, 2 do
-    local expiry, its, lifetime, since, id = string.match(fields[at + 1], '^(%d+) (%d+) %d+ (%d+) (%d+) ([^\n]*)')
-    local is_waiting = id and string.find(fields[at], '^standby ') and its ~= process and tonumber(expiry) > now
-    if is_waiting then count = count + 1 end
-    if is_waiting and (not first or tonumber(since) < first.since) then
-      first = { id = id, lifetime = lifetime, since = tonumber(since) }
+    local expiry, its, lifetime, since = string.match(fields[at + 1], '^(%d+) (%d+) %d+ (%d+) (%d+) ')
+    if expiry and string.find(fields[at], '^standby ') and tonumber(expiry) > now then
+      count = count + 1
+      if lifetime == place_ms and expiry - now <= place_ms * 1500 then
+        places[#places + 1] = tonumber(since)
+        if its == process then own_since = math.min(own_since, tonumber(since)) end
+      end
     end
   end
-  return first, count
+  local ahead = 0
+  for _, since in ipairs(places) do
+    if since < own_since then ahead = ahead + 1 end
+  end
+  return ahead, count
 end
 
 -- An operator's request for the tenure with this token, or false if its holder reads no requests.

@@ -5,7 +5,7 @@ local floor, unused = tonumber(redis.call('HGET', KEYS[1], 'floor') or 0), {}
 for at = 2, #KEYS, stride do
   local token, expiry, paused = unpack(redis.call('HMGET', KEYS[at], 'token', 'until', 'paused'))
   if token and not paused and math.max(token, expiry or 0) < before
-      and redis.call('EXISTS', unpack(KEYS, at + 1, at + stride - 1)) == 0 and not first_standby(KEYS[at])
+      and redis.call('EXISTS', unpack(KEYS, at + 1, at + stride - 1)) == 0 and select(2, queue(KEYS[at])) == 0
       -- A holder that keeps no copy may still be working under an evicted lease.
       and (not evicts or select(2, copy_of(KEYS[at]))) then
     floor, unused[#unused + 1] = math.max(floor, token), KEYS[at]

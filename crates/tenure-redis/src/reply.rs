@@ -16,6 +16,7 @@ pub(crate) struct ElectionReply {
     pub(crate) token: Option<u64>,
     pub(crate) holder: Option<(SessionId, Leader)>,
     pub(crate) retry_after: Option<Duration>,
+    pub(crate) position: u32,
 }
 
 impl ElectionReply {
@@ -28,7 +29,7 @@ impl ElectionReply {
         ElectionState {
             holder,
             revision: Revision::new(revision),
-            position: 1,
+            position: self.position,
             again: self.retry_after,
         }
     }
@@ -91,10 +92,9 @@ pub(crate) fn parse_acquire(value: Value) -> Result<ScriptReply<ElectionReply>, 
             Ok(ScriptReply::MaxTtlMismatch(Duration::from_millis(millis)))
         }
         _ => {
-            let [now, token, lease, retry_after] = <[Value; 4]>::try_from(parts)
+            let [now, state @ ..] = <[Value; 5]>::try_from(parts)
                 .map_err(|parts| unexpected_reply("acquire", &Value::Array(parts)))?;
-            parse_state(u64::from_redis_value(now)?, token, lease, retry_after)
-                .map(ScriptReply::Done)
+            parse_state(u64::from_redis_value(now)?, state).map(ScriptReply::Done)
         }
     }
 }
@@ -117,9 +117,9 @@ pub(crate) fn parse_election_states(value: Value) -> Result<Vec<ElectionReply>, 
     let now = u64::from_redis_value(parts.next().unwrap_or(Value::Nil))?;
     let states = parts.map(|part| match part {
         Value::Array(part) => {
-            let [token, lease, retry_after] = <[Value; 3]>::try_from(part)
+            let state = <[Value; 4]>::try_from(part)
                 .map_err(|part| unexpected_reply("look", &Value::Array(part)))?;
-            parse_state(now, token, lease, retry_after)
+            parse_state(now, state)
         }
         part => Err(unexpected_reply("look", &part)),
     });
@@ -128,9 +128,7 @@ pub(crate) fn parse_election_states(value: Value) -> Result<Vec<ElectionReply>, 
 
 fn parse_state(
     now: u64,
-    token: Value,
-    lease: Value,
-    retry_after: Value,
+    [token, lease, retry_after, position]: [Value; 4],
 ) -> Result<ElectionReply, RedisError> {
     let token = optional::<u64>(token)?;
     let holder = match optional::<String>(lease)? {
@@ -141,7 +139,13 @@ fn parse_state(
     };
     let retry_after = i64::from_redis_value(retry_after)?;
     let retry_after = u64::try_from(retry_after).ok().map(Duration::from_millis);
-    Ok(ElectionReply { now, token, holder, retry_after })
+    Ok(ElectionReply {
+        now,
+        token,
+        holder,
+        retry_after,
+        position: u32::from_redis_value(position)?,
+    })
 }
 
 /// Parses `token process session ttl since candidate`, followed by the value on a second line.
@@ -172,7 +176,8 @@ mod tests {
     }
 
     fn acquire_reply(token: Value, lease: Value, retry_after: i64) -> Value {
-        Value::Array(vec![text("stands"), Value::Int(900), token, lease, Value::Int(retry_after)])
+        let [now, retry_after, position] = [900, retry_after, 3].map(Value::Int);
+        Value::Array(vec![text("stands"), now, token, lease, retry_after, position])
     }
 
     #[test]
@@ -184,7 +189,7 @@ mod tests {
         assert_eq!((session.process.get(), session.number), (u64::MAX, 3));
         assert_eq!((leader.id.as_str(), leader.value.as_str()), ("c0", "10.0.0.1:80 x"));
         assert_eq!((leader.token.get(), holding.revision.get()), (7, 7));
-        assert_eq!(holding.again, Some(Duration::from_millis(12)));
+        assert_eq!((holding.again, holding.position), (Some(Duration::from_millis(12)), 3));
     }
 
     #[test]
@@ -198,7 +203,7 @@ mod tests {
         assert_eq!((holding.holder, holding.revision.get()), (None, 8));
         let without_record = Value::Array(vec![
             Value::Int(900),
-            Value::Array(vec![Value::Nil, Value::Nil, Value::Int(-1)]),
+            Value::Array(vec![Value::Nil, Value::Nil, Value::Int(-1), Value::Int(1)]),
         ]);
         let without_record = parse_election_states(without_record).unwrap().remove(0);
         assert_eq!(without_record.clone().into_state(8).revision.get(), 900);

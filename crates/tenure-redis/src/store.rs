@@ -12,7 +12,7 @@ use std::{
 use core::{future::Future, mem::replace, pin::Pin, time::Duration};
 use parking_lot::Mutex;
 use tenure_core::{
-    CandidateId, ElectionName, SessionId,
+    CandidateId, ElectionName, Incarnation, SessionId,
     backend::{
         AcquireRequest, Announcement, Backend, Capabilities, Change, Controls, ElectionState,
         HeldLease, RecordKind, RunRecords, Slot, StoreError, StoreFuture, Upkeep,
@@ -96,7 +96,11 @@ impl RedisStore {
         holding
     }
 
-    async fn acquire(&self, request: AcquireRequest) -> Result<ElectionState, StoreError> {
+    async fn acquire(
+        &self,
+        request: AcquireRequest,
+        is_in_turn: bool,
+    ) -> Result<ElectionState, StoreError> {
         let conn = self.manager.wait_connected().await?;
         // Record the acquire request before sending it, because the response may be lost.
         self.local_state.lock().record_request(&request);
@@ -114,6 +118,9 @@ impl RedisStore {
         let max_ttl_seen = self.local_state.lock().max_ttl_seen;
         script.arg(millis(self.max_ttl)).arg(millis(max_ttl_seen));
         script.arg(self.manager.dialer.sentinels.is_some());
+        if is_in_turn {
+            script.arg(millis(Announcement::PLACE_LIFETIME));
+        }
         let reply = self.manager.run_script(&conn, &script).await?;
         let cause = reply::grace_period_cause(&reply);
         let was_logged = replace(&mut self.local_state.lock().is_in_grace_period, cause.is_some());
@@ -165,23 +172,19 @@ impl RedisStore {
         script.key(self.keys.record(election));
         script.arg(hold.token.get()).arg(hold.session.process.get()).arg(hold.session.number);
         script.arg(successor.as_ref().map_or("", CandidateId::as_str));
-        let reservation = match successor {
-            Some(_) => self.capabilities.reservation(hold.ttl, hold.ttl.get() / 4),
-            None => Announcement::TURN,
-        };
+        let reservation = self.capabilities.reservation(hold.ttl, hold.ttl.get() / 4);
         script.arg(millis(reservation)).arg(self.keys.channel(election));
-        script.arg(millis(Announcement::EAGER_LIFETIME)).arg(Announcement::MAX_STANDBYS_FOR_TURNS);
         let reply = self.manager.run_script(&conn, &script).await?;
         self.untrack_elections(hold.session, &BTreeSet::from([hold.election]));
         Ok(reply == redis::Value::Int(1))
     }
 
-    /// There is no queue to leave, but an acquire request whose response was lost may have won.
+    /// The adapter withdraws a place itself, but an acquire request whose response was lost may have won.
     /// Release that grant by token, not by session as [`RedisStore::release_session`] does: the
     /// session lives on, so a delayed request could end the session's next tenure while that tenure
     /// is still valid locally.
     async fn withdraw(&self, session: SessionId, election: ElectionName) -> Result<(), StoreError> {
-        let state = self.read_elections(vec![election.clone()]).await?.pop();
+        let state = self.read_elections(None, vec![election.clone()]).await?.pop();
         if let Some((holder, leader)) = state.and_then(|state| state.holder)
             && holder == session
         {
@@ -304,8 +307,10 @@ impl RedisStore {
         }
     }
 
+    /// The states have the positions of the `waiter`, if there is one.
     async fn read_elections(
         &self,
+        waiter: Option<Incarnation>,
         elections: Vec<ElectionName>,
     ) -> Result<Vec<ElectionState>, StoreError> {
         let conn = self.manager.wait_connected().await?;
@@ -313,6 +318,9 @@ impl RedisStore {
         script.key(self.keys.server_run()).key(self.keys.max_ttl());
         for election in &elections {
             script.key(self.keys.lease(election)).key(self.keys.record(election));
+        }
+        if let Some(process) = waiter {
+            script.arg(process.get()).arg(millis(Announcement::PLACE_LIFETIME));
         }
         let reply = self.manager.run_script(&conn, &script).await?;
         let states = reply::parse_election_states(reply)
@@ -357,7 +365,11 @@ impl Backend for RedisStore {
     }
 
     fn acquire(&self, request: AcquireRequest) -> StoreFuture<'_, ElectionState> {
-        Box::pin(self.acquire(request))
+        Box::pin(self.acquire(request, false))
+    }
+
+    fn acquire_in_turn(&self, request: AcquireRequest) -> StoreFuture<'_, ElectionState> {
+        Box::pin(self.acquire(request, true))
     }
 
     fn withdraw(&self, session: SessionId, election: ElectionName) -> StoreFuture<'_, ()> {
@@ -390,7 +402,15 @@ impl Backend for RedisStore {
     }
 
     fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {
-        Box::pin(self.read_elections(elections))
+        Box::pin(self.read_elections(None, elections))
+    }
+
+    fn look_in_turn(
+        &self,
+        process: Incarnation,
+        elections: Vec<ElectionName>,
+    ) -> StoreFuture<'_, Vec<ElectionState>> {
+        Box::pin(self.read_elections(Some(process), elections))
     }
 
     fn list(&self, prefix: String) -> StoreFuture<'_, Vec<ElectionName>> {
@@ -490,7 +510,7 @@ impl Backend for RedisStore {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::{Incarnation, Value};
+    use tenure_core::Value;
 
     #[test]
     fn unclosed_sessions_are_evicted() {

@@ -316,7 +316,7 @@ impl LeaseWorker {
         let standing = request.standing;
         let now = system::moment();
         match self.connection.with_controls() {
-            Some(store) => store.prepare_campaign(&election, request.takes_turns, now),
+            Some(store) => store.prepare_campaign(&election, request.queueing, now),
             None => self.connection.follow(&election, false, now),
         }
         self.campaigns.add(request);

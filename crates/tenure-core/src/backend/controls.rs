@@ -22,6 +22,22 @@ use crate::{
 
 /// Maximum number of standbys that a store lists for one election. Further ones write nothing.
 pub const MAX_STANDBYS: usize = 16;
+/// The same limit for a waiter that takes a place in the queue for a lock. Each poll counts the places, so
+/// their number is limited too.
+pub const MAX_QUEUE_LEN: usize = 64;
+
+/// How a candidate treats the queue of waiters for a lock.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Queueing {
+    /// It takes a free election whoever waits. For a job or service, it does not matter which instance wins.
+    #[default]
+    Ignore,
+    /// It lets all waiters go first, and takes no place, because it will not wait.
+    Yield,
+    /// It takes a place, and waits for its turn.
+    Join,
+}
 
 /// The operations of a store that keeps marks. Such a store has no sessions: each lease counts from
 /// its own grant or renewal.
@@ -52,8 +68,8 @@ pub trait Controls: Send + Sync {
     /// Lists a standby, if it is listed already or the list has room.
     fn announce(&self, announcement: Announcement) -> StoreFuture<'_, ()>;
 
-    /// Like [`Controls::announce`]. Returns whether a standby with at least
-    /// [`Announcement::USUAL_LIFETIME`] is known to wait too.
+    /// Released in 0.1.10, and no longer called.
+    #[doc(hidden)]
     fn announce_and_read(&self, announcement: Announcement) -> StoreFuture<'_, bool> {
         let response = self.announce(announcement);
         Box::pin(async { response.await.map(|()| false) })
@@ -119,18 +135,20 @@ pub struct Announcement {
 impl Announcement {
     /// With two poll intervals added, an announcement outlasts the loss of the next one.
     pub const USUAL_LIFETIME: Duration = Duration::from_secs(55);
-    /// The lifetime that marks an eager waiter for a lock.
-    pub const EAGER_LIFETIME: Duration = Duration::from_secs(3);
-    /// If the standby that has waited longest is eager, a release reserves the election for it this long.
-    pub const TURN: Duration = Duration::from_millis(250);
-    /// With more standbys of other processes, a release reserves no turn. The list is then nearly full, so
-    /// it may lack waiters, which the reservations would starve.
-    pub const MAX_STANDBYS_FOR_TURNS: usize = MAX_STANDBYS - 3;
+    /// The lifetime that marks a place in the queue for a lock. A dead waiter holds up the others for this
+    /// long. Release 0.1.10 gives it to its own waiters too, so it cannot change.
+    pub const PLACE_LIFETIME: Duration = Duration::from_secs(3);
 
     /// An entry for this candidate.
     #[must_use]
     pub fn new(request: AcquireRequest, lifetime: Duration) -> Self {
         Self { request, lifetime }
+    }
+
+    /// A new entry is listed only if the list has fewer than this many.
+    #[must_use]
+    pub fn max_listed(&self) -> usize {
+        if self.lifetime == Self::PLACE_LIFETIME { MAX_QUEUE_LEN } else { MAX_STANDBYS }
     }
 }
 
@@ -148,7 +166,8 @@ pub struct Marks {
     pub request: Option<LeaderRequest>,
     /// The announcements that have not expired.
     pub announced: Vec<(SessionId, CandidateId, Value)>,
-    /// Whether one of them has at least [`Announcement::USUAL_LIFETIME`], and so polls slowly.
+    /// Released in 0.1.10, and now always false.
+    #[doc(hidden)]
     pub has_slow_standby: bool,
 }
 

@@ -24,7 +24,9 @@ use core::{fmt, future::Future, pin::Pin, time::Duration};
 
 pub use crate::slot::Slot;
 pub use capabilities::{Capabilities, Guarantee};
-pub use controls::{Announcement, Controls, LeaderRequest, MAX_STANDBYS, MarkWrite, Marks};
+pub use controls::{
+    Announcement, Controls, LeaderRequest, MAX_QUEUE_LEN, MAX_STANDBYS, MarkWrite, Marks, Queueing,
+};
 pub use hints::Hints;
 pub use pem::{PemKind, decode_text, normalize_pem, tls_error_hint};
 pub use profile::{StoreKind, StoreProfile};
@@ -103,6 +105,14 @@ pub trait Backend: fmt::Debug + Send + Sync {
     /// session holds under another id or value. The caller then withdraws, and tries again.
     fn acquire(&self, request: AcquireRequest) -> StoreFuture<'_, ElectionState>;
 
+    /// Like [`Backend::acquire`], for a waiter for a lock. A store with [`Controls`] refuses a free lock
+    /// while another process has an older place than this one, unless a handover names this candidate. A
+    /// process without a place is last. The response has its position, or [`ElectionState::BLOCKED`].
+    #[doc(hidden)]
+    fn acquire_in_turn(&self, request: AcquireRequest) -> StoreFuture<'_, ElectionState> {
+        self.acquire(request)
+    }
+
     /// Leaves the queue of an election that this session does not hold.
     fn withdraw(&self, session: SessionId, election: ElectionName) -> StoreFuture<'_, ()>;
 
@@ -126,6 +136,16 @@ pub trait Backend: fmt::Debug + Send + Sync {
 
     /// Reads the state of these elections, in the same order.
     fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>>;
+
+    /// Like [`Backend::look`], with this process's position among the places of each election.
+    #[doc(hidden)]
+    fn look_in_turn(
+        &self,
+        _process: Incarnation,
+        elections: Vec<ElectionName>,
+    ) -> StoreFuture<'_, Vec<ElectionState>> {
+        self.look(elections)
+    }
 
     /// Lists the elections with this name prefix, including vacant ones, in any order.
     fn list(&self, _prefix: String) -> StoreFuture<'_, Vec<ElectionName>> {
@@ -350,6 +370,10 @@ pub struct ElectionState {
 }
 
 impl ElectionState {
+    /// The position of a waiter that a pause or a grace period would keep out even if it were first.
+    #[doc(hidden)]
+    pub const BLOCKED: u32 = 0;
+
     /// The token, if this session holds the election.
     #[must_use]
     pub fn token_of(&self, session: SessionId) -> Option<Token> {

@@ -3,10 +3,7 @@
 
 use tenure_core::{
     CandidateId, ElectionName, SessionId, Token, Value,
-    backend::{
-        Announcement, Controls, HeldLease, LeaderRequest, MAX_STANDBYS, Marks, StoreError,
-        StoreFuture,
-    },
+    backend::{Announcement, Controls, HeldLease, LeaderRequest, Marks, StoreError, StoreFuture},
 };
 use tokio_postgres::{Row, types::Type};
 
@@ -29,8 +26,6 @@ fn add_row(all: &mut [Marks], row: &Row) -> Option<()> {
             let id = CandidateId::new(row.get::<_, &str>("candidate")).ok()?;
             let value = Value::new(row.get::<_, &str>("value")).ok()?;
             marks.announced.push((parse_session(row), id, value));
-            marks.has_slow_standby |=
-                row.get::<_, i64>("ttl_ms") >= millis(Announcement::USUAL_LIFETIME);
         }
         _ => {}
     }
@@ -95,14 +90,8 @@ impl Controls for StoreState {
     }
 
     fn announce(&self, announcement: Announcement) -> StoreFuture<'_, ()> {
-        Box::pin(async { self.announce_and_read(announcement).await.map(drop) })
-    }
-
-    fn announce_and_read(
-        &self,
-        Announcement { request: acquire, lifetime, .. }: Announcement,
-    ) -> StoreFuture<'_, bool> {
         Box::pin(async move {
+            let (acquire, max_listed) = (&announcement.request, announcement.max_listed());
             let params: &[SqlParam<'_>] = &[
                 (&self.lock_timeout, Type::TEXT),
                 (&acquire.election.as_str(), Type::TEXT),
@@ -110,17 +99,17 @@ impl Controls for StoreState {
                 (&i64::from(acquire.session.number), Type::INT8),
                 (&acquire.candidate.as_str(), Type::TEXT),
                 (&acquire.value.as_str(), Type::TEXT),
-                (&millis(lifetime), Type::INT8),
-                (&i32::try_from(MAX_STANDBYS).unwrap_or(i32::MAX), Type::INT4),
+                (&millis(announcement.lifetime), Type::INT8),
+                (&i32::try_from(max_listed).unwrap_or(i32::MAX), Type::INT4),
             ];
             // Each collision fills a row.
-            for _ in 0..MAX_STANDBYS {
+            for _ in 0..max_listed {
                 let rows = self.client.query(&self.sql.announce, params).await?;
                 if !rows.iter().any(|row| row.get("has_collided")) {
-                    return Ok(rows.iter().any(|row| row.get("has_slow_rival")));
+                    break;
                 }
             }
-            Ok::<_, StoreError>(false)
+            Ok::<_, StoreError>(())
         })
     }
 }

@@ -10,34 +10,23 @@ use std::{
 };
 
 use tenure_core::{
-    ElectionName, Leader, Moment, SessionId, Span, WallTime,
+    ElectionName, Leader, SessionId, Span, WallTime,
     backend::{AcquireRequest, ElectionState, HeldLease, StoreError},
-    timing::Ttl,
 };
 use tokio_postgres::{Row, types::Type};
 
 use super::{StoreState, millis, parse_election_state, process_id, to_unsigned};
-use crate::connection::NotifySupport;
 
 const GRACE_PERIOD: &str = "PostgreSQL was promoted, restored or reset, and may have lost a lease \
      whose holder still works";
 /// A statement does not see the grace period that it starts. The next one learns its length.
 const GRACE_POLL_DELAY: Duration = Duration::from_millis(100);
-const FIRST_POLL_DELAY: Duration = Duration::from_millis(250);
 
 impl StoreState {
-    /// By default, programs have shorter leases than commands, so they poll more often, and they may take a
-    /// lock in a loop. Without notifications, a command therefore polls early behind a shorter lease, and
-    /// doubles that delay. Behind other leases it does not, or loops of commands would starve programs.
-    fn early_poll_delay(&self, state: &ElectionState, ttl: Ttl, now: Moment) -> Option<Duration> {
-        let is_notified = *self.dialer.notify_support.lock() == Some(NotifySupport::Working);
-        let has_shorter_lease = state.holder.as_ref().is_some_and(|(_, leader)| leader.ttl < ttl);
-        let since = self.lazy_since.filter(|_| has_shorter_lease && !is_notified)?;
-        Some(now.since(since).max(FIRST_POLL_DELAY))
-    }
-
+    /// `statement` is one of the forms of `acquire.sql`.
     pub(super) async fn acquire(
-        self: Arc<Self>,
+        self: &Arc<Self>,
+        statement: &str,
         acquire: AcquireRequest,
     ) -> Result<ElectionState, StoreError> {
         self.is_candidate.store(true, Ordering::Relaxed);
@@ -46,7 +35,7 @@ impl StoreState {
         let rows = self
             .client
             .query(
-                &self.sql.acquire,
+                statement,
                 &[
                     (&self.lock_timeout, Type::TEXT),
                     (&millis(acquire.ttl), Type::INT8),
@@ -75,8 +64,9 @@ impl StoreState {
             self.confirm_grant(row, &acquire.election)?;
         } else {
             self.dialer.start_listening();
-            let early_delay = self.early_poll_delay(&state, acquire.ttl, sent_at);
-            state.again = state.again.into_iter().chain(early_delay).min();
+            if row.get("is_paused") || row.get("in_grace_period") || row.get("is_grace_outdated") {
+                state.position = ElectionState::BLOCKED;
+            }
         }
         if row.get("fresh") {
             self.notify_grant(acquire.election);
@@ -126,7 +116,7 @@ impl StoreState {
         }
     }
 
-    /// There is no queue to leave, but an acquire request whose response was lost may have won.
+    /// The adapter withdraws a place itself, but an acquire request whose response was lost may have won.
     /// Release that grant by token, so that a delayed request cannot end a later tenure of the same
     /// session.
     pub(super) async fn withdraw(
@@ -135,7 +125,7 @@ impl StoreState {
         election: ElectionName,
     ) -> Result<(), StoreError> {
         self.elections_in_grace_period.lock().remove(&election);
-        let state = self.read_elections(vec![election.clone()]).await?.pop();
+        let state = self.read_elections(None, vec![election.clone()]).await?.pop();
         let own_grant =
             state.and_then(|state| state.holder).filter(|(holder, _)| *holder == session);
         let Some((_, Leader { token, ttl, since, .. })) = own_grant else { return Ok(()) };

@@ -4,10 +4,7 @@
 use redis::{ScriptInvocation, Value};
 use tenure_core::{
     ElectionName, SessionId, Token,
-    backend::{
-        Announcement, Controls, HeldLease, LeaderRequest, MAX_STANDBYS, Marks, StoreError,
-        StoreFuture,
-    },
+    backend::{Announcement, Controls, HeldLease, LeaderRequest, Marks, StoreError, StoreFuture},
 };
 
 use super::{RedisStore, millis};
@@ -24,8 +21,6 @@ fn parse_marks(reply: Value) -> Marks {
     marks.is_paused = paused.is_some();
     marks.holder = lease.as_deref().and_then(parse_lease).map(|(session, it)| (session, it.token));
     marks.request = request.as_deref().map(LeaderRequest::from_text);
-    marks.has_slow_standby =
-        standbys.iter().any(|(_, it)| it.ttl.get() >= Announcement::USUAL_LIFETIME);
     marks.announced =
         standbys.into_iter().map(|(session, it)| (session, it.id, it.value)).collect();
     marks.announced.sort();
@@ -84,22 +79,13 @@ impl Controls for RedisStore {
     }
 
     fn announce(&self, announcement: Announcement) -> StoreFuture<'_, ()> {
-        Box::pin(async { self.announce_and_read(announcement).await.map(drop) })
-    }
-
-    fn announce_and_read(
-        &self,
-        Announcement { request: acquire, lifetime, .. }: Announcement,
-    ) -> StoreFuture<'_, bool> {
         Box::pin(async move {
+            let acquire = &announcement.request;
             let mut script = self.scripts.announce.key(self.keys.record(&acquire.election));
             script.arg(acquire.session.process.get()).arg(acquire.session.number);
             script.arg(acquire.candidate.as_str()).arg(acquire.value.as_str());
-            script
-                .arg(millis(lifetime))
-                .arg(MAX_STANDBYS)
-                .arg(millis(Announcement::USUAL_LIFETIME));
-            Ok(self.run_script(&script).await? == Value::Int(1))
+            script.arg(millis(announcement.lifetime)).arg(announcement.max_listed());
+            self.run_script(&script).await.map(drop)
         })
     }
 }

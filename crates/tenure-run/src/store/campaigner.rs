@@ -12,6 +12,7 @@ use tenure::{Campaign, Elector, Error, Leadership};
 use tenure_command::{error::Failure, store};
 use tenure_core::{
     CandidateId,
+    backend::Queueing,
     job::{Skip, Wait},
     ledger::Refusal,
     partitions::PROBATION_CHECKS,
@@ -26,12 +27,12 @@ use super::{
     channel::{EventSender, StoreCommand, StoreEvent},
     job::{JobRunner, READ_TIMEOUT},
     lease::SharedLease,
-    pause::report_pauses,
+    pause::{report_pause_at_end, report_pauses},
     reports::{Reporter, ServiceUpdates},
     siblings::{is_count_published, observe_slots, warn_if_both_forms_run},
 };
 use crate::{
-    settings::{Settings, WorkKind},
+    settings::{Settings, WorkKind, options::Options},
     store::{
         host_lock::{SocketLock, lock_election},
         preempt::{AbortOnDrop, preempt},
@@ -155,7 +156,13 @@ impl Campaigner {
                     self.events.send(StoreEvent::SlotUnavailable(state, false));
                     return self.await_release(commands).await;
                 }
-                WaitOutcome::Cancelled => return self.leave_queues().await,
+                WaitOutcome::Cancelled => {
+                    if self.settings.options.timing.wait.is_some() && *self.vacancy.borrow() {
+                        report_pause_at_end(&self.elector, &self.settings.election, &self.events)
+                            .await;
+                    }
+                    return self.leave_queues().await;
+                }
                 WaitOutcome::Closed => return,
                 WaitOutcome::Refused(error)
                     if is_transient(&error)
@@ -224,10 +231,21 @@ impl Campaigner {
                 continue;
             }
             let campaign = self.elector.campaign(election.as_str(), self.candidate.as_str());
-            let campaign = campaign.value(value).priority(priority).start()?;
+            let campaign =
+                campaign.value(value).priority(priority).queueing(self.queueing()).start()?;
             self.campaigns.push(campaign);
         }
         Ok(())
+    }
+
+    /// With `--slots`, a waiter would need a place for each slot, and hold up those that it does not take.
+    fn queueing(&self) -> Queueing {
+        let Options { candidate, timing, .. } = &self.settings.options;
+        match self.job.kind {
+            WorkKind::Lock if candidate.slots == 1 && timing.no_wait => Queueing::Yield,
+            WorkKind::Lock if candidate.slots == 1 => Queueing::Join,
+            _ => Queueing::Ignore,
+        }
     }
 
     async fn wait(&mut self, commands: &mut UnboundedReceiver<StoreCommand>) -> WaitOutcome {

@@ -10,6 +10,8 @@ use tokio::{sync::watch::Receiver, time::timeout};
 use super::channel::{EventSender, SLOW_STORE_THRESHOLD, StoreEvent};
 
 const QUERY_BACKOFF: Backoff = Backoff::new(SLOW_STORE_THRESHOLD, Duration::from_secs(15));
+/// The process is about to exit, and the response only improves its error message.
+const LAST_QUERY_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Reports a paused election, which an operator may have forgotten. Queries the store only after
 /// the election has been vacant for a while, because normally it elects at once.
@@ -33,6 +35,17 @@ pub(super) async fn report_pauses(
                 break;
             }
         }
+    }
+}
+
+/// A short wait can end before the first query above. Its error would then blame a grace period.
+pub(super) async fn report_pause_at_end(
+    elector: &Elector,
+    election: &ElectionName,
+    events: &EventSender,
+) {
+    if timeout(LAST_QUERY_TIMEOUT, is_paused(elector, election)).await == Ok(true) {
+        events.send(StoreEvent::Paused);
     }
 }
 

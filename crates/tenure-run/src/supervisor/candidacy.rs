@@ -284,6 +284,11 @@ impl Candidacy {
         if self.leader_tracker.has_slots {
             return format!("not elected, skipping the command: all slots are in use{scope}");
         }
+        if self.leader_tracker.was_kept_for_others {
+            return String::from(
+                "not elected, skipping the command: the lock is kept for another waiter",
+            );
+        }
         format!(
             "not elected, skipping the command: the leader is {}{scope}",
             self.leader_tracker.describe_other_leader()

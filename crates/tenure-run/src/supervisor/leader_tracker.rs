@@ -27,6 +27,9 @@ pub(crate) struct LeaderTracker {
     is_queued: bool,
     /// The election was found paused during its current vacancy.
     pub(crate) is_paused: bool,
+    /// The current vacancy was kept for another waiter. That is no longer reported once this process has
+    /// left the queue, which it does before it prints why it gave up.
+    pub(crate) was_kept_for_others: bool,
     observation: Option<Observation>,
     refusal_reason: Option<String>,
     /// Why the store denies campaigns from here, such as missing permission or a full disk.
@@ -49,6 +52,7 @@ impl LeaderTracker {
             has_slot_changed: false,
             is_queued: false,
             is_paused: false,
+            was_kept_for_others: false,
             observation: None,
             refusal_reason: None,
             denial_reason: None,
@@ -95,6 +99,8 @@ impl LeaderTracker {
     pub(crate) fn on_observation(&mut self, observation: &Observation) {
         // Once the state is known, the next outage is reported again.
         self.outage_reported &= observation.view == View::Unknown;
+        self.was_kept_for_others &= observation.view == View::Vacant;
+        self.was_kept_for_others |= observation.is_kept_for_others();
         self.observation = Some(observation.clone());
     }
 
@@ -111,7 +117,12 @@ impl LeaderTracker {
         others.collect::<BTreeSet<_>>().len() == self.slot_leaders.len()
     }
 
-    /// Whether another candidate is known to lead.
+    /// Whether a lock is free at the moment, but goes to another waiter first.
+    fn is_kept_for_others(&self) -> bool {
+        self.observation.as_ref().is_some_and(Observation::is_kept_for_others)
+    }
+
+    /// Whether another candidate is known to lead, or to be next.
     pub(crate) fn has_other_leader(&self) -> bool {
         // If one id keeps several slots until the timeout, several holders share that id.
         if self.slot_leaders.contains(&None) || (self.has_slot_changed && !self.are_slots_settled())
@@ -121,6 +132,7 @@ impl LeaderTracker {
         match self.observation.as_ref().map(|observation| &observation.view) {
             Some(View::Unknown) => false,
             Some(View::Led(_)) if self.saw_other_leader() => true,
+            Some(View::Vacant) if self.is_kept_for_others() => true,
             Some(View::Led(_) | View::Vacant) => self.has_slots && self.is_queued,
             // Nothing observed yet, but a queue position implies a leader.
             None => self.is_queued,
@@ -172,7 +184,7 @@ impl LeaderTracker {
 
     /// The store's reason for not knowing the leader, if any.
     pub(crate) fn unknown_reason(&self) -> Option<String> {
-        self.observation.as_ref()?.reason.clone()
+        self.observation.as_ref().filter(|it| it.view == View::Unknown)?.reason.clone()
     }
 
     /// Describes the other leader.

@@ -63,7 +63,8 @@ impl Supervisor {
             }
             StoreEvent::Overtaken(leader) => self.on_overtaken(leader),
             StoreEvent::Paused if is_campaigning => self.on_paused(will_wait),
-            StoreEvent::Unresponsive | StoreEvent::ReleaseUnacknowledged | StoreEvent::Paused => {}
+            StoreEvent::Paused => candidacy.leader_tracker.is_paused = true,
+            StoreEvent::Unresponsive | StoreEvent::ReleaseUnacknowledged => {}
             StoreEvent::Waiting(position, has_queue) => {
                 event_log.emit(&candidacy.queue(position, has_queue, will_wait));
                 self.workload.front.send(&Message::Standby);

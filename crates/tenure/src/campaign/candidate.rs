@@ -3,7 +3,7 @@
 use core::time::Duration;
 use std::sync::atomic::Ordering;
 
-use tenure_core::{CandidateId, ElectionName, Value, ledger::Precedence};
+use tenure_core::{CandidateId, ElectionName, Value, backend::Queueing, ledger::Precedence};
 use tokio::sync::mpsc;
 
 use super::Campaign;
@@ -59,7 +59,7 @@ pub struct Candidate<C = Elector> {
     grace: Option<Duration>,
     pub(crate) stall_after: Option<Duration>,
     pub(crate) is_service: Option<bool>,
-    takes_turns: bool,
+    queueing: Queueing,
 }
 
 impl<C> Candidate<C> {
@@ -73,13 +73,13 @@ impl<C> Candidate<C> {
             grace: None,
             stall_after: None,
             is_service: None,
-            takes_turns: false,
+            queueing: Queueing::Ignore,
         }
     }
 
     pub(crate) fn with_elector(self, elector: Elector) -> Candidate {
         let Self {
-            election, id, value, standing, grace, stall_after, is_service, takes_turns, ..
+            election, id, value, standing, grace, stall_after, is_service, queueing, ..
         } = self;
         Candidate {
             elector,
@@ -90,7 +90,7 @@ impl<C> Candidate<C> {
             grace,
             stall_after,
             is_service,
-            takes_turns,
+            queueing,
         }
     }
 
@@ -166,11 +166,17 @@ impl<C> Candidate<C> {
         self
     }
 
-    /// Sets whether the candidate waits for a lock. On PostgreSQL and Redis, such waiters take turns.
+    /// Sets how the candidate treats the waiters for a lock on PostgreSQL and Redis.
     #[doc(hidden)]
-    pub fn take_turns(mut self, takes_turns: bool) -> Self {
-        self.takes_turns = takes_turns;
+    pub fn queueing(mut self, queueing: Queueing) -> Self {
+        self.queueing = queueing;
         self
+    }
+
+    /// The released form of [`Candidate::queueing`].
+    #[doc(hidden)]
+    pub fn take_turns(self, takes_turns: bool) -> Self {
+        self.queueing(if takes_turns { Queueing::Join } else { Queueing::Ignore })
     }
 }
 
@@ -205,7 +211,7 @@ impl Candidate {
             value,
             standing: self.standing,
             stall_after: self.stall_after,
-            takes_turns: self.takes_turns,
+            queueing: self.queueing,
             updates: updates_tx,
         }))?;
         Ok(Campaign::new(self.elector, campaign_id, election, updates_rx))

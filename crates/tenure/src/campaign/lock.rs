@@ -2,12 +2,15 @@
 
 use core::time::Duration;
 
+use tenure_core::backend::Queueing;
+
 use super::WITHDRAW_TIMEOUT;
 use crate::{Candidate, Error, Lead};
 
 impl Candidate {
     /// Waits up to `max_wait` for the lock, runs the work once, and releases the lock. Callers that share
-    /// an elector take turns in their order of arrival, so each request handler can call this.
+    /// an elector take turns in their order of arrival, so each request handler can call this. On PostgreSQL
+    /// and Redis, as on a quorum, so do those of different processes.
     ///
     /// ```
     /// use std::time::Duration;
@@ -48,7 +51,7 @@ impl Candidate {
     {
         let acquire = async {
             let turn = self.elector.lock_queues.wait_for_turn(&self.election).await;
-            let mut campaign = self.clone().take_turns(true).start()?;
+            let mut campaign = self.clone().queueing(Queueing::Join).start()?;
             let leadership = self.wait_until_elected(&mut campaign).await?;
             Ok::<_, Error>((turn, campaign, leadership))
         };

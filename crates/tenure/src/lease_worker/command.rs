@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::sync::Arc;
 use tenure_core::{
     CandidateId, ElectionName, Observation, Revision, Token, Value,
-    backend::{Slot, StoreError},
+    backend::{Queueing, Slot, StoreError},
     candidate::Notice,
     ledger::{Precedence, records::Blob},
     timing::adaptive::TtlRange,
@@ -108,7 +108,7 @@ pub(crate) struct CampaignRequest {
     /// The candidate's sort key in the order of succession.
     pub(crate) standing: Precedence,
     pub(crate) stall_after: Option<Duration>,
-    pub(crate) takes_turns: bool,
+    pub(crate) queueing: Queueing,
     pub(crate) updates: UnboundedSender<Box<CampaignUpdate>>,
 }
 

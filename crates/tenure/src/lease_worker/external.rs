@@ -15,7 +15,7 @@ use core::time::Duration;
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, Moment, RequestId, SessionId, Token, WallTime,
     backend::{
-        AdapterEffect, Backend, Capabilities, Change, ElectionUpdate, Guarantee, HeldLease, Slot,
+        AdapterEffect, Backend, Capabilities, Change, ElectionUpdate, HeldLease, Queueing, Slot,
         StoreAdapter, StoreError, StoreEvent, StoreOperation, StoreResponse,
     },
     ledger::{Command, EndReason},
@@ -71,7 +71,7 @@ pub(super) struct StoreConnection {
     /// The elections that this process contends for, with its id in each.
     contended_elections: BTreeMap<ElectionName, CandidateId>,
     duplicate_ids: DuplicateIds,
-    announcement_tasks: JoinSet<Option<(ElectionName, bool)>>,
+    announcement_tasks: JoinSet<()>,
     announcement_locks: [Arc<Mutex<()>>; MAX_ANNOUNCEMENTS_IN_FLIGHT],
     /// The last tenure that ended in each election, if a service's history should have its end.
     tenure_ends: BTreeMap<ElectionName, (Token, EndReason, WallTime)>,
@@ -151,11 +151,7 @@ impl StoreConnection {
                 biased;
                 Some(completion) = self.operation_tasks.join_next() => self.on_operation_done(completion),
                 Some(released) = self.dead_holder_releases.join_next() => self.on_dead_holder_released(released.ok()),
-                Some(response) = self.announcement_tasks.join_next() => {
-                    if let Ok(Some((election, has_slow_rival))) = response {
-                        self.adapter.on_announced(&election, has_slow_rival, system::moment());
-                    }
-                }
+                Some(_) = self.announcement_tasks.join_next() => {}
                 holds = self.death_watcher.next_death() => holds.into_iter().for_each(|hold| self.release_dead_holder(hold)),
                 change = self.backend.changed() => self.on_change(change),
             }
@@ -238,13 +234,12 @@ impl StoreConnection {
             let timeout = self.write_timeout;
             self.announcement_tasks.spawn(async move {
                 let _guard = lock.lock().await;
-                let election = announcement.request.election.clone();
-                let response = backend.controls()?.announce_and_read(announcement);
-                let Ok(Ok(has_slow_rival)) = tokio::time::timeout(timeout, response).await else {
+                let Some(controls) = backend.controls() else { return };
+                if tokio::time::timeout(timeout, controls.announce(announcement)).await
+                    != Ok(Ok(()))
+                {
                     tracing::debug!("the list of standbys was not updated");
-                    return None;
-                };
-                Some((election, has_slow_rival))
+                }
             });
         }
         while let Some(effect) = self.adapter.poll() {
@@ -295,7 +290,7 @@ impl StoreConnection {
 
     fn spawn_operation(&mut self, number: u64, operation: StoreOperation) {
         let backend = Arc::clone(&self.backend);
-        let kind = OperationKind::of(&operation);
+        let (kind, waiter) = (OperationKind::of(&operation), self.adapter.waiter_of(&operation));
         let timeout = if kind == OperationKind::Read { self.timeout } else { self.write_timeout };
         // A process may exit as soon as it has withdrawn or released, so these come before that result.
         let announcements = match &operation {
@@ -309,7 +304,7 @@ impl StoreConnection {
         let end = end.map(|(election, end)| (election.clone(), *end));
         self.operation_tasks.spawn(async move {
             let (mut requests, sent_at) = (Vec::new(), system::moment());
-            let response = operation::execute(&*backend, operation, &mut requests);
+            let response = operation::execute(&*backend, operation, waiter, &mut requests);
             #[cfg(test)]
             let response = system::simulation::with_faults(response);
             let result = tokio::time::timeout(timeout, response).await;
@@ -418,14 +413,11 @@ impl StoreConnection {
     pub(super) fn prepare_campaign(
         &mut self,
         election: &ElectionName,
-        takes_turns: bool,
+        queueing: Queueing,
         now: Moment,
     ) {
         self.adapter.follow_lazily(election, now);
-        if takes_turns {
-            let is_notified = self.backend.capabilities().pushed == Guarantee::Yes;
-            self.adapter.wait_for_lock(election, is_notified, now);
-        }
+        self.adapter.set_queueing(election, queueing, now);
         self.process_effects();
     }
 

@@ -1,13 +1,14 @@
 //! Waiters for a lock take turns, and are not told "busy" during an outage.
 
 use std::{
+    fs,
+    path::Path,
     sync::Arc,
     thread::{scope, sleep},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use rustix::process::Signal;
-use tenure_core::backend::Announcement;
+use serde_json::json;
 use tenure_test_support::wait_until;
 use tenure_testkit::{
     proxy::Proxy,
@@ -16,9 +17,9 @@ use tenure_testkit::{
 
 use super::{Agent, Client, TTL, pooler};
 use crate::support::{
-    process::{PidFd, Process, children, program},
+    process::{Process, program},
     tenure,
-    web::HttpClient,
+    web::{HttpClient, read_head},
 };
 
 fn wait_for_stock(web: &HttpClient, id: &str, wait_ms: u32) -> Client {
@@ -30,8 +31,7 @@ fn assert_waiter_goes_before_a_busy_rival(url: &str, port: u16) {
     let proxy = Proxy::start(port).unwrap();
     proxy.set_delay(Duration::from_millis(10));
     let (near, far) = (Agent::start(url), Agent::start(&proxy.url(url, port)));
-    let mut turns = 0;
-    for _ in 0..8 {
+    for _ in 0..4 {
         let holder = wait_for_stock(&near.web, "rival", 20_000).elected().unwrap();
         let waiters = [
             wait_for_stock(&far.web, "waiter", 20_000),
@@ -44,10 +44,8 @@ fn assert_waiter_goes_before_a_busy_rival(url: &str, port: u16) {
                 |client: Client| scope.spawn(|| client.elected().inspect(Client::release).unwrap());
             waiters.map(take).map(|thread| thread.join().unwrap().token.as_u64())
         });
-        turns += u32::from(waiter < rival);
+        assert!(waiter < rival);
     }
-    // A stalled machine can make the waiter miss its reservation.
-    assert!(turns >= 5, "{turns} turns");
 }
 
 #[test]
@@ -57,66 +55,106 @@ fn turns_behind_a_pooler() {
     assert_waiter_goes_before_a_busy_rival(&pooler.url(), pooler.port());
 }
 
-/// Regression: callers with a time limit passed the lock among themselves, between the polls of all others.
-#[test]
-fn eager_waiter_gives_way_while_a_command_waits_behind_a_pooler() {
-    let server = Postgres::start(&[]).unwrap();
-    let pooler = pooler(&server);
-    let url = &pooler.url();
-    let [one, other] = [(); 2].map(|()| Agent::start(url));
-    let holder = wait_for_stock(&one.web, "holder", 20_000).elected().unwrap();
-    let waiter = wait_for_stock(&other.web, "waiter", 60_000);
-    // Who wins is a matter of chance, but the announcement's lifetime shows how the waiter polls.
-    let has_lifetime = |ms| {
-        server.sql("SELECT ttl_ms FROM tenure_lease WHERE candidate = 'waiter'").unwrap() == ms
-    };
-    wait_until("an eager waiter", || has_lifetime("3000"));
-    scope(|scope| {
-        scope.spawn(|| tenure("lock stock --ttl 5s --wait 25s -- true").url(url).ok());
-        wait_until("a waiter that gives way", || holder.leads() && has_lifetime("5500"));
-        holder.release();
-        waiter.elected().unwrap().release();
-    });
-}
-
-/// The agent's caller releases a lock and asks again at once, while a standby that cannot react is listed.
-fn assert_lock_stays_free_for_a_slow_standby(url: &str) {
-    let agent = Agent::start(url);
-    let holder = wait_for_stock(&agent.web, "program", 20_000).elected().unwrap();
-    let dir = tempfile::tempdir().unwrap();
+/// Starts `tenure lock` with this id, and returns once it is listed. Its command appends the id to `order`.
+fn start_waiter(url: &str, id: &str, dir: &Path) -> Process {
     let mut command = program();
-    command.args(["lock", "stock", "--ttl", "5s", "--id", "command", "--url", url, "--", "true"]);
-    let mut command = Process::start("lock", command, &dir.path().join("log"), &Arc::default());
-    wait_until("a standby", || {
-        holder.leads() && tenure("status stock").url(url).ok().out.contains("command")
-    });
-    // The child is the one that contends.
-    let contender = PidFd::new(children(command.pid())[0]);
-    contender.signal(Signal::STOP);
-    sleep(2 * Announcement::TURN);
-    let released_at = Instant::now();
-    holder.release();
-    let holder = wait_for_stock(&agent.web, "program", 20_000).elected().unwrap();
-    assert!(released_at.elapsed() >= Announcement::TURN, "{:?}", released_at.elapsed());
-    assert!(command.is_running());
-    holder.release();
-    contender.signal(Signal::CONT);
-    assert_eq!(command.exit_code(), 0);
+    let script = format!("echo {id} >>order");
+    command.args([
+        "lock", "stock", "--ttl", "5s", "--id", id, "--url", url, "--", "sh", "-c", &script,
+    ]);
+    command.current_dir(dir);
+    let process = Process::start(id, command, &dir.join(format!("{id}.log")), &Arc::default());
+    wait_until(id, || tenure("status stock").url(url).ok().out.contains(id));
+    process
 }
 
-/// Regression: a program in a loop took its lock again within milliseconds, and starved `tenure lock`.
+/// Regression: commands ran in any order, and a program in a loop starved them.
+fn assert_every_kind_of_waiter_keeps_its_turn(url: &str) {
+    let (agent, dir) = (Agent::start(url), tempfile::tempdir().unwrap());
+    let holder = Client::send(&agent.web, "stock", "holder", "wait_ms=20000").elected().unwrap();
+    let start_program = |id: &str, query| {
+        let client = Client::send(&agent.web, "stock", id, query);
+        wait_until(id, || tenure("status stock").url(url).ok().out.contains(id));
+        client
+    };
+    let first = start_waiter(url, "command-1", dir.path());
+    let unlimited = start_program("program-1", "lock=true");
+    let second = start_waiter(url, "command-2", dir.path());
+    let limited = start_program("program-2", "wait_ms=60000");
+    let third = start_waiter(url, "command-3", dir.path());
+    let order = || fs::read_to_string(dir.path().join("order")).unwrap_or_default();
+    holder.release();
+    for (program, ran_before) in [(unlimited, "command-1\n"), (limited, "command-1\ncommand-2\n")] {
+        let program = program.elected().unwrap();
+        assert_eq!(order(), ran_before);
+        program.release();
+    }
+    assert_eq!([first, second, third].map(|mut it| it.exit_code()), [0; 3]);
+}
+
 #[test]
-fn busy_lock_stays_free_for_a_command_behind_a_pooler() {
+fn order_behind_a_pooler() {
     let server = Postgres::start(&[]).unwrap();
-    assert_lock_stays_free_for_a_slow_standby(&pooler(&server).url());
+    assert_every_kind_of_waiter_keeps_its_turn(&pooler(&server).url());
 }
 
 #[test]
-fn busy_lock_stays_free_for_a_command_on_redis_without_channels() {
+fn order_on_redis_without_channels() {
     let dir = tempfile::tempdir().unwrap();
     let server = Redis::start(dir.path(), &[]).unwrap();
     server.cli(&["ACL", "SETUSER", "default", "resetchannels"]).unwrap();
-    assert_lock_stays_free_for_a_slow_standby(&server.url_for(TTL));
+    assert_every_kind_of_waiter_keeps_its_turn(&server.url_for(TTL));
+}
+
+/// Regression: a lock that was kept for another waiter, or paused, was blamed on a grace period.
+#[test]
+fn command_that_gives_up_names_the_true_reason() {
+    let server = Postgres::start(&[]).unwrap();
+    let url = &server.url();
+    tenure("lock stock -- true").url(url).ok();
+    let keep_for_other_waiter = || {
+        let place = "INSERT INTO tenure_lease (election, revision, token, process, session, candidate, value, \
+             ttl_ms, since, expires_at) VALUES ('stock!standby64', 0, 0, 1, 1, 'other', '', 3000, now(), \
+             now() + '4 s') ON CONFLICT (election) DO UPDATE SET expires_at = EXCLUDED.expires_at";
+        server.sql(place).unwrap();
+    };
+    let busy = (124, "the lock is kept for another waiter");
+    for (is_paused, command, (code, reason)) in [
+        (false, "lock stock -n", busy),
+        (false, "lock stock -w 700ms", busy),
+        (true, "lock stock -n", (123, "paused")),
+        (true, "lock stock -w 700ms", (123, "paused")),
+        (true, "run stock -w 700ms", (123, "paused")),
+    ] {
+        tenure(if is_paused { "pause stock" } else { "resume stock" }).url(url).ok();
+        keep_for_other_waiter();
+        let result = tenure(&format!("{command} -- true")).url(url).run().expect(code);
+        assert!(result.err.lines().last().unwrap().contains(reason), "{command}: {}", result.err);
+    }
+    tenure("resume stock").url(url).ok();
+    keep_for_other_waiter();
+    // A service races.
+    tenure("run stock -w 2s -- true").url(url).ok();
+}
+
+/// Regression: a thread without a limit on its wait was refused as a duplicate of the others.
+#[test]
+fn lock_without_a_limit_waits_for_its_id_on_a_live_stream() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Redis::start(dir.path(), &[]).unwrap();
+    let agent = Agent::start(&server.url_for(TTL));
+    let holder = wait_for_stock(&agent.web, "a", 20_000).elected().unwrap();
+    let [leaver, mut waiter] = [(); 2].map(|()| {
+        let mut client = Client::send(&agent.web, "stock", "a", "lock=true&timeout_ms=1500");
+        read_head(&mut client.stream).unwrap();
+        assert_eq!(client.wait_for("waits"), json!({ "event": "waits" }));
+        client
+    });
+    drop(leaver);
+    assert!(holder.leads());
+    holder.release();
+    assert_eq!(waiter.wait_for("contends")["id"], "a");
+    assert!(waiter.wait_for("elected")["token"].as_u64() > holder.token.as_u64());
 }
 
 #[test]

@@ -165,6 +165,10 @@ impl StoreAdapter {
         entry.needs_read = matches!(result, Err(StoreError::Refused { .. }))
             && entry.followed_since.is_some()
             && entry.reported_at().is_none_or(|reported_at| reported_at + poll_interval <= now);
+        if matches!(result, Err(StoreError::Refused { .. })) {
+            // Its place lapses, and a free lock no longer counts as busy.
+            self.set_position(election, None, now);
+        }
         let Ok(StoreResponse::Stood(mut states)) = result else {
             return self.retry_later(election, now);
         };
@@ -173,7 +177,7 @@ impl StoreAdapter {
         if has_controls && token.is_some() && !state.is_held_for(acquire) {
             // The request of a former candidate of this session has arrived late, and won. No work
             // runs under that grant, and adopting it would publish the wrong id and value.
-            entry.is_in_flight = true;
+            self.entry(election).is_in_flight = true;
             let withdrawal =
                 StoreOperation::Withdraw { session: acquire.session, election: election.clone() };
             return self.start_operation(withdrawal, PendingOperation::Discard(acquire.clone()));
@@ -181,6 +185,8 @@ impl StoreAdapter {
         if let Some(token) = token.filter(|_| must_extend || should_extend) {
             return self.extend_grant(acquire.clone(), token, state, now);
         }
+        self.set_position(election, token.is_none().then_some(state.position), now);
+        let entry = self.entry(election);
         entry.held_tenure = token.map(|token| (token, operation_id));
         let has_changed = entry.record_state(state, now) || token.is_some();
         let outcome = match token {
@@ -306,6 +312,9 @@ impl StoreAdapter {
         state: ElectionState,
         now: Moment,
     ) {
+        if self.acquires_after_read(election, &state, now) {
+            return;
+        }
         let (session, has_controls) = (self.session_id(), self.has_controls);
         let entry = self.entry(election);
         // On other stores, a revision also rises without a tenure.
@@ -324,8 +333,10 @@ impl StoreAdapter {
         if self.entry(election).record_state(state, now) {
             self.emit_update(election, now);
         }
+        let has_place = self.has_place(election);
         let entry = self.entry(election);
-        entry.is_dirty |= entry.is_polling_by_read && !entry.is_held_by_other_process();
+        entry.is_dirty |=
+            entry.is_polling_by_read && !has_place && !entry.is_held_by_other_process();
         self.recover_from_rollback(election, holder_ttl, now);
         self.schedule_poll(election, now);
     }

@@ -7,6 +7,8 @@ use core::time::Duration;
 use super::{
     super::{AcquireRequest, ElectionState, ElectionUpdate, HeldLease, LeaderRequest},
     StoreOperation,
+    lock_queue::QueueState,
+    standby::Listing,
 };
 use crate::{
     CandidateId, ElectionName, Moment, Observation, RequestId, Revision, SessionId, Token, View,
@@ -24,19 +26,9 @@ pub(super) enum PendingEnd {
 #[derive(Debug)]
 struct LastReport {
     state: ElectionState,
+    /// The lock is free, but other waiters go first.
+    is_kept_for_others: bool,
     received_at: Moment,
-}
-
-/// A wait for a lock, which may be free only for a moment between two holders.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct LockWait {
-    pub(super) started_at: Moment,
-    /// When the wait began, or the lock last changed hands.
-    pub(super) changed_at: Moment,
-    /// The store reports a release by itself.
-    pub(super) is_notified: bool,
-    /// It has to poll, and an ordinary standby waits too.
-    pub(super) gives_way: bool,
 }
 
 /// The next operation for an election.
@@ -77,10 +69,8 @@ pub(super) struct ElectionEntry {
     pub(super) reported_unknown: bool,
     /// An operator's latest request, and the token of the tenure that it names.
     pub(super) request: Option<(Token, LeaderRequest)>,
-    /// The candidate that the store lists as a standby, and when it was last announced.
-    pub(super) announced: Option<(AcquireRequest, Moment)>,
-    /// Set if the candidate waits for a lock.
-    pub(super) lock_wait: Option<LockWait>,
+    pub(super) listing: Option<Listing>,
+    pub(super) queue: QueueState,
     /// The operation in flight is a read in place of an acquisition.
     pub(super) is_polling_by_read: bool,
     min_revision: Revision,
@@ -107,8 +97,8 @@ impl ElectionEntry {
             is_report_outdated: false,
             reported_unknown: false,
             request: None,
-            announced: None,
-            lock_wait: None,
+            listing: None,
+            queue: QueueState::default(),
             is_polling_by_read: false,
             min_revision: Revision::default(),
             behind_since: None,
@@ -190,10 +180,10 @@ impl ElectionEntry {
             .is_some_and(|((it, _), own)| it.process != own.session.process)
     }
 
-    /// Whether the last report shows a holder with a longer lease than `ttl`.
-    pub(super) fn is_held_with_longer_lease(&self, ttl: Duration) -> bool {
-        let holder = self.last_report.as_ref().and_then(|it| it.state.holder.as_ref());
-        holder.is_some_and(|(_, leader)| leader.ttl.get() > ttl)
+    pub(super) fn has_reported_vacancy(&self, revision: Revision) -> bool {
+        self.last_report
+            .as_ref()
+            .is_some_and(|it| it.state.holder.is_none() && it.state.revision == revision)
     }
 
     fn is_led_by_other(&self, session: SessionId) -> bool {
@@ -223,17 +213,19 @@ impl ElectionEntry {
         }
         self.behind_since = None;
         self.min_revision = state.revision;
+        let is_kept_for_others = state.holder.is_none() && self.queue.is_behind_others();
         let changed = core::mem::take(&mut self.is_report_outdated)
             || self.reported_unknown
             || self.last_report.as_ref().is_none_or(|last_report| {
                 last_report.state.holder != state.holder
                     || last_report.state.revision != state.revision
+                    || last_report.is_kept_for_others != is_kept_for_others
             });
-        if let Some(lock_wait) = self.lock_wait.as_mut().filter(|_| changed) {
-            lock_wait.changed_at = now;
+        if changed {
+            self.queue.changed_at = now;
         }
         self.reported_unknown = false;
-        self.last_report = Some(LastReport { state, received_at: now });
+        self.last_report = Some(LastReport { state, is_kept_for_others, received_at: now });
         changed
     }
 
@@ -315,7 +307,7 @@ impl ElectionEntry {
     /// The delay until the next poll of the store.
     pub(super) fn next_poll_delay(&self, poll_interval: Duration) -> Duration {
         let hint = self.last_report.as_ref().and_then(|last_report| last_report.state.again);
-        hint.map_or(poll_interval, |hint| hint.clamp(Duration::from_millis(1), poll_interval))
+        hint.map_or(poll_interval, |hint| hint.max(Duration::from_millis(1)).min(poll_interval))
     }
 
     /// The update for the contender and observers. A tenure that no operation of the current
@@ -328,7 +320,7 @@ impl ElectionEntry {
         session: Option<SessionId>,
         now: Moment,
     ) -> Option<ElectionUpdate> {
-        let LastReport { state, received_at } =
+        let LastReport { state, is_kept_for_others, received_at } =
             self.last_report.as_ref().filter(|_| !self.is_report_outdated)?;
         let holder = state.holder.as_ref();
         let view = holder.map_or(View::Vacant, |(_, leader)| View::Led(leader.clone()));
@@ -336,7 +328,7 @@ impl ElectionEntry {
             view,
             revision: state.revision,
             age: now.since(*received_at),
-            reason: None,
+            reason: is_kept_for_others.then(|| String::from(Observation::KEPT_FOR_OTHERS)),
         };
         let holder = holder.map(|(session, leader)| (*session, leader.token));
         let own_tenure = holder.filter(|(holder, _)| Some(*holder) == session);
@@ -404,7 +396,7 @@ impl ElectionEntry {
 
     /// The queue position last reported by the store.
     pub(super) fn position(&self) -> u32 {
-        self.last_report.as_ref().map_or(1, |last_report| last_report.state.position)
+        self.last_report.as_ref().map_or(1, |last_report| last_report.state.position.max(1))
     }
 
     /// The held tenure to include in a renewal.

@@ -16,6 +16,7 @@
 
 mod candidacies;
 mod entry;
+mod lock_queue;
 mod operations;
 mod renewals;
 mod requests;
@@ -72,6 +73,8 @@ pub struct StoreAdapter {
     /// Whether the store has [`Controls`](super::Controls).
     has_controls: bool,
     announcements: VecDeque<Announcement>,
+    /// The elections in which this process waits for a lock, in the order in which it began to.
+    lock_waiters: VecDeque<ElectionName>,
     poll_interval: Duration,
     ttl: Duration,
     retry_delay: Duration,
@@ -101,6 +104,7 @@ impl StoreAdapter {
             defers_after_handover: false,
             has_controls: false,
             announcements: VecDeque::new(),
+            lock_waiters: VecDeque::new(),
             poll_interval: ttl / 2,
             ttl,
             retry_delay: (ttl / 8).clamp(Duration::from_millis(50), Duration::from_secs(1)),
@@ -243,7 +247,6 @@ impl StoreAdapter {
     pub fn unfollow(&mut self, election: &ElectionName) {
         if let Some(entry) = self.entries.get_mut(election) {
             entry.followed_since = None;
-            entry.lock_wait = None;
             entry.reported_unknown = false;
             self.remove_if_idle(election);
         }
@@ -255,12 +258,7 @@ impl StoreAdapter {
     pub fn changed(&mut self, change: Change, now: Moment) {
         match change {
             Change::Elections(elections) => {
-                for election in elections {
-                    if let Some(entry) = self.entries.get_mut(&election) {
-                        entry.is_dirty = true;
-                        self.timers.set(&election, Some(now));
-                    }
-                }
+                elections.iter().for_each(|election| self.on_hint(election, now));
             }
             Change::Everything => {
                 for (election, entry) in &mut self.entries {
@@ -271,6 +269,15 @@ impl StoreAdapter {
             Change::Gone(session) => self.on_session_gone(session, now),
         }
         self.tick(now);
+    }
+
+    fn on_hint(&mut self, election: &ElectionName, now: Moment) {
+        let has_place = self.has_place(election);
+        let Some(entry) = self.entries.get_mut(election) else { return };
+        entry.is_dirty = true;
+        let poll_at = if has_place { now + entry.queue.delay_after_hint() } else { now };
+        let earlier_poll = self.timers.get(election).filter(|at| has_place && *at < poll_at);
+        self.timers.set(election, earlier_poll.or(Some(poll_at)));
     }
 
     /// Runs the timers that are due.
@@ -298,7 +305,10 @@ impl StoreAdapter {
             self.schedule(&election, None);
             self.advance(&election, now, &mut reads);
         }
-        for elections in reads.chunks(MAX_READ_BATCH) {
+        // Counting places makes a read dearer, so only the waiters that need their positions share one.
+        let (in_turn, others): (Vec<_>, Vec<_>) =
+            reads.into_iter().partition(|it| self.has_place(it));
+        for elections in in_turn.chunks(MAX_READ_BATCH).chain(others.chunks(MAX_READ_BATCH)) {
             let elections = elections.to_vec();
             self.start_operation(
                 StoreOperation::Look(elections.clone()),

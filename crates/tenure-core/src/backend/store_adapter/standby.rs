@@ -1,43 +1,36 @@
 //! A waiting candidate on a store with [`Controls`](super::super::Controls): it announces itself,
-//! polls, and sends no renewals that renew nothing.
-//!
-//! A waiter for a busy lock is *eager*: it repeats a short-lived announcement, and reacts to a release
-//! within [`Announcement::TURN`]. So the store can reserve the lock for it.
-//!
-//! Without notifications, eager waiters leave the lock free too briefly for an ordinary poll. So they *give
-//! way* while an ordinary standby waits too: they poll at their usual interval, or earlier behind a holder
-//! with a longer lease.
+//! polls, and sends no renewals that renew nothing. `lock_queue.rs` adds the rules for a lock.
 
 use core::time::Duration;
 
 use super::{
-    super::Announcement,
+    super::{AcquireRequest, Announcement},
     StoreAdapter,
-    entry::{ElectionEntry, LockWait},
+    entry::ElectionEntry,
+    lock_queue::PLACE_RENEW_INTERVAL,
 };
 use crate::{ElectionName, Moment, timing::Ttl};
 
 /// A standby announces itself with its first poll after this time.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(25);
-/// A lock that has not changed hands for this long is not worth frequent requests.
-const EAGER_TIME: Duration = Duration::from_secs(10);
-const EAGER_ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
-/// For an eager waiter that gets no notifications. A reserved lock stays unused until its next poll.
-const EAGER_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Behind a pooler, more would delay the other requests on their connection.
-const MAX_EAGER_WAITERS: usize = 8;
 /// With more elections than this, standbys poll together.
 const MAX_SEPARATE_POLLS: usize = 16;
 
+/// The candidate that the store lists as a standby.
+#[derive(Debug)]
+pub(super) struct Listing {
+    request: AcquireRequest,
+    is_place: bool,
+    renew_at: Moment,
+}
+
 impl ElectionEntry {
-    fn eager_wait(&self, at: Moment) -> Option<LockWait> {
-        self.lock_wait.filter(|it| at < it.changed_at + EAGER_TIME)
+    pub(super) fn is_listed_with_place(&self) -> bool {
+        self.listing.as_ref().is_some_and(|listing| listing.is_place)
     }
 
-    fn is_announcement_due(&self, now: Moment) -> bool {
-        self.announced.as_ref().is_none_or(|(_, at)| {
-            *at + self.eager_wait(*at).map_or(ANNOUNCE_INTERVAL, |_| EAGER_ANNOUNCE_INTERVAL) <= now
-        })
+    fn is_announcement_due(&self, has_place: bool, now: Moment) -> bool {
+        self.listing.as_ref().is_none_or(|it| it.renew_at <= now || it.is_place != has_place)
     }
 }
 
@@ -63,62 +56,44 @@ impl StoreAdapter {
         self.has_controls && ttl.renew_interval() * intervals <= ttl.get() * 5 / 8
     }
 
-    /// Makes the candidate of this followed election take turns with the other waiters for a lock.
-    pub fn wait_for_lock(&mut self, election: &ElectionName, is_notified: bool, now: Moment) {
-        let mut eager = self
-            .entries
-            .values()
-            .filter(|it| it.held_tenure.is_none() && it.eager_wait(now).is_some());
-        if is_notified || eager.nth(MAX_EAGER_WAITERS - 1).is_none() {
-            self.entry(election).lock_wait =
-                Some(LockWait { started_at: now, changed_at: now, is_notified, gives_way: false });
-        }
+    /// Whether this standby polls by reading, because reads that are due together are one request.
+    fn polls_together(&self, entry: &ElectionEntry) -> bool {
+        entry.listing.is_some() && self.entries.len() > MAX_SEPARATE_POLLS
     }
 
-    /// Handles the response to an announcement: whether an ordinary standby waits too.
-    pub fn on_announced(&mut self, election: &ElectionName, has_slow_rival: bool, now: Moment) {
-        let lock_wait = self.entries.get_mut(election).and_then(|it| it.lock_wait.as_mut());
-        let Some(lock_wait) = lock_wait.filter(|it| !it.is_notified) else { return };
-        if core::mem::replace(&mut lock_wait.gives_way, has_slow_rival) && !has_slow_rival {
-            self.timers.set(election, Some(now));
-        }
-    }
-
-    /// The interval of a standby that polls by reading. Reads that are due together are one request.
-    fn read_interval(&self, entry: &ElectionEntry) -> Option<Duration> {
-        match entry.eager_wait(entry.announced.as_ref()?.1) {
-            Some(LockWait { is_notified: true, .. }) => Some(EAGER_ANNOUNCE_INTERVAL / 2),
-            Some(LockWait { gives_way: false, .. }) => Some(EAGER_POLL_INTERVAL),
-            _ => (self.entries.len() > MAX_SEPARATE_POLLS).then_some(self.poll_interval),
-        }
-    }
-
-    /// The longest time until the next poll. Reads are aligned to a quarter of their interval.
+    /// The longest time until the next poll.
     pub(super) fn poll_delay(&self, election: &ElectionName, now: Moment) -> Duration {
-        let Some(entry) = self.entries.get(election) else { return self.poll_interval };
-        // By default, a longer lease is a command's, which has had its turn. Early polls behind other
-        // programs would fill the vacancies that slow waiters need.
-        if let Some(wait) = entry.eager_wait(now).filter(|it| it.gives_way)
-            && entry.is_held_with_longer_lease(self.ttl)
-        {
-            return now.since(wait.started_at).max(Announcement::TURN).min(self.poll_interval);
+        let interval = self.poll_interval;
+        match self.entries.get(election) {
+            Some(ElectionEntry { listing: Some(listing), queue, .. })
+                if self.has_place(election) =>
+            {
+                let renews_in =
+                    if listing.is_place { listing.renew_at.since(now) } else { Duration::ZERO };
+                queue.poll_delay(now).min(renews_in).min(interval)
+            }
+            // Polls are aligned to a quarter of their interval, so that they are due together.
+            Some(entry) if self.polls_together(entry) => {
+                let step = u64::try_from(interval.as_nanos() / 4).unwrap_or(u64::MAX);
+                interval.saturating_sub(Duration::from_nanos(now.as_nanos() % step))
+            }
+            _ => interval,
         }
-        let Some(interval) = self.read_interval(entry) else { return self.poll_interval };
-        let interval = interval.min(self.poll_interval);
-        let step = u64::try_from(interval.as_nanos() / 4).unwrap_or(u64::MAX);
-        interval.saturating_sub(Duration::from_nanos(now.as_nanos() % step))
     }
 
     /// A standby still tries to acquire before each announcement, which repairs a lease that a step of
     /// the store's clock has extended.
     pub(super) fn may_poll_by_reading(&self, election: &ElectionName, now: Moment) -> bool {
-        self.entries.get(election).is_some_and(|entry| {
-            self.read_interval(entry).is_some()
-                && entry.is_held_by_other_process()
-                && entry.pending_campaign.is_none()
-                && !entry.is_dirty
-                && !entry.is_announcement_due(now)
-        })
+        let Some(entry) = self.entries.get(election) else { return false };
+        let has_place = self.has_place(election);
+        let expects_refusal = if has_place {
+            !(entry.is_dirty && entry.queue.is_first())
+        } else {
+            self.polls_together(entry) && entry.is_held_by_other_process() && !entry.is_dirty
+        };
+        expects_refusal
+            && entry.pending_campaign.is_none()
+            && !entry.is_announcement_due(has_place, now)
     }
 
     /// Lists this process as a standby while it waits, and removes it once it leads or leaves.
@@ -126,22 +101,23 @@ impl StoreAdapter {
         let Some(entry) = self.entries.get_mut(election) else { return };
         let is_waiting =
             self.has_controls && entry.held_tenure.is_none() && entry.pending_end.is_none();
-        let waiting = entry.acquire.as_ref().filter(|_| is_waiting);
-        if let Some((request, _)) =
-            entry.announced.take_if(|(request, _)| Some(&*request) != waiting)
+        let waiting = entry.acquire.clone().filter(|_| is_waiting);
+        if let Some(Listing { request, .. }) =
+            entry.listing.take_if(|it| Some(&it.request) != waiting.as_ref())
         {
             self.announcements.push_back(Announcement { request, lifetime: Duration::ZERO });
         }
-        if let Some(request) = waiting.filter(|_| entry.is_announcement_due(now)).cloned() {
-            entry.announced = Some((request.clone(), now));
-            let lifetime = match entry.eager_wait(now) {
-                // This gets no reservation, and makes nobody else give way.
-                Some(LockWait { gives_way: true, .. }) => {
-                    Announcement::EAGER_LIFETIME + self.poll_interval
-                }
-                Some(_) => Announcement::EAGER_LIFETIME,
-                None => Announcement::USUAL_LIFETIME + self.poll_interval * 2,
-            };
+        let Some(request) = waiting else { return self.set_position(election, None, now) };
+        let is_place = self.has_place(election);
+        let (lifetime, interval) = if is_place {
+            (Announcement::PLACE_LIFETIME, PLACE_RENEW_INTERVAL)
+        } else {
+            (Announcement::USUAL_LIFETIME + self.poll_interval * 2, ANNOUNCE_INTERVAL)
+        };
+        let entry = self.entry(election);
+        if entry.is_announcement_due(is_place, now) {
+            entry.listing =
+                Some(Listing { request: request.clone(), is_place, renew_at: now + interval });
             self.announcements.push_back(Announcement { request, lifetime });
         }
     }

@@ -1,6 +1,7 @@
 //! Tests of the store adapter's effects.
 
 mod controls;
+mod lock_queue;
 
 use alloc::{string::String, vec::Vec};
 use core::time::Duration;

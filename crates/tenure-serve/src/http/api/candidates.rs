@@ -28,7 +28,7 @@ pub(super) fn capabilities(state: &ServerState) -> Value {
     if state.store.ensure_candidates_supported().is_ok() {
         features.extend(["candidates", "pid", "hang_ms", "wait_ms", "slot"]);
         features.extend(["grant", "port", "timeout_ms", "result", "slot_since", "jobs", "service"]);
-        features.push("crashed");
+        features.extend(["crashed", "lock"]);
     }
     if state.store.is_quorum() {
         features.extend(["resume", "late_result", "release"]);

@@ -13,21 +13,19 @@
 //!    that does not get it is refused as `IdInUse`.
 //! 5. **Election queue,** on PostgreSQL and Redis. One busy lock must not need many electors. Only
 //!    [`Limits::attempts_at_store`] of its waiters go to the store at a time. One whose wait runs out here is
-//!    refused as `NotElected`.
-//! 6. **Vacancy,** if PostgreSQL or Redis sends no notifications. Callers in a loop must not starve a standby that
-//!    has to poll. So if there is one, newcomers wait for up to 250 ms after a release, and it can win.
+//!    refused as `NotElected`. A lock without a limit on its wait skips this step: it may be a standby, which an
+//!    operator must be able to see and to hand over to.
 //!
 //! A leader that moves here with a ticket has start permits of its own, and so has a release that must take
 //! over a session. Checks and other releases take none of these steps.
 //!
-//! **Invariant:** a newcomer that waits in steps 4 to 6 holds no start permit, and takes step 2 again
+//! **Invariant:** a newcomer that waits in step 4 or 5 holds no start permit, and takes step 2 again
 //! afterwards. So the waiters for one busy lock cannot keep other elections from starting.
 //!
 //! **Invariant:** a lock or job is told that its election is busy only if that is known. A client skips its
 //! work on that response, so an outage must never look like it.
 
 mod start_limit;
-mod vacancies;
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -42,10 +40,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use self::{
-    start_limit::{MAX_STARTING, StartLimit},
-    vacancies::Vacancies,
-};
+use self::start_limit::{MAX_STARTING, StartLimit};
 use super::{
     error::CandidateError,
     id_queue::IdQueue,
@@ -65,11 +60,6 @@ pub(crate) use start_limit::StartPriority;
 const MAX_ATTEMPTS_AT_STORE: usize = 4;
 /// File descriptors of an elector that is not shared, including the node's end of its connection.
 const DESCRIPTORS_PER_CANDIDATE: usize = 8;
-/// A lock or job spends at most this share of its remaining wait on a vacancy. It needs the rest to wait
-/// for the standby, if that takes the lock.
-const MAX_VACANCY_SHARE_OF_WAIT: f64 = 1.0 / 2.0;
-/// A campaign has no wait, so it spends a share of its timeout. It needs most of that for the store.
-const MAX_VACANCY_SHARE_OF_TIMEOUT: f64 = 1.0 / 8.0;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
@@ -97,7 +87,6 @@ pub(crate) struct Admission {
     id_queue: IdQueue,
     registry: Arc<Registry>,
     election_queue: Option<KeyedQueue<ElectionName>>,
-    vacancies: Vacancies,
 }
 
 /// All that a candidate holds of the port's limits. Dropping it gives everything back.
@@ -145,7 +134,6 @@ impl Admission {
             id_queue: IdQueue::new(Arc::clone(&registry), limits.candidates / 2),
             registry,
             election_queue: limits.attempts_at_store.map(KeyedQueue::new),
-            vacancies: Vacancies::default(),
         }
     }
 
@@ -211,7 +199,7 @@ impl Admission {
         Ok(StartPermit { _permit: permit, descriptors: Some(descriptors) })
     }
 
-    /// Steps 3 to 6.
+    /// Steps 3 to 5.
     async fn wait_in_queues(
         &self,
         request: &CandidateRequest,
@@ -223,7 +211,11 @@ impl Admission {
         let id = self.id_queue.take_id(request, budget, store).await?;
 
         let mut turn = None;
-        if let Some(queue) = self.election_queue.as_ref().filter(|_| budget.may_wait()) {
+        if let Some(queue) = self
+            .election_queue
+            .as_ref()
+            .filter(|_| request.is_single_attempt() && budget.may_wait())
+        {
             turn = wait_for_turn(queue, &id.registration, terms, wait_end).await;
             if turn.is_none() {
                 self.registry.ensure_open()?;
@@ -232,24 +224,12 @@ impl Admission {
             }
         }
 
-        let limit = if request.is_single_attempt() {
-            (wait_end - Instant::now()).mul_f64(MAX_VACANCY_SHARE_OF_WAIT)
-        } else {
-            (budget.store_deadline - Instant::now()).mul_f64(MAX_VACANCY_SHARE_OF_TIMEOUT)
-        };
-        let has_slow_standby = store.clone().has_slow_standby(request.key.election.clone());
-        self.vacancies.wait(&request.key.election, limit, has_slow_standby).await;
         Ok((id, turn))
     }
 
     /// Each leader calls this once per renewal interval: see [`StartLimit::on_leader_tick`].
     pub(super) fn on_leader_tick(&self, ttl: Ttl, remaining: Duration, lag: Duration) {
         self.start_limit.on_leader_tick(ttl, remaining, lag, self.registry.count());
-    }
-
-    /// Starts the vacancy of step 6, after a release on a store without notifications.
-    pub(super) fn on_release(&self, election: &ElectionName, held_for: Duration) {
-        self.vacancies.on_release(election, held_for);
     }
 }
 

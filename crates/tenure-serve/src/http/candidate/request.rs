@@ -17,7 +17,7 @@ use crate::{
 /// Upper limit of `hang_ms`, `wait_ms` and `timeout_ms`. Without one, a deadline could overflow.
 const MAX_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
 
-const PARAMETERS: [&str; 24] = [
+const PARAMETERS: [&str; 25] = [
     "ttl_ms",
     "value",
     "priority",
@@ -42,6 +42,7 @@ const PARAMETERS: [&str; 24] = [
     "next_run_ms",
     "create_job",
     "service",
+    "lock",
 ];
 
 /// Identifies a candidate at this port.
@@ -80,6 +81,8 @@ pub(super) enum Purpose {
     Campaign {
         /// The work is a service, so a release with a result says that it has finished or failed.
         is_service: bool,
+        /// The work is a lock without a limit on its wait, so it queues for its id and at the store.
+        is_lock: bool,
         /// Resumes the tenure that the client had at another port.
         ticket: Option<Ticket>,
     },
@@ -175,6 +178,10 @@ impl CandidateRequest {
         self.wait().is_some()
     }
 
+    pub(super) fn is_lock_without_limit(&self) -> bool {
+        matches!(self.purpose, Purpose::Campaign { is_lock: true, .. })
+    }
+
     pub(super) fn ticket(&self) -> Option<Ticket> {
         if let Purpose::Campaign { ticket, .. } = self.purpose { ticket } else { None }
     }
@@ -198,10 +205,11 @@ fn parse_purpose(
     let earliest = parse_slot(target, "slot_since")?;
     let (slot, wait) = (parse_slot(target, "slot")?, parse_duration(target, "wait_ms")?);
     let (skips_if_taken, is_service) = (target.flag("skip_if_taken")?, target.flag("service")?);
+    let is_lock = target.flag("lock")? && !is_service && ticket.is_none();
     // A client that resumes its tenure may repeat its whole original request. It has already waited and
     // taken its slot, so it continues as a campaign.
     Ok(match (ticket, slot, wait) {
-        (Some(_), ..) | (None, None, None) => Purpose::Campaign { is_service, ticket },
+        (Some(_), ..) | (None, None, None) => Purpose::Campaign { is_service, is_lock, ticket },
         (None, None, Some(wait)) => Purpose::Lock { wait },
         (None, Some(name), wait) => {
             let earliest = earliest.filter(|earliest| earliest.as_str() < name.as_str());
@@ -288,7 +296,8 @@ mod tests {
         let ms = Duration::from_millis;
         const TICKET: &str = "a-1-7-1388";
         let ticket: Ticket = TICKET.parse().unwrap();
-        let campaign = |is_service, ticket| Purpose::Campaign { is_service, ticket };
+        let campaign =
+            |is_service, ticket| Purpose::Campaign { is_service, is_lock: false, ticket };
         let job = |wait, earliest: Option<&str>, ignores_taken_before| {
             let (name, earliest) =
                 (Value::new("5").unwrap(), earliest.map(|it| Value::new(it).unwrap()));
@@ -300,6 +309,10 @@ mod tests {
         for (query, expected) in [
             ("", campaign(false, None)),
             ("service=true&run=true&slot_since=4", campaign(true, None)),
+            ("lock=true", Purpose::Campaign { is_service: false, is_lock: true, ticket: None }),
+            ("lock=true&service=true", campaign(true, None)),
+            (&format!("lock=true&checks=true&resume={TICKET}"), campaign(false, Some(ticket))),
+            ("lock=true&wait_ms=0", Purpose::Lock { wait: ms(0) }),
             ("wait_ms=0", Purpose::Lock { wait: ms(0) }),
             ("wait_ms=70&service=true", Purpose::Lock { wait: ms(70) }),
             ("slot=5", job(ms(0), None, None)),

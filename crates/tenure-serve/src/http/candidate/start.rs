@@ -1,11 +1,12 @@
 //! The steps before a candidate's response starts, while a refusal can still set the HTTP status.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use hyper::Response;
 use tenure::{Campaign, Leadership, Ticket};
+use tenure_core::backend::Queueing;
 use tenure_quorum::clock;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::{
     attempt,
@@ -14,7 +15,7 @@ use super::{
     registration::Phase,
     request::{CandidateRequest, Purpose},
     state::{Candidate, Candidates},
-    task,
+    task::{self, Started},
     terms::Terms,
     timing::{POLL_INTERVAL, TimeBudget, with_store_deadline},
 };
@@ -22,6 +23,9 @@ use crate::http::{
     access::Caller,
     wire::{Body, JsonLinesWriter, Problem},
 };
+
+/// How long after the store's deadline a start may need to fail, even on a busy machine.
+const ERROR_MARGIN: Duration = Duration::from_secs(1);
 
 /// Admits a candidate, starts its campaign, and hands it to a task that writes the response's lines.
 ///
@@ -34,8 +38,29 @@ pub(crate) async fn contend(
     request: CandidateRequest,
     caller: Caller,
 ) -> Result<Response<Body>, CandidateError> {
-    let received_at = clock::moment();
-    let (mut candidate, budget) = admit_and_connect(shared, request, caller).await?;
+    let (received_at, budget) = (clock::moment(), TimeBudget::new(&request));
+    let has_unlimited_wait = request.is_lock_without_limit();
+    let mut start = Box::pin(start(shared, request, caller, budget));
+    let (lines, response) = JsonLinesWriter::new();
+    // A lock may wait for its id for ever, but clients and load balancers give up on a silent request. So its
+    // response starts once the store's errors have had the time to set the status.
+    tokio::select! {
+        biased;
+        started = &mut start => tokio::spawn(task::run(started?, lines, received_at)),
+        () = sleep_until(budget.store_deadline + ERROR_MARGIN), if has_unlimited_wait => {
+            tokio::spawn(task::run_when_started(start, lines, received_at))
+        }
+    };
+    Ok(response)
+}
+
+async fn start(
+    shared: Arc<Candidates>,
+    request: CandidateRequest,
+    caller: Caller,
+    budget: TimeBudget,
+) -> Result<Started, CandidateError> {
+    let (mut candidate, budget) = admit_and_connect(shared, request, caller, budget).await?;
     let campaign = start_campaign(&candidate, budget)?;
     let has_pending_withdrawal =
         candidate.shared.pending_withdrawals.contains(&candidate.request.key.election);
@@ -57,9 +82,7 @@ pub(crate) async fn contend(
         // The client could not send a check before its response started, so its silence counts from here.
         status.last_check_at = clock::moment();
     });
-    let (lines, response) = JsonLinesWriter::new();
-    tokio::spawn(task::run(candidate, campaign, leadership, lines, received_at));
-    Ok(response)
+    Ok(Started { candidate, campaign, leadership })
 }
 
 /// Also returns the time that the request has left.
@@ -67,8 +90,9 @@ async fn admit_and_connect(
     shared: Arc<Candidates>,
     request: CandidateRequest,
     caller: Caller,
+    budget: TimeBudget,
 ) -> Result<(Candidate, TimeBudget), CandidateError> {
-    let (store, budget) = (&shared.store, TimeBudget::new(&request));
+    let store = &shared.store;
     let terms = Terms::resolve(&request, caller, &store.reader, budget.store_deadline);
     let admitted = shared.admission.admit(&request, budget, terms, &store.reader).await;
     let (mut admission_guard, terms, budget) =
@@ -84,15 +108,18 @@ fn start_campaign(
     Candidate { elector, request, .. }: &Candidate,
     budget: TimeBudget,
 ) -> Result<Campaign, tenure::Error> {
-    // Every waiter for a lock has work to do, so they take turns. For a job or service, it does not
-    // matter which instance wins.
-    let waits_for_lock = matches!(request.purpose, Purpose::Lock { .. }) && budget.may_wait();
+    let queueing = match request.purpose {
+        Purpose::Lock { .. } if budget.may_wait() => Queueing::Join,
+        Purpose::Lock { .. } => Queueing::Yield,
+        Purpose::Campaign { is_lock: true, .. } => Queueing::Join,
+        Purpose::Campaign { .. } | Purpose::Job { .. } => Queueing::Ignore,
+    };
     elector
         .campaign(request.key.election.as_str(), request.key.id.as_str())
         .value(request.value.as_str())
         .priority(request.priority)
         .rank(request.rank)
-        .take_turns(waits_for_lock)
+        .queueing(queueing)
         .start()
 }
 

@@ -9,21 +9,14 @@ use super::{
 };
 use crate::http::{store::StoreReader, wire::Problem};
 
-pub(super) trait StoreProbe: Clone + Sync + 'static {
+pub(super) trait StoreProbe: Sync {
     /// Fails unless the store responds.
     fn ping(&self, election: &ElectionName) -> impl Future<Output = Result<(), Problem>> + Send;
-    /// Whether a standby that has to poll waits for this election.
-    fn has_slow_standby(self, election: ElectionName) -> impl Future<Output = bool> + Send;
 }
 
 impl StoreProbe for StoreReader {
     async fn ping(&self, election: &ElectionName) -> Result<(), Problem> {
         StoreReader::ping(self, election).await
-    }
-
-    async fn has_slow_standby(self, election: ElectionName) -> bool {
-        let Some(elector) = self.elector_with_controls() else { return false };
-        matches!(elector.marks(vec![election]).await.as_deref(), Ok([marks]) if marks.has_slow_standby)
     }
 }
 

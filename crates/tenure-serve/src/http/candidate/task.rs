@@ -5,16 +5,16 @@ use std::{pin::pin, time::Duration};
 
 use serde_json::{Value, json};
 use tenure::{Campaign, Leadership};
-use tenure_core::{Moment, backend::Guarantee};
+use tenure_core::Moment;
 use tenure_quorum::transport::this_host;
-use tokio::time::{Instant, interval, sleep, timeout};
+use tokio::time::{interval, sleep, timeout};
 
 use super::{
-    client, ending::NextStep, leading, port_id, registration::Phase, state::Candidate,
-    timing::WITHDRAW_TIMEOUT,
+    client, ending::NextStep, error::CandidateError, leading, port_id, registration::Phase,
+    state::Candidate, timing::WITHDRAW_TIMEOUT,
 };
 use crate::{
-    http::wire::{JsonLinesWriter, KEEPALIVE_INTERVAL},
+    http::wire::{JsonLinesWriter, KEEPALIVE_INTERVAL, Problem},
     json::millis,
     local_node::PROBE_TIMEOUT,
 };
@@ -34,17 +34,21 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 struct Departure {
     /// The tenure goes on elsewhere or expires, so the store must not be told.
     is_abandoned: bool,
-    /// When its last tenure began. `None` if it left while it was waiting.
-    led_since: Option<Instant>,
     /// Its last tenure was ended by an operator.
     by_operator: bool,
 }
 
-/// `leadership` is set if the candidate has already been elected. `received_at` is when its request arrived.
+/// A candidate that the store has elected or queued.
+pub(super) struct Started {
+    pub(super) candidate: Candidate,
+    pub(super) campaign: Campaign,
+    /// Set if it has already been elected.
+    pub(super) leadership: Option<Leadership>,
+}
+
+/// `received_at` is when the candidate's request arrived.
 pub(super) async fn run(
-    candidate: Candidate,
-    mut campaign: Campaign,
-    leadership: Option<Leadership>,
+    Started { candidate, mut campaign, leadership }: Started,
     mut lines: JsonLinesWriter,
     received_at: Moment,
 ) {
@@ -55,10 +59,6 @@ pub(super) async fn run(
     candidate.registration().set_phase(Phase::Leaving);
     if !departure.is_abandoned {
         campaign.withdraw(WITHDRAW_TIMEOUT).await;
-        // The next caller is woken when the id becomes free, so the vacancy has to exist before then.
-        if let Some(since) = departure.led_since.filter(|_| standbys_must_poll(&candidate)) {
-            candidate.shared.admission.on_release(&candidate.request.key.election, since.elapsed());
-        }
         lines.send(&json!({ "event": "left" }));
     }
     // The client contends again as soon as its id is free. On PostgreSQL and Redis it could then beat a
@@ -69,6 +69,28 @@ pub(super) async fn run(
     }
     // The client takes the end of the response to mean that its id is free, so free that first.
     drop(candidate);
+    let _ = timeout(FLUSH_TIMEOUT, lines.finish()).await;
+}
+
+/// Like [`run`], for a lock that still waits for its id. Until it has that, its client hears only that it waits.
+pub(super) async fn run_when_started(
+    mut start: impl Future<Output = Result<Started, CandidateError>> + Unpin,
+    mut lines: JsonLinesWriter,
+    received_at: Moment,
+) {
+    let mut keepalive = interval(KEEPALIVE_INTERVAL);
+    let error = loop {
+        tokio::select! {
+            biased;
+            () = lines.wait_for_disconnect() => return,
+            started = &mut start => match started {
+                Ok(started) => return run(started, lines, received_at).await,
+                Err(error) => break Problem::from(error),
+            },
+            _ = keepalive.tick() => lines.send(&json!({ "event": "waits" })),
+        }
+    };
+    lines.send(&json!({ "event": "refused", "why": format!("{}: {}", error.title, error.detail) }));
     let _ = timeout(FLUSH_TIMEOUT, lines.finish()).await;
 }
 
@@ -85,24 +107,14 @@ async fn wait_and_lead(
             elected = wait_for_election(candidate, campaign, lines).await;
         }
         let Some(leadership) = elected.take() else {
-            return Departure { is_abandoned: false, led_since: None, by_operator };
+            return Departure { is_abandoned: false, by_operator };
         };
-        let led_since = Some(Instant::now());
         let (end, next_step) = leading::lead(candidate, leadership, lines).await;
         by_operator = end.by_operator;
         if next_step != NextStep::Contend || candidate.request.is_single_attempt() {
-            return Departure {
-                is_abandoned: next_step == NextStep::Abandon,
-                led_since,
-                by_operator,
-            };
+            return Departure { is_abandoned: next_step == NextStep::Abandon, by_operator };
         }
     }
-}
-
-/// Whether the store lists standbys but cannot notify them of a release, as behind PgBouncer.
-fn standbys_must_poll(Candidate { elector, .. }: &Candidate) -> bool {
-    elector.has_controls() && elector.capabilities().pushed != Guarantee::Yes
 }
 
 fn first_line(candidate: &Candidate, campaign: &Campaign, received_at: Moment) -> Value {

@@ -13,6 +13,8 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long to wait for the store to confirm a withdrawal. It is short, because the candidate's id stays
 /// in use meanwhile, and the withdrawal goes on without this wait.
 pub(crate) const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(1);
+/// A century: no process lives that long, and a deadline does not overflow.
+const UNLIMITED_WAIT: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
 /// The time that a request has left. It has two limits, because their errors differ: a silent store is
 /// an outage, while a wait that runs out means that the election is busy.
@@ -20,7 +22,7 @@ pub(crate) const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct TimeBudget {
     /// The store must have responded by this time.
     pub(super) store_deadline: Instant,
-    /// How long a single attempt may still wait for other holders. Zero for a campaign.
+    /// How long a lock or job may still wait for other holders. Zero for any other campaign.
     pub(super) wait: Duration,
 }
 
@@ -28,7 +30,9 @@ impl TimeBudget {
     /// The budget of a request that has just arrived.
     pub(super) fn new(request: &CandidateRequest) -> Self {
         let store_deadline = Instant::now() + request.timeout.unwrap_or(STORE_TIMEOUT);
-        Self { store_deadline, wait: request.wait().unwrap_or_default() }
+        let wait =
+            if request.is_lock_without_limit() { Some(UNLIMITED_WAIT) } else { request.wait() };
+        Self { store_deadline, wait: wait.unwrap_or_default() }
     }
 
     /// What is left after waiting in this port's queues. That was a wait for other holders, so it is

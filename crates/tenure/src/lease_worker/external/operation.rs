@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 use tenure_core::{
-    ElectionName, Span,
+    ElectionName, Incarnation, Span,
     backend::{Backend, HeldLease, LeaderRequest, StoreError, StoreOperation, StoreResponse},
 };
 
@@ -34,10 +34,12 @@ impl OperationKind {
     }
 }
 
-/// Runs one operation. A renewal adds the requests for its tenures to `requests`.
+/// Runs one operation, in turn if it is that of a `waiter` for a lock. A renewal adds the requests
+/// for its tenures to `requests`.
 pub(super) async fn execute(
     backend: &dyn Backend,
     operation: StoreOperation,
+    waiter: Option<Incarnation>,
     requests: &mut Vec<(HeldLease, LeaderRequest)>,
 ) -> Result<StoreResponse, StoreError> {
     Ok(match operation {
@@ -46,6 +48,9 @@ pub(super) async fn execute(
         }
         StoreOperation::Close { session } => {
             backend.close(session).await.map(|()| StoreResponse::Done)?
+        }
+        StoreOperation::Acquire(request) if waiter.is_some() => {
+            StoreResponse::Stood(vec![backend.acquire_in_turn(request).await?])
         }
         StoreOperation::Acquire(request) => {
             StoreResponse::Stood(vec![backend.acquire(request).await?])
@@ -65,7 +70,10 @@ pub(super) async fn execute(
         StoreOperation::Release { hold, successor } => {
             StoreResponse::Released(backend.release(hold, successor).await?)
         }
-        StoreOperation::Look(elections) => StoreResponse::Stood(backend.look(elections).await?),
+        StoreOperation::Look(elections) => StoreResponse::Stood(match waiter {
+            Some(process) => backend.look_in_turn(process, elections).await?,
+            None => backend.look(elections).await?,
+        }),
     })
 }
 

@@ -1,89 +1,177 @@
-//! A release reserves a lock for an eager waiter, unless that could starve waiters that are not listed.
+//! The queue for a lock, as the SQL and Lua keep it.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tenure_core::{
-    CandidateId,
-    backend::{AcquireRequest, Announcement, MAX_STANDBYS},
+    CandidateId, ElectionName,
+    backend::{
+        AcquireRequest, Announcement, Controls, ElectionState, HeldLease, MAX_QUEUE_LEN,
+        MAX_STANDBYS,
+    },
+    timing::Ttl,
 };
+use tenure_testkit::servers::Postgres;
 
 use super::{TTL, postgres, redis, withdrawals::Contender};
 use crate::{connect_options, first_request};
 
-/// Regression: while eager waiters filled the list of standbys, no other candidate got the lock.
-async fn check_reservation(url: &str) {
-    let holder = Contender::connect_to(url, 1).await;
-    let unlisted = Contender::connect_to(url, 2).await;
-    let controls = holder.backend.controls().expect("controls");
-    for waiters in [1, MAX_STANDBYS] {
-        let hold = holder.acquire_until_elected().await;
-        let announced_at = Instant::now();
-        for process in (10..).take(waiters) {
-            let request =
-                first_request(&connect_options(url, process, TTL, TTL), hold.election.as_str());
-            let candidate = CandidateId::new("eager").expect("an id");
-            let request = AcquireRequest { candidate, ..request };
-            let announcement = Announcement::new(request, Announcement::EAGER_LIFETIME);
-            controls.announce(announcement).await.expect("a response");
-        }
-        let released_at = Instant::now();
-        holder.backend.release(hold, None).await.expect("a response");
-        let state = unlisted.backend.acquire(unlisted.request.clone()).await.expect("a response");
-        // On a stalled machine, the entries or the reservation may have expired.
-        if announced_at.elapsed() < Announcement::EAGER_LIFETIME
-            && released_at.elapsed() < Announcement::TURN
-        {
-            assert_eq!(state.holder.is_some(), waiters == MAX_STANDBYS, "{waiters} waiters");
-        }
-        unlisted.withdraw().await;
+const PLACE: Duration = Announcement::PLACE_LIFETIME;
+const LEFT: Duration = Duration::ZERO;
+
+/// One process under test, and the entries of others.
+struct Queue {
+    url: String,
+    own: Contender,
+}
+
+impl Queue {
+    /// The process under test is number 1.
+    async fn connect(url: &str) -> Self {
+        let own = Contender::connect_to(url, 1).await;
+        own.acquire_until_elected().await;
+        own.withdraw().await;
+        Self { url: url.to_owned(), own }
+    }
+
+    fn controls(&self) -> &dyn Controls {
+        self.own.backend.controls().expect("controls")
+    }
+
+    fn election(&self) -> ElectionName {
+        self.own.request.election.clone()
+    }
+
+    async fn announce(&self, process: u64, lifetime: Duration) {
+        let request =
+            first_request(&connect_options(&self.url, process, TTL, TTL), self.election().as_str());
+        self.controls().announce(Announcement::new(request, lifetime)).await.expect("a response");
+    }
+
+    async fn read_position(&self) -> u32 {
+        let states =
+            self.own.backend.look_in_turn(self.own.request.session.process, vec![self.election()]);
+        states.await.expect("a response")[0].position
+    }
+
+    /// Returns the position at a refusal, and gives a grant back.
+    async fn try_in_turn(&self) -> Result<(), u32> {
+        let state =
+            self.own.backend.acquire_in_turn(self.own.request.clone()).await.expect("a response");
+        self.own.withdraw().await;
+        state.holder.map(drop).ok_or(state.position)
+    }
+
+    async fn release(&self, hold: HeldLease, successor: Option<CandidateId>) {
+        assert!(self.own.backend.release(hold, successor).await.expect("a response"));
     }
 }
 
+async fn check_order(queue: &Queue) {
+    let usual = Announcement::USUAL_LIFETIME;
+    let standbys = Vec::from_iter((2..).take(MAX_STANDBYS).map(|process| (process, usual)));
+    for (situation, announcements, expected) in [
+        ("nobody waits", &[][..], Ok(())),
+        ("it has no place", &[(2, PLACE), (3, PLACE)], Err(3)),
+        ("it is first", &[(1, PLACE), (2, PLACE)], Ok(())),
+        ("it is second", &[(2, PLACE), (1, PLACE), (3, PLACE)], Err(2)),
+        ("a renewal keeps a place", &[(2, PLACE), (1, PLACE), (2, PLACE)], Err(2)),
+        ("the first has left", &[(2, PLACE), (1, PLACE), (2, LEFT)], Ok(())),
+        ("the first has come again", &[(2, PLACE), (1, PLACE), (2, LEFT), (2, PLACE)], Ok(())),
+        ("a service's standby has no place", &[(2, usual), (1, PLACE)], Ok(())),
+        (
+            "the first gave up its place for a while",
+            &[(2, PLACE), (1, PLACE), (2, usual), (2, PLACE)],
+            Err(2),
+        ),
+        ("standbys leave room for places", &[&standbys[..], &[(99, PLACE)]].concat(), Err(2)),
+    ] {
+        for (process, lifetime) in announcements {
+            queue.announce(*process, *lifetime).await;
+        }
+        assert_eq!(queue.read_position().await, expected.err().unwrap_or(1), "{situation}");
+        assert_eq!(queue.try_in_turn().await, expected, "{situation}");
+        for (process, _) in announcements {
+            queue.announce(*process, LEFT).await;
+        }
+    }
+}
+
+async fn check_exceptions(queue: &Queue) {
+    let AcquireRequest { session, candidate, ttl, .. } = queue.own.request.clone();
+    queue.announce(2, PLACE).await;
+    let state = queue.own.backend.acquire(queue.own.request.clone()).await.expect("a response");
+    let token = state.token_of(session).expect("a service ignores the queue");
+    let state =
+        queue.own.backend.acquire_in_turn(queue.own.request.clone()).await.expect("a response");
+    assert_eq!(state.token_of(session), Some(token), "a holder keeps its lease");
+
+    let hold = HeldLease { session, election: queue.election(), token, ttl };
+    queue.release(hold, Some(candidate)).await;
+    assert_eq!(queue.try_in_turn().await, Ok(()), "a handover goes before the queue");
+
+    queue.controls().set_paused(queue.election(), true).await.expect("a response");
+    assert_eq!(queue.try_in_turn().await, Err(ElectionState::BLOCKED));
+    queue.controls().set_paused(queue.election(), false).await.expect("a response");
+    queue.announce(2, LEFT).await;
+}
+
+async fn check_dead_waiters(queue: &Queue) {
+    for process in (2..).take(MAX_QUEUE_LEN + 1) {
+        queue.announce(process, PLACE).await;
+    }
+    let marks = queue.controls().marks(vec![queue.election()]).await.expect("a response");
+    assert_eq!(marks[0].announced.len(), MAX_QUEUE_LEN);
+    assert_eq!(
+        queue.try_in_turn().await,
+        Err(u32::try_from(MAX_QUEUE_LEN + 1).expect("a small number"))
+    );
+    tokio::time::sleep(PLACE).await;
+    assert_eq!(queue.try_in_turn().await, Ok(()), "all places expire together");
+}
+
+/// `delay_places` leaves what a dead waiter's place looks like after the clock was set back by an hour.
+async fn check_queue(url: &str, delay_places: impl Fn()) {
+    let queue = Queue::connect(url).await;
+    check_order(&queue).await;
+    check_exceptions(&queue).await;
+    queue.announce(2, PLACE).await;
+    delay_places();
+    assert_eq!(queue.try_in_turn().await, Ok(()), "a place from the future blocks nobody");
+    queue.announce(2, LEFT).await;
+    check_dead_waiters(&queue).await;
+}
+
 #[tokio::test]
-async fn full_list_reserves_no_turn_on_redis() {
+async fn queue_on_redis() {
     let dir = tempfile::tempdir().expect("a directory");
     let redis = redis(dir.path());
-    check_reservation(&redis.url_for(TTL)).await;
+    let script = "for _, field in ipairs(redis.call('HKEYS', KEYS[1])) do \
+          if string.find(field, '^standby ') then \
+            local expiry, rest = string.match(redis.call('HGET', KEYS[1], field), '^(%d+)(.*)') \
+            redis.call('HSET', KEYS[1], field, string.format('%.0f', expiry + 3.6e9) .. rest) \
+          end \
+        end";
+    let delay_places =
+        || drop(redis.cli(&["EVAL", script, "1", "{tenure}:record:withdrawn"]).expect("Redis"));
+    check_queue(&redis.url_for(TTL), delay_places).await;
 }
 
 #[tokio::test]
-async fn full_list_reserves_no_turn_on_postgres() {
+async fn queue_on_postgres() {
     let postgres = postgres();
-    check_reservation(&postgres.url()).await;
+    let statement = "UPDATE tenure_lease SET expires_at = expires_at + '1h' WHERE ttl_ms = 3000";
+    check_queue(&postgres.url(), || drop(postgres.sql(statement).expect("PostgreSQL"))).await;
 }
 
-/// Regression: behind a pooler, a lock stayed reserved for a waiter that had timed out.
+/// After a failover, a waiter with a longer lease waits longer. With a place, it would block the others.
 #[tokio::test]
-async fn waiter_that_leaves_gives_up_only_its_own_turn_on_postgres() {
-    let postgres = postgres();
-    let url = postgres.url();
-    let holder = Contender::connect_to(&url, 1).await;
-    let newcomer = Contender::connect_to(&url, 2).await;
-    let controls = holder.backend.controls().expect("controls");
-    let announce = async |(process, id), lifetime| {
-        let options = connect_options(&url, process, TTL, TTL);
-        let request = first_request(&options, holder.request.election.as_str());
-        let request = AcquireRequest { candidate: CandidateId::new(id).expect("an id"), ..request };
-        controls.announce(Announcement::new(request, lifetime)).await.expect("a response");
-    };
-    let (first, second) = ((10, "first"), (11, "second"));
-    for (leaver, is_free) in [(second, false), (first, true)] {
-        let hold = holder.acquire_until_elected().await;
-        let announced_at = Instant::now();
-        announce(first, Announcement::EAGER_LIFETIME).await;
-        announce(second, Announcement::EAGER_LIFETIME).await;
-        let released_at = Instant::now();
-        holder.backend.release(hold, None).await.expect("a response");
-        announce(leaver, Duration::ZERO).await;
-        let state = newcomer.backend.acquire(newcomer.request.clone()).await.expect("a response");
-        // On a stalled machine, the entries or the reservation may have expired.
-        if announced_at.elapsed() < Announcement::EAGER_LIFETIME
-            && released_at.elapsed() < Announcement::TURN
-        {
-            assert_eq!(state.holder.is_some(), is_free, "{leaver:?} has left");
-        }
-        newcomer.withdraw().await;
-        announce(first, Duration::ZERO).await;
-        announce(second, Duration::ZERO).await;
-    }
+async fn waiter_in_its_own_grace_period_is_blocked_on_postgres() {
+    let postgres = Postgres::start(&[]).expect("PostgreSQL");
+    let queue = Queue::connect(&postgres.url()).await;
+    postgres.sql("UPDATE tenure_lease_line SET lineage = 'another server'").expect("PostgreSQL");
+    queue.own.acquire_until_elected().await;
+    let mut long = Contender::connect_to(&postgres.url(), 2).await;
+    long.request.ttl = Ttl::new(Duration::from_secs(600)).expect("a lease");
+    let state = long.backend.acquire_in_turn(long.request.clone()).await.expect("a response");
+    assert_eq!(state.position, ElectionState::BLOCKED);
 }

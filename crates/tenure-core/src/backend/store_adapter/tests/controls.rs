@@ -1,7 +1,7 @@
 //! The adapter on a store with controls: quiet standbys, announcements and requests.
 
 use super::*;
-use crate::backend::{Announcement, LeaderRequest};
+use crate::backend::LeaderRequest;
 
 const TOKEN: Token = Token::new(7);
 
@@ -178,75 +178,6 @@ fn grant_that_a_renewal_has_overtaken_counts_only_once_it_is_renewed() {
     }
 }
 
-/// Counts the reads and the acquisitions while a rival holds this token.
-fn count_polls(standby: &mut Standby, token: u64, seconds: u64) -> (u32, u32) {
-    let rival = SessionId { process: Incarnation::from_random(99), number: 1 };
-    let (end, mut reads, mut acquisitions) = (standby.now + Duration::from_secs(seconds), 0, 0);
-    while standby.now < end {
-        for effect in effects(&mut standby.adapter) {
-            let AdapterEffect::Run { number, step } = effect else { continue };
-            match step {
-                StoreOperation::Look(_) => reads += 1,
-                _ => acquisitions += 1,
-            }
-            let states = Vec::from([held_state(rival, Token::new(token))]);
-            standby.adapter.on_result(number, Ok(StoreResponse::Stood(states)), standby.now);
-        }
-        standby.now = standby.adapter.next_deadline().expect("a poll");
-        standby.adapter.tick(standby.now);
-    }
-    (reads, acquisitions)
-}
-
-#[test]
-fn waiter_is_eager_only_while_the_lock_changes_hands() {
-    let mut standby = Standby::start();
-    standby.adapter.wait_for_lock(&standby.election, false, standby.now);
-    for (token, expected_reads, expected_acquisitions) in
-        [(7, 170..200, 10..14), (7, 0..1, 4..7), (8, 160..200, 9..14)]
-    {
-        let (reads, acquisitions) = count_polls(&mut standby, token, 12);
-        assert!(
-            expected_reads.contains(&reads) && expected_acquisitions.contains(&acquisitions),
-            "{reads} {acquisitions}"
-        );
-    }
-}
-
-#[test]
-fn waiter_polls_slowly_while_an_ordinary_standby_waits() {
-    let mut standby = Standby::start();
-    standby.adapter.wait_for_lock(&standby.election, false, standby.now);
-    for (token, has_slow_rival) in [(7, false), (8, true), (9, false)] {
-        standby.adapter.on_announced(&standby.election, has_slow_rival, standby.now);
-        let (reads, acquisitions) = count_polls(&mut standby, token, 6);
-        assert_eq!(reads + acquisitions < 6, has_slow_rival, "{reads} {acquisitions}");
-        let last = core::iter::from_fn(|| standby.adapter.poll_announcement()).last().unwrap();
-        assert_eq!(last.lifetime == Announcement::EAGER_LIFETIME, !has_slow_rival);
-        assert!(last.lifetime < Announcement::USUAL_LIFETIME);
-    }
-}
-
-/// Regression: after a short command had taken the lock, it stayed unused for half a lease.
-#[test]
-fn waiter_that_gives_way_polls_early_only_behind_a_longer_lease() {
-    let usual = (Ttl::DEFAULT.get() / 2).as_millis();
-    for (ttl, expected) in [(Ttl::OF_JOBS, [250, 250, 1000, usual]), (Ttl::DEFAULT, [usual; 4])] {
-        let mut standby = Standby::start();
-        standby.adapter.wait_for_lock(&standby.election, false, standby.now);
-        let mut state = held_state(SessionId { number: 99, ..standby.session }, TOKEN);
-        state.holder.as_mut().expect("a holder").1.ttl = ttl;
-        let (operation, response) = (standby.acquisition(), StoreResponse::Stood([state].into()));
-        standby.adapter.on_result(operation, Ok(response), standby.now);
-        standby.adapter.on_announced(&standby.election, true, standby.now);
-        let delays = [0, 250, 1000, 4000].map(|waited| {
-            let now = standby.now + Duration::from_millis(waited);
-            standby.adapter.poll_delay(&standby.election, now).as_millis()
-        });
-        assert_eq!(delays, expected);
-    }
-}
-
 #[test]
 fn campaign_needs_no_read_before_its_acquisition() {
     let mut standby = Standby::start();
@@ -277,17 +208,6 @@ fn grant_does_not_hold_back_the_renewal_of_other_tenures() {
     leader.renew(2);
     leader.adapter.on_result(find_operation(&granted, is_renewal), renewed, leader.now);
     assert_eq!(outcomes(&effects(&mut leader.adapter)).len(), 1);
-}
-
-/// Regression: behind a pooler, the requests of many waiters delayed an agent's free locks.
-#[test]
-fn waiter_beside_many_eager_ones_is_an_ordinary_standby() {
-    let mut standby = Standby::start();
-    for name in ["a", "b", "c", "d", "e", "f", "g", "h", "x"] {
-        let election = ElectionName::new(name).expect("a name of letters");
-        standby.adapter.wait_for_lock(&election, false, standby.now);
-    }
-    assert_eq!(count_polls(&mut standby, 7, 4).0, 0);
 }
 
 /// Regression: a failover that lost the last grant of one lock stopped an agent's services.

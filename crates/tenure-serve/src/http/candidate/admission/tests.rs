@@ -12,6 +12,7 @@ use crate::http::{
 
 const LIMITS: Limits = Limits { candidates: 6, starting: 2, attempts_at_store: Some(1) };
 const LOCK: &str = "wait_ms=1000&timeout_ms=3000";
+const UNLIMITED_LOCK: &str = "lock=true&timeout_ms=3000";
 const TRY_LOCK: &str = "wait_ms=0&timeout_ms=3000";
 const CAMPAIGN: &str = "timeout_ms=3000";
 const RESUME: &str = "checks=true&resume=a-1-7-1388&timeout_ms=3000";
@@ -34,10 +35,6 @@ impl StoreProbe for Store {
             Self::Silent => pending().await,
         }
     }
-
-    async fn has_slow_standby(self, _: ElectionName) -> bool {
-        true
-    }
 }
 
 /// What stands in the way of the candidate `a`.
@@ -55,8 +52,6 @@ enum Obstacle {
     /// Another candidate has the id, and the store has not responded to it.
     StartingId,
     ElectionQueue,
-    /// The lock was just released, and stays vacant for 250 ms.
-    Vacancy,
 }
 
 struct Port(Admission);
@@ -126,7 +121,6 @@ impl Port {
                 return Box::new(guard);
             }
             Obstacle::ElectionQueue => return Box::new(self.queued("b", LOCK).await),
-            Obstacle::Vacancy => self.0.on_release(&ElectionName::new("e").unwrap(), ms(9000)),
         }
         Box::new(())
     }
@@ -137,8 +131,7 @@ impl Port {
 
     #[track_caller]
     fn assert_all_returned(&self, situation: &str) {
-        let Admission { capacity, start_limit, id_queue, registry, election_queue, vacancies: _ } =
-            &self.0;
+        let Admission { capacity, start_limit, id_queue, registry, election_queue } = &self.0;
         let permits =
             [capacity, &start_limit.newcomers, &start_limit.leaders, &id_queue.waiting_room];
         assert_eq!(permits.map(|it| it.available_permits()), [6, 2, 2, 3], "{situation}");
@@ -170,10 +163,9 @@ async fn newcomer_waits_or_is_refused_at_a_full_queue() {
         (ElectionQueue, "slot=5&wait_ms=1000", Store::Up, "NotElected", 1000),
         (ElectionQueue, TRY_LOCK, Store::Up, "admitted", 0),
         (ElectionQueue, CAMPAIGN, Store::Up, "admitted", 0),
-        (Vacancy, LOCK, Store::Up, "admitted", 250),
-        (Vacancy, "wait_ms=100", Store::Up, "admitted", 50),
-        (Vacancy, TRY_LOCK, Store::Up, "admitted", 0),
-        (Vacancy, "timeout_ms=800", Store::Up, "admitted", 100),
+        (None, UNLIMITED_LOCK, Store::Silent, "admitted", 0),
+        (WaitingRoom, UNLIMITED_LOCK, Store::Up, "IdInUse", 20),
+        (ElectionQueue, UNLIMITED_LOCK, Store::Up, "admitted", 0),
         // An outage must never look like a busy lock.
         (Id, LOCK, Store::Silent, "StoreTimedOut", 4000),
         (StartingId, TRY_LOCK, Store::Up, "StoreTimedOut", 3000),
@@ -194,7 +186,6 @@ async fn waiter_holds_no_start_permit_and_its_wait_is_charged_to_its_budget() {
         (Obstacle::StartPermits, [100, 1000, 3000]),
         (Obstacle::Id, [100, 900, 3100]),
         (Obstacle::ElectionQueue, [100, 900, 3100]),
-        (Obstacle::Vacancy, [250, 750, 3250]),
     ] {
         let port = Port::new();
         let (blocker, started_at) = (port.block(obstacle).await, Instant::now());
@@ -280,7 +271,6 @@ async fn caller_that_leaves_at_any_step_gives_everything_back() {
         (StartingId, 1500),
         (ElectionQueue, 100),
         (ElectionQueue, 1500),
-        (Vacancy, 100),
     ] {
         let (port, situation) = (Port::new(), format!("{obstacle:?} at {leaves_at_ms} ms"));
         let blocker = port.block(obstacle).await;
@@ -310,10 +300,12 @@ async fn terms_that_fail_or_hang_give_everything_back() {
 #[tokio::test(start_paused = true)]
 async fn waiter_that_gets_no_second_start_permit_gives_its_id_and_turn_back() {
     let port = Port::new();
-    let _ = port.block(Obstacle::Vacancy).await;
+    let holder = port.block(Obstacle::ElectionQueue).await;
     let take_permits = async {
-        sleep(ms(100)).await;
-        port.block(Obstacle::StartPermits).await
+        sleep(ms(250)).await;
+        let permits = port.block(Obstacle::StartPermits).await;
+        drop(holder);
+        permits
     };
     let (outcome, blocker) = tokio::join!(port.outcome(LOCK, Store::Up), take_permits);
     assert_eq!(outcome, ("Overloaded".into(), 2250));
@@ -361,9 +353,9 @@ async fn shutdown_sends_waiters_to_another_port() {
 
 /// It has passed the last check of the shutdown, so it must find the order to stop when it starts.
 #[tokio::test(start_paused = true)]
-async fn shutdown_during_a_vacancy_withdraws_the_candidate() {
+async fn shutdown_during_the_wait_for_a_second_start_permit_withdraws_the_candidate() {
     let port = Port::new();
-    let _ = port.block(Obstacle::Vacancy).await;
+    let holder = port.block(Obstacle::ElectionQueue).await;
     let candidate = async {
         let (guard, ..) = port.admit("a", LOCK, Store::Up).await.unwrap();
         timeout(ms(0), guard.registration().wait_for_stop(None)).await.unwrap();
@@ -371,8 +363,36 @@ async fn shutdown_during_a_vacancy_withdraws_the_candidate() {
     };
     let shut_down = async {
         sleep(ms(100)).await;
-        shutdown::withdraw_waiting(&port.0.registry).await;
+        let permits = port.block(Obstacle::StartPermits).await;
+        drop(holder);
+        sleep(ms(100)).await;
+        tokio::join!(biased; shutdown::withdraw_waiting(&port.0.registry), async { drop(permits) });
     };
     tokio::join!(candidate, shut_down);
-    port.assert_all_returned("shutdown during a vacancy");
+    port.assert_all_returned("shutdown before a second permit");
+}
+
+/// Regression: it was refused as a duplicate, and its retries never found the id free.
+#[tokio::test(start_paused = true)]
+async fn lock_without_a_limit_gets_its_id_in_turn_and_then_has_time_for_the_store() {
+    const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+    let port = Port::new();
+    let holder = port.block(Obstacle::Id).await;
+    let release = async {
+        sleep(WEEK.saturating_sub(ms(500))).await;
+        let release = async {
+            sleep(ms(500)).await;
+            drop(holder);
+        };
+        tokio::join!(port.outcome(LOCK, Store::Up), release).0
+    };
+    let waiter = async {
+        let (guard, _, budget) = port.admit("a", UNLIMITED_LOCK, Store::Up).await.unwrap();
+        guard.registration().update(|status| status.flags.is_elected_or_queued = true);
+        (guard, budget.store_deadline - Instant::now())
+    };
+    let ((guard, time_for_store), later_outcome) = tokio::join!(waiter, release);
+    assert_eq!((time_for_store, later_outcome), (ms(3000), ("IdInUse".into(), 1020)));
+    drop(guard);
+    port.assert_all_returned("unlimited wait");
 }
