@@ -226,6 +226,8 @@ kinds! {
     ResignedToStore = "store: leader resigned",
     /// A candidate of a store permanently left one of its elections.
     QuitStore = "store: candidate left for good",
+    /// A waiter for a lock on a store gave up.
+    WaiterGaveUp = "store: waiter gave up",
     /// An operator asked a leader on a store to hand over.
     StoreHandoverRequested = "store: handover requested",
     /// An operator withdrew that request.

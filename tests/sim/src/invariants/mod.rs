@@ -8,6 +8,7 @@ mod jobs;
 mod leader_completeness;
 mod lease_respected;
 mod liveness;
+mod lock_queue;
 mod log_matching;
 mod machine_runs;
 mod named_tenure;
@@ -34,6 +35,7 @@ use fence::Fence;
 pub(crate) use jobs::JobRules;
 use lease_respected::LeaseRespected;
 use liveness::Liveness;
+use lock_queue::LockQueue;
 use log_matching::LogMatching;
 use machine_runs::MachineRuns;
 use named_tenure::NamedTenure;
@@ -89,6 +91,7 @@ pub(crate) struct Invariants {
     pub(crate) records: RecordDurability,
     pub(crate) machine_runs: MachineRuns,
     pub(crate) liveness: Liveness,
+    pub(crate) lock_queue: LockQueue,
     /// Set once a disk was reverted. Most invariants no longer hold then.
     fork_violation: Option<FirstViolation>,
 }
@@ -114,6 +117,7 @@ impl Invariants {
             records: RecordDurability::new(bad_clocks),
             machine_runs: MachineRuns::default(),
             liveness: Liveness::default(),
+            lock_queue: LockQueue::default(),
             fork_violation: None,
         }
     }
@@ -142,6 +146,7 @@ impl Invariants {
             &self.records.violation,
             &self.machine_runs.violation,
             &self.liveness.violation,
+            &self.lock_queue.violation,
         ];
         violations.into_iter().find_map(|violation| violation.0.clone())
     }

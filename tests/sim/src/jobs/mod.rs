@@ -101,7 +101,7 @@ impl Simulation {
         let mut rng = Rng::new(seed ^ RNG_STREAM);
         let ttl = Ttl::try_from(rng.pick(&[1000, 3000, 15_000])).expect("a ttl in range");
         // The last store has no weakness of its own, and only adds an operator.
-        let store = (seed % 2 == 1).then(|| rng.pick(&Store::ALL[..Store::ALL.len() - 1]));
+        let store = (seed % 2 == 1).then(|| rng.pick(&Store::ALL[..Store::ALL.len() - 2]));
         let mut world: Box<dyn JobWorld> = match store {
             Some(store) => Box::new(stores::World::for_jobs(store, rng.draw(), ttl, keep_trace)),
             None => Box::new(world::World::for_jobs(rng.draw(), ttl, keep_trace)),

@@ -2,12 +2,13 @@
 
 use tenure_core::{
     ElectionName, Token, Value,
+    backend::Queueing,
     candidate::{Loss, Notice},
     ledger::Precedence,
 };
 
 use super::{
-    StoreMutant,
+    Store, StoreMutant,
     world::{AppAction, Event, MS, ProcessInput, World},
 };
 use crate::{event::Write, faults::Kind};
@@ -37,6 +38,12 @@ impl World {
             AppAction::Campaign(election) => {
                 let process = &mut self.processes[index];
                 process.adapter.follow(&election, now);
+                if self.store == Store::Locks {
+                    process.adapter.set_queueing(&election, Queueing::Join, now);
+                }
+                if self.max_lock_hold.is_some() {
+                    self.invariants.lock_queue.on_wait_started(index, &election);
+                }
                 let id = process.candidate.clone();
                 let value = Value::default();
                 process.contender.campaign(election, id, value, Precedence::default(), now);
@@ -91,7 +98,7 @@ impl World {
                 if quits && self.rng.percent(15) {
                     return self.fault_counts.add(Kind::QuitStore);
                 }
-                let delay = self.rng.below(self.ttl_ns());
+                let delay = self.rng.below(self.max_lock_hold.map_or(self.ttl_ns(), |_| 10 * MS));
                 self.schedule_action(index, delay, AppAction::Campaign(election));
             }
         }
@@ -110,10 +117,22 @@ impl World {
             self.invariants.tokens.on_elected(self.now, &election, token, incarnation);
         }
         self.schedule_action(index, MS, AppAction::Write(election.clone(), token));
-        if !self.faults_stopped && self.rng.permille(self.faults.resign_rate) {
-            let delay = self.rng.below(3 * self.ttl_ns());
-            self.schedule_action(index, delay, AppAction::Finish(election, token));
+        if let Some(max_hold) = self.max_lock_hold {
+            self.schedule_finish(index, max_hold, election, token);
+        } else if !self.faults_stopped && self.rng.permille(self.faults.resign_rate) {
+            self.schedule_finish(index, 3 * self.ttl_ns(), election, token);
         }
+    }
+
+    pub(super) fn schedule_finish(
+        &mut self,
+        index: usize,
+        max_delay: u64,
+        election: ElectionName,
+        token: Token,
+    ) {
+        let delay = self.rng.below(max_delay);
+        self.schedule_action(index, delay, AppAction::Finish(election, token));
     }
 
     /// The application checks its leadership, then writes. Any delay is possible in between.

@@ -25,13 +25,8 @@ impl World {
                 self.schedule(delay, Event::Start(index));
             }
             4..=6 if self.processes[index].is_up => {
-                self.fault_counts.add(Kind::StoreUserPaused);
                 let duration = self.fault_duration();
-                self.processes[index].paused_until = self.now + duration;
-                self.trace
-                    .line(self.now, || format!("p{index} is paused for {} ms", duration / MS));
-                let generation = self.processes[index].generation;
-                self.schedule(duration, Event::Resume { process: index, generation });
+                self.pause(index, duration);
             }
             7 => {
                 self.fault_counts.add(Kind::StoreCutOff);
@@ -52,6 +47,14 @@ impl World {
             }
             _ => {}
         }
+    }
+
+    pub(super) fn pause(&mut self, index: usize, duration: u64) {
+        self.fault_counts.add(Kind::StoreUserPaused);
+        self.processes[index].paused_until = self.now + duration;
+        self.trace.line(self.now, || format!("p{index} is paused for {} ms", duration / MS));
+        let generation = self.processes[index].generation;
+        self.schedule(duration, Event::Resume { process: index, generation });
     }
 
     /// A random duration, often longer than any lease.

@@ -1,10 +1,12 @@
 //! An operator's marks in the modelled store, and the operator who writes them.
 
+use core::time::Duration;
+
 use tenure_core::{
-    CandidateId, ElectionName, Moment, Token,
+    CandidateId, ElectionName, Incarnation, Moment, Token,
     backend::{
-        AcquireRequest, Announcement, Change as Hint, HeldLease, LeaderRequest, MarkWrite, Marks,
-        StoreOperation,
+        AcquireRequest, Announcement, Change as Hint, ElectionState, HeldLease, LeaderRequest,
+        MarkWrite, Marks, StoreOperation,
     },
     candidate::Phase,
     ledger::Command,
@@ -17,7 +19,16 @@ use super::{
 };
 use crate::{faults::Kind, invariants::Violation};
 
-/// The marks of one election. Announcements do not expire, because no run lasts that long.
+/// An entry in the list of standbys. Only a place expires, because no run lasts as long as the others.
+#[derive(Debug, Clone)]
+struct Standby {
+    request: AcquireRequest,
+    is_place: bool,
+    since: Moment,
+    expires_at: Moment,
+}
+
+/// The marks of one election.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RowMarks {
     pub(super) is_paused: bool,
@@ -25,13 +36,23 @@ pub(super) struct RowMarks {
     pub(super) request: Option<LeaderRequest>,
     /// The successor that a release named, and until when it goes first.
     pub(super) reserved: Option<(CandidateId, Moment)>,
-    standbys: Vec<AcquireRequest>,
+    standbys: Vec<Standby>,
 }
 
 impl RowMarks {
     pub(super) fn admits(&self, candidate: &CandidateId, now: Moment) -> bool {
         let reserved = self.reserved.as_ref().filter(|(_, until)| *until > now);
         !self.is_paused && reserved.is_none_or(|(successor, _)| successor == candidate)
+    }
+
+    pub(super) fn remove_places(&mut self) {
+        self.standbys.retain(|it| !it.is_place);
+    }
+
+    pub(super) fn is_reserved_for(&self, candidate: &CandidateId, now: Moment) -> bool {
+        self.reserved
+            .as_ref()
+            .is_some_and(|(successor, until)| successor == candidate && *until > now)
     }
 }
 
@@ -52,10 +73,67 @@ impl LeaseStore {
         holds.iter().filter_map(request).collect()
     }
 
-    pub(super) fn announce(&mut self, announcement: Announcement) {
-        let standbys = &mut self.marks_mut(&announcement.request.election).standbys;
-        standbys.retain(|listed| listed.session != announcement.request.session);
-        standbys.extend((!announcement.lifetime.is_zero()).then_some(announcement.request));
+    /// The position of a process among the places, as in `ahead.sql`.
+    pub(super) fn position(
+        &self,
+        election: &ElectionName,
+        process: Incarnation,
+        now: Moment,
+    ) -> u32 {
+        let outlasts_waiter = self.has_mutant(StoreMutant::PlaceOutlastsWaiter);
+        let is_live = |it: &&Standby| {
+            let grace = if outlasts_waiter { Announcement::PLACE_LIFETIME } else { Duration::ZERO };
+            it.is_place
+                && it.expires_at + grace > now
+                && it.expires_at <= now + Announcement::PLACE_LIFETIME * 3 / 2
+        };
+        let places =
+            self.marks(election).into_iter().flat_map(|marks| &marks.standbys).filter(is_live);
+        let own = places
+            .clone()
+            .filter(|it| it.request.session.process == process)
+            .map(|it| it.since)
+            .min();
+        1 + places.map(|it| u32::from(own.is_none_or(|own| it.since < own))).sum::<u32>()
+    }
+
+    /// Adds the positions to the response to a waiter for a lock.
+    pub(super) fn add_positions(
+        &self,
+        operation: &StoreOperation,
+        waiter: Incarnation,
+        states: &mut [ElectionState],
+        now: Moment,
+    ) {
+        let (elections, is_acquisition) = match operation {
+            StoreOperation::Acquire(request) => (std::slice::from_ref(&request.election), true),
+            StoreOperation::Look(elections) => (elections.as_slice(), false),
+            _ => return,
+        };
+        for (election, state) in elections.iter().zip(states) {
+            let is_blocked = is_acquisition && self.marks(election).is_some_and(|it| it.is_paused);
+            state.position = if is_blocked {
+                ElectionState::BLOCKED
+            } else {
+                self.position(election, waiter, now)
+            };
+        }
+    }
+
+    fn announce(&mut self, Announcement { request, lifetime, .. }: Announcement, now: Moment) {
+        if lifetime.is_zero() && self.has_mutant(StoreMutant::PlaceNotWithdrawn) {
+            return;
+        }
+        let keeps_place = !self.has_mutant(StoreMutant::RenewalLosesPlace);
+        let standbys = &mut self.marks_mut(&request.election).standbys;
+        let own = standbys.iter().position(|listed| listed.request.session == request.session);
+        let previous =
+            own.map(|index| standbys.remove(index)).filter(|it| keeps_place && it.expires_at > now);
+        if !lifetime.is_zero() {
+            let since = previous.map_or(now, |it| it.since.min(now));
+            let is_place = lifetime == Announcement::PLACE_LIFETIME;
+            standbys.push(Standby { request, is_place, since, expires_at: now + lifetime });
+        }
     }
 
     fn read_marks(&mut self, election: &ElectionName, now: Moment) -> Marks {
@@ -66,7 +144,7 @@ impl LeaseStore {
         marks.is_paused = row.is_paused;
         marks.holder = state.holder.map(|(session, leader)| (session, leader.token));
         marks.request = Some(row.request.clone().unwrap_or(LeaderRequest::Keep));
-        let standbys = row.standbys.iter().cloned();
+        let standbys = row.standbys.iter().map(|listed| listed.request.clone());
         marks.announced =
             standbys.map(|acquire| (acquire.session, acquire.candidate, acquire.value)).collect();
         marks
@@ -74,6 +152,26 @@ impl LeaseStore {
 }
 
 impl World {
+    /// Only waiters for locks depend on announcements, so those of other candidates bypass the network.
+    pub(super) fn send_announcement(&mut self, from: usize, announcement: Announcement) {
+        if self.store != Store::Locks {
+            return self.model.announce(announcement, self.clock.at(self.now));
+        }
+        if self.faults_stopped || !self.rng.permille(self.faults.loss_rate) {
+            let arrives_at = self.processes[from].announced_at.max(self.now + self.latency());
+            self.processes[from].announced_at = arrives_at;
+            self.schedule(arrives_at - self.now, Event::Announce(from, announcement));
+        }
+    }
+
+    pub(super) fn receive_announcement(&mut self, from: usize, announcement: Announcement) {
+        if self.store_up && self.processes[from].cut_until <= self.now {
+            self.trace
+                .line(self.now, || format!("the store receives from p{from}: {announcement:?}"));
+            self.model.announce(announcement, self.clock.at(self.now));
+        }
+    }
+
     /// The operator reads the marks and decides. Its write arrives later, and perhaps twice.
     pub(super) fn operate(&mut self) {
         if self.faults_stopped {
@@ -179,12 +277,15 @@ impl World {
 
     /// Why the list of standbys is wrong for a running process, unless the store has lost data.
     pub(super) fn standby_mismatch(&self, election: &ElectionName) -> Option<String> {
-        if !self.has_controls || self.is_restored || self.store == Store::RollsBack {
+        if !self.has_controls
+            || self.is_restored
+            || matches!(self.store, Store::RollsBack | Store::Locks)
+        {
             return None;
         }
         let standbys = self.model.marks(election).map_or(&[][..], |marks| &marks.standbys);
         self.processes.iter().enumerate().find_map(|(index, process)| {
-            let is_own = |listed: &&AcquireRequest| listed.session.process == process.incarnation;
+            let is_own = |listed: &&Standby| listed.request.session.process == process.incarnation;
             let (count, phase) =
                 (standbys.iter().filter(is_own).count(), process.contender.phase(election));
             (count != usize::from(phase == Phase::Waiting))

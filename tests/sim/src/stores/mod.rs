@@ -6,6 +6,7 @@ mod application;
 mod cas;
 mod inject;
 mod jobs;
+mod locks;
 mod marks;
 mod model;
 mod mutant;
@@ -46,6 +47,8 @@ pub enum Store {
     /// clocks and watches have the weaknesses above. The other stores without sessions keep marks
     /// in a quarter of their seeds.
     Controls,
+    /// Like `Controls`, but more candidates wait for locks, in a queue.
+    Locks,
 }
 
 impl Store {
@@ -60,6 +63,7 @@ impl Store {
         Self::Combined,
         Self::CompareAndSwap,
         Self::Controls,
+        Self::Locks,
     ];
 
     /// The store's name on the command line.
@@ -75,6 +79,7 @@ impl Store {
             Self::Combined => "everything",
             Self::CompareAndSwap => "swaps",
             Self::Controls => "controls",
+            Self::Locks => "locks",
         }
     }
 
@@ -95,13 +100,13 @@ impl Store {
     fn has_controls(self, seed: u64) -> bool {
         let has_plain_leases =
             self != Self::CompareAndSwap && !self.has_weakness(Self::SharedLease);
-        self == Self::Controls || has_plain_leases && seed % 4 == 3
+        matches!(self, Self::Controls | Self::Locks) || has_plain_leases && seed % 4 == 3
     }
 
     fn has_weakness(self, weakness: Self) -> bool {
         match self {
             Self::Combined => weakness != Self::RollsBack,
-            Self::CompareAndSwap | Self::Controls => {
+            Self::CompareAndSwap | Self::Controls | Self::Locks => {
                 !matches!(weakness, Self::RollsBack | Self::SharedLease)
             }
             _ => self == weakness,

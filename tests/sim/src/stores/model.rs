@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use core::time::Duration;
 use tenure_core::{
-    ElectionName, Leader, Moment, Revision, SessionId, Token, WallTime,
+    ElectionName, Incarnation, Leader, Moment, Revision, SessionId, Token, WallTime,
     backend::{
         AcquireRequest, ElectionState, HeldLease, StoreError, StoreOperation, StoreResponse,
     },
@@ -60,10 +60,29 @@ impl LeaseStore {
         std::mem::take(&mut self.changes)
     }
 
-    /// Executes one operation.
+    pub(super) fn has_mutant(&self, mutant: StoreMutant) -> bool {
+        self.mutant == Some(mutant)
+    }
+
+    /// Executes one operation. `waiter` is set if it must consider the queue for a lock.
     pub(super) fn execute(
         &mut self,
+        operation: &StoreOperation,
+        waiter: Option<Incarnation>,
+        now: Moment,
+    ) -> Result<StoreResponse, StoreError> {
+        let is_in_turn = waiter.is_some() && !self.has_mutant(StoreMutant::QueueIgnored);
+        let mut response = self.apply(operation.clone(), is_in_turn, now)?;
+        if let (Some(waiter), StoreResponse::Stood(states)) = (waiter, &mut response) {
+            self.add_positions(operation, waiter, states, now);
+        }
+        Ok(response)
+    }
+
+    fn apply(
+        &mut self,
         operation: StoreOperation,
+        is_in_turn: bool,
         now: Moment,
     ) -> Result<StoreResponse, StoreError> {
         match operation {
@@ -80,9 +99,9 @@ impl LeaseStore {
                 }
                 Ok(StoreResponse::Done)
             }
-            StoreOperation::Acquire(request) => {
-                self.acquire(request, now).map(|state| StoreResponse::Stood(vec![state]))
-            }
+            StoreOperation::Acquire(request) => self
+                .acquire(request, is_in_turn, now)
+                .map(|state| StoreResponse::Stood(vec![state])),
             StoreOperation::Withdraw { .. } => Ok(StoreResponse::Done),
             StoreOperation::Renew { session, holds } => {
                 self.extend_session(session, now)?;
@@ -167,6 +186,7 @@ impl LeaseStore {
     fn acquire(
         &mut self,
         request: AcquireRequest,
+        is_in_turn: bool,
         now: Moment,
     ) -> Result<ElectionState, StoreError> {
         self.extend_session(request.session, now)?;
@@ -181,6 +201,11 @@ impl LeaseStore {
             Some(_) => {}
             None if self.marks(&election).is_some_and(|it| !it.admits(&request.candidate, now)) => {
             }
+            None if is_in_turn
+                && self.position(&election, session.process, now) > 1
+                && !self
+                    .marks(&election)
+                    .is_some_and(|it| it.is_reserved_for(&request.candidate, now)) => {}
             None => {
                 self.counter += 1;
                 let token = Token::new(self.counter);

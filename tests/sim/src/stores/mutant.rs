@@ -51,6 +51,16 @@ mutants! {
     RequestIgnoresToken = "request-ignores-token" by "named_tenure",
     /// A standby's poll also stands in for the renewals that were skipped while it was in flight.
     GrantCountsFromResponse = "grant-counts-from-response" by "one_holder" | "lease_respected",
+    /// The store grants a free lock to whichever waiter asks first.
+    QueueIgnored = "queue-ignored" by "lock_order",
+    /// A waiter that renews its place moves to the end of the queue.
+    RenewalLosesPlace = "renewal-loses-place" by "lock_order",
+    /// The place of a dead waiter counts for twice its lifetime.
+    PlaceOutlastsWaiter = "place-outlasts-waiter" by "lock_stall",
+    /// A waiter keeps its place when it gets the lock or gives up.
+    PlaceNotWithdrawn = "place-not-withdrawn" by "lock_order" | "lock_stall",
+    /// A waiter learns of a release only by polling, although the store notifies it.
+    WaiterIgnoresHints = "waiter-ignores-hints" by "lock_stall",
     /// The resource accepts every write.
     FenceDisabled = "gate-open" by "fence",
 }
@@ -72,6 +82,11 @@ impl StoreMutant {
             | Self::EvictionWithheld
             | Self::RequestIgnoresToken
             | Self::GrantCountsFromResponse => Store::Controls,
+            Self::QueueIgnored
+            | Self::RenewalLosesPlace
+            | Self::PlaceOutlastsWaiter
+            | Self::PlaceNotWithdrawn
+            | Self::WaiterIgnoresHints => Store::Locks,
             Self::WaitsForHints => Store::WatchGaps,
             Self::WritesBlindly
             | Self::SameStamp

@@ -35,6 +35,8 @@ pub(super) struct Process {
     pub(super) views: BTreeMap<ElectionName, Option<Token>>,
     pub(super) paused_until: u64,
     pub(super) cut_until: u64,
+    /// When its last announcement reaches the store.
+    pub(super) announced_at: u64,
     inbox: VecDeque<ProcessInput>,
     wakes_at: u64,
     /// Operations awaiting a response. A renewal has its session and number.
@@ -62,6 +64,7 @@ impl Process {
             views: BTreeMap::new(),
             paused_until: 0,
             cut_until: 0,
+            announced_at: 0,
             inbox: VecDeque::new(),
             wakes_at: u64::MAX,
             in_flight: BTreeMap::new(),
@@ -178,6 +181,7 @@ impl World {
                     };
                 self.processes[index].adapter.on_result(number, result, now);
             }
+            ProcessInput::Hint(_) if self.has_mutant(StoreMutant::WaiterIgnoresHints) => {}
             ProcessInput::Hint(change) => self.processes[index].adapter.changed(change, now),
             ProcessInput::Cas(message) => self.on_cas_message(index, *message),
             ProcessInput::Job(number, reply) => {
@@ -247,9 +251,9 @@ impl World {
                 }
                 continue;
             }
-            // Announcements bypass the network: no decision of a process depends on them.
-            while let Some(announcement) = process.adapter.poll_announcement() {
-                self.model.announce(announcement);
+            if let Some(announcement) = process.adapter.poll_announcement() {
+                self.send_announcement(index, announcement);
+                continue;
             }
             let Some(effect) = process.adapter.poll() else { break };
             self.handle_effect(index, effect, now);
@@ -268,7 +272,7 @@ impl World {
                 }
                 let is_renewal = matches!(step, StoreOperation::Renew { .. });
                 process.in_flight.insert(number, process.last_renewal.filter(|_| is_renewal));
-                let generation = process.generation;
+                let (generation, waiter) = (process.generation, process.adapter.waiter_of(&step));
                 let short_timeout = self.mutant == Some(StoreMutant::TimeoutCountsAsRenewal);
                 let request_timeout =
                     if short_timeout { self.ttl.get() / 8 } else { self.ttl.get() };
@@ -277,7 +281,7 @@ impl World {
                 self.schedule(timeout, Event::Deliver { to: index, generation, input });
                 match self.store {
                     Store::CompareAndSwap => self.start_cas_operation(index, number, step),
-                    _ => self.send(index, number, StoreRequest::Operation(step)),
+                    _ => self.send(index, number, StoreRequest::Operation(step, waiter)),
                 }
             }
             AdapterEffect::Follow(election) => _ = process.subscriptions.insert(election),

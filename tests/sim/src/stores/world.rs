@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use tenure_core::{
-    ElectionName, Moment, Revision, Token,
+    ElectionName, Incarnation, Moment, Revision, Token,
     backend::{
-        Change as Hint, HeldLease, LeaderRequest, MarkWrite, StoreError, StoreOperation,
-        StoreResponse,
+        Announcement, Change as Hint, HeldLease, LeaderRequest, MarkWrite, StoreError,
+        StoreOperation, StoreResponse,
     },
     candidate::Phase,
     ledger::EndReason,
@@ -57,7 +57,8 @@ pub(super) enum AppAction {
 /// A request to the store.
 #[derive(Debug, Clone)]
 pub(super) enum StoreRequest {
-    Operation(StoreOperation),
+    /// With the process, if it waits for a lock.
+    Operation(StoreOperation, Option<Incarnation>),
     Cas(CasRequest),
     Job(Box<Operation>),
 }
@@ -74,6 +75,7 @@ pub(super) enum Event {
     StoreUp,
     InjectFault,
     Operate,
+    Announce(usize, Announcement),
     WriteMark(ElectionName, MarkWrite),
 }
 
@@ -120,6 +122,8 @@ pub(crate) struct World {
     pub(super) lost_revisions: Vec<(ElectionName, Revision)>,
     /// Until when change notifications (hints) are lost.
     pub(super) hints_lost_until: u64,
+    /// Set during the drill of locks: for how long a holder works at most.
+    pub(super) max_lock_hold: Option<u64>,
     pub(super) processes: Vec<Process>,
     pub(super) resources: BTreeMap<ElectionName, Token>,
     pub(super) invariants: Invariants,
@@ -138,7 +142,11 @@ impl World {
         keep_trace: bool,
     ) -> Self {
         let mut rng = Rng::new(seed ^ 0x7374_6f72_6573);
-        let ttl_ms = rng.pick(&[100, 300, 1000, 1000, 3000]);
+        let (ttls_ms, process_counts) = match store {
+            Store::Locks => ([300, 1000, 3000, 5000, 15_000], [3, 4, 6]),
+            _ => ([100, 300, 1000, 1000, 3000], [2, 3, 3]),
+        };
+        let ttl_ms = rng.pick(&ttls_ms);
         let drift_ppm = rng.pick(&[1_000, 10_000, 10_000, 50_000]);
         let late_rate =
             if store.has_weakness(Store::LateResponses) { rng.pick(&[100, 300]) } else { 0 };
@@ -180,6 +188,7 @@ impl World {
             is_restored: false,
             lost_revisions: Vec::new(),
             hints_lost_until: 0,
+            max_lock_hold: None,
             processes: Vec::new(),
             resources: BTreeMap::new(),
             invariants: Invariants::new(false),
@@ -192,7 +201,7 @@ impl World {
         };
         world.invariants.tokens.is_per_election = store == Store::CompareAndSwap;
         world.clock = world.random_clock();
-        for index in 0..world.rng.pick(&[2, 3, 3]) {
+        for index in 0..world.rng.pick(&process_counts) {
             let clock = world.random_clock();
             world.processes.push(Process::new(index, clock, world.ttl, world.drift));
             let delay = world.rng.below(200 * MS);
@@ -249,6 +258,9 @@ impl World {
         self.stop_faults();
         let elapsed = self.check_progress()?;
         self.check_transfers()?;
+        if self.store == Store::Locks {
+            self.drill_locks()?;
+        }
         let backup = backups.swap_remove(self.rng.index(backups.len()));
         self.restore(backup);
         self.check_progress()?;
@@ -320,6 +332,7 @@ impl World {
             Event::StoreUp => self.store_up = true,
             Event::InjectFault => self.inject_fault(),
             Event::Operate => self.operate(),
+            Event::Announce(from, announcement) => self.receive_announcement(from, announcement),
             Event::WriteMark(election, write) => self.write_mark(&election, write),
         }
     }
@@ -350,7 +363,8 @@ impl World {
             self.fault_counts.add(Kind::RequestLost);
             return;
         }
-        let delay = self.latency();
+        // A request does not overtake the announcements before it, which share its connection.
+        let delay = self.latency().max(self.processes[from].announced_at.saturating_sub(self.now));
         self.schedule(delay, Event::Request { from, generation, number, request });
     }
 
@@ -360,11 +374,14 @@ impl World {
         }
         let moment = self.clock.at(self.now);
         self.trace.line(self.now, || format!("the store receives from p{from}: {request:?}"));
-        let is_renewal = matches!(request, StoreRequest::Operation(StoreOperation::Renew { .. }));
+        let is_renewal =
+            matches!(request, StoreRequest::Operation(StoreOperation::Renew { .. }, _));
         let input = match request {
-            StoreRequest::Operation(request) => {
+            StoreRequest::Operation(request, waiter) => {
                 let requests = self.model.requests_for(&request, moment);
-                ProcessInput::Response(number, self.model.execute(request, moment), requests)
+                let response = self.model.execute(&request, waiter, moment);
+                self.check_lock_order(from, &request, &response);
+                ProcessInput::Response(number, response, requests)
             }
             StoreRequest::Job(operation) => {
                 ProcessInput::Job(number, self.execute_job_operation(*operation))
