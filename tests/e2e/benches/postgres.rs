@@ -25,7 +25,7 @@ use std::{
 use rustix::process::Signal;
 use tenure_testkit::servers::{Postgres, Server, free_port};
 
-const SCENARIOS: [&str; 14] = [
+const SCENARIOS: [&str; 15] = [
     "jobs",
     "partitions",
     "agent",
@@ -35,6 +35,7 @@ const SCENARIOS: [&str; 14] = [
     "trips",
     "locks",
     "leaders",
+    "contended",
     "burst",
     "turns",
     "hang",
@@ -217,7 +218,7 @@ fn main() {
             "resign" => setups.for_each(|setup| setup.resign()),
             "trips" => setups.for_each(|setup| setup.round_trips()),
             "locks" => setups.for_each(|setup| setup.load_agent(&scenario)),
-            "leaders" | "burst" | "turns" | "hang" | "names" => {
+            "leaders" | "contended" | "burst" | "turns" | "hang" | "names" => {
                 crowd::compare(&programs, &scenario);
             }
             "peers" => peers::compare(&programs),

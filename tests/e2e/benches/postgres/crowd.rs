@@ -53,6 +53,10 @@ impl Application {
 
     fn ask(&mut self, command: &str, count: u32) -> u32 {
         self.send(command, count);
+        self.receive()
+    }
+
+    fn receive(&mut self) -> u32 {
         BufReader::new(self.0.stdout.as_mut().unwrap())
             .lines()
             .next()
@@ -80,7 +84,7 @@ impl Drop for Application {
 
 pub(crate) fn compare(programs: &[PathBuf], scenario: &str) {
     let stores: &[_] = match scenario {
-        "leaders" => &["postgres", "pgbouncer", "redis"],
+        "leaders" | "contended" => &["postgres", "pgbouncer", "redis"],
         "burst" => &["postgres", "redis", "node"],
         "names" => &["postgres", "redis"],
         _ => &["pgbouncer"],
@@ -92,6 +96,7 @@ pub(crate) fn compare(programs: &[PathBuf], scenario: &str) {
         let site = Site::new(program, store);
         match scenario {
             "leaders" => site.leaders(),
+            "contended" => site.contended(),
             "burst" => site.burst(),
             "turns" => site.turns(),
             "hang" => site.hang(),
@@ -227,6 +232,26 @@ impl<'a> Site<'a> {
                 return;
             }
         }
+    }
+
+    /// Three applications contend for each of a hundred locks, beside 2000 leaders at the same agent.
+    fn contended(&self) {
+        let (_agent, port) = self.start_port();
+        let [mut running, mut contenders @ ..] = [port; 4].map(Application::start);
+        for _ in 0..200 {
+            running.ask("campaigns", 10);
+            sleep(Duration::from_millis(100));
+        }
+        running.wait_for_leaders(2000);
+        for contender in &mut contenders {
+            contender.send("contend", 100);
+        }
+        let fewest_turns = contenders.iter_mut().map(Application::receive).min().unwrap();
+        sleep(WINDOW);
+        let [leading, stopped] = ["leading", "stopped"].map(|it| running.ask(it, 1));
+        println!(
+            "  each of 300 callers got at least {fewest_turns} turns in 10 s; {leading} of 2000 lead, {stopped} stopped"
+        );
     }
 
     fn burst(&self) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,6 +50,8 @@ func (c *crowd) run(ctx context.Context, command string, count int) int64 {
 			group.Go(func() { lock(name, 0) })
 		case "turns":
 			lock("stock", 400*time.Millisecond)
+		case "contend":
+			return c.contend(ctx, count)
 		case "leading":
 			return c.leading.Load()
 		case "stopped":
@@ -57,6 +60,26 @@ func (c *crowd) run(ctx context.Context, command string, count int) int64 {
 	}
 	group.Wait()
 	return granted.Load()
+}
+
+// contend takes each of so many locks in a loop for ten seconds, and returns the fewest turns that any loop got.
+func (c *crowd) contend(ctx context.Context, count int) int64 {
+	turns := make([]int64, count)
+	end := time.Now().Add(10 * time.Second)
+	var group sync.WaitGroup
+	for index := range count {
+		group.Go(func() {
+			for time.Now().Before(end) {
+				_ = c.client.Try(ctx, fmt.Sprint("busy-", index), func(context.Context, *tenure.Leadership) error {
+					turns[index]++
+					time.Sleep(10 * time.Millisecond)
+					return nil
+				})
+			}
+		})
+	}
+	group.Wait()
+	return slices.Min(turns)
 }
 
 func (c *crowd) lead(ctx context.Context, _ *tenure.Leadership) error {
