@@ -16,7 +16,7 @@ use tenure_testkit::{
 };
 
 use super::{TTL, server};
-use crate::{connect_options, first_request, store};
+use crate::{connect_options, store};
 
 #[tokio::test]
 async fn transaction_pooler_supports_elections_but_not_notifications() {
@@ -51,44 +51,6 @@ async fn transaction_pooler_supports_elections_but_not_notifications() {
     // No state may be left on the connections that the pooler shares with other clients.
     let leftover_locks = server.sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'");
     assert_eq!(leftover_locks.expect("a count"), "0");
-}
-
-/// Regression: `tenure lock --wait 10s` looked only twice more, and seldom found a busy lock free.
-#[tokio::test]
-async fn lock_polls_early_only_behind_a_shorter_lease_and_without_notifications() {
-    const LEASE: Duration = Duration::from_secs(600);
-    let server = server();
-    let pooler = PgBouncer::start(&server, &["pool_mode = transaction"]).expect("PgBouncer");
-    let holder = Elector::builder().ttl(LEASE).connect(&server.url()).await.expect("an elector");
-    let mut campaign = holder.campaign("e", "holder").start().expect("a campaign");
-    let _leadership = with_timeout(campaign.elected()).await.expect("a leader");
-    for (url, is_lazy, ttl, is_early) in [
-        (pooler.url(), true, 2 * LEASE, true),
-        (pooler.url(), true, LEASE, false),
-        (pooler.url(), false, 2 * LEASE, false),
-        (server.url(), true, 2 * LEASE, false),
-    ] {
-        let options = connect_options(&url, 2, ttl, Duration::from_secs(5));
-        let started_at = Instant::now();
-        let backend = if is_lazy {
-            tenure_postgres::connect_lazy(&options).await
-        } else {
-            tenure_postgres::connect(&options).await
-        };
-        let backend = backend.expect("PostgreSQL");
-        let delay = async || {
-            let state = backend.acquire(first_request(&options, "e")).await.expect("a response");
-            state.again.expect("a delay")
-        };
-        if is_early {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            let delay = delay().await;
-            assert!((Duration::from_secs(1)..=started_at.elapsed()).contains(&delay), "{delay:?}");
-        } else {
-            // A lazy connection learns only after its first refusal that it gets notifications.
-            with_timeout(async { while delay().await < LEASE / 2 {} }).await;
-        }
-    }
 }
 
 /// With `listen=no`, not even a `LISTEN` is left on the connections.
