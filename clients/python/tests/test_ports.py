@@ -276,6 +276,26 @@ def test_a_waiter_for_its_id_sends_no_check_or_release(harness: Harness, how: st
     assert [request[:3] for request in requests] == ["GET", "PUT"]
 
 
+def test_a_waiter_for_its_id_is_cancelled_without_waiting_for_a_grant(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("tenure._candidacy.PENDING_PUT_TIMEOUT", 3600)
+
+    async def take() -> None:
+        async with tenure.campaign("jobs", at=url).aleadership():
+            pytest.fail("it led")
+
+    async def main() -> None:
+        task = asyncio.ensure_future(take())
+        await asyncio.to_thread(until, "the request", lambda: puts(requests))
+        task.cancel()
+        done, _ = await asyncio.wait([task], timeout=5)
+        assert done
+
+    with scripted(WAITS, LEADS, CAN_LOCK) as (url, requests):
+        asyncio.run(main())
+
+
 def test_a_slow_port_is_kept_if_there_is_no_other() -> None:
     """A reconnect costs an overloaded port more than the check that it was late for."""
     check = LEADS.replace(b"29000", b'8000,"resume":"key"')

@@ -22,6 +22,8 @@ STORE_TIMEOUT = 5.0
 SHORT_STORE_TIMEOUT = 1.5
 # A port may also wait 2 s for the id to become free, and 5 s to record a slot.
 PUT_TIMEOUT_SLACK = 7.0
+# How long a caller that leaves waits for the response to its PUT.
+PENDING_PUT_TIMEOUT = 1.0
 # How often a port sends `waits`.
 KEEPALIVE_INTERVAL = 15.0
 # Consecutive checks that may time out at the only port: two leases for a leader.
@@ -121,7 +123,7 @@ class Candidacy:
         failure = None
         try:
             # A pending PUT may bring a grant, and only a port that holds the tenure can release it.
-            await self._notifier.wait_async(is_settled, 1.0)
+            await self._notifier.wait_async(is_settled, PENDING_PUT_TIMEOUT)
             self._leaving = True
             if not self._connected:
                 await cancel_all(self._task)
@@ -237,11 +239,11 @@ class Candidacy:
                 with timeout_after(timeout, port):
                     await stream.request("PUT", self._path + query_string(query))
                     first = parse_json(await stream.line(), port)
-                if "lock" in query:
-                    first = await _wait_for_id(stream, port, first, KEEPALIVE_INTERVAL + timeout)
             finally:
                 self._put_pending = False
                 self._notifier.notify()
+            if "lock" in query:
+                first = await _wait_for_id(stream, port, first, KEEPALIVE_INTERVAL + timeout)
             self._port = port
             self._features = features
             self._port_id = first.get("port") if "port" in features else None

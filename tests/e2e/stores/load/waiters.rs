@@ -145,7 +145,7 @@ fn lock_without_a_limit_waits_for_its_id_on_a_live_stream() {
     let agent = Agent::start(&server.url_for(TTL));
     let holder = wait_for_stock(&agent.web, "a", 20_000).elected().unwrap();
     let [leaver, mut waiter] = [(); 2].map(|()| {
-        let mut client = Client::send(&agent.web, "stock", "a", "lock=true&timeout_ms=1500");
+        let mut client = Client::send(&agent.web, "stock", "a", "lock=true&timeout_ms=3600000");
         read_head(&mut client.stream).unwrap();
         assert_eq!(client.wait_for("waits"), json!({ "event": "waits" }));
         client
