@@ -356,7 +356,8 @@ impl StoreAdapter {
         self.on_result(operation_id, result, now);
     }
 
-    pub fn wait_for_lock(&mut self, election: &ElectionName, _is_notified: bool, now: Moment) {
+    pub fn wait_for_lock(&mut self, election: &ElectionName, is_notified: bool, now: Moment) {
+        self.set_notified(is_notified);
         self.set_queueing(election, Queueing::Join, now);
     }
 

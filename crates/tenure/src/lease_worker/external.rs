@@ -15,8 +15,8 @@ use core::time::Duration;
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, Moment, RequestId, SessionId, Token, WallTime,
     backend::{
-        AdapterEffect, Backend, Capabilities, Change, ElectionUpdate, HeldLease, Queueing, Slot,
-        StoreAdapter, StoreError, StoreEvent, StoreOperation, StoreResponse,
+        AdapterEffect, Backend, Capabilities, Change, ElectionUpdate, Guarantee, HeldLease,
+        Queueing, Slot, StoreAdapter, StoreError, StoreEvent, StoreOperation, StoreResponse,
     },
     ledger::{Command, EndReason},
     timing::Ttl,
@@ -417,6 +417,7 @@ impl StoreConnection {
         now: Moment,
     ) {
         self.adapter.follow_lazily(election, now);
+        self.adapter.set_notified(self.backend.capabilities().pushed == Guarantee::Yes);
         self.adapter.set_queueing(election, queueing, now);
         self.process_effects();
     }

@@ -235,6 +235,7 @@ impl<'a> Site<'a> {
     }
 
     /// Three applications contend for each of a hundred locks, beside 2000 leaders at the same agent.
+    /// With a hard `ulimit -n` below 24 576, the agent refuses some of them as full.
     fn contended(&self) {
         let (_agent, port) = self.start_port();
         let [mut running, mut contenders @ ..] = [port; 4].map(Application::start);

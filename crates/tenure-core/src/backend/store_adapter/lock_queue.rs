@@ -26,8 +26,11 @@ pub(super) const PLACE_RENEW_INTERVAL: Duration =
     Announcement::PLACE_LIFETIME.checked_div(3).unwrap();
 /// The least time that a holder needs for its turn: about two requests to a nearby store.
 const MIN_TURN: Duration = Duration::from_millis(5);
-/// Behind a pooler, the polls of more waiters would delay the other requests on their connection.
-const MAX_PLACES: usize = 8;
+/// The most places of one process, because each costs the store two requests a second.
+const MAX_PLACES: usize = 64;
+/// A store without notifications is usually behind a pooler, where requests are not pipelined. The polls of more
+/// waiters would delay all others on their connection.
+const MAX_PLACES_WITHOUT_HINTS: usize = 8;
 
 /// What an election's candidate knows of the queue.
 #[derive(Debug, Default)]
@@ -87,6 +90,15 @@ impl StoreAdapter {
         self.entry(election).queue.mode = mode;
     }
 
+    /// Says whether the store reports a release by itself.
+    pub fn set_notified(&mut self, is_notified: bool) {
+        self.is_notified = is_notified;
+    }
+
+    fn max_places(&self) -> usize {
+        if self.is_notified { MAX_PLACES } else { MAX_PLACES_WITHOUT_HINTS }
+    }
+
     /// This process, if the operation must consider its place: the caller then runs it with
     /// [`Backend::acquire_in_turn`](super::super::Backend::acquire_in_turn) or
     /// [`Backend::look_in_turn`](super::super::Backend::look_in_turn).
@@ -105,7 +117,7 @@ impl StoreAdapter {
 
     /// The waiters of this process that came first have places. The others move up as those leave.
     pub(super) fn has_place(&self, election: &ElectionName) -> bool {
-        self.lock_waiters.iter().take(MAX_PLACES).any(|waiter| waiter == election)
+        self.lock_waiters.iter().take(self.max_places()).any(|waiter| waiter == election)
     }
 
     /// Records the position that the store has reported, or `None` if the candidate stops waiting.
@@ -125,7 +137,7 @@ impl StoreAdapter {
         } else if wanted_place && !queue.wants_place() {
             let had_place = self.has_place(election);
             self.lock_waiters.retain(|waiter| waiter != election);
-            if let Some(next) = self.lock_waiters.get(MAX_PLACES - 1).filter(|_| had_place) {
+            if let Some(next) = self.lock_waiters.get(self.max_places() - 1).filter(|_| had_place) {
                 self.timers.set(next, Some(now));
             }
         }

@@ -75,6 +75,8 @@ pub struct StoreAdapter {
     announcements: VecDeque<Announcement>,
     /// The elections in which this process waits for a lock, in the order in which it began to.
     lock_waiters: VecDeque<ElectionName>,
+    /// The store reports a release by itself.
+    is_notified: bool,
     poll_interval: Duration,
     ttl: Duration,
     retry_delay: Duration,
@@ -105,6 +107,7 @@ impl StoreAdapter {
             has_controls: false,
             announcements: VecDeque::new(),
             lock_waiters: VecDeque::new(),
+            is_notified: false,
             poll_interval: ttl / 2,
             ttl,
             retry_delay: (ttl / 8).clamp(Duration::from_millis(50), Duration::from_secs(1)),

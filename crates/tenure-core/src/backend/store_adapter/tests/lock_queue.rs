@@ -189,3 +189,15 @@ fn ninth_waiter_of_a_process_takes_a_place_when_one_becomes_free() {
     assert_eq!(waiter.respond(held(1)), ("acquire", ms(0)));
     assert_eq!(waiter.places(), [name("b")]);
 }
+
+/// Regression: eight standbys at an agent on Redis left no place for its other callers.
+#[test]
+fn process_has_more_places_on_a_store_with_notifications() {
+    let mut waiter = Waiter::new();
+    waiter.adapter.set_notified(true);
+    for number in 0..70 {
+        waiter.contend(&alloc::format!("lock-{number}"), Queueing::Join);
+        waiter.respond(held(1));
+    }
+    assert_eq!(waiter.places().len(), 64);
+}
