@@ -145,7 +145,12 @@ fn lock_without_a_limit_waits_for_its_id_on_a_live_stream() {
     let agent = Agent::start(&server.url_for(TTL));
     let holder = wait_for_stock(&agent.web, "a", 20_000).elected().unwrap();
     let [leaver, mut waiter] = [(); 2].map(|()| {
-        let mut client = Client::send(&agent.web, "stock", "a", "lock=true&timeout_ms=3600000");
+        let mut client = Client::send(
+            &agent.web,
+            "stock",
+            "a",
+            "lock=true&checks=true&grant=true&timeout_ms=3600000",
+        );
         read_head(&mut client.stream).unwrap();
         assert_eq!(client.wait_for("waits"), json!({ "event": "waits" }));
         client
@@ -153,7 +158,9 @@ fn lock_without_a_limit_waits_for_its_id_on_a_live_stream() {
     drop(leaver);
     assert!(holder.leads());
     holder.release();
-    assert_eq!(waiter.wait_for("contends")["id"], "a");
+    let contends = waiter.wait_for("contends");
+    assert_eq!(contends["id"], "a");
+    assert!(contends["valid_ms"].is_null(), "its client may be closing the connection: {contends}");
     assert!(waiter.wait_for("elected")["token"].as_u64() > holder.token.as_u64());
 }
 

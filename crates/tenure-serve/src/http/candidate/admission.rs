@@ -181,6 +181,11 @@ impl Admission {
         ))
     }
 
+    /// Whether this request will have to wait in step 4.
+    pub(super) fn is_id_in_use(&self, request: &CandidateRequest) -> bool {
+        self.id_queue.is_in_use(&request.key)
+    }
+
     /// Step 1. Reports of runs that keep a connection or an elector need it too.
     pub(crate) fn reserve_capacity(&self) -> Result<OwnedSemaphorePermit, CandidateError> {
         try_reserve_connection(&self.capacity).ok_or(CandidateError::Full)

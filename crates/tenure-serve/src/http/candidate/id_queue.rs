@@ -31,6 +31,10 @@ impl IdQueue {
         Self { registry, waiting_room, turns: KeyedQueue::new(1) }
     }
 
+    pub(super) fn is_in_use(&self, key: &CandidateKey) -> bool {
+        self.registry.find(key).is_ok() || self.turns.contains(key)
+    }
+
     pub(super) async fn take_id(
         &self,
         request: &CandidateRequest,

@@ -36,6 +36,11 @@ impl<K: Ord + Clone> KeyedQueue<K> {
         turn
     }
 
+    /// Whether a request holds or awaits this key.
+    pub(super) fn contains(&self, key: &K) -> bool {
+        self.queues.lock().contains_key(key)
+    }
+
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
         self.queues.lock().is_empty()

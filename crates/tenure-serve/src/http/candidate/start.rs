@@ -42,17 +42,18 @@ pub(crate) async fn contend(
     let has_unlimited_wait = request.is_lock_without_limit();
     // A lock may wait for its id for ever, but clients and load balancers give up on a silent request. So its
     // response starts at once if the id is taken, and else when the store's errors have had time to set the status.
-    let respond_at = match shared.registry.find(&request.key) {
-        Ok(holder) if !holder.status().is_released_or_leaving() => Instant::now(),
-        _ => budget.store_deadline + ERROR_MARGIN,
+    let respond_at = if shared.admission.is_id_in_use(&request) {
+        Instant::now()
+    } else {
+        budget.store_deadline + ERROR_MARGIN
     };
     let mut start = Box::pin(start(shared, request, caller, budget));
     let (lines, response) = JsonLinesWriter::new();
     tokio::select! {
         biased;
-        started = &mut start => tokio::spawn(task::run(started?, lines, received_at)),
+        started = &mut start => tokio::spawn(task::run(started?, lines, Some(received_at))),
         () = sleep_until(respond_at), if has_unlimited_wait => {
-            tokio::spawn(task::run_when_started(start, lines, received_at))
+            tokio::spawn(task::run_when_started(start, lines))
         }
     };
     Ok(response)

@@ -46,13 +46,13 @@ pub(super) struct Started {
     pub(super) leadership: Option<Leadership>,
 }
 
-/// `received_at` is when the candidate's request arrived.
+/// `promise_from` is when the candidate's request arrived, or `None` if its first line may promise nothing.
 pub(super) async fn run(
     Started { candidate, mut campaign, leadership }: Started,
     mut lines: JsonLinesWriter,
-    received_at: Moment,
+    promise_from: Option<Moment>,
 ) {
-    lines.send(&first_line(&candidate, &campaign, received_at));
+    lines.send(&first_line(&candidate, &campaign, promise_from));
     let departure = wait_and_lead(&candidate, &mut campaign, leadership, &mut lines).await;
 
     // A client that contends again from now on waits for the id, instead of being refused as a duplicate.
@@ -73,10 +73,12 @@ pub(super) async fn run(
 }
 
 /// Like [`run`], for a lock that still waits for its id. Until it has that, its client hears only that it waits.
+///
+/// Such a client gives up by closing its connection. A promise that crossed with that would keep the lock unused
+/// for a lease, so it gets none before its first check.
 pub(super) async fn run_when_started(
     mut start: impl Future<Output = Result<Started, CandidateError>> + Unpin,
     mut lines: JsonLinesWriter,
-    received_at: Moment,
 ) {
     let mut keepalive = interval(KEEPALIVE_INTERVAL);
     let error = loop {
@@ -84,7 +86,7 @@ pub(super) async fn run_when_started(
             biased;
             () = lines.wait_for_disconnect() => return,
             started = &mut start => match started {
-                Ok(started) => return run(started, lines, received_at).await,
+                Ok(started) => return run(started, lines, None).await,
                 Err(error) => break Problem::from(error),
             },
             _ = keepalive.tick() => lines.send(&json!({ "event": "waits" })),
@@ -117,13 +119,14 @@ async fn wait_and_lead(
     }
 }
 
-fn first_line(candidate: &Candidate, campaign: &Campaign, received_at: Moment) -> Value {
+fn first_line(candidate: &Candidate, campaign: &Campaign, promise_from: Option<Moment>) -> Value {
     let Candidate { elector, request, terms, .. } = candidate;
     let ends = if terms.process.is_some() { "process" } else { "lease" };
     let mut line = json!({ "event": "contends", "election": request.key.election, "id": request.key.id,
         "ttl_ms": millis(terms.ttl.get()), "hang_ms": terms.hang_timeout.map(millis), "ends": ends,
         "position": campaign.position(), "boot": this_host().boot, "port": port_id::get() });
     if request.checks.is_some_and(|checks| checks.wants_first_promise)
+        && let Some(received_at) = promise_from
         && let Some(promise) = candidate.registration().issue_promise()
     {
         promise.add_to(&mut line, received_at, candidate.shared.store.drift);
