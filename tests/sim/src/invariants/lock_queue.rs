@@ -1,7 +1,7 @@
 //! Waiters get a lock in the order in which they reached the store, and dead ones stall it only
 //! briefly. Source: internals/stores.md.
 //!
-//! This knows nothing of places. It sees only when the store first refused each waiter, and when the
+//! This knows nothing of places. It sees only when the store first heard of each waiter, and when the
 //! lock was free.
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ const MAX_STALL: u64 = 4200 * MS;
 
 #[derive(Debug, Default)]
 struct Waiter {
-    /// When the store first refused it.
+    /// When the store first refused or listed it.
     reached_at: Option<u64>,
     /// It may have lost its place, or kept it.
     was_frozen: bool,
@@ -63,7 +63,7 @@ impl LockQueue {
         self.lock(election).waiters.insert(process, Waiter::default());
     }
 
-    pub(crate) fn on_refused(&mut self, now: u64, process: usize, election: &ElectionName) {
+    pub(crate) fn on_reached_store(&mut self, now: u64, process: usize, election: &ElectionName) {
         if let Some(waiter) = self.lock(election).waiters.get_mut(&process) {
             waiter.reached_at.get_or_insert(now);
         }

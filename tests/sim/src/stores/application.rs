@@ -41,7 +41,9 @@ impl World {
                 if self.store == Store::Locks {
                     process.adapter.set_queueing(&election, Queueing::Join, now);
                 }
-                if self.max_lock_hold.is_some() {
+                // A freeze can still end the session, and with it the place, until a lease after the thaw.
+                let lease = u64::try_from(self.ttl.get().as_nanos()).unwrap_or(u64::MAX);
+                if self.max_lock_hold.is_some() && process.paused_until + lease <= self.now {
                     self.invariants.lock_queue.on_wait_started(index, &election);
                 }
                 let id = process.candidate.clone();

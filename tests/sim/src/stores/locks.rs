@@ -108,7 +108,7 @@ impl World {
         let queue = &mut self.invariants.lock_queue;
         match states[0].token_of(request.session) {
             Some(_) => queue.on_granted(self.now, index, &request.election),
-            None => queue.on_refused(self.now, index, &request.election),
+            None => queue.on_reached_store(self.now, index, &request.election),
         }
     }
 }

@@ -168,6 +168,11 @@ impl World {
         if self.store_up && self.processes[from].cut_until <= self.now {
             self.trace
                 .line(self.now, || format!("the store receives from p{from}: {announcement:?}"));
+            // A leader that has just handed over announces itself before it tries to acquire.
+            if !announcement.lifetime.is_zero() {
+                let election = &announcement.request.election;
+                self.invariants.lock_queue.on_reached_store(self.now, from, election);
+            }
             self.model.announce(announcement, self.clock.at(self.now));
         }
     }

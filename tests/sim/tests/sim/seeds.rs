@@ -80,6 +80,10 @@ const STORE_REGRESSION_SEEDS: &[(Store, u64)] = &[
     (Store::RollsBack, 11_406_114),
     // A tenure is granted while a renewal is in flight, which must not extend it.
     (Store::LateResponses, 764),
+    // Simulator bug: it overlooked a waiter that was listed before its first acquisition.
+    (Store::Locks, 142_000_168),
+    // Simulator bug: it expected a waiter to keep its place, although an earlier freeze ended its session.
+    (Store::Locks, 142_002_310),
 ];
 
 /// Regression seeds of the job series.
