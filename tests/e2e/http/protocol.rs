@@ -30,7 +30,7 @@ const PATH: &str = "/v1/elections/jobs/candidates";
 const LONG_LEASE: &str = "checks=true&ttl_ms=600000";
 
 /// The capabilities that a port has with every store.
-const CAPABILITIES: [&str; 13] = [
+const CAPABILITIES: [&str; 14] = [
     "candidates",
     "pid",
     "hang_ms",
@@ -44,6 +44,7 @@ const CAPABILITIES: [&str; 13] = [
     "jobs",
     "service",
     "crashed",
+    "lock",
 ];
 
 /// A candidate whose connection belongs to this process.
