@@ -153,7 +153,7 @@ class Host(Harness):
             block = example(readme("python"), "python", f"# {name}")
             return block.replace('"billing"', f'"billing", ttl={TTL}')
 
-        express = example(readme("typescript"), "js", "express()")
+        express = example(readme("typescript"), "js", "start('outbox'")
         express = express.replace("?? 3000,", "?? 3000, '127.0.0.1',")
         head, _, body = express.partition("\n  while (check())")
         files = {"app.py": APP, "asgi.py": ASGI, "script.py": SCRIPT}
