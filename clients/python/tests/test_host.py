@@ -76,37 +76,57 @@ def test_a_crashed_program_exits_although_its_body_is_stuck(harness: Harness) ->
 
 
 ENDS_BESIDE_BODY = """
-import asyncio, signal, threading, common, tenure
-def shut_down(*_):
-    raise RuntimeError
-async def stop_loop():
-    asyncio.get_running_loop().stop()
-    await asyncio.sleep(600)
-signal.signal(signal.SIGTERM, shut_down)
+import sys, threading, common, tenure
+def body(leadership):
+    leads.set()
+    leadership.sleep(600)
+    common.emit("over", leadership.token)
 leads = threading.Event()
-tenure.campaign(common.ELECTION, ttl=30).start(lambda it: (leads.set(), it.sleep(600)))
+tenure.campaign(common.ELECTION, ttl=30).start(body)
 leads.wait()
 """
 
 
+def has_alarm(harness: Harness) -> bool:
+    """Starts a healthy leader, because the record of a stopped service does not say."""
+
+    def work() -> dict[str, object] | None:
+        election = request_json(f"{harness.url}/v1/elections/{harness.election}")
+        is_next = (election["leader"] or {}).get("id") == "next"
+        return election["work"] if is_next and "failing" in (election["work"] or {}) else None
+
+    campaign = tenure.campaign(harness.election, at=harness.url, id="next", ttl=30)
+    with campaign.start(lambda leadership: leadership.sleep()):
+        record = until("the next leader", work)
+    return bool(record["failing"] or record["restarting"])
+
+
 @pytest.mark.parametrize(
-    ("end", "state"),
+    ("end", "is_failing"),
     [
-        ("raise RuntimeError", "restarting"),
-        ("raise KeyboardInterrupt", "stopped"),
-        ("raise SystemExit", "stopped"),
-        ("signal.raise_signal(signal.SIGTERM)", "stopped"),
-        ("try: raise SystemExit\nfinally: raise OSError", "stopped"),
-        ("try: raise ValueError\nfinally: raise OSError", "restarting"),
-        ("asyncio.run(stop_loop())", "stopped"),
-        ("tenure._campaign._IMPORTED_AT -= 500; raise OSError", "restarting"),
-        ("tenure._campaign._IMPORTED_AT -= 601; raise OSError", "stopped"),
+        ("raise RuntimeError", True),
+        ("raise KeyboardInterrupt", False),
+        ("raise SystemExit(1)", False),
+        ("sys.ps1 = '>>> '; raise RuntimeError", False),
     ],
 )
-def test_an_uncaught_exception_fails_the_service(harness: Harness, end: str, state: str) -> None:
-    harness.python("-c", ENDS_BESIDE_BODY + end).exit_code()
-    url = f"{harness.url}/v1/elections/{harness.election}"
-    until(state, lambda: (request_json(url)["work"] or {}).get("state") == state)
+def test_only_a_loop_of_uncaught_exceptions_fails_the_service(
+    harness: Harness, end: str, is_failing: bool
+) -> None:
+    for _ in range(4):
+        process = harness.python("-c", ENDS_BESIDE_BODY + end)
+        process.exit_code()
+        assert process.events("over")
+    assert has_alarm(harness) == is_failing
+
+
+def test_untidy_shutdowns_in_a_deploy_raise_no_alarm(harness: Harness) -> None:
+    program = ENDS_BESIDE_BODY + "raise OSError"
+    with tenure.campaign(harness.election, at=harness.url, ttl=30).leadership():
+        processes = [harness.python("-c", program) for _ in range(4)]
+        harness.wait_for_queue(4)
+    assert [process.exit_code() for process in processes] == [1] * 4
+    assert not has_alarm(harness)
 
 
 PID_APP = """

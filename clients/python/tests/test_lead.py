@@ -20,6 +20,11 @@ import tenure
 from tenure import Leadership, Ports
 from tenure.testing import Store
 
+LOST_LOCK = (
+    "lock was lost before the work ended; another process may have held it meanwhile "
+    "(election jobs, token 1)"
+)
+
 
 class Body:
     """Runs until it is told to stop, and then until the test lets it return."""
@@ -265,7 +270,101 @@ def test_a_body_that_returns_after_a_loss_runs_again(caplog: pytest.LogCaptureFi
 
     with Store() as store:
         assert tenure.campaign("jobs").lead(body) == 2
-    assert "was stopped: lost" in caplog.text
+    assert caplog.messages == [LOST_LOCK]
+
+
+@pytest.mark.parametrize("in_task", [False, True], ids=["thread", "task"])
+@pytest.mark.parametrize("event", ["nothing", "handover", "close", "seen loss", "loss"])
+def test_a_block_warns_only_of_a_loss_that_it_has_not_seen(
+    caplog: pytest.LogCaptureFixture, event: str, in_task: bool
+) -> None:
+    def block(leadership: Leadership) -> None:
+        if event == "handover":
+            store.hand_over("jobs")
+            until("the stop", leadership._stop_reason)
+        elif event == "close":
+            campaign.close(wait=False)
+        elif event != "nothing":
+            store.revoke("jobs")
+            until("the loss", lambda: "remaining=0.000" in repr(leadership))
+        if event == "seen loss":
+            assert not leadership.check()
+
+    async def main() -> None:
+        async with campaign.aleadership() as leadership:
+            block(leadership)
+
+    store = Store()
+    campaign = tenure.campaign("jobs", at=store, ttl=LONG_TTL)
+    if in_task:
+        asyncio.run(main())
+    else:
+        with campaign.leadership() as leadership:
+            block(leadership)
+    assert caplog.messages == [LOST_LOCK] * (event == "loss")
+
+
+def test_a_thread_that_waits_for_its_own_lock_is_warned(caplog: pytest.LogCaptureFixture) -> None:
+    campaign = tenure.campaign("jobs", at=Store(), ttl=LONG_TTL)
+    with ThreadPoolExecutor(1) as pool, campaign:
+        outer, inner = campaign.leadership(), campaign.leadership()
+        pool.submit(outer.__enter__).result()
+        try:
+            assert not pool.submit(campaign.try_lead, print).result()
+            assert not campaign.try_lead(print, wait=0.1)
+            assert "already holds" not in caplog.text
+            entered = pool.submit(inner.__enter__)
+            until("a warning", lambda: "this thread is waiting for a lock" in caplog.text)
+        finally:
+            outer.__exit__(None, None, None)
+        assert entered.result().check()
+        inner.__exit__(None, None, None)
+        assert pool.submit(campaign.try_lead, print, wait=TIMEOUT).result()
+    assert caplog.text.count("already holds") == 1
+
+
+def test_a_task_that_waits_for_its_own_lock_is_warned(caplog: pytest.LogCaptureFixture) -> None:
+    async def take(_: object = None) -> None:
+        with pytest.raises(tenure.NotElected):
+            async with campaign.aleadership(wait=0.1):
+                pass
+
+    async def main() -> None:
+        async with campaign.aleadership():
+            await asyncio.ensure_future(take())
+            assert "already holds" not in caplog.text
+            await take()
+            with pytest.raises(tenure.NotElected), campaign.leadership(wait=0.1):
+                pass
+        await campaign.alead(take)
+
+    campaign = tenure.campaign("jobs", at=Store(), ttl=LONG_TTL)
+    asyncio.run(main())
+    assert caplog.text.count("this task is waiting for a lock that it already holds") == 2
+    assert caplog.text.count("this thread is waiting") == 1
+
+
+def test_a_cancelled_release_leaves_nothing_in_the_campaign() -> None:
+    async def handle() -> None:
+        async with campaign.aleadership():
+            asyncio.get_running_loop().call_soon(task.cancel)
+
+    campaign = tenure.campaign("jobs", at=Store(), ttl=LONG_TTL)
+    with contextlib.closing(asyncio.new_event_loop()) as loop:
+        task = loop.create_task(handle())
+        loop.run_until_complete(asyncio.wait([task]))
+    until("the end of the runner", lambda: not campaign._runners)
+
+
+def test_a_block_that_overruns_its_request_holds_up_no_other() -> None:
+    store = Store()
+    campaign = tenure.campaign("jobs", at=store, ttl=2)
+    block = campaign.leadership()
+    with ThreadPoolExecutor() as pool, campaign.leadership() as first:
+        with store.outage():
+            second = pool.submit(block.__enter__)
+        assert second.result(TIMEOUT).token > first.token
+        block.__exit__(None, None, None)
 
 
 def test_resume_waits_out_a_stall_and_step_down_ends_it() -> None:
@@ -324,7 +423,9 @@ def test_callers_with_one_id_get_a_lock_in_order(
 
     campaign = tenure.campaign(election, at=at, ttl=LONG_TTL)
     asyncio.run(main())
-    assert order == [0, 1, 3, 4, 5]
+    # Those without `wait` queue in the process, and the others at the port.
+    assert [number for number in order if number not in (1, 4)] == [0, 3, 5]
+    assert [number for number in order if number in (1, 4)] == [1, 4]
     assert "already a candidate" not in caplog.text
 
 

@@ -296,6 +296,58 @@ def test_a_waiter_for_its_id_is_cancelled_without_waiting_for_a_grant(
         asyncio.run(main())
 
 
+def test_waiters_with_one_id_send_one_request_at_a_time() -> None:
+    async def take() -> None:
+        async with campaign.aleadership():
+            pytest.fail("it led")
+
+    async def main() -> None:
+        first, second, *others = [asyncio.ensure_future(take()) for _ in range(20)]
+        await asyncio.to_thread(until, "a request", lambda: puts(requests))
+        second.cancel()
+        await asyncio.wait([second])
+        first.cancel()
+        await asyncio.to_thread(until, "the next request", lambda: len(puts(requests)) > 1)
+        assert len(puts(requests)) == 2
+        await campaign.aclose()
+        for error in await asyncio.gather(*others, return_exceptions=True):
+            assert isinstance(error, tenure.NotElected)
+
+    with scripted(WAITS, LEADS, *[CAN_LOCK, None] * 2) as (url, requests):
+        campaign = tenure.campaign("jobs", at=url)
+        asyncio.run(main())
+
+
+def test_no_check_follows_the_release() -> None:
+    """It would reach the next caller with this id."""
+    can = b'HTTP/1.1 200 OK\r\n\r\n{"can":["port"]}'
+    with scripted(b'{"event":"contends","port":"p"}\n' + ELECTED, LEADS, can) as (url, requests):
+        tenure.campaign("jobs", at=url, ttl=4).lead(lambda _: None)
+    assert requests[-1].startswith("DELETE")
+
+
+@pytest.mark.parametrize(
+    ("can", "queries"),
+    [('"service","died"', ["&died=true"]), ('"service"', []), ("", [""])],
+    ids=["current", "without died", "without services"],
+)
+def test_the_release_after_an_uncaught_exception_suits_the_port(
+    harness: Harness, can: str, queries: list[str]
+) -> None:
+    source = """if True:
+        import threading, tenure
+        leads = threading.Event()
+        tenure.campaign("jobs", ttl=30).start(lambda it: (leads.set(), it.sleep()))
+        leads.wait()
+        raise RuntimeError
+    """
+    features = f'HTTP/1.1 200 OK\r\n\r\n{{"can":[{can}]}}'.encode()
+    with scripted(ELECTED, LEADS, features) as (url, requests):
+        assert harness.python("-c", source, TENURE_HTTP=url).exit_code() == 1
+    releases = [request.split()[1] for request in requests if request.startswith("DELETE")]
+    assert [path.partition(f"token={2**64 - 1}")[2] for path in releases] == queries
+
+
 def test_a_slow_port_is_kept_if_there_is_no_other() -> None:
     """A reconnect costs an overloaded port more than the check that it was late for."""
     check = LEADS.replace(b"29000", b'8000,"resume":"key"')

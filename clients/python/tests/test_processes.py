@@ -226,3 +226,19 @@ def test_a_missing_program_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TENURE_PROGRAM", "/no/such/tenure")
     with pytest.raises(tenure.Error, match="/no/such/tenure cannot be started"):
         tenure.local()
+
+
+def test_a_forked_child_inherits_no_place_in_the_queue(harness: Harness) -> None:
+    source = """if True:
+        import os, common, tenure
+        campaign = tenure.campaign(common.ELECTION, ttl=30)
+        with campaign.leadership():
+            if os.fork() == 0:
+                with campaign.leadership() as leadership:
+                    common.emit("child", leadership.token)
+                os._exit(0)
+        os.wait()
+    """
+    process = harness.python("-c", source)
+    assert process.exit_code() == 0 and process.events("child")
+    assert "already holds" not in process.output

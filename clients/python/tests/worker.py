@@ -24,6 +24,7 @@ for flag in ("--asyncio", "--rude", "--fork", "--kill"):
 parser.add_argument("--try", dest="tries", action="store_true")
 parser.add_argument("--id")
 parser.add_argument("--slot")
+parser.add_argument("--until-file")
 numbers = {
     "ttl-ms": 5000,
     "hang-ms": 30000,
@@ -58,6 +59,10 @@ def fork(leadership: tenure.Leadership) -> None:
 
 def steps(leadership: tenure.Leadership) -> Iterator[None]:
     """Takes a step each time it is asked; the body waits in between."""
+    if options.until_file:
+        while not os.path.exists(options.until_file):
+            time.sleep(STEP)  # Also in a task, which could otherwise be cancelled.
+        return
     for step in itertools.count(1):
         now = time.time_ns()
         if not leadership.check():

@@ -71,6 +71,7 @@ class Call:
     async def _await_body(self, body: Body) -> None:
         if self._leadership.check():  # Other tasks have run since the lease was taken.
             self._started = True
+            self._runner.mark_holder()
             try:
                 self._value = await body(self._leadership)
             except Exception as error:
@@ -97,7 +98,8 @@ class Call:
         completed = lease.remaining() > 0 and not (lease.stop_seen or lease.stepped_down)
         self.finished = completed and not ending
         self.report()
-        if self._started and not self.finished and not runner.is_inherited():
+        was_stopped = self._started and not self.finished and not runner.is_inherited()
+        if was_stopped and not runner.warn_if_lost(self._leadership):
             reason = lease.reason or "time_short"
             level = logging.INFO if reason in ("application", "hand_over") else logging.WARNING
             log.log(level, "the body for %s was stopped: %s", runner.config.election, reason)

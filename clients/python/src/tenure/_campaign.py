@@ -13,7 +13,6 @@ import math
 import signal
 import sys
 import threading
-import traceback
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterator
 from typing import Any, Callable, Generic, Literal, TypeVar, overload
@@ -30,11 +29,6 @@ from ._runner import Runner
 from ._signals import handling
 
 T = TypeVar("T")
-
-#: Seconds. A crash loop ends young processes. An older one may have failed during a deploy's stop,
-#: in a way that `_is_part_of_stop` cannot recognise.
-_MAX_CRASH_AGE = 600
-_IMPORTED_AT = clock()
 
 
 @dataclasses.dataclass(frozen=True)
@@ -195,11 +189,12 @@ class Campaign:
     def leadership(self, wait: float | None = None) -> Iterator[Leadership]:
         """Waits for the election, and releases at the end of the block, which runs only once.
 
-        Raises `NotElected` after `wait` seconds, or if the campaign is closed first.
+        Raises `NotElected` after `wait` seconds, or if the campaign is closed first. A block that
+        loses its lock is not interrupted; unless it has seen that, its end logs a warning.
         """
         runner = self._runner(wait)
-        with self._running(runner):
-            yield _elected(runner, runner.next())
+        with self._running(runner), _holding(runner, runner.next()) as leadership:
+            yield leadership
 
     @contextlib.asynccontextmanager
     async def aleadership(self, wait: float | None = None) -> AsyncIterator[Leadership]:
@@ -207,7 +202,8 @@ class Campaign:
         runner = self._runner(wait)
         try:
             self._start(runner)
-            yield _elected(runner, await runner.anext())
+            with _holding(runner, await runner.anext()) as leadership:
+                yield leadership
         finally:
             await self._finish(runner)
 
@@ -311,8 +307,10 @@ class Campaign:
 
     def _start(self, runner: Runner) -> None:
         if not self._closed:
-            runner.start()
+            run = runner.start()
             self._runners.add(runner)
+            # Not left to the caller, who may be cancelled while it waits for the release.
+            run.add_done_callback(lambda _: self._runners.discard(runner))
         if self._closed:  # Also if `close` ran between the lines above.
             runner.stop()
 
@@ -324,12 +322,10 @@ class Campaign:
         finally:
             runner.leave()
             runner.notifier.wait(runner.has_ended)
-            self._runners.discard(runner)
 
     async def _finish(self, runner: Runner) -> None:
         runner.leave()
         await runner.notifier.wait_async(runner.has_ended)
-        self._runners.discard(runner)
 
     def _lead_in_thread(self, runner: Runner, body: Body) -> Attempt[Any]:
         with self._running(runner):
@@ -410,38 +406,16 @@ def _close_if_main_thread_is_last() -> None:
     _close_at_exit()
 
 
-def _is_part_of_stop(error: BaseException | None) -> bool:
-    """Whether the exception carried out a stop, or was raised while one was handled."""
-    handler = getattr(signal.getsignal(signal.SIGTERM), "__code__", None)
-    seen: set[int] = set()
-    while error is not None and id(error) not in seen:
-        if (
-            isinstance(error, (SystemExit, KeyboardInterrupt))
-            or any(frame.f_code is handler for frame, _ in traceback.walk_tb(error.__traceback__))
-            # What `asyncio.run` raises after `loop.stop`.
-            or (type(error) is RuntimeError and "Event loop stopped" in str(error))
-        ):
-            return True
-        seen.add(id(error))
-        error = error.__context__
-    return False
-
-
-def _is_crash(error: Exception) -> bool:
-    # At the interactive prompt, the error is an earlier statement's.
-    is_interactive = hasattr(sys, "ps1")
-    is_young = clock() - _IMPORTED_AT < _MAX_CRASH_AGE
-    return is_young and not (is_interactive or _is_part_of_stop(error))
-
-
 def _close_at_exit() -> None:
     """Waits only for a bounded time: the end of the process also ends its bodies."""
     uncaught = getattr(sys, "last_value", None)
     campaigns = list(_in_background)
     _in_background.clear()
-    if isinstance(uncaught, Exception) and _is_crash(uncaught):
+    # SystemExit and KeyboardInterrupt are stops. At the interactive prompt, the exception is an
+    # earlier statement's.
+    if isinstance(uncaught, Exception) and not hasattr(sys, "ps1"):
         for runner in [runner for campaign in campaigns for runner in campaign._runners.copy()]:
-            runner.report_crash(uncaught)
+            runner.report_death()
     for campaign in campaigns:
         campaign.close(wait=False)
     began = clock()
@@ -452,10 +426,14 @@ def _close_at_exit() -> None:
             log.warning("exiting although the body for %s is still running", config.election)
 
 
-def _elected(runner: Runner, leadership: Leadership | None) -> Leadership:
+@contextlib.contextmanager
+def _holding(runner: Runner, leadership: Leadership | None) -> Iterator[Leadership]:
     if leadership is None:
         raise NotElected(f"not elected in {runner.config.election}: timed out, or closed")
-    return leadership
+    try:
+        yield leadership
+    finally:
+        runner.warn_if_lost(leadership)
 
 
 def _is_async(body: Callable[..., Any]) -> bool:

@@ -28,6 +28,8 @@ PENDING_PUT_TIMEOUT = 1.0
 KEEPALIVE_INTERVAL = 15.0
 # Consecutive checks that may time out at the only port: two leases for a leader.
 MAX_CHECK_TIMEOUTS = 8
+# In place of a service's result: its release is recorded like the death of the process.
+DIED = {"died": "true"}
 BALANCER_HINT = "if that address is a load balancer, upgrade its nodes or list each node instead"
 
 
@@ -80,7 +82,7 @@ class Candidacy:
         self.token: int | None = None
         self.deadline = 0.0
         self.ttl = self._hang = config.ttl
-        self.lost = self.hand_over = self.put_sent = self.accepted = False
+        self.lost = self.hand_over = self.put_sent = self.accepted = self.has_ended = False
         self.queued_since = math.inf
         #: Why no port holds this candidate any more.
         self.failure: BaseException | None = None
@@ -125,6 +127,8 @@ class Candidacy:
             # A pending PUT may bring a grant, and only a port that holds the tenure can release it.
             await self._notifier.wait_async(is_settled, PENDING_PUT_TIMEOUT)
             self._leaving = True
+            if result == DIED and self._infers_death():
+                return
             if not self._connected:
                 await cancel_all(self._task)
             if self._port and (self._connected or self._latest_token is not None):
@@ -142,6 +146,11 @@ class Candidacy:
         is_held = not self.lost and clock() < self.deadline
         if failure and self.token is not None and (is_held or result):
             await self._retry_release(failure, self._release_query(result))
+
+    def _infers_death(self) -> bool:
+        """A port without `died` records a death if the leader disconnects without a release."""
+        is_service = self.token is not None and "service" in self._features
+        return is_service and "died" not in self._features
 
     def _release_query(self, result: dict[str, str]) -> dict[str, Any]:
         query: dict[str, Any] = {"token": self.token}
@@ -222,6 +231,7 @@ class Candidacy:
         except Exception as error:
             self.failure = error
         finally:
+            self.has_ended = True
             self._changed()
 
     async def _hold(self, port: Port) -> None:
@@ -356,6 +366,10 @@ class Candidacy:
             # Recomputed after each wait, since an event may have changed the interval.
             while not self._check_now and (left := sent + self._check_interval() - clock()) > 0:
                 await self._notifier.wait_async(lambda: self._check_now, left)
+            if self._leaving:
+                # A check after the DELETE would reach the next caller with this id. Returning
+                # would close the stream, whose end confirms the release, so wait to be cancelled.
+                await asyncio.Future()
             self._check_now = False
             sent = clock()
             token = self.token

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 
 class Error(Exception):
     """Base of this package's errors."""
@@ -39,6 +41,12 @@ def is_access_error(error: Error) -> bool:
         codes = ("unauthorized", "other_user", "other_host", "other")
         return error.code in codes and not error.retryable
     return isinstance(error, TlsError)
+
+
+def main_cause(errors: Sequence[Error]) -> Error:
+    """The last error of a port that responded, since that names the cause; else the last one."""
+    responses = [error for error in errors if isinstance(error, Refused) and error.code != "other"]
+    return (responses or errors)[-1]
 
 
 def is_retryable(error: Error) -> bool:

@@ -12,7 +12,7 @@ from typing import Any, Protocol, Union
 from urllib.parse import quote, urlencode, urlsplit
 
 from ._credentials import Credentials
-from ._errors import Error, Refused, Unavailable, is_access_error, is_retryable
+from ._errors import Error, Refused, Unavailable, is_access_error, is_retryable, main_cause
 from ._http import HttpPort
 from ._io_thread import log
 
@@ -169,6 +169,8 @@ class PortSelector:
         self._refusal = ""
         self._has_connected = False
         self._rejecting: set[int] = set()
+        # By index: each port's latest error since the last success.
+        self._errors: dict[int, Error] = {}
         self._warnings: set[str] = set()
 
     @property
@@ -208,6 +210,11 @@ class PortSelector:
         self.warn_once(str(error), f"{error}. Trying the next port")
         return True
 
+    def cause(self, error: Error) -> Error:
+        """The error to report when the current port has failed with `error`."""
+        others = [other for index, other in self._errors.items() if index != self._index]
+        return main_cause([*others, error])
+
     def warn_once(self, topic: str, message: str) -> None:
         if topic not in self._warnings:
             self._warnings.add(topic)
@@ -220,6 +227,7 @@ class PortSelector:
     def succeeded(self) -> None:
         self._has_connected = True
         self._failures = 0
+        self._errors.clear()
         self._refusal = ""
         if self._sticky and self.has_alternatives:
             _last_good[self._name] = self._index
@@ -229,16 +237,18 @@ class PortSelector:
 
     async def failed(self, error: Error, expected: bool = False) -> None:
         """Moves to the next port, with a random delay after each round."""
+        cause = self.cause(error)
+        self._errors[self._index] = error
         self._failures += 1
         self._index = (self._index + 1) % len(self._ports)
-        if isinstance(error, Refused) and not error.retryable and not is_access_error(error):
-            if self._refusal != error.code and not expected:
-                self._refusal = error.code
+        if isinstance(cause, Refused) and not cause.retryable and not is_access_error(cause):
+            if cause is error and self._refusal != cause.code and not expected:
+                self._refusal = cause.code
                 log.warning("%s. Retrying", error)
         elif self.exhausted and (os.getpid(), self._name) not in _logged_outages:
             _logged_outages.add((os.getpid(), self._name))
-            if isinstance(error, Refused):  # The port has named the cause, and given its advice.
-                log.warning("%s. Retrying", error)
+            if isinstance(cause, Refused):  # The port has named the cause, and given its advice.
+                log.warning("%s. Retrying", cause)
             else:
                 advice = "start `tenure agent` or `tenure node --http`, or correct TENURE_HTTP"
                 log.warning("no Tenure port is reachable: %s. Retrying; %s", error, advice)

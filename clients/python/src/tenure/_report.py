@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 import random
 from collections.abc import Sequence
 
-from ._errors import Error, Refused
+from ._errors import Error, Refused, main_cause
 from ._io_thread import log, timeout_after
 from ._notify import clock
 from ._ports import Port
@@ -31,16 +30,18 @@ def run_result(error: BaseException | str | None) -> dict[str, str]:
 async def deliver(ports: Sequence[Port], method: str, path: str, ttl: float, action: str) -> None:
     """Sends a request to the ports in turn until one accepts it, for a lease and one round."""
     give_up = clock() + ttl
-    for count, port in enumerate(itertools.cycle(ports), 1):
-        try:
-            with timeout_after(TIMEOUTS[method], port):
-                await port.call(method, path)
-            return
-        except Error as error:
-            if isinstance(error, Refused) and error.code in NOTHING_TO_RETRY:
+    while True:
+        errors = []
+        for port in ports:
+            try:
+                with timeout_after(TIMEOUTS[method], port):
+                    await port.call(method, path)
                 return
-            if count % len(ports) == 0:
-                if clock() > give_up:
-                    log.warning("could not %s: %s", action, error)
+            except Error as error:
+                if isinstance(error, Refused) and error.code in NOTHING_TO_RETRY:
                     return
-                await asyncio.sleep(random.SystemRandom().uniform(0.1, 0.4))
+                errors.append(error)
+        if clock() > give_up:
+            log.warning("could not %s: %s", action, main_cause(errors))
+            return
+        await asyncio.sleep(random.SystemRandom().uniform(0.1, 0.4))

@@ -11,16 +11,17 @@ import math
 import os
 import threading
 import weakref
+from collections import deque
+from concurrent.futures import Future
 from typing import TYPE_CHECKING
 
-from ._candidacy import Candidacy, Config
+from ._candidacy import DIED, Candidacy, Config
 from ._errors import Error, Refused, Unavailable, is_access_error
 from ._host import is_runserver_parent
 from ._io_thread import log, submit
 from ._leadership import Leadership, Lease
 from ._notify import Notifier, clock
 from ._ports import Ports, PortSelector
-from ._report import run_result
 
 if TYPE_CHECKING:
     from ._timer import KillTimer
@@ -34,11 +35,17 @@ MAX_UNCONTESTED_WAIT = 0.5
 class _SharedId:
     """What the callers of this process know about an id that they share in one election."""
 
-    #: When one of them was last seen to hold the lease.
-    led_at = -math.inf
+    def __init__(self) -> None:
+        #: When one of them was last seen to hold the lease.
+        self.led_at = -math.inf
+        #: Those that wait for a lock without limit. Each request takes a connection, of which
+        #: the port has few, so only the first one sends its request.
+        self.queue: deque[Runner] = deque()
 
 
 _shared_ids: weakref.WeakValueDictionary[object, _SharedId] = weakref.WeakValueDictionary()
+# Pairs of an election's key, and the task or thread that is running a body or block under it.
+_holders: set[tuple[object, object]] = set()
 
 
 class Runner:
@@ -62,14 +69,17 @@ class Runner:
         # Whether an earlier PUT of this runner may still be registered, or may have taken the slot.
         self._may_have_slot = False
         self._failed_at = self._registered_until = -math.inf
-        self._id_key = (*ports._ports, config.election, config.id)
+        # With the process id, so that a forked child inherits no queue and no holder.
+        self._election_key = (self._pid, *ports._ports, config.election)
         self._id = _SharedId()
+        self._holder_keys: list[tuple[object, object]] = []
 
     # Called by the application's thread or task.
 
-    def start(self) -> None:
-        submit(self._run())
+    def start(self) -> Future[None]:
+        run = submit(self._run())
         self._started = True
+        return run
 
     def is_inherited(self) -> bool:
         return self._pid != os.getpid()
@@ -79,6 +89,7 @@ class Runner:
 
     def next(self) -> Leadership | None:
         """Waits for the next leadership. Returns None at the end, or raises what caused the end."""
+        self._warn_if_nested("thread", threading.get_ident())
         while not self.has_ended():
             self.notifier.wait(self._is_ready)
             if leadership := self._take():
@@ -86,6 +97,7 @@ class Runner:
         return self._raise_error()
 
     async def anext(self) -> Leadership | None:
+        self._warn_if_nested("task", asyncio.current_task())
         while not self.has_ended():
             await self.notifier.wait_async(self._is_ready)
             if leadership := self._take():
@@ -94,6 +106,8 @@ class Runner:
 
     def give_back(self, leadership: Leadership) -> None:
         """Reports that the body has returned."""
+        _holders.difference_update(self._holder_keys)
+        self._holder_keys.clear()
         leadership._lease.returned = True
         leadership._lease.stop("application")
 
@@ -105,11 +119,29 @@ class Runner:
         if not self.is_inherited():
             self.notifier.notify()
 
-    def report_crash(self, error: Exception) -> None:
-        """Makes the release of a running service a failure."""
-        offer = self._offer
-        if self.config.is_service and offer and not (offer._lease.returned or self.stopped):
-            self.result = run_result(error)
+    def report_death(self) -> None:
+        """Has the release of a service recorded like the death of the process."""
+        if self.config.is_service and not self.result:
+            self.result = DIED
+
+    def mark_holder(self) -> None:
+        """Records that the calling thread and task hold the election, until `give_back`."""
+        self._holder_keys.append((self._election_key, threading.get_ident()))
+        if asyncio._get_running_loop():
+            self._holder_keys.append((self._election_key, asyncio.current_task()))
+        _holders.update(self._holder_keys)
+
+    def warn_if_lost(self, leadership: Leadership) -> bool:
+        """Logs work that has outlasted its lease without seeing a stop. Returns whether it has."""
+        lease = leadership._lease
+        if lease.stop_seen or lease.remaining() > 0 or self.is_inherited():
+            return False
+        log.warning(
+            "lock was lost before the work ended; another process may have held it meanwhile "
+            "(election %s, token %d)",
+            *(self.config.election, leadership.token),
+        )
+        return True
 
     def leave(self) -> None:
         """Reports that no body runs or will run."""
@@ -117,6 +149,16 @@ class Runner:
         if offer := self._offer:
             self.give_back(offer)
         self.stop()
+
+    def _warn_if_nested(self, kind: str, caller: object) -> None:
+        """This is no error: a pool's thread may have taken the lock for another request."""
+        will_wait = self.config.wait_until is None or clock() < self.config.wait_until
+        if will_wait and (self._election_key, caller) in _holders:
+            log.warning(
+                "this %s is waiting for a lock that it already holds; locks are not reentrant "
+                "(election %s)",
+                *(kind, self.config.election),
+            )
 
     def _is_ready(self) -> bool:
         offer = self._offer
@@ -131,6 +173,7 @@ class Runner:
         if self.stopped or not offer.check():
             self.give_back(offer)
             return None
+        self.mark_holder()
         return offer
 
     def _raise_error(self) -> Leadership | None:
@@ -142,7 +185,8 @@ class Runner:
 
     async def _run(self) -> None:
         try:
-            self._id = _shared_ids.setdefault(self._id_key, self._id)  # Not thread-safe.
+            key = self._election_key, self.config.id
+            self._id = _shared_ids.setdefault(key, self._id)  # Not thread-safe.
             if is_runserver_parent():
                 log.info("not contending for %s in the parent of a reloader", self.config.election)
                 return
@@ -150,15 +194,32 @@ class Runner:
                 from ._timer import KillTimer  # Loads ctypes only if needed.
 
                 self._timer = KillTimer()
-            while not self.stopped and await self._contend_once():
+            while await self._wait_for_turn() and await self._contend_once():
                 pass
         except Exception as error:
             self._error = error
         finally:
+            self._leave_queue()
             self._ended = True
             self.notifier.notify()
             if self._timer:
                 self._timer.close()
+
+    async def _wait_for_turn(self) -> bool:
+        """Returns whether to contend. A caller keeps its turn while it retries a request."""
+        queue = self._id.queue
+        if self.config.queues:
+            if self not in queue:
+                queue.append(self)
+            await self.notifier.wait_async(lambda: self.stopped or queue[0] is self)
+        return not self.stopped
+
+    def _leave_queue(self) -> None:
+        queue = self._id.queue
+        if self in queue:
+            queue.remove(self)
+            if queue:
+                queue[0].notifier.notify()
 
     async def _contend_once(self) -> bool:
         """Runs one candidacy, and returns whether another should follow."""
@@ -194,7 +255,8 @@ class Runner:
         # After a port's crash, the candidate with our id is our own until its lease expires.
         expected = code == "duplicate" and self._may_be_registered()
         if clock() >= self._give_up and self._selector.tried_enough:
-            cause = f"{failure}; check that a port is running and can reach its store"
+            advice = "check that a port is running and can reach its store"
+            cause = f"{self._selector.cause(failure)}; {advice}"
             if expected:
                 cause = "an earlier request failed, and may still hold this id; retry in a lease"
             raise Unavailable(f"cannot determine the leader of {config.election}: {cause}")
@@ -291,6 +353,8 @@ class Runner:
         candidacy = self._candidacy
         if candidacy and not candidacy.lost and clock() < candidacy.deadline:
             self._id.led_at = clock()
+        if candidacy and candidacy.has_ended and candidacy.token is not None:
+            self._leave_queue()  # A body that overruns must not hold up the next caller.
         lease = self._offer._lease if self._offer else None
         if lease is None or lease.returned or candidacy is None:
             self.notifier.notify()
