@@ -3,7 +3,6 @@
 import { inspect } from 'node:util';
 import { Candidacy } from './candidacy.js';
 import { CandidateRequest } from './candidate-request.js';
-import { reportOnCrash } from './crash.js';
 import { hasCode, messageOf, Refused, Unavailable } from './errors.js';
 import { FailedPut } from './failed-put.js';
 import { type Leadership, LeadershipMonitor } from './leadership.js';
@@ -13,6 +12,9 @@ import { failedRun } from './report.js';
 import { after, now, onAbort, sleep } from './time.js';
 
 const MAX_RETRY_DELAY_S = 30;
+
+/** By the signal of a running body: the ports and the election that it holds. */
+const heldLocks = new WeakMap<AbortSignal, string>();
 
 export type Body<T> = (leadership: Leadership) => T | PromiseLike<T>;
 
@@ -98,7 +100,21 @@ class Campaign<T> {
     this.#selector.log(message);
   }
 
+  get #lockKey(): string {
+    return `${this.#selector.names}\n${this.#request.election}`;
+  }
+
+  /** Only the signal shows that a call belongs to a body: any other may come from another request. */
+  #warnIfNested(): void {
+    const { election, isSingleAttempt, options } = this.#request;
+    if (!this.#signal || this.#signal.aborted || heldLocks.get(this.#signal) !== this.#lockKey) return;
+    if (isSingleAttempt && !options.waitMs) return;
+    const what = 'this call is waiting for a lock that its caller already holds';
+    this.log(`${what}; locks are not reentrant (election ${election})`);
+  }
+
   async run(): Promise<Outcome<T>> {
+    this.#warnIfNested();
     try {
       while (!this.#signal?.aborted) {
         const outcome = await this.#contend();
@@ -149,8 +165,8 @@ class Campaign<T> {
   async #onRejected(error: unknown): Promise<Outcome<T> | undefined> {
     const { election, ttlMs, waitUntil, isSingleAttempt, options } = this.#request;
     const subject = options.slot === undefined ? election : `${election} for slot ${options.slot}`;
-    const unknown = (why: string) =>
-      new Unavailable(`cannot determine the leader of ${subject}: ${why}. The body did not run`, { cause: error });
+    const unknown = (why: string, cause = error) =>
+      new Unavailable(`cannot determine the leader of ${subject}: ${why}. The body did not run`, { cause });
     // After a port's crash, the candidate with our id is our own until its lease expires.
     const isExpected = hasCode(error, 'duplicate') && this.#failedPut.mayHoldId;
     const isIdInUse = isSingleAttempt && hasCode(error, 'duplicate') && !isExpected && now() >= waitUntil;
@@ -167,7 +183,8 @@ class Campaign<T> {
     if (!this.#selector.mayRetry(error) && !nextMaySupport) throw error;
     await this.#selector.failed(error, this.#signal, isExpected);
     if (isSingleAttempt && this.#selector.triedEnough && now() > waitUntil + ttlMs) {
-      throw unknown(isExpected ? 'an earlier request failed, and may still hold this id' : messageOf(error));
+      if (isExpected) throw unknown('an earlier request failed, and may still hold this id');
+      throw unknown(messageOf(this.#selector.cause), this.#selector.cause);
     }
     return undefined;
   }
@@ -206,7 +223,9 @@ class Campaign<T> {
   /** Returns undefined if the body has not finished. */
   async #runBody(candidacy: Candidacy, token: bigint): Promise<Outcome<T> | undefined> {
     const monitor = new LeadershipMonitor(candidacy, token, this.#signal);
-    const subject = `the body that leads ${this.#request.election}`;
+    heldLocks.set(monitor.signal, this.#lockKey);
+    const { election } = this.#request;
+    const subject = `the body that leads ${election}`;
     let cancelWarning = () => {};
     const cancel = onAbort(monitor.signal, () => {
       cancelWarning = after(candidacy.ttlMs, () => {
@@ -216,7 +235,6 @@ class Campaign<T> {
         );
       });
     });
-    const cancelCrashReport = reportOnCrash(() => (this.#signal?.aborted ? undefined : candidacy.prepareCrashReport()));
     let settled: { value: T } | { error: unknown };
     try {
       settled = { value: await this.#body(monitor.leadership) };
@@ -225,16 +243,16 @@ class Campaign<T> {
     }
     cancel();
     cancelWarning();
-    cancelCrashReport();
     const stopSeen = monitor.end();
     if (stopSeen) this.#result = failedRun(`stopped: ${monitor.latest.reason}`);
     else this.#result = 'error' in settled ? failedRun(settled.error) : { result: 'ok' };
-    this.#hasFinished = !stopSeen && (await this.#isTenureUnbroken(candidacy));
-    if ('value' in settled) {
-      if (this.#hasFinished) return { status: 'finished', value: settled.value };
-      if (!stopSeen && !this.#signal?.aborted) this.#selector.log(`${subject} returned after its tenure had ended`);
-      return undefined;
+    const isUnbroken = !stopSeen && (await this.#isTenureUnbroken(candidacy));
+    if (!stopSeen && !isUnbroken) {
+      const what = 'lock was lost before the work ended; another process may have held it meanwhile';
+      this.log(`${what} (election ${election}, token ${token})`);
     }
+    this.#hasFinished = isUnbroken && !this.#signal?.aborted;
+    if ('value' in settled) return this.#hasFinished ? { status: 'finished', value: settled.value } : undefined;
     const { error } = settled;
     if (this.#hasFinished) throw error;
     if (error instanceof Error && error.name === 'AbortError') return undefined;
@@ -249,6 +267,6 @@ class Campaign<T> {
     const isValid = () => now() < candidacy.deadline;
     const isOver = () => candidacy.end === 'lost' || candidacy.end === 'disconnected' || !!this.#signal?.aborted;
     await candidacy.changes.until(() => isValid() || isOver(), this.#confirmTimeoutMs(candidacy));
-    return isValid() && !this.#signal?.aborted;
+    return isValid();
   }
 }

@@ -2,7 +2,7 @@
 
 import type { CandidateRequest } from './candidate-request.js';
 import { hasCode, messageOf, Refused } from './errors.js';
-import type { Port, PortMessage, PreparedRequest, Query } from './port.js';
+import type { Port, PortMessage, Query } from './port.js';
 import type { PortSelector } from './port-selector.js';
 import { deliver } from './report.js';
 import { abortAfter, after, Notifier, now, onAbort, sleep, withTimeout } from './time.js';
@@ -133,13 +133,6 @@ export class Candidacy {
       );
     }
     controller.abort();
-  }
-
-  /** Tells the port that a service's process is about to end with an error. */
-  prepareCrashReport(): PreparedRequest | undefined {
-    if (!this.#request.isService || this.end || !this.#connection?.features.includes('crashed')) return undefined;
-    const { port, portId } = this.#connection;
-    return port.prepareCheck?.(this.#request, { port: portId, crashed: 'true' });
   }
 
   /** Retries until a load balancer picks the port that holds the `PUT`. `sent` is just before the last request. */

@@ -66,6 +66,12 @@ export function isRetryable(error: unknown): boolean {
   return !(error instanceof Refused) || error.retryable || ['duplicate', 'banned'].includes(error.code);
 }
 
+/** The last error of a port that responded, since that names the cause; else the last one. */
+export function mainCause(errors: unknown[]): unknown {
+  const responses = errors.filter((error) => error instanceof Refused && error.status && error.code !== 'other');
+  return responses.at(-1) ?? errors.at(-1);
+}
+
 /** The connection error for a host with several addresses has a code but no message. */
 export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message || String((error as { code?: string }).code) : String(error);

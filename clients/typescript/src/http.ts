@@ -8,7 +8,7 @@ import { bearer, type Credentials, readCredentials } from './credentials.js';
 import { badOption, Refused } from './errors.js';
 import { lookup } from './lookup.js';
 import type { ConnectOptions } from './options.js';
-import type { Candidate, ElectionEvent, Port, PortMessage, PreparedRequest, Query, View } from './port.js';
+import type { Candidate, ElectionEvent, Port, PortMessage, Query, View } from './port.js';
 import { onAbort } from './time.js';
 
 const MAX_LINE_LENGTH = 1 << 20;
@@ -118,8 +118,6 @@ export class HttpPort implements Port {
   readonly #url: URL;
   readonly #options: ConnectOptions;
   #credentials: Credentials | undefined;
-  /** The IP address at which the latest candidate connected. */
-  #address: string | undefined;
 
   constructor(url: string, options: ConnectOptions) {
     this.#url = parseUrl(url);
@@ -148,7 +146,6 @@ export class HttpPort implements Port {
 
   async contend(candidate: Candidate, query: Query, signal: AbortSignal): Promise<AsyncGenerator<PortMessage, void>> {
     const response = await this.#open({ method: 'PUT', path: candidatePath(candidate, query), signal, isStream: true });
-    this.#address = response.socket?.remoteAddress;
     return (async function* () {
       for await (const line of lines(response)) if (line.trim()) yield parse<PortMessage>(line);
     })();
@@ -162,15 +159,6 @@ export class HttpPort implements Port {
   async release(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void> {
     this.#readFiles();
     await this.#call('DELETE', candidatePath(candidate, query), signal, query.resume !== undefined);
-  }
-
-  prepareCheck(candidate: Candidate, query: Query): PreparedRequest | undefined {
-    if (!this.#address) return undefined;
-    const { protocol, host, port } = this.#url;
-    const headers = { ...this.#credentials?.headers, host, 'content-type': 'application/json' };
-    const path = this.#prefix + candidatePath(candidate, query, '/check');
-    // Not the host's name: a lookup cannot be cancelled, and would hold up the exit.
-    return { ...this.#credentials?.tls, protocol, hostname: this.#address, port, method: 'POST', path, headers };
   }
 
   async report(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void> {

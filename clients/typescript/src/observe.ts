@@ -1,7 +1,7 @@
 /** Reading an election without contending: its leader and its events. */
 
 import { checkName } from './candidate-request.js';
-import { hasCode, messageOf, Unavailable } from './errors.js';
+import { hasCode, messageOf, Refused, Unavailable } from './errors.js';
 import type { ConnectOptions } from './options.js';
 import type { ElectionEvent, Leader } from './port.js';
 import { PortSelector } from './port-selector.js';
@@ -21,14 +21,16 @@ export async function leader(election: string, options: ConnectOptions = {}): Pr
         selector.current.view(election, signal),
       );
       if (state.view === 'led' || state.view === 'vacant') return state.leader;
-      throw new Error(`${selector.current.name} cannot reach its store`);
+      const problem = { title: `${selector.current.name} cannot reach its store`, detail: 'its view is unknown' };
+      throw new Refused({ ...problem, next: 'check the store', code: 'no_quorum', retryable: true, status: 200 });
     } catch (error) {
       options.signal?.throwIfAborted();
       if (hasCode(error, 'no_election')) return null;
       if (!selector.mayRetry(error)) throw error;
       await selector.failed(error, options.signal);
       if (!selector.allFailed) continue;
-      throw new Unavailable(`the leader of ${election} is unknown: ${messageOf(error)}`, { cause: error });
+      const { cause } = selector;
+      throw new Unavailable(`the leader of ${election} is unknown: ${messageOf(cause)}`, { cause });
     }
   }
 }

@@ -1,6 +1,6 @@
 /** Tries the ports in round-robin order, and logs outages. */
 
-import { badOption, hasCode, isRetryable, messageOf, Refused } from './errors.js';
+import { badOption, hasCode, isRetryable, mainCause, messageOf, Refused } from './errors.js';
 import { HttpPort } from './http.js';
 import { memoryPort } from './memory.js';
 import type { ConnectOptions } from './options.js';
@@ -35,6 +35,8 @@ export class PortSelector {
   readonly #names: string;
   readonly #isSticky: boolean;
   readonly #rejecting = new Set<Port>();
+  /** Each port's latest error since the last success, oldest first. */
+  readonly #errors = new Map<Port, unknown>();
   #hasConnected = false;
   #index = 0;
   #failures = 0;
@@ -72,6 +74,11 @@ export class PortSelector {
     return this.allFailed && this.#failures >= 3;
   }
 
+  /** The error to report for the failures since the last success. */
+  get cause(): unknown {
+    return mainCause([...this.#errors.values()]);
+  }
+
   /** Returns to the first port, which should be the nearest. */
   rewind(): void {
     this.#index = 0;
@@ -96,6 +103,7 @@ export class PortSelector {
   succeeded(): void {
     this.#hasConnected = true;
     this.#failures = 0;
+    this.#errors.clear();
     this.#refusal = undefined;
     if (this.#isSticky) lastGood.set(this.#names, this.#index % this.#all.length);
     if (this.#logged.delete(this.#names)) this.log(`${this.current.name} is reachable`);
@@ -104,6 +112,8 @@ export class PortSelector {
   /** Moves to the next port, with exponential backoff. */
   async failed(error: unknown, signal: AbortSignal | undefined, isExpected = false): Promise<void> {
     this.#failures += 1;
+    this.#errors.delete(this.current);
+    this.#errors.set(this.current, error);
     if (hasCode(error, 'duplicate', 'banned')) {
       // Every port would respond the same.
       if (this.#refusal !== error.code && !isExpected) {
@@ -115,8 +125,9 @@ export class PortSelector {
       // The first failure may only be a closed connection, so it does not count.
       if (this.#failures > this.#all.length && !this.#logged.has(this.#names)) {
         this.#logged.set(this.#names, now());
+        const { cause } = this;
         const next = 'Is `tenure agent` or `tenure node --http` running there?';
-        if (error instanceof Refused && error.status) this.log(`${error.message}. Retrying at ${this.#names}`);
+        if (cause instanceof Refused && cause.status) this.log(`${cause.message}. Retrying at ${this.#names}`);
         else this.log(`no port is reachable at ${this.#names}, retrying: ${messageOf(error)}. ${next}`);
       }
     }

@@ -38,9 +38,6 @@ export interface ElectionEvent {
 
 export type View = Pick<ElectionEvent, 'view' | 'leader'>;
 
-/** The options of `http.request` or `https.request`, as plain data for another thread. */
-export type PreparedRequest = Record<string, unknown>;
-
 /** Requests have no timeout of their own: only the signal ends them. */
 export interface Port {
   readonly name: string;
@@ -49,7 +46,6 @@ export interface Port {
   contend(candidate: Candidate, query: Query, signal: AbortSignal): Promise<AsyncGenerator<PortMessage, void>>;
   check(candidate: Candidate, query: Query, signal: AbortSignal): Promise<PortMessage>;
   release(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void>;
-  prepareCheck?(candidate: Candidate, query: Query): PreparedRequest | undefined;
   /** Without a token, the run took place under another election. */
   report?(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void>;
   /** The run counts as lost if the signal is aborted, or this process ends, before its result is recorded. */

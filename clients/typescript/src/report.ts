@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
 import { deadlineQuery, defaultId } from './candidate-request.js';
-import { hasCode, messageOf } from './errors.js';
+import { hasCode, mainCause, messageOf } from './errors.js';
 import type { ConnectOptions, DeadlineOptions, LeadOptions } from './options.js';
 import type { Port, Query } from './port.js';
 import { PortSelector } from './port-selector.js';
@@ -67,16 +67,17 @@ export async function deliver(
 ) {
   const giveUp = now() + ttlMs;
   const retry = async () => {
-    for (let failure: unknown; ; await delay(100 + Math.random() * 300, null, { ref: false })) {
+    for (; ; await delay(100 + Math.random() * 300, null, { ref: false })) {
+      const errors: unknown[] = [];
       for (const port of selector.inOrder) {
         try {
           return await send(port);
         } catch (error) {
-          failure = error;
+          errors.push(error);
         }
       }
-      if (now() > giveUp || hasCode(failure, 'token_changed', 'no_election')) {
-        return selector.log(`could not ${action}: ${messageOf(failure)}`);
+      if (now() > giveUp || hasCode(errors.at(-1), 'token_changed', 'no_election')) {
+        return selector.log(`could not ${action}: ${messageOf(mainCause(errors))}`);
       }
     }
   };

@@ -164,6 +164,20 @@ it('an error after the stop is logged, and the campaign goes on', async () => {
   assert.match(logged.join(), /failed after it was told to stop: fenced off/);
 });
 
+it('a call that waits for the lock of the body whose signal it has is logged', async () => {
+  const logged: string[] = [];
+  const at = { store: new MemoryStore(), log: (line: string) => logged.push(line) };
+  const body = async ({ signal }: Leadership) => {
+    await tryLead('other', () => {}, { ...at, signal, waitMs: 50 });
+    await tryLead(E, () => assert.fail(), { ...at, signal });
+    await tryLead(E, () => assert.fail(), { ...at, waitMs: 50 });
+    assert.equal(logged.length, 0);
+    assert.equal((await tryLead(E, () => assert.fail(), { ...at, signal, waitMs: 50 })).status, 'skipped');
+  };
+  await lead(E, body, { ...at, ttlMs: LONG_TTL_MS });
+  assert.match(logged.join(), /^this call is waiting for a lock that its caller already holds.*eu\/jobs\)$/);
+});
+
 it('lead records a service', async (t) => {
   const { url } = await node(t);
   const at = { url, ttlMs: LONG_TTL_MS };

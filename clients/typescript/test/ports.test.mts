@@ -2,7 +2,10 @@
 
 import assert from 'node:assert/strict';
 import dns from 'node:dns';
+import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { describe, it } from 'node:test';
 import { lead, leader, observe, Refused, tryLead, Unavailable } from 'tenure';
@@ -134,4 +137,12 @@ describe('ports', { concurrency: 4 }, () => {
     assert(sockets >= 1 && sockets <= 50, `${sockets}`);
     assert.equal(child.errors, '');
   });
+});
+
+it('the leader is unknown for the reason that a responding port gives', async (t) => {
+  const server = createServer((_, response) => response.end('{"view":"unknown","leader":null}'));
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => server.close().closeAllConnections());
+  const url = [`127.0.0.1:${(server.address() as AddressInfo).port}`, await freeAddress()];
+  await assert.rejects(leader('e', { url }), /cannot reach its store/);
 });

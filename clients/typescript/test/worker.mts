@@ -1,6 +1,6 @@
 /** The worker of the shared cases in clients/cases. */
 
-import { writeSync } from 'node:fs';
+import { existsSync, writeSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { type Leadership, lead, tryLead } from 'tenure';
@@ -11,7 +11,7 @@ const { values, positionals } = parseArgs({
   options: {
     ...{ id: text, 'ttl-ms': text, 'hang-ms': text, 'step-ms': text, steps: text, 'busy-ms': text },
     ...{ elections: text, slot: text, rude: flag, fork: flag, kill: flag, try: flag },
-    ...{ callers: text, 'wait-ms': text },
+    ...{ callers: text, 'wait-ms': text, 'until-file': text },
   },
 });
 const number = (given: string | undefined) => (given === undefined ? undefined : Number(given));
@@ -30,7 +30,13 @@ const origin = (() => {
 const nanos = () => origin + process.hrtime.bigint();
 const emit = (word: string, token = 0n, at = nanos()) => writeSync(1, `${word} ${token} ${at}\n`);
 
-async function body({ token, signal, check }: Leadership): Promise<void> {
+async function waitForFile({ token }: Leadership): Promise<void> {
+  emit('elected', token);
+  while (!existsSync(values['until-file'] ?? '')) await sleep(50);
+  emit('over', token);
+}
+
+async function takeSteps({ token, signal, check }: Leadership): Promise<void> {
   emit('elected', token);
   try {
     for (let step = 1; step <= (number(values.steps) ?? Number.POSITIVE_INFINITY); step += 1) {
@@ -52,6 +58,7 @@ if (values.kill || values.fork) {
   console.error(values.kill ? 'Node cannot set a timer of the kernel: use `tenure run`' : 'Node cannot fork');
   process.exit(3);
 }
+const body = values['until-file'] ? waitForFile : takeSteps;
 const stop = new AbortController();
 process.on('SIGTERM', () => stop.abort());
 emit('started');
