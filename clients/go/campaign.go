@@ -29,12 +29,16 @@ type campaign struct {
 	ports     *picker
 	log       *slog.Logger
 	path      string
+	lock      lockKey
 	single    bool // Try or Once
 	slot      string
 	waitUntil time.Duration // by now()
 	killTimer *killTimer    // nil without WithKill
 	failedPut failedPut
 }
+
+// A lockKey identifies an election. Under it, a body's context has the body's *Leadership.
+type lockKey struct{ urls, election string }
 
 func (c *Client) newCampaign(election string, options []Option) (*campaign, error) {
 	config := c.config.with(options)
@@ -53,7 +57,8 @@ func (c *Client) newCampaign(election string, options []Option) (*campaign, erro
 	}
 	path := electionPath(election) + "/candidates/" + url.PathEscape(config.id)
 	campaign := &campaign{config: config, ports: ports, log: ports.log, path: path}
-	campaign.failedPut.key = strings.Join(c.urls, " ") + path
+	campaign.lock = lockKey{strings.Join(c.urls, " "), election}
+	campaign.failedPut.key = campaign.lock.urls + path
 	if config.kill {
 		campaign.killTimer, err = newKillTimer()
 	}
@@ -72,7 +77,16 @@ func (c *campaign) requestTimeout() time.Duration {
 	return min(max(c.ttl/4, 500*time.Millisecond), 2*time.Second)
 }
 
+// warnIfNested logs a call from a body that holds the same election. That is no error: the body may
+// return without waiting for the call.
+func (c *campaign) warnIfNested(ctx context.Context) {
+	if outer, ok := ctx.Value(c.lock).(*Leadership); ok && outer.remainingInternal() > 0 {
+		c.log.Warn("tenure: this call is waiting for a lock that its caller already holds; locks are not reentrant")
+	}
+}
+
 func (c *campaign) lead(ctx context.Context, body Body) error {
+	c.warnIfNested(ctx)
 	// The first address should be the nearest, where the port can watch this process.
 	c.ports.index = 0
 	for {
@@ -97,6 +111,9 @@ func (c *campaign) attempt(ctx context.Context, slot string, body Body) error {
 	c.single = true
 	c.slot = slot
 	c.waitUntil = now() + c.wait
+	if c.wait > 0 {
+		c.warnIfNested(ctx)
+	}
 	params := url.Values{"wait_ms": {"0"}}
 	if slot != "" {
 		params = url.Values{"slot": {slot}}
@@ -153,7 +170,7 @@ func (c *campaign) contend(ctx context.Context, params url.Values) (*registratio
 		case c.ports.isFatal(err):
 			return nil, err
 		case exhausted:
-			return nil, fmt.Errorf("tenure: no port can serve the request, so the work may not be running anywhere: %w", err)
+			return nil, fmt.Errorf("tenure: no port can serve the request, so the work may not be running anywhere: %w", c.ports.cause(err))
 		case errors.As(err, new(unknownOutcome)) && (inDoubt == nil || hasCode(inDoubt, "no_quorum")):
 			inDoubt = err
 		}

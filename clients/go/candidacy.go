@@ -80,10 +80,14 @@ func (c *candidacy) runBodies(ctx context.Context, body Body) (retry bool, err e
 			continue
 		}
 		c.finished = true
-		cause, err := c.runBody(bodyCtx, l, body)
+		expired, cause, err := c.runBody(bodyCtx, l, body)
+		noticed := bodyCtx.noticed.Load() || l.checkFailed()
 		// A body that never saw the stop has done all its work. It has finished if the lease held.
-		if cause == ErrExpiring && !bodyCtx.noticed.Load() && !l.checkFailed() && c.awaitLease(ctx) == nil {
+		if cause == ErrExpiring && !noticed && c.awaitLease(ctx) == nil {
 			cause = nil
+		}
+		if expired && !noticed && cause != nil {
+			c.log.Warn("tenure: lock was lost before the work ended; another process may have held it meanwhile", "token", l.Token)
 		}
 		c.finished = cause == nil
 		failed := err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, ErrLost) && !errors.Is(err, cause)
@@ -167,13 +171,13 @@ func (c *candidacy) start(ctx context.Context) (*bodyContext, *Leadership) {
 	c.running = &Leadership{Token: c.token, deadline: c.deadline, cancel: cancel}
 	c.stopTimer = time.AfterFunc(c.deadline-now()-c.stopTime(), func() { cancel(ErrExpiring) })
 	c.armKillTimer()
-	return &bodyContext{Context: bodyCtx}, c.running
+	return &bodyContext{Context: context.WithValue(bodyCtx, c.lock, c.running)}, c.running
 }
 
-// runBody also returns why the body was told to stop, if it was.
-func (c *candidacy) runBody(ctx *bodyContext, l *Leadership, body Body) (cause, err error) {
+// runBody also returns whether the body outlasted its lease, and why it was told to stop, if it was.
+func (c *candidacy) runBody(ctx *bodyContext, l *Leadership, body Body) (expired bool, cause, err error) {
 	defer func() {
-		l.remainingInternal() // Cancels ctx if the body returned after its deadline.
+		expired = l.remainingInternal() == 0 // Also cancels ctx in that case.
 		cause = context.Cause(ctx.Context)
 		l.revoke(ErrLost)
 		c.mu.Lock()
@@ -184,7 +188,7 @@ func (c *candidacy) runBody(ctx *bodyContext, l *Leadership, body Body) (cause, 
 			c.killTimer.set(0)
 		}
 	}()
-	return nil, body(ctx, l)
+	return false, nil, body(ctx, l)
 }
 
 // armKillTimer fires a little early, so that the process is dead by the deadline.

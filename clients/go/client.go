@@ -120,6 +120,7 @@ type picker struct {
 	failures  int // since the last success
 	connected bool
 	rejecting map[int]bool // the addresses that gave an access error
+	errs      []error      // since the last success, and of one pass at most
 }
 
 func (c *Client) newPicker(election string, log *slog.Logger) (*picker, error) {
@@ -152,8 +153,16 @@ func (p *picker) advance() { p.index = (p.index + 1) % len(p.client.urls) }
 
 func (p *picker) triedAll() bool { return p.failures >= len(p.client.urls) }
 
+// cause records err, and returns the error to report for the last pass over the addresses.
+func (p *picker) cause(err error) error {
+	p.errs = append(p.errs, err)
+	p.errs = p.errs[max(0, len(p.errs)-len(p.client.urls)):]
+	return mainCause(p.errs)
+}
+
 // failed moves to the next address. After each full pass it backs off, and logs the outage once.
 func (p *picker) failed(ctx context.Context, err error) error {
+	err = p.cause(err)
 	p.advance()
 	p.failures++
 	if p.failures%len(p.client.urls) != 0 || ctx.Err() != nil {
@@ -175,6 +184,7 @@ func (p *picker) failed(ctx context.Context, err error) error {
 
 func (p *picker) succeeded() {
 	p.failures = 0
+	p.errs = nil
 	p.connected = true
 	p.client.mu.Lock()
 	recovered := p.client.down

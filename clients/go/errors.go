@@ -55,6 +55,17 @@ func hasCode(err error, codes ...string) bool {
 	return errors.As(err, &p) && slices.Contains(codes, p.Code)
 }
 
+// mainCause returns the last error of a port that responded, since that names the cause, or else the
+// last error.
+func mainCause(errs []error) error {
+	for _, err := range slices.Backward(errs) {
+		if errors.As(err, new(*Problem)) && !hasCode(err, "other") {
+			return err
+		}
+	}
+	return errs[len(errs)-1]
+}
+
 // permanentError marks an error that a retry cannot fix.
 type permanentError struct{ error }
 

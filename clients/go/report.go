@@ -66,15 +66,17 @@ func (c *campaign) deliver(ctx context.Context, action string, timeout time.Dura
 	go func() {
 		defer close(done)
 		for {
-			var err error
+			var errs []error
 			for range ports.client.urls {
-				if _, err = ports.current().call(ctx, timeout, method, path, new(struct{})); err == nil || hasNothingToRetry(err) {
+				_, err := ports.current().call(ctx, timeout, method, path, new(struct{}))
+				if err == nil || hasNothingToRetry(err) {
 					return
 				}
+				errs = append(errs, err)
 				ports.advance()
 			}
 			if now() > giveUp || backoff(ctx) != nil {
-				c.log.Warn("tenure: could not "+action, "error", err)
+				c.log.Warn("tenure: could not "+action, "error", mainCause(errs))
 				return
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"tenure.example/tenure"
 	"tenure.example/tenure/internal/testnode"
@@ -330,6 +331,28 @@ func TestVersionThatSortsTooLowIsAnError(t *testing.T) {
 		}
 		if err := migrate("v1.9.0"); !errors.Is(err, tenure.ErrSkipped) {
 			s.Error(err)
+		}
+	})
+}
+
+func TestNestedWaitIsLogged(t *testing.T) {
+	onBoth(t, func(s fixture) {
+		log := &logMatcher{text: "waiting for a lock that its caller already holds"}
+		try := func(ctx context.Context, election string, wait time.Duration) error {
+			logger := tenure.WithLogger(slog.New(slog.NewTextHandler(log, nil)))
+			return tenure.Try(ctx, election, noop, s.as("b", logger, tenure.WithWait(wait))...)
+		}
+		s.is(tenure.Try(s.ctx, "a/e", func(ctx context.Context, _ *tenure.Leadership) error {
+			s.is(try(ctx, "other", time.Minute), nil)
+			s.is(try(ctx, "a/e", 0), tenure.ErrSkipped)
+			s.is(try(s.ctx, "a/e", 50*time.Millisecond), tenure.ErrSkipped)
+			if log.matched.Load() {
+				s.Error("a call that does not wait for its caller was logged")
+			}
+			return try(ctx, "a/e", 50*time.Millisecond)
+		}, s.as("a")...), tenure.ErrSkipped)
+		if !log.matched.Load() {
+			s.Error("the nested call was not logged")
 		}
 	})
 }

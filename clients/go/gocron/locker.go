@@ -138,6 +138,7 @@ func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
 			<-unlocked // even when told to stop, because the job still runs
 			return current.result
 		})
+		_, hasTask := l.reporting.Load(job)
 		switch {
 		case errors.Is(err, current.result):
 			err = nil // The job's own error is not a failure of the lock.
@@ -145,7 +146,7 @@ func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
 			slog.Info("tenure: skipping a tick", "job", job, "reason", err)
 		case current.leadership == nil:
 			slog.Warn("tenure: skipping a tick, which may not run anywhere", "job", job, "error", err)
-		default:
+		case hasTask: // Any other job cannot see a stop, so the client has logged its loss.
 			slog.Warn("tenure: a job lost its lock", "job", job, "error", err)
 		}
 	}()

@@ -28,6 +28,7 @@ var (
 	callers   = flag.Int("callers", 0, "wait for the lock in so many goroutines")
 	wait      = flag.Int("wait-ms", 0, "how long one attempt waits")
 	slot      = flag.String("slot", "", "run once for this slot")
+	untilFile = flag.String("until-file", "", "only wait for this file")
 )
 
 func ms(n int) time.Duration { return time.Duration(n) * time.Millisecond }
@@ -41,6 +42,12 @@ func emit(event string, token uint64, at time.Time) {
 func body(ctx context.Context, l *tenure.Leadership) error {
 	emit("elected", l.Token, time.Now())
 	defer func() { emit("over", l.Token, time.Now()) }()
+	for *untilFile != "" {
+		if _, err := os.Stat(*untilFile); err == nil {
+			return nil
+		}
+		time.Sleep(ms(*step))
+	}
 	cancelled := ctx.Done()
 	if *rude {
 		cancelled = nil

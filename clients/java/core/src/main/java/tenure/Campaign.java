@@ -160,8 +160,12 @@ public final class Campaign implements AutoCloseable {
 
     @SuppressWarnings("unchecked") // Only a Body<E> can have thrown a checked exception.
     private static <E extends Exception> Outcome await(Candidacy candidacy) throws E, InterruptedException {
+        if (candidacy == null) {
+            return Outcome.STOPPED;
+        }
+        candidacy.warnIfNested();
         try {
-            return candidacy == null ? Outcome.STOPPED : candidacy.end().get();
+            return candidacy.end().get();
         } catch (InterruptedException e) {
             stop(candidacy);
             throw e;

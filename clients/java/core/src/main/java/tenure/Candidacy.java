@@ -90,6 +90,13 @@ final class Candidacy implements Registration.Listener {
         });
     }
 
+    /** Called by the thread that will wait for the end. */
+    void warnIfNested() {
+        if (!spec.singleAttempt() || spec.waitMillis() > 0) {
+            BodyRun.warnIfNested(ports, spec.election());
+        }
+    }
+
     /** Completes on the loop, after the release. */
     CompletableFuture<Outcome> end() {
         return end;
@@ -138,7 +145,7 @@ final class Candidacy implements Registration.Listener {
         }
         if (running != null && leaving) {
             running.stop();
-        } else if (running != null && running.check()) {
+        } else if (running != null && running.isActive()) {
             stopTimer = EventLoop.after(running.millisUntilStop(), this::reconcile);
         }
     }
@@ -148,28 +155,14 @@ final class Candidacy implements Registration.Listener {
     }
 
     private void runBody() {
-        var leadership = new Leadership(grant.token, grant.deadline, stopTime());
-        running = leadership;
-        thread = EventLoop.thread("tenure-" + spec.election(), () -> {
-            boolean began = leadership.enter();
-            Throwable thrown = began ? invokeBody(leadership) : null;
-            boolean finished = leadership.leave();
-            EventLoop.run(() -> onBodyReturned(began, finished, thrown));
-        });
+        running = new Leadership(grant.token, grant.deadline, stopTime());
+        var run = new BodyRun(ports, spec.election(), body, running, this::onBodyReturned);
+        thread = EventLoop.thread("tenure-" + spec.election(), run);
         thread.setContextClassLoader(loader);
         try {
             thread.start();
         } catch (OutOfMemoryError e) {
             EventLoop.run(() -> onBodyReturned(false, false, e));
-        }
-    }
-
-    private Throwable invokeBody(Leadership leadership) {
-        try {
-            body.run(leadership);
-            return null;
-        } catch (Throwable e) {
-            return e;
         }
     }
 
@@ -419,7 +412,7 @@ final class Candidacy implements Registration.Listener {
         } else if (!picker.mayRetry(cause) || cause.is("unsupported") && ++unsupported >= ports.size()) {
             finishWith(Outcome.STOPPED, cause);
         } else if (exhausted) {
-            finishWith(Outcome.STOPPED, Ports.allUnreachable(cause));
+            finishWith(Outcome.STOPPED, Ports.allUnreachable(picker.mainCause(cause)));
         }
     }
 

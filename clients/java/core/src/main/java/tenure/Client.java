@@ -103,7 +103,7 @@ public final class Client implements AutoCloseable {
             CompletableFuture<View> view,
             TenureException cause) {
         boolean mayRetry = picker.mayRetry(cause);
-        picker.failed(cause);
+        TenureException mainCause = picker.failed(cause);
         if (cause.is("no_election")) {
             view.complete(View.VACANT);
         } else if (!mayRetry) {
@@ -113,7 +113,7 @@ public final class Client implements AutoCloseable {
         } else if (anyResponded) {
             view.complete(View.UNKNOWN);
         } else {
-            view.completeExceptionally(Ports.allUnreachable(cause));
+            view.completeExceptionally(Ports.allUnreachable(mainCause));
         }
     }
 

@@ -8,14 +8,19 @@ public final class Leadership {
     private final long token;
     private final long stopMillis;
     private Deadline deadline;
+    /** The deadline of the tenure, which a renewal extends even after this leadership has expired. */
+    private Deadline tenureDeadline;
+
     private Thread thread;
     private boolean stopped;
+    private boolean stopSeen;
     private boolean handsOver;
     private volatile RunResult reported;
 
     Leadership(long token, Deadline deadline, long stopMillis) {
         this.token = token;
         this.deadline = deadline;
+        tenureDeadline = deadline;
         this.stopMillis = stopMillis;
     }
 
@@ -32,6 +37,14 @@ public final class Leadership {
      */
     public boolean check() {
         synchronized (lock) {
+            stopSeen |= !isActive();
+            return !stopped;
+        }
+    }
+
+    /** As {@link #check}, but does not count as the body having seen the stop. */
+    boolean isActive() {
+        synchronized (lock) {
             // After a pause the body may run before the timer does.
             if (deadline.left() <= stopMillis) {
                 stop();
@@ -43,7 +56,9 @@ public final class Leadership {
     /** How long no other candidate can lead. A body that was told to stop may use this time to clean up. */
     public Duration remaining() {
         synchronized (lock) {
-            return Duration.ofMillis(deadline.left());
+            long left = deadline.left();
+            stopSeen |= left <= stopMillis;
+            return Duration.ofMillis(left);
         }
     }
 
@@ -82,7 +97,7 @@ public final class Leadership {
     /** Makes the calling thread the body's. Returns whether the body may start. */
     boolean enter() {
         synchronized (lock) {
-            boolean allowed = check();
+            boolean allowed = isActive();
             thread = Thread.currentThread();
             return allowed;
         }
@@ -92,10 +107,19 @@ public final class Leadership {
     boolean leave() {
         synchronized (lock) {
             thread = null;
-            boolean finished = check();
+            // A body that has consumed its interrupt has seen the stop.
+            stopSeen |= stopped && !Thread.interrupted();
+            boolean finished = isActive();
             stopped = true;
             deadline = Deadline.past();
             return finished;
+        }
+    }
+
+    /** Whether the tenure has run out, and the body has not seen the stop. */
+    boolean isLostUnnoticed() {
+        synchronized (lock) {
+            return !stopSeen && tenureDeadline.left() == 0;
         }
     }
 
@@ -111,6 +135,7 @@ public final class Leadership {
     /** Moves the deadline, unless it has passed: an expired leadership is never revived. */
     void setDeadline(Deadline next) {
         synchronized (lock) {
+            tenureDeadline = next;
             if (deadline.left() > 0) {
                 deadline = next;
             } else {
@@ -120,7 +145,9 @@ public final class Leadership {
     }
 
     long millisUntilStop() {
-        return remaining().toMillis() - stopMillis;
+        synchronized (lock) {
+            return deadline.left() - stopMillis;
+        }
     }
 
     boolean handsOver() {

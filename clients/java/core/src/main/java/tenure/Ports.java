@@ -1,8 +1,10 @@
 package tenure;
 
 import java.lang.System.Logger.Level;
+import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
 
@@ -59,6 +61,9 @@ final class Ports {
     /** Goes through the ports in turn. */
     final class Picker {
         private final Set<Port> rejecting = new HashSet<>();
+        /** The latest error of each port that has given one since the last success. */
+        private final Map<Port, TenureException> errors = new HashMap<>();
+
         private boolean hasConnected;
         private int index;
         private int failures;
@@ -99,7 +104,19 @@ final class Ports {
             return mayRetry;
         }
 
+        /** Records the current port's error, and returns the one to report: that of a port that responded, if any. */
+        TenureException mainCause(TenureException last) {
+            errors.put(port(), last);
+            return last.isResponse()
+                    ? last
+                    : errors.values().stream()
+                            .filter(TenureException::isResponse)
+                            .findAny()
+                            .orElse(last);
+        }
+
         void responded() {
+            errors.clear();
             hasConnected = true;
             consecutiveErrors = 0;
             lastGood = index;
@@ -114,15 +131,18 @@ final class Ports {
             failures = 0;
         }
 
-        void failed(TenureException cause) {
+        /** Moves to the next port. Returns the {@link #mainCause}. */
+        TenureException failed(TenureException cause) {
+            TenureException mainCause = mainCause(cause);
             failures++;
             index = (index + 1) % all.size();
             if (cause.status() > 0 && cause.status() < 500) {
                 consecutiveErrors = 0;
             } else if (cause.retryable() && ++consecutiveErrors > all.size() && !outageLogged) {
                 outageLogged = true;
-                EventLoop.log(Level.WARNING, allUnreachable(cause).getMessage() + ". Retrying", null);
+                EventLoop.log(Level.WARNING, allUnreachable(mainCause).getMessage() + ". Retrying", null);
             }
+            return mainCause;
         }
     }
 

@@ -347,11 +347,11 @@ final class Registration {
 
     private void retry(Port.Request request, Ports.Picker picker, Deadline giveUp, CompletableFuture<Void> done) {
         picker.port().call(request, REQUEST_TIMEOUT, response -> done.complete(null), cause -> {
-            picker.failed(cause);
+            TenureException mainCause = picker.failed(cause);
             if (isDropped(cause)) {
                 done.complete(null);
             } else if (giveUp.left() == 0 && picker.triedAll()) {
-                EventLoop.log(Level.WARNING, describeFailure(request, cause), null);
+                EventLoop.log(Level.WARNING, describeFailure(request, mainCause), null);
                 done.complete(null);
             } else {
                 EventLoop.after(picker.backoffMillis(), () -> retry(request, picker, giveUp, done));

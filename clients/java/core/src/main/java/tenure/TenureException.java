@@ -67,6 +67,11 @@ public final class TenureException extends RuntimeException {
         return status;
     }
 
+    /** Whether a Tenure port has sent it. */
+    boolean isResponse() {
+        return status > 0 && !is("other");
+    }
+
     /** Whether one port's certificate, token or address is at fault, so that another may work. */
     boolean isAccessError() {
         return !retryable && ACCESS_ERRORS.contains(code);

@@ -21,6 +21,7 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import tenure.support.Events;
 import tenure.support.Node;
+import tenure.support.Warnings;
 
 /** Runs against both a real node and MemoryStore, which shows that they behave alike. */
 abstract class CampaignCases {
@@ -191,6 +192,22 @@ abstract class CampaignCases {
         leaderships.get(0).handOver();
         assertEquals(Outcome.STOPPED, tried.get());
         assertEquals(Outcome.FINISHED, waited.get());
+    }
+
+    @Test
+    void threadThatWaitsForItsOwnLockIsWarned() throws Exception {
+        String text = "already holds; locks are not reentrant (election " + election;
+        Client client = client();
+        var patient = client.campaign(election, Node.LONG.id("b").patience(Duration.ofMillis(50)));
+        try (var warnings = new Warnings()) {
+            client.campaign(election, Node.LONG.id("a")).tryLead(leadership -> {
+                client.campaign(election, Node.LONG.id("c")).tryLead(inner -> fail());
+                Events.inBackground(() -> patient.tryLead(inner -> fail())).get();
+                assertEquals(Outcome.SKIPPED, patient.tryLead(inner -> fail()));
+            });
+            Events.until("a warning", () -> warnings.count(text) > 0);
+            assertEquals(1, warnings.count(text));
+        }
     }
 
     @Test

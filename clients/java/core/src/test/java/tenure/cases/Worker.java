@@ -1,5 +1,7 @@
 package tenure.cases;
 
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
@@ -134,6 +136,12 @@ public final class Worker {
     private void body(Leadership leadership) throws InterruptedException {
         say("elected", leadership.token(), Instant.now());
         try {
+            if (flags.containsKey("--until-file")) {
+                while (!Files.exists(Path.of(flags.get("--until-file")))) {
+                    sleepRudely(50);
+                }
+                return;
+            }
             for (long step = 1; step <= number("--steps", Long.MAX_VALUE); step++) {
                 Instant before = Instant.now();
                 if (!leadership.check()) {

@@ -1,0 +1,67 @@
+package tenure;
+
+import java.lang.System.Logger.Level;
+
+/** One run of a body, on a thread of its own. */
+final class BodyRun implements Runnable {
+    /** Called on the {@link EventLoop}. A body has finished if it returned without having been told to stop. */
+    interface Listener {
+        void onBodyReturned(boolean began, boolean finished, Throwable thrown);
+    }
+
+    private static final ThreadLocal<BodyRun> CURRENT = new ThreadLocal<>();
+
+    private final Ports ports;
+    private final String election;
+    private final Body<?> body;
+    private final Leadership leadership;
+    private final Listener listener;
+
+    BodyRun(Ports ports, String election, Body<?> body, Leadership leadership, Listener listener) {
+        this.ports = ports;
+        this.election = election;
+        this.body = body;
+        this.leadership = leadership;
+        this.listener = listener;
+    }
+
+    /** Logs if the calling thread, which is about to wait for this election, runs a body that holds it. */
+    static void warnIfNested(Ports ports, String election) {
+        BodyRun outer = CURRENT.get();
+        if (outer != null && outer.ports == ports && outer.election.equals(election)) {
+            String text = "this thread is waiting for a lock that it already holds; locks are not reentrant";
+            EventLoop.log(Level.WARNING, text + " (election " + election + ")", null);
+        }
+    }
+
+    @Override
+    public void run() {
+        CURRENT.set(this);
+        boolean began = leadership.enter();
+        Throwable thrown = began ? invokeBody() : null;
+        boolean finished = leadership.leave();
+        try {
+            if (began && !finished && leadership.isLostUnnoticed()) {
+                warnOfLoss();
+            }
+        } finally {
+            EventLoop.run(() -> listener.onBodyReturned(began, finished, thrown));
+        }
+    }
+
+    private Throwable invokeBody() {
+        try {
+            body.run(leadership);
+            return null;
+        } catch (Throwable e) {
+            return e;
+        }
+    }
+
+    /** Logs on this thread: a program that exits after its call would not wait for the log's thread. */
+    private void warnOfLoss() {
+        String text = "lock was lost before the work ended; another process may have held it meanwhile (election "
+                + election + ", token " + Long.toUnsignedString(leadership.token()) + ")";
+        System.getLogger("tenure").log(Level.WARNING, text);
+    }
+}
