@@ -6,7 +6,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from fixture import LONG, SHORT, STEADY, Fixture, case
+from fixture import ELECTION, LONG, SHORT, STEADY, Fixture, case
 from processes import TIMEOUT, expect, expect_safe, pause, until
 from scripted import TOKEN, Request, Scripted, in_sequence
 
@@ -305,3 +305,78 @@ def no_lease_without_a_worker(fixture: Fixture) -> None:
     until("a resumes", lambda: "resume" in port.queries("PUT")[-1])
     until("a drops its key", lambda: any("resume" not in q for q in port.queries("PUT")[1:]))
     expect(a.errors(), "a did not log why")
+
+
+LOST_LOCK = "lock was lost before the work ended; another process may have held it meanwhile"
+
+
+def lost_lock_warnings(fixture: Fixture, event: str, *flags: object) -> list[str]:
+    """Sends `event` to a running body, and creates the file `done` once any lease has run out."""
+    port, may_send = Scripted(fixture, STEADY), threading.Event()
+
+    def elect(put: Request) -> None:
+        put.elect(ends=may_send.is_set)
+        put.send_event(event, token=TOKEN, reason="evicted")
+        while not port.count("DELETE") and put.is_connected():
+            pass
+
+    port.on_put = in_sequence(elect, outage)
+    a = fixture.worker("a", port.url, *flags, ttl=STEADY)
+    a.wait_for("elected")
+    if event == "lost":
+        port.on_check = Request.deny
+    may_send.set()
+    pause(STEADY)
+    (fixture.home / "done").touch()
+    until("a releases", lambda: port.count("DELETE") or a.code() is not None)
+    a.terminate()
+    a.wait_exit()
+    return [line for line in a.errors().splitlines() if LOST_LOCK in line]
+
+
+def warns_once(fixture: Fixture, *flags: str) -> None:
+    warnings = lost_lock_warnings(fixture, "lost", "--until-file", fixture.home / "done", *flags)
+    expect(len(warnings) == 1, f"a logged {len(warnings)} warnings")
+    expect(ELECTION in warnings[0], "the warning does not name the election")
+
+
+@case(26, "a lock that was lost unnoticed is logged")
+def lost_lock(fixture: Fixture) -> None:
+    warns_once(fixture, "--try")
+
+
+@case(26, "a service that returns after an unnoticed loss is logged")
+def lost_service(fixture: Fixture) -> None:
+    warns_once(fixture)
+
+
+@case(26, "a loss that the body has seen is no lost lock")
+def seen_loss(fixture: Fixture) -> None:
+    expect(not lost_lock_warnings(fixture, "lost", "--try"), "a logged a warning")
+
+
+@case(26, "an unnoticed handover is no lost lock")
+def unnoticed_handover(fixture: Fixture) -> None:
+    flags = ("--try", "--until-file", fixture.home / "done")
+    expect(not lost_lock_warnings(fixture, "hand_over", *flags), "a logged a warning")
+
+
+def one_port_responds(fixture: Fixture) -> str:
+    port = Scripted(fixture, SHORT)
+    port.on_put = lambda r: r.send_problem(503, "no_quorum", "two nodes are down")
+    return f"127.0.0.1:{fixture.reserve()},{port.url},127.0.0.1:{fixture.reserve()}"
+
+
+@case(27, "a campaign logs the error of the port that responded")
+def logged_cause(fixture: Fixture) -> None:
+    a = fixture.worker("a", one_port_responds(fixture), ttl=SHORT)
+    until("a logs the outage", lambda: "retrying" in a.errors().lower())
+    expect("two nodes are down" in a.errors(), "a blames a port that did not respond")
+
+
+@case(27, "a single attempt fails with the error of the port that responded")
+def raised_cause(fixture: Fixture) -> None:
+    a = fixture.worker("a", one_port_responds(fixture), "--try", ttl=SHORT)
+    a.wait_exit(1)
+    error = a.errors().splitlines()[-1]
+    expect("two nodes are down" in error, "a blames a port that did not respond")
