@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tenure_core::{
     Token, WallTime,
-    ledger::{Outage, PastTenure},
-    work::EndCause,
+    ledger::{EndReason, Outage, PastTenure},
+    work::{EndCause, Work},
 };
 use tenure_quorum::wire::ElectionDetail;
 
@@ -39,7 +39,12 @@ impl Ending<'_> {
     #[must_use]
     pub fn describe(&self) -> String {
         let reason = self.tenure.reason.as_str();
-        self.cause.map_or_else(|| reason.to_owned(), |cause| format!("{reason} ({cause})"))
+        match self.cause {
+            None => reason.to_owned(),
+            // It was the agent that resigned, which would be taken for a deploy.
+            Some(cause @ EndCause::Vanished) => cause.to_string(),
+            Some(cause) => format!("{reason} ({cause})"),
+        }
     }
 }
 
@@ -56,8 +61,7 @@ pub fn endings(detail: &ElectionDetail) -> Vec<Ending<'_>> {
             _ => tenure.ended,
         };
         let last_alive_at = last_alive_at.clamp(tenure.started, tenure.ended.max(tenure.started));
-        let recorded =
-            detail.line.work.as_ref().and_then(|work| work.downtime.cause_of(tenure.token));
+        let recorded = detail.line.work.as_ref().and_then(|work| recorded_cause(work, tenure));
         let is_within = |outage: &&Outage| (tenure.started..tenure.ended).contains(&outage.since);
         let last_outage = detail.outages.iter().rfind(is_within);
         // A cluster below version 6 records no causes. Without a successor, only the record tells.
@@ -75,6 +79,13 @@ pub fn endings(detail: &ElectionDetail) -> Vec<Ending<'_>> {
         Ending { tenure, led_until, unknown, cause, next }
     });
     endings.collect()
+}
+
+/// The ledger records no cause when a node resigns for a program that has vanished. So on a quorum, that is known
+/// only while it is among the latest failures.
+fn recorded_cause(work: &Work, tenure: &PastTenure) -> Option<EndCause> {
+    let has_vanished = tenure.reason == EndReason::Resigned && work.has_vanished(tenure.token);
+    work.downtime.cause_of(tenure.token).or(has_vanished.then_some(EndCause::Vanished))
 }
 
 /// The cause and the length of the gap before this tenure, if a fault caused it. A job or a lock

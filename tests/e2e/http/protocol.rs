@@ -30,7 +30,7 @@ const PATH: &str = "/v1/elections/jobs/candidates";
 const LONG_LEASE: &str = "checks=true&ttl_ms=600000";
 
 /// The capabilities that a port has with every store.
-const CAPABILITIES: [&str; 14] = [
+const CAPABILITIES: [&str; 15] = [
     "candidates",
     "pid",
     "hang_ms",
@@ -45,6 +45,7 @@ const CAPABILITIES: [&str; 14] = [
     "service",
     "crashed",
     "lock",
+    "died",
 ];
 
 /// A candidate whose connection belongs to this process.

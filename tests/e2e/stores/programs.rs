@@ -102,7 +102,7 @@ fn assert_port_records_services(url: &str, dir: &Path) {
 /// Regression: the agent resigned for a killed program, so its service stayed healthy.
 fn assert_only_killed_programs_are_failures(url: &str, web: &HttpClient) {
     let path = "/v1/elections/web/candidates/a";
-    for end in ["release", "eviction", "kill"] {
+    for end in ["release", "eviction", "kill", "uncaught error"] {
         let stream = web.send(&format!("PUT {path}?service=true&ttl_ms=4000"), "", "");
         let lines = BufReader::new(stream).lines().map(Result::unwrap);
         let mut events = lines.filter_map(|line| serde_json::from_str::<Value>(&line).ok());
@@ -110,6 +110,11 @@ fn assert_only_killed_programs_are_failures(url: &str, web: &HttpClient) {
         wait_until("a running service", || work(url, "web")["state"] == "running");
         match end {
             "release" => _ = web.request(&format!("DELETE {path}?token={token}"), "", "").ok(),
+            "uncaught error" => {
+                let release = format!("DELETE {path}?token={token}&died=true");
+                assert_eq!(web.request(&format!("{release}&result=ok"), "", "").status, 400);
+                web.request(&release, "", "").ok();
+            }
             "eviction" => {
                 web.post("/v1/elections/web/evict", "{}").ok();
                 events.find(|event| event["event"] == "lost").unwrap();
@@ -123,7 +128,14 @@ fn assert_only_killed_programs_are_failures(url: &str, web: &HttpClient) {
             wait_until("a running service", || work(url, "web")["state"] == "running");
             failure = work(url, "web")["last_failure"].take();
         });
-        assert_eq!(failure["reason"].as_str(), (end == "kill").then_some("vanished"), "{end}");
+        let has_died = matches!(end, "kill" | "uncaught error");
+        assert_eq!(failure["reason"].as_str(), has_died.then_some("vanished"), "{end}");
+        // Regression: the history said "resigned", as after a deploy.
+        let history = tenure("history web").url(url).ok().out;
+        let line = history
+            .lines()
+            .find(|line| line.split(' ').any(|it| it.parse().ok() == token.as_u64()));
+        assert_eq!(line.unwrap().ends_with("  vanished"), has_died, "{end}: {history}");
     }
 }
 

@@ -40,13 +40,15 @@ pub enum EndCause {
     PromoteFailed,
     /// The leader of a service was lost, and no instance was ready to follow.
     NoStandby,
+    /// The leader's program died or disconnected, and its agent resigned for it.
+    Vanished = 7,
     /// A cause from a later version.
     #[serde(other)]
-    Unknown,
+    Unknown = 6,
 }
 
 impl EndCause {
-    /// All causes that this version records.
+    /// All causes for which the ledger sums up downtime.
     pub const ALL: [Self; 6] = [
         Self::QuorumOutage,
         Self::CrashLoop,
@@ -66,6 +68,7 @@ impl EndCause {
             Self::CheckFailed => "check_failed",
             Self::PromoteFailed => "promote_failed",
             Self::NoStandby => "no_standby",
+            Self::Vanished => "vanished",
             Self::Unknown => "unknown",
         }
     }
@@ -136,6 +139,14 @@ impl Work {
         if is_new && status.state == ServiceState::Restarting && (has_worked || is_first) {
             self.downtime.worked_until = Some((status.token, now));
         }
+    }
+
+    /// Whether the leader with this token is among the latest failures, as one that vanished.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_vanished(&self, token: Token) -> bool {
+        let failures = self.failures.as_slice();
+        failures.iter().any(|it| it.token == token && it.reason == FailureReason::Vanished)
     }
 
     /// The failure for which the leader with this token gives up its tenure. Valid only at the end

@@ -86,7 +86,9 @@ impl Work {
         // A successor's status may have replaced this one already.
         let own = Self { service, failures: self.failures.clone(), ..Self::default() };
         let known = &mut self.tenures[index];
-        known.cause = own.failure_at_end(token).or(known.cause.filter(|_| own.service.is_none()));
+        let vanished = own.has_vanished(token).then_some(EndCause::Vanished);
+        let earlier = known.cause.filter(|_| own.service.is_none());
+        known.cause = own.failure_at_end(token).or(earlier).or(vanished);
         // A series of vanished leaders can be longer than this list.
         for dropped in self.tenures.drain(..self.tenures.len().saturating_sub(MAX_PAST_TENURES + 1))
         {

@@ -28,7 +28,7 @@ pub(super) fn capabilities(state: &ServerState) -> Value {
     if state.store.ensure_candidates_supported().is_ok() {
         features.extend(["candidates", "pid", "hang_ms", "wait_ms", "slot"]);
         features.extend(["grant", "port", "timeout_ms", "result", "slot_since", "jobs", "service"]);
-        features.extend(["crashed", "lock"]);
+        features.extend(["crashed", "lock", "died"]);
     }
     if state.store.is_quorum() {
         features.extend(["resume", "late_result", "release"]);
@@ -70,11 +70,18 @@ pub(super) async fn release(
 ) -> Result<Value, Problem> {
     port_id::ensure_addressed_here(target)?;
     let key = CandidateKey::parse(election, id)?;
-    target
-        .allow_only(&[&["token", "port", "resume", "create_job"], &RUN_PARAMETERS[..]].concat())?;
+    let own_parameters = ["token", "port", "resume", "create_job", "died"];
+    target.allow_only(&[&own_parameters, &RUN_PARAMETERS[..]].concat())?;
     let token = target.value("token")?.map(Token::new);
     let (result, options) = (read_result(target, &key.election)?, JobOptions::parse(target)?);
+    let is_dying = target.flag("died")?;
+    if is_dying && (result.is_some() || target.text("resume").is_some()) {
+        let reason = "a death has no result, and only the port that has the candidate records it";
+        let hint = "send died=true without result and resume";
+        return Err(Problem::bad_request("request refused", reason, hint));
+    }
     match target.value::<Ticket>("resume")? {
+        None if is_dying => state.candidates.registry.find(&key)?.release_dying(token)?,
         None => state.candidates.registry.find(&key)?.release(token, result)?,
         Some(ticket) if token != Some(ticket.token) => {
             let hint = "send the token and the key of one check";

@@ -134,8 +134,13 @@ pub(super) async fn wait_for_work_to_end(
     let next_step = choose_next_step(reason, has_stopped, has_ticket, has_crashed);
     if next_step == NextStep::Abandon {
         let CandidateKey { election, id } = &candidate.request.key;
-        let is_frozen = reason == EndReason::Exit(ClientExit::ChecksStopped);
-        let cause = if is_frozen { "froze or is unreachable" } else { "disconnected" };
+        let cause = match reason {
+            EndReason::Lost(_) => "lost its lease at this port",
+            EndReason::Exit(ClientExit::ChecksStopped) => "froze or is unreachable",
+            EndReason::Exit(ClientExit::Crashed) => "reported a crash",
+            EndReason::Exit(ClientExit::Reconnected) => "opened a new connection",
+            EndReason::Exit(_) => "disconnected",
+        };
         tracing::info!(%election, %id, "leader {cause}; its lease expires unless it resumes on another port");
     } else {
         registration.update(|status| (status.phase, status.ticket) = (Phase::Waiting, None));

@@ -45,6 +45,8 @@ pub(super) struct Flags {
     pub(super) is_elected_or_queued: bool,
     /// The client has released, or a shutdown has done that for a waiting one.
     pub(super) is_released: bool,
+    /// The client has released only because an uncaught error ends its process.
+    pub(super) is_dying: bool,
     /// The client is about to exit after an uncaught error. Its work may still be running.
     pub(super) has_crashed: bool,
     /// The client has resumed this tenure on a new connection to this port.
@@ -159,13 +161,27 @@ impl Registration {
         token: Option<Token>,
         result: Option<ReportedResult>,
     ) -> Result<(), CandidateError> {
+        self.release_with(token, |status| status.result = result)
+    }
+
+    /// Like [`Self::release`], but a service records it as the death of its leader.
+    pub(crate) fn release_dying(&self, token: Option<Token>) -> Result<(), CandidateError> {
+        self.release_with(token, |status| status.flags.is_dying = true)
+    }
+
+    fn release_with(
+        &self,
+        token: Option<Token>,
+        note: impl FnOnce(&mut Status),
+    ) -> Result<(), CandidateError> {
         self.update(|status| {
             // While a tenure is being resumed or abandoned, only its ticket has the token.
             let held = status.lead().map(Lead::token).or(status.ticket.map(|ticket| ticket.token));
             if held != token {
                 return Err(CandidateError::TokenChanged(self.key.clone(), held));
             }
-            (status.flags.is_released, status.result) = (true, result);
+            status.flags.is_released = true;
+            note(status);
             Ok(())
         })
     }

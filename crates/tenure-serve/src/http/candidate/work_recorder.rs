@@ -8,8 +8,9 @@
 //! | a service | it vanishes without that report | its leader has vanished, unless the lease was lost or abandoned |
 //! | a service | in any other way, including by missing checks | nothing |
 //!
-//! A client *vanishes* if it dies, disconnects or lingers after a crash, without a release and without an
-//! operator's request to stop. One that only stops checking does not count: it may be healthy, and just be slow.
+//! A client *vanishes* if it dies, disconnects or lingers after a crash without a release, or releases with
+//! `died=true`. It does not if an operator had asked it to stop. One that only stops checking does not count
+//! either: it may be healthy, and just be slow.
 
 use std::time::Duration;
 
@@ -95,7 +96,7 @@ impl<'a> WorkRecorder<'a> {
 
 fn has_vanished(candidate: &Candidate, end: TenureEnd) -> bool {
     use ClientExit::{Crashed, Died, Disconnected};
-    matches!(end.reason, EndReason::Exit(Died | Disconnected | Crashed))
-        && !end.by_operator
-        && !candidate.registration().flags().is_released
+    let flags = candidate.registration().flags();
+    let is_gone = matches!(end.reason, EndReason::Exit(Died | Disconnected | Crashed));
+    (flags.is_dying || (is_gone && !flags.is_released)) && !end.by_operator
 }

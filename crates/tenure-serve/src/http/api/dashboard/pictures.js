@@ -125,7 +125,10 @@ function totalLength(tenures, begin = 0) {
 }
 
 /** Why a tenure ended, in the words of `tenure history`. @param {PastTenure} tenure */
-export const ending = ({ reason, cause }) => (cause ? `${reason} (${cause.replaceAll('_', ' ')})` : reason);
+export const ending = ({ reason, cause }) => {
+  if (cause === 'vanished') return cause; // It was the agent that resigned, which would be taken for a deploy.
+  return cause ? `${reason} (${cause.replaceAll('_', ' ')})` : reason;
+};
 
 /** How long a past tenure lasted. An external store does not know when a leader died. @param {PastTenure} tenure */
 export function lengthOf({ started, ended, led_until: ledUntil, unknown_ms: unknown }) {
