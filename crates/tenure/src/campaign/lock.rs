@@ -34,7 +34,8 @@ impl Candidate {
     /// ```
     ///
     /// The wait includes the requests to the store, so allow a second even for a free lock. During an outage,
-    /// the release can take 5 s more. The lock is not reentrant.
+    /// the release can take 5 s more. The lock is not reentrant: a call from its own work logs a warning, and
+    /// then waits like any other.
     ///
     /// # Errors
     /// [`Error::LockTimeout`] after `max_wait`. [`Error::Lost`] if the lease is lost: the work is then
@@ -49,6 +50,12 @@ impl Candidate {
         W: Future<Output = Result<T, E>>,
         E: From<Error>,
     {
+        if Lead::is_held_by_caller(&self.elector, &self.election) {
+            tracing::warn!(
+                election = self.election,
+                "this task is waiting for a lock that it already holds; locks are not reentrant"
+            );
+        }
         let acquire = async {
             let turn = self.elector.lock_queues.wait_for_turn(&self.election).await;
             let mut campaign = self.clone().queueing(Queueing::Join).start()?;

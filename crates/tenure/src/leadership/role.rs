@@ -5,7 +5,7 @@ use std::{pin::Pin, sync::Arc};
 use tokio::task::futures::TaskLocalFuture;
 
 use super::Lead;
-use crate::tenure::Tenure;
+use crate::{Elector, tenure::Tenure};
 
 tokio::task_local! {
     /// The handles of the work that is running on this thread: several if it has taken a lock.
@@ -36,6 +36,14 @@ impl Role {
 impl Lead {
     pub(crate) fn with_role(&self, role: Role) -> Self {
         Self { role, ..self.clone() }
+    }
+
+    /// Whether the caller runs inside work that holds this election through this elector.
+    pub(crate) fn is_held_by_caller(elector: &Elector, election: &str) -> bool {
+        let is_held = |it: &Self| {
+            Arc::ptr_eq(&it.shared, elector.shared()) && it.election().as_str() == election
+        };
+        CURRENT_WORK.try_with(|handles| handles.iter().any(is_held)).unwrap_or(false)
     }
 
     /// Runs the work to which this handle belongs: see [`Role::of_caller`].

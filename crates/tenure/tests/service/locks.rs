@@ -14,7 +14,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{HOUR, become_leader, elector, with_timeout};
+use super::{HOUR, become_leader, elector, log::Log, with_timeout};
 
 const STEP: Duration = Duration::from_millis(10);
 
@@ -79,4 +79,18 @@ async fn max_wait_limits_the_wait_and_not_the_work() {
         matches!(results, (Ok(()), Err(Error::LockTimeout(_)), Err(Error::LockTimeout(_)))),
         "{results:?}"
     );
+}
+
+#[tokio::test]
+async fn only_a_call_from_the_same_lock_is_warned_about_nesting() {
+    let (elector, (log, _guard)) = (elector("nested").await, Log::capture());
+    let lock =
+        |name, max_wait| elector.candidate(name, "a").lock(max_wait, |_| ready(Ok::<_, Error>(())));
+    let outer = elector.candidate("e", "a").lock(HOUR, |_| async {
+        lock("other", HOUR).await?;
+        lock("e", STEP).await
+    });
+    let (nested, sibling) = with_timeout(async { tokio::join!(outer, lock("e", HOUR)) }).await;
+    assert!(matches!(nested, Err(Error::LockTimeout(_))) && sibling.is_ok());
+    assert_eq!(log.count(&["WARN", "not reentrant"]), 1);
 }
