@@ -12,6 +12,7 @@
 -- transaction ends nobody is admitted with a newer token, so it cannot be overtaken either.
 -- So without the timeout, a leader that froze in its transaction would block its successor.
 -- Call it as soon as you are elected: from then on nothing of a former leader comes through.
+-- Commit that call before you read: at REPEATABLE READ, its transaction misses a write that it waited for.
 --
 -- Or let the table refuse every change without a current token, whatever makes it:
 --
