@@ -4,6 +4,7 @@ import dataclasses
 import math
 from collections.abc import Iterator, Mapping
 
+from observers import Delays
 from scenarios import Recovery
 from turns import Figures
 
@@ -15,6 +16,8 @@ CONTENDERS = 8
 MAX_SPREAD = 2
 MAX_WAIT = 1.0
 MAX_STALL = 5.0
+# Where the store sends notifications.
+MAX_OBSERVER_DELAY = 0.1
 # Python's rate as a share of the peer's.
 AIMS = {"postgres": 0.7, "pgbouncer": 0.4, "redis": 0.8}
 # Without a tolerance, an unchanged figure would miss "no worse" in every other run.
@@ -82,3 +85,11 @@ def for_lone(store: str, medians: Mapping[tuple[str, str], float]) -> Iterator[G
         if version == CURRENT and (baseline := medians.get((kind, BASELINE))):
             claim = f"{store}, lone {kind}: time / the baseline's"
             yield at_most(claim, median / baseline, 1 + TOLERANCE)
+
+
+def for_observer(store: str, delays: Mapping[str, Delays]) -> Iterator[Goal]:
+    claim, median = f"{store}, observer: median delay in s", delays[CURRENT].median
+    if store != "pgbouncer":
+        yield at_most(claim, median, MAX_OBSERVER_DELAY)
+    elif baseline := delays.get(BASELINE):
+        yield at_most(claim, median, baseline.median)

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import goals
 import scenarios
+from observers import measure_delays
 from options import Options, parse
 from processes import BenchError
 from report import Report
@@ -83,6 +84,11 @@ def measure(store: Store, programs: Sequence[Program], options: Options, report:
         medians = {(caller.kind, caller.version): median for caller, median in times.items()}
         report.add_lone(store.name, medians)
         report.goals += goals.for_lone(store.name, medians)
+    if "observer" in options.scenarios:
+        log_progress(f"{store.name}: an observer")
+        delays = {program.name: measure_delays(store, program) for program in programs}
+        report.add_observer(store.name, delays)
+        report.goals += goals.for_observer(store.name, delays)
 
 
 def main() -> None:

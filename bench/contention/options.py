@@ -8,7 +8,7 @@ from pathlib import Path
 from contenders import KINDS
 from servers import STORES
 
-SCENARIOS = ["turns", "killed", "lone"]
+SCENARIOS = ["turns", "killed", "lone", "observer"]
 
 DESCRIPTION = """\
 Measures a contended lock beside an earlier release, and beside the lock that a user would pick
@@ -18,6 +18,7 @@ scenarios:
   turns      each contender takes the lock, holds it for 10 ms, and asks again at once
   killed     waiting commands are killed beside four Python contenders; a gap of 1 s is a stall
   lone       the time to take and release a lock that nobody else wants
+  observer   the delay with which an event stream at another agent names each new leader
 
 kinds of caller:
   command    tenure lock

@@ -4,6 +4,7 @@ import os
 from collections.abc import Mapping, Sequence
 
 from goals import PEER, Goal, ratio
+from observers import Delays
 from scenarios import Recovery
 from turns import Figures
 
@@ -16,6 +17,7 @@ KILLED_HEAD = [
     "longest wait after s",
 ]
 LONE_HEAD = ["store", "caller", "version", "lone lock, median ms"]
+OBSERVER_HEAD = ["store", "version", "observer's delay, median ms", "longest ms"]
 
 
 class Report:
@@ -24,6 +26,7 @@ class Report:
         self._turns = [TURNS_HEAD]
         self._killed = [KILLED_HEAD]
         self._lone = [LONE_HEAD]
+        self._observer = [OBSERVER_HEAD]
 
     def add_turns(self, store: str, count: int, cells: Mapping[tuple[str, str], Figures]) -> None:
         peer = cells.get(PEER)
@@ -55,8 +58,13 @@ class Report:
         for (kind, version), median in medians.items():
             self._lone.append([store, kind, version, f"{median * 1000:.2f}"])
 
+    def add_observer(self, store: str, delays: Mapping[str, Delays]) -> None:
+        for version, it in delays.items():
+            times = [f"{seconds * 1000:.1f}" for seconds in (it.median, it.longest)]
+            self._observer.append([store, version, *times])
+
     def tables(self) -> str:
-        tables = [self._turns, self._killed, self._lone]
+        tables = [self._turns, self._killed, self._lone, self._observer]
         return "".join(f"{_table(rows)}\n\n" for rows in tables if len(rows) > 1)
 
     def verdicts(self) -> str:

@@ -135,6 +135,7 @@ pub(crate) struct Statements {
     pub(crate) read_one: String,
     pub(crate) read_many: String,
     pub(crate) list: String,
+    pub(crate) list_page: String,
     pub(crate) survey: String,
     pub(crate) survey_page: String,
     pub(crate) sweep: String,
@@ -245,6 +246,7 @@ impl Statements {
             // A batch is planned for its size each time.
             read_many: substitute(&without_queue(look)),
             list: substitute(include_str!("../sql/list.sql")),
+            list_page: substitute(include_str!("../sql/list_page.sql")),
             survey: survey.replace("{cursor}", "NULL::text").replace("{page}", ""),
             survey_page: survey
                 .replace("{cursor}", "max(election) || ' '")

@@ -119,6 +119,13 @@ impl Elector {
         }
     }
 
+    /// For Tenure's agent: reads each observed election of an external store at least this often from now on.
+    #[doc(hidden)]
+    pub fn limit_poll_interval(&self, max: Duration) {
+        // A closed elector polls nothing.
+        let _ = self.send_command(WorkerCommand::LimitPollInterval(max));
+    }
+
     /// Duplicates the descriptor of the file lock with which this process holds an election. With
     /// `file://` the lock lives as long as any copy is open, so a child process that inherits one
     /// blocks the next leader until it exits. Returns `None` for other stores, or if this process

@@ -264,6 +264,7 @@ impl LeaseWorker {
             }
             WorkerCommand::Unobserve { election } => self.unfollow(&election),
             WorkerCommand::SetTtl(ttl) => self.contender.set_ttl(ttl),
+            WorkerCommand::LimitPollInterval(max) => self.connection.limit_poll_interval(max),
             WorkerCommand::TakeSlot { slot, reply } => self.connection.take_slot(slot, reply),
             WorkerCommand::Publish { setting, reply } => self.connection.publish(setting, reply),
             WorkerCommand::Report { tenure, report, reply } => {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tenure_core::{
     ElectionName, Observation,
-    backend::{Backend, Slot, Survey},
+    backend::{Backend, Slot, StoreError, Survey},
 };
 
 use crate::{
@@ -87,6 +87,32 @@ impl Elector {
             Err(Error::Work(error)) => Err(Error::List(error)),
             Err(error) => Err(error),
         }
+    }
+
+    /// Reads an election from an external store. [`Elector::leader`] does not while this elector observes it.
+    #[doc(hidden)]
+    pub async fn read_leader(&self, election: ElectionName) -> Result<Observation, Error> {
+        let read = self.with_backend(|it| async move { read_views(&*it, vec![election]).await });
+        let why = || "the store's response is empty".into();
+        let (_, observation) =
+            read.await?.pop().ok_or_else(|| Error::Work(StoreError::Unavailable { why: why() }))?;
+        Ok(observation)
+    }
+
+    /// The first `limit` elections after `after`, to complete a [`Elector::survey`] that has omitted some.
+    #[doc(hidden)]
+    pub async fn elections_after(
+        &self,
+        prefix: &str,
+        after: Option<ElectionName>,
+        limit: usize,
+    ) -> Result<Vec<(ElectionName, Observation)>, Error> {
+        let prefix = prefix.to_owned();
+        self.with_backend(|backend| async move {
+            let Some(upkeep) = backend.upkeep() else { return Ok(Vec::new()) };
+            read_views(&*backend, upkeep.names_after(prefix, after, limit).await?).await
+        })
+        .await
     }
 }
 

@@ -1,5 +1,6 @@
 //! Many leaders and locks at one agent: what they cost, and that none takes another's lease.
 
+mod observers;
 mod slots;
 mod waiters;
 
@@ -287,7 +288,10 @@ fn late_grant_of_an_abandoned_attempt_is_not_reported_as_busy() {
 #[test]
 fn hung_database_costs_the_pooler_one_client_for_each_timeout() {
     let server = Postgres::start(&[]).unwrap();
-    let pooler = pooler(&server);
+    // Once a login has timed out, after 15 s by default, PgBouncer refuses clients at once. They then retry more
+    // often, but keep no connection.
+    let settings = ["pool_mode = transaction", "server_connect_timeout = 600"];
+    let pooler = PgBouncer::start(&server, &settings).unwrap();
     let proxy = Proxy::start(pooler.port()).unwrap();
     let agent = Agent::start(&proxy.url(&pooler.url(), pooler.port()));
     let _running = leaders(&agent.web, "tenant", 8);

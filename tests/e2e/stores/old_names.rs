@@ -22,6 +22,17 @@ fn names(url: &str) -> Vec<String> {
     list.as_array().unwrap().iter().map(|it| it["election"].as_str().unwrap().to_owned()).collect()
 }
 
+fn paged_names(web: &HttpClient, query: &str) -> Vec<String> {
+    let (mut names, mut after) = (Vec::new(), Some(String::new()));
+    while let Some(cursor) = after {
+        let page = web.get(&format!("/v1/elections?{query}&after={cursor}")).ok();
+        let entries = page["elections"].as_array().unwrap().iter();
+        names.extend(entries.map(|it| it["election"].as_str().unwrap().to_owned()));
+        after = page["after"].as_str().map(str::to_owned);
+    }
+    names
+}
+
 fn forget(url: &str, flags: &str) -> u64 {
     tenure(&format!("forget --json --unused-for {flags}")).url(url).ok().json()["removed"]
         .as_u64()
@@ -72,6 +83,10 @@ fn assert_only_old_locks_go(url: &str, add_month: impl FnOnce()) {
     let (_agent, web) = start_agent(url, dir.path());
     let vacant = format!("\"vacant\"}} {}", kept.len() - 1 + COUNT as usize);
     wait_until("the count", || web.get("/metrics").text.contains(&vacant));
+    assert_eq!(paged_names(&web, "limit=1000"), names(url));
+    let with_prefix =
+        Vec::from_iter(names(url).into_iter().filter(|it| it.starts_with("order/11")));
+    assert_eq!(paged_names(&web, "limit=7&prefix=order/11"), with_prefix);
 
     next_token(url, "order/7");
     assert_eq!(forget(url, "31d"), 0);

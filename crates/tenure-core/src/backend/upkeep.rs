@@ -21,6 +21,14 @@ pub trait Upkeep: Send + Sync {
     /// that are held, and the seats and counts of partitions.
     fn survey(&self, prefix: String, limit: usize) -> StoreFuture<'_, Survey>;
 
+    /// The first `limit` names with this prefix that sort after `after`.
+    fn names_after(
+        &self,
+        prefix: String,
+        after: Option<ElectionName>,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<ElectionName>>;
+
     /// Removes one page of the vacant names with this prefix that were last acquired `age` ago or
     /// earlier. It keeps those with a standby, pause, slot or record, and partitions. Later tokens
     /// exceed all removed ones. The first `cursor` is `None`.

@@ -104,6 +104,22 @@ impl Upkeep for StoreState {
         })
     }
 
+    fn names_after(
+        &self,
+        prefix: String,
+        after: Option<ElectionName>,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<ElectionName>> {
+        Box::pin(async move {
+            let (after, limit) =
+                (after.as_ref().map_or("", ElectionName::as_str), i64::try_from(limit).ok());
+            let params: &[SqlParam<'_>] =
+                &[(&prefix, Type::TEXT), (&after, Type::TEXT), (&limit, Type::INT8)];
+            let rows = self.client.query(&self.sql.list_page, params).await?;
+            Ok(parse_names(rows.iter().map(|row| row.get("election"))))
+        })
+    }
+
     fn sweep(
         &self,
         prefix: String,

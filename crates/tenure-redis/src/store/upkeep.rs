@@ -155,6 +155,24 @@ impl Upkeep for RedisStore {
         })
     }
 
+    fn names_after(
+        &self,
+        prefix: String,
+        after: Option<ElectionName>,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<ElectionName>> {
+        Box::pin(async move {
+            let mut names = BTreeSet::new();
+            let visit = |name| {
+                if Some(&name) > after.as_ref() && names.insert(name) && names.len() > limit {
+                    names.pop_last();
+                }
+            };
+            self.scan_with(keys::RECORD, &prefix, visit).await?;
+            Ok(names.into_iter().collect())
+        })
+    }
+
     fn sweep(
         &self,
         prefix: String,

@@ -40,6 +40,23 @@ pub async fn overview(elector: &Elector, prefix: &str) -> Result<Overview, Error
     Ok(Overview { omitted: total.saturating_sub(list.len()), list })
 }
 
+/// An [`overview`], and the first `limit` elections after `after` even if they are idle.
+///
+/// The overview is needed whole, because the verdict on a partition depends on names outside the page.
+pub(crate) async fn page(
+    elector: &Elector,
+    prefix: &str,
+    after: Option<ElectionName>,
+    limit: usize,
+) -> Result<Vec<Assessment>, Error> {
+    let (mut views, total) = elector.survey(prefix, MAX_LISTED).await?;
+    let is_complete = views.len() >= total;
+    if !is_complete {
+        views.extend(elector.elections_after(prefix, after, limit).await?);
+    }
+    add_records(elector, prefix, views, is_complete).await
+}
+
 /// Every election with this prefix that has a lease or a record, ungrouped.
 pub async fn list(elector: &Elector, prefix: &str) -> Result<Vec<Assessment>, Error> {
     add_records(elector, prefix, elector.elections(prefix).await?, true).await

@@ -69,6 +69,7 @@ pub(crate) enum WorkerCommand {
     /// Changes the TTL bounds. Requires a quorum.
     #[cfg_attr(not(has = "client"), allow(dead_code))]
     SetTtl(TtlRange),
+    LimitPollInterval(Duration),
     Observe {
         election: ElectionName,
         reply: oneshot::Sender<watch::Receiver<Option<Observation>>>,

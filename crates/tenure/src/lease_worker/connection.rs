@@ -94,6 +94,14 @@ impl Connection {
         }
     }
 
+    pub(super) fn limit_poll_interval(&mut self, max: Duration) {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(_) => {}
+            Self::Store(connection) => connection.limit_poll_interval(max),
+        }
+    }
+
     /// Sends a renewal, without retries. Returns false if a standby leaves it to its next poll.
     pub(super) fn renew(&mut self, session: SessionId, renewal: u64) -> bool {
         match self {

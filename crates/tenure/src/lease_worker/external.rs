@@ -133,6 +133,10 @@ impl StoreConnection {
             .map_or_else(|| "the store did not respond".into(), ToString::to_string)
     }
 
+    pub(super) fn limit_poll_interval(&mut self, max: Duration) {
+        self.adapter.limit_poll_interval(max);
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.operation_tasks.is_empty() && self.events.is_empty()
     }

@@ -123,6 +123,11 @@ impl StoreAdapter {
         Self { defers_after_handover: true, ..self }
     }
 
+    /// Polls each election at least this often from now on.
+    pub fn limit_poll_interval(&mut self, max: Duration) {
+        self.poll_interval = self.poll_interval.min(max);
+    }
+
     /// Returns the next effect. Call it until it returns `None`.
     pub fn poll(&mut self) -> Option<AdapterEffect> {
         self.effects.pop_front()

@@ -13,7 +13,7 @@ use crate::{ElectionName, Moment, timing::Ttl};
 
 /// A standby announces itself with its first poll after this time.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(25);
-/// With more elections than this, standbys poll together.
+/// With more elections than this, standbys and observers poll together.
 const MAX_SEPARATE_POLLS: usize = 16;
 
 /// The candidate that the store lists as a standby.
@@ -56,9 +56,11 @@ impl StoreAdapter {
         self.has_controls && ttl.renew_interval() * intervals <= ttl.get() * 5 / 8
     }
 
-    /// Whether this standby polls by reading, because reads that are due together are one request.
+    /// Whether this standby or observer polls together with the others, because reads that are due together
+    /// are one request.
     fn polls_together(&self, entry: &ElectionEntry) -> bool {
-        entry.listing.is_some() && self.entries.len() > MAX_SEPARATE_POLLS
+        let is_observer = self.has_controls && entry.acquire.is_none();
+        (entry.listing.is_some() || is_observer) && self.entries.len() > MAX_SEPARATE_POLLS
     }
 
     /// The longest time until the next poll.

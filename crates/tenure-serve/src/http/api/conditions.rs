@@ -46,7 +46,7 @@ async fn read(reader: &StoreReader, now: WallTime) -> Result<(Vec<Assessment>, b
             Err(_) => {}
         }
     }
-    let (first_page, has_more) = reader.assess_page("", None).await?;
+    let (first_page, has_more) = reader.assess_page("", None, None).await?;
     let Some(client) = reader.quorum().ok().filter(|_| has_more) else {
         return Ok((first_page, has_more));
     };

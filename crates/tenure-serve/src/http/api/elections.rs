@@ -37,7 +37,7 @@ pub(super) async fn list(state: &ServerState, target: &RequestTarget) -> Result<
         let is_complete = false;
         (health::assess(page, is_complete, clock::wall_time()), has_more)
     } else {
-        state.store.reader.assess_page(prefix, after).await?
+        state.store.reader.assess_page(prefix, after, Some(limit)).await?
     };
     // The entry that sums up a service's partitions is no election.
     summaries.retain(|entry| entry.is_listed);
@@ -126,9 +126,9 @@ pub(super) fn events(
     let permit = try_reserve_connection(&state.stream_permits)
         .ok_or_else(|| Problem::out_of_connections("event subscribers"))?;
     let (sender, response) = streaming_response("text/event-stream");
-    let stream = EventStream { hub: Arc::clone(&state.events), filter, sender };
+    let stream = EventStream::run(Arc::clone(&state.events), filter, sender);
     tokio::spawn(async move {
-        stream.run().await;
+        stream.await;
         drop(permit);
     });
     Ok(response)

@@ -1,9 +1,14 @@
 //! The tasks that follow the quorum or store, and feed the hub.
 //!
 //! A quorum pushes every event of every election. An external store has no events. There, one task observes
-//! each of this process's own elections, and another lists all the others periodically.
+//! each election that this process contends for or that a stream has named. For the streams of all elections,
+//! another task lists the store periodically.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use tenure::Elector;
 use tenure_core::{ElectionName, Observation};
@@ -15,10 +20,14 @@ use tenure_quorum::{
 use tokio::{task::yield_now, time::sleep};
 
 use super::{
-    hub::{EventHub, unknown},
+    hub::EventHub,
     log::{LastView, ViewKind},
+    subscription::Subscription,
 };
-use crate::{health::lease_only_summary, http::store::StoreClient};
+use crate::{
+    health::lease_only_summary,
+    http::store::{StoreClient, unknown},
+};
 
 /// A quorum's watch may always be ready, which would starve the other tasks on this thread. So its task
 /// yields after this many updates, which is far fewer than the log holds.
@@ -37,7 +46,7 @@ impl EventHub {
     pub(crate) async fn start(self: &Arc<Self>) {
         let Ok(client) = self.reader.client() else { return };
         let start_tasks = async {
-            self.log.lock().recording_started_at = Some(clock::wall_time());
+            self.feed.log.lock().recording_started_at = Some(clock::wall_time());
             match client {
                 StoreClient::Quorum(client) => {
                     let subscription = subscribe_to_all(client).await;
@@ -52,6 +61,47 @@ impl EventHub {
             }
         };
         self.started.get_or_init(|| start_tasks).await;
+    }
+
+    /// Follows one election until the result is dropped. Returns `None` if the hub's own feed gets its changes at
+    /// once anyway.
+    pub(super) fn subscribe(
+        self: &Arc<Self>,
+        election: &ElectionName,
+    ) -> Option<Arc<Subscription>> {
+        let Ok(StoreClient::External(_, own_elections)) = self.reader.client() else { return None };
+        if own_elections.contains(election) {
+            return None;
+        }
+        let mut subscriptions = self.subscriptions.lock();
+        if let Some(subscription) = subscriptions.get(election).and_then(Weak::upgrade) {
+            return Some(subscription);
+        }
+        let subscription = Arc::new(Subscription::new());
+        let (weak, dropped) = (Arc::downgrade(&subscription), subscription.dropped());
+        subscriptions.insert(election.clone(), weak.clone());
+        tokio::spawn(feed_subscription(Arc::clone(self), election.clone(), weak, dropped));
+        Some(subscription)
+    }
+}
+
+async fn feed_subscription(
+    hub: Arc<EventHub>,
+    election: ElectionName,
+    subscription: Weak<Subscription>,
+    dropped: impl Future,
+) {
+    let on_change = |observation| {
+        hub.record_observation(&election, &observation);
+        if let Some(subscription) = subscription.upgrade() {
+            subscription.record(&election, observation);
+        }
+    };
+    hub.reader.observe(&election, dropped, on_change).await;
+    let mut subscriptions = hub.subscriptions.lock();
+    // A new subscription may have taken its place.
+    if subscriptions.get(&election).is_some_and(|known| known.ptr_eq(&subscription)) {
+        subscriptions.remove(&election);
     }
 }
 
@@ -93,13 +143,13 @@ async fn observe(hub: Arc<EventHub>, elector: Elector, election: ElectionName) {
     }
 }
 
-/// Polls an external store, but only while there are streams, because a list may scan the whole store.
+/// Polls an external store, but only while the hub's feed has streams, because a list may scan the whole store.
 async fn poll_store(hub: Arc<EventHub>, own_elections: Vec<ElectionName>) {
     loop {
-        let has_streams = hub.log_end.receiver_count() > 0;
+        let has_streams = hub.feed.log_end.receiver_count() > 0;
         let summaries = if has_streams { read_all(&hub, &own_elections).await } else { Vec::new() };
         for summary in summaries {
-            let known = hub.log.lock().last_views.get(&summary.election).copied();
+            let known = hub.feed.log.lock().last_views.get(&summary.election).copied();
             // The list may be older than what was observed meanwhile.
             if known.is_none_or(|known| known.revision <= summary.sighting.revision) {
                 hub.on_summary(summary);
@@ -134,7 +184,7 @@ fn known_except<'a>(
     hub: &EventHub,
     names: impl Iterator<Item = &'a ElectionName>,
 ) -> Vec<(ElectionName, LastView)> {
-    let (names, log) = (BTreeSet::from_iter(names), hub.log.lock());
+    let (names, log) = (BTreeSet::from_iter(names), hub.feed.log.lock());
     let others = log.last_views.iter().filter(|(name, _)| !names.contains(name));
     others.map(|(name, last)| (name.clone(), *last)).collect()
 }

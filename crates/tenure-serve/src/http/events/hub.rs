@@ -1,51 +1,51 @@
 //! Takes the changes of elections, and passes them on to the event log, its streams and the metrics.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use parking_lot::Mutex;
 use serde_json::Value;
-use tenure_core::{ElectionName, Observation, Revision, View};
-use tenure_quorum::{
-    clock,
-    transport::random_u64,
-    wire::{ElectionSummary, Push},
-};
-use tokio::sync::{OnceCell, watch};
+use tenure_core::{ElectionName, Observation};
+use tenure_quorum::wire::{ElectionSummary, Push};
+use tokio::sync::OnceCell;
 
 use super::{
+    feed::Feed,
     last_leaders::LastLeaders,
-    log::{EventLog, ViewKind, is_from_external_store, summary_to_push},
+    log::{ViewKind, is_from_external_store, summary_to_push},
+    subscription::Subscriptions,
     throttle::ListThrottle,
 };
-use crate::{health::lease_only_summary, http::store::StoreReader, metrics::Metrics};
+use crate::{
+    health::lease_only_summary,
+    http::store::{StoreReader, unknown},
+    metrics::Metrics,
+};
+
+/// Capacity of the log. An event's value can be up to 4 KB, so this limits it to a few megabytes.
+const MAX_LOGGED_EVENTS: usize = 1024;
 
 /// The events of one port, which all its streams share.
 #[derive(Debug)]
 pub(crate) struct EventHub {
     pub(super) reader: StoreReader,
     metrics: Arc<Metrics>,
-    /// Distinguishes this process's event ids from those of other processes.
-    pub(super) id_prefix: String,
     /// Set once the tasks that follow the store are running.
     pub(super) started: OnceCell<()>,
-    pub(super) log: Mutex<EventLog>,
-    /// Wakes the streams when the log grows. Each stream has a receiver, so this also counts them.
-    pub(super) log_end: watch::Sender<u64>,
+    /// The events of all elections.
+    pub(super) feed: Feed,
+    pub(super) subscriptions: Subscriptions,
     pub(crate) last_leaders: LastLeaders,
     pub(super) list_throttle: ListThrottle,
 }
 
 impl EventHub {
     pub(crate) fn new(reader: StoreReader, metrics: Arc<Metrics>) -> Arc<Self> {
-        let id_prefix = random_u64().unwrap_or_else(|_| clock::monotonic_nanos());
         Arc::new(Self {
             reader,
             metrics,
-            id_prefix: format!("{:08x}", id_prefix >> 32),
             started: OnceCell::new(),
-            log: Mutex::default(),
+            feed: Feed::new(MAX_LOGGED_EVENTS),
+            subscriptions: Subscriptions::default(),
             last_leaders: LastLeaders::default(),
-            log_end: watch::Sender::new(0),
             list_throttle: ListThrottle::default(),
         })
     }
@@ -53,7 +53,7 @@ impl EventHub {
     /// Notes who leads on an external store. That has no events, so a higher token counts as one change of leader.
     pub(crate) fn record_observation(&self, election: &ElectionName, observation: &Observation) {
         self.last_leaders.record(election, &observation.view);
-        let has_changed = self.log.lock().record_token(election, observation);
+        let has_changed = self.feed.log.lock().record_token(election, observation);
         if has_changed {
             self.metrics.count_leader_change(election);
         }
@@ -72,20 +72,16 @@ impl EventHub {
         } else {
             self.last_leaders.record(&push.election, &push.sighting.view);
         }
-        let mut log = self.log.lock();
-        log.apply(push);
-        let end = log.end();
-        drop(log);
-        self.log_end.send_if_modified(|known| std::mem::replace(known, end) != end);
+        self.feed.apply(push);
     }
 
     pub(crate) fn operator_actions(&self) -> Value {
-        self.log.lock().operator_actions()
+        self.feed.log.lock().operator_actions()
     }
 
     /// How many elections are led, vacant and unknown.
     pub(crate) fn view_counts(&self) -> [usize; 3] {
-        let log = self.log.lock();
+        let log = self.feed.log.lock();
         let count = |view| log.last_views.iter().filter(|(_, known)| known.view == view).count();
         [ViewKind::Led, ViewKind::Vacant, ViewKind::Unknown].map(count)
     }
@@ -100,14 +96,5 @@ impl EventHub {
         let observation =
             self.reader.view(election).await.unwrap_or_else(|problem| unknown(problem.detail));
         lease_only_summary(election.clone(), observation)
-    }
-}
-
-pub(super) fn unknown(reason: String) -> Observation {
-    Observation {
-        view: View::Unknown,
-        revision: Revision::default(),
-        age: Duration::MAX,
-        reason: Some(reason),
     }
 }

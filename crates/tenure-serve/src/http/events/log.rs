@@ -1,4 +1,4 @@
-//! The latest events of all elections, and each election's last known state. It does no I/O.
+//! The latest events, and each election's last known state. It does no I/O.
 
 use std::{
     collections::VecDeque,
@@ -17,8 +17,6 @@ use tenure_quorum::{
 
 use crate::{health::UNKNOWN_CANDIDATES, http::wire::render, json};
 
-/// Capacity of the log. An event's value can be up to 4 KB, so this limits it to a few megabytes.
-const MAX_LOGGED_EVENTS: usize = 1024;
 /// Operator actions have a log of their own, so that a burst of other events does not displace them.
 const MAX_OPERATOR_EVENTS: usize = 256;
 /// Maximum number of events in one chunk of a response, which limits what a stalled client holds.
@@ -59,6 +57,7 @@ pub(super) struct EventLog {
     /// The position of the oldest event that is still in the log.
     pub(super) start: u64,
     entries: VecDeque<LogEntry>,
+    capacity: usize,
     /// The last known state of each election.
     pub(super) last_views: ByName<LastView>,
     /// The highest token seen in each election of an external store.
@@ -96,12 +95,16 @@ impl LastView {
 }
 
 impl EventLog {
+    pub(super) fn new(capacity: usize) -> Self {
+        Self { capacity, ..Self::default() }
+    }
+
     pub(super) fn end(&self) -> u64 {
         self.start + self.entries.len() as u64
     }
 
     fn add(&mut self, push: &Arc<Push>, kind: EntryKind) {
-        if self.entries.len() >= MAX_LOGGED_EVENTS {
+        if self.entries.len() >= self.capacity {
             self.entries.pop_front();
             self.start += 1;
         }
@@ -123,10 +126,10 @@ impl EventLog {
         election: &ElectionName,
         observation: &Observation,
     ) -> bool {
-        let token = observation.view.leader().map(|leader| leader.token);
+        let Some(leader) = observation.view.leader() else { return false };
         let highest = self.highest_tokens.get_or_default(election);
-        let has_changed = highest.is_some() && token > *highest;
-        *highest = token.max(*highest);
+        let has_changed = highest.is_some_and(|highest| leader.token > highest);
+        *highest = Some(leader.token).max(*highest);
         has_changed
     }
 
@@ -252,7 +255,7 @@ mod tests {
 
     #[test]
     fn new_election_on_an_external_store_is_reported_once() {
-        let mut log = EventLog::default();
+        let mut log = EventLog::new(8);
         // This election was already sent to a reader.
         let Push { election, sighting: observation, .. } =
             Arc::unwrap_or_clone(vacant_push("old", 1));

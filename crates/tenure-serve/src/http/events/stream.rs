@@ -12,9 +12,11 @@ use tokio::{
 };
 
 use super::{
+    feed::Feed,
     follow::RETRY_DELAY,
     hub::EventHub,
     log::{is_from_external_store, summary_to_push},
+    subscription::Subscription,
 };
 use crate::{
     http::wire::{KEEPALIVE_INTERVAL, render},
@@ -39,17 +41,32 @@ pub(crate) struct EventFilter {
 
 /// Its async methods return `None` once the client has disconnected.
 pub(crate) struct EventStream {
-    pub(crate) hub: Arc<EventHub>,
-    pub(crate) filter: EventFilter,
-    pub(crate) sender: mpsc::Sender<Bytes>,
+    hub: Arc<EventHub>,
+    /// If set, the events come from its feed instead of the hub's.
+    subscription: Option<Arc<Subscription>>,
+    filter: EventFilter,
+    sender: mpsc::Sender<Bytes>,
 }
 
 impl EventStream {
     /// Streams events until the client disconnects.
-    pub(crate) async fn run(self) -> Option<()> {
-        let Self { hub, filter, sender } = &self;
+    pub(crate) async fn run(hub: Arc<EventHub>, filter: EventFilter, sender: mpsc::Sender<Bytes>) {
         hub.start().await;
-        let mut updates = hub.log_end.subscribe();
+        let subscription = filter.election.as_ref().and_then(|election| hub.subscribe(election));
+        let stream = Self { hub, subscription, filter, sender };
+        stream.send_events().await;
+        if let Some(subscription) = stream.subscription {
+            subscription.linger();
+        }
+    }
+
+    fn feed(&self) -> &Feed {
+        self.subscription.as_ref().map_or(&self.hub.feed, |subscription| &subscription.feed)
+    }
+
+    async fn send_events(&self) -> Option<()> {
+        let (Self { filter, sender, .. }, feed) = (self, self.feed());
+        let mut updates = feed.log_end.subscribe();
         let mut position = match &filter.last_event_id {
             Some(id) => match self.position_after(id) {
                 Some(position) => position,
@@ -62,7 +79,7 @@ impl EventStream {
         loop {
             updates.mark_unchanged();
             let read =
-                hub.log.lock().read_after(position, filter.election.as_ref(), &hub.id_prefix);
+                feed.log.lock().read_after(position, filter.election.as_ref(), &feed.id_prefix);
             let Some((mut text, next_position)) = read else {
                 position = self.resync().await?;
                 continue;
@@ -87,8 +104,8 @@ impl EventStream {
     /// The position after this event id, or `None` if it is not in the log.
     fn position_after(&self, event_id: &str) -> Option<u64> {
         let position =
-            event_id.strip_prefix(&self.hub.id_prefix)?.strip_prefix('-')?.parse().ok()?;
-        let log = self.hub.log.lock();
+            event_id.strip_prefix(&self.feed().id_prefix)?.strip_prefix('-')?.parse().ok()?;
+        let log = self.feed().log.lock();
         (log.start..=log.end()).contains(&position).then_some(position)
     }
 
@@ -103,33 +120,42 @@ impl EventStream {
     /// the stream continues. The event id comes last, so a client that is cut off midway gets the whole
     /// snapshot again.
     async fn send_snapshot(&self, mut text: String, replay: bool) -> Option<u64> {
-        let position = match self.hub.log.lock() {
-            log if replay => log.start,
-            log => log.end(),
+        let (start, mut position) = {
+            let log = self.feed().log.lock();
+            (log.start, log.end())
         };
+        match &self.filter.election {
+            Some(election) => {
+                let mut summary = self.hub.summary_of(election).await;
+                if let Some(subscription) = &self.subscription {
+                    (summary.sighting, position) = subscription.snapshot(summary.sighting).await;
+                }
+                let _ = write!(text, "data: {}\n\n", snapshot_event(summary));
+            }
+            None => self.send_all_elections(&mut text).await?,
+        }
+        let position = if replay { start } else { position };
+        let _ = write!(text, "id: {}-{position}\n\n", self.feed().id_prefix);
+        self.send(text).await?;
+        Some(position)
+    }
+
+    /// Leaves the last chunk in `text`.
+    async fn send_all_elections(&self, text: &mut String) -> Option<()> {
         let (mut after, mut has_more) = (None, true);
         while has_more {
             let summaries;
-            (summaries, has_more) = match &self.filter.election {
-                Some(election) => (vec![self.hub.summary_of(election).await], false),
-                None => self.read_page(after).await?,
-            };
+            (summaries, has_more) = self.read_page(after).await?;
             after = summaries.last().map(|summary| summary.election.clone());
             for summary in summaries {
-                // Do not track an election requested by name: a client can name anything, and
-                // entries are never removed.
-                if self.filter.election.is_none() {
-                    self.hub.log.lock().insert_if_absent(&summary);
-                }
+                self.hub.feed.log.lock().insert_if_absent(&summary);
                 let _ = write!(text, "data: {}\n\n", snapshot_event(summary));
                 if text.len() > SNAPSHOT_CHUNK_SIZE {
-                    self.send(std::mem::take(&mut text)).await?;
+                    self.send(std::mem::take(text)).await?;
                 }
             }
         }
-        let _ = write!(text, "id: {}-{position}\n\n", self.hub.id_prefix);
-        self.send(text).await?;
-        Some(position)
+        Some(())
     }
 
     /// The next page of elections, and whether more follow. Retries until it succeeds, because an
@@ -172,7 +198,7 @@ mod tests {
         let (sender, receiver) = mpsc::channel(1);
         let election = Some(ElectionName::new(election).unwrap());
         let filter = EventFilter { election, ..EventFilter::default() };
-        tokio::spawn(EventStream { hub: Arc::clone(&hub), filter, sender }.run());
+        tokio::spawn(EventStream::run(Arc::clone(&hub), filter, sender));
         (hub, receiver)
     }
 
@@ -183,7 +209,7 @@ mod tests {
         // With an earlier id, a client that is cut off would resume past state that it never received.
         let (data, id_line) = text.trim_end().rsplit_once('\n').unwrap();
         assert!(data.starts_with("data: ") && !data.contains("id: "), "{text}");
-        assert_eq!(id_line, format!("id: {}-0", hub.id_prefix));
+        assert_eq!(id_line, format!("id: {}-0", hub.feed.id_prefix));
     }
 
     /// Clients and proxies close idle connections.

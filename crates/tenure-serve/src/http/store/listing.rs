@@ -3,7 +3,7 @@
 //!
 //! | method | for | content | names that are idle |
 //! |---|---|---|---|
-//! | `assess_page` | `/v1/elections` | leaders, work and verdicts | all |
+//! | `assess_page` | `/v1/elections` | leaders, work and verdicts | those of the requested page |
 //! | `list_work` | metrics and the dashboard, on an external store | the same | listed if few, otherwise only counted |
 //! | `page_for_streams` | event streams | only leaders | left out if there are very many |
 //!
@@ -27,15 +27,18 @@ pub(crate) type Page<T> = (Vec<T>, bool);
 
 impl StoreReader {
     /// The elections with this prefix, starting after `after`, each with its work and a verdict.
+    ///
+    /// With a `limit`, the caller must cut the list there: beyond it, the list may lack idle names.
     pub(crate) async fn assess_page(
         &self,
         prefix: &str,
         after: Option<ElectionName>,
+        limit: Option<usize>,
     ) -> Result<Page<Assessment>, Problem> {
         // An external store keeps the work apart from the leases. If listing the work fails,
         // this falls back on the leases alone. A timeout is returned by the `?` instead.
         if let StoreClient::External(elector, _) = self.client()?
-            && let Ok(list) = with_list_timeout(health::store::list(elector, prefix)).await?
+            && let Ok(list) = with_list_timeout(list(elector, prefix, after.clone(), limit)).await?
         {
             let mut list = group_complete_list(list);
             list.retain(|entry| Some(entry.name()) > after.as_ref());
@@ -96,6 +99,19 @@ impl StoreReader {
         elections.retain(|(name, _)| Some(name) > after.as_ref());
         let page = elections.into_iter().map(|(name, seen)| lease_only_summary(name, seen));
         Ok((page.collect(), false))
+    }
+}
+
+async fn list(
+    elector: &Elector,
+    prefix: &str,
+    after: Option<ElectionName>,
+    limit: Option<usize>,
+) -> Result<Vec<Assessment>, Error> {
+    match limit {
+        // One more shows the caller that another page follows.
+        Some(limit) => health::store::page(elector, prefix, after, limit + 1).await,
+        None => health::store::list(elector, prefix).await,
     }
 }
 

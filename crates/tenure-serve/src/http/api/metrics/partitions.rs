@@ -40,7 +40,7 @@ async fn list_with_partitions(
             return None;
         }
     }
-    let (mut list, _) = reader.assess_page(name.as_str(), None).await.ok()?;
+    let (mut list, _) = reader.assess_page(name.as_str(), None, None).await.ok()?;
     // The list is sorted by name, so the entry for the service comes first.
     let has_partitions =
         list.first().is_some_and(|it| it.name() == name && matches!(it.kind, Kind::Partitioned(_)));
