@@ -2,9 +2,6 @@
 
 // Edge cases:
 // - A leader that is cut off alone has vanished too.
-// - Node does not report a crash if its `uncaughtException` handler throws, exits with 0, 130 or
-//   143, or takes over ten seconds. That counts as a vanished leader, and so does a crash whose
-//   report takes over three seconds.
 // - A large fleet in a kill loop warns only when a replacement's turn has come. On Tenure's nodes,
 //   a replacement is a candidate that joined after the first leader's lease had ended.
 // - On PostgreSQL and Redis, a vanished leader counts only if its agent or another instance saw it
