@@ -261,6 +261,23 @@ def test_a_body_that_stalls_past_its_lease_runs_once(
     assert (asyncio.run(campaign.alead(async_body)) if in_task else campaign.lead(body)) == 1
 
 
+@pytest.mark.parametrize("in_task", [False, True], ids=["thread", "task"])
+def test_a_block_that_stalls_but_keeps_its_lock_is_not_warned(
+    node: tenure.LocalNode, election: str, in_task: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def main() -> None:
+        async with campaign.aleadership():
+            hold_the_gil(2.1)
+
+    campaign = tenure.campaign(election, at=node, ttl=2)
+    if in_task:
+        asyncio.run(main())
+    else:
+        with campaign.leadership():
+            hold_the_gil(2.1)
+    assert "lock was lost" not in caplog.text
+
+
 def test_a_body_that_returns_after_a_loss_runs_again(caplog: pytest.LogCaptureFixture) -> None:
     def body(leadership: Leadership) -> int:
         if leadership.token == 1:
@@ -321,6 +338,22 @@ def test_a_thread_that_waits_for_its_own_lock_is_warned(caplog: pytest.LogCaptur
         inner.__exit__(None, None, None)
         assert pool.submit(campaign.try_lead, print, wait=TIMEOUT).result()
     assert caplog.text.count("already holds") == 1
+
+
+def test_a_pool_thread_is_not_warned_if_its_other_request_soon_releases(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tenure._runner.NESTING_WARNING_DELAY", TIMEOUT)
+    campaign = tenure.campaign("jobs", at=Store(), ttl=LONG_TTL)
+    with ThreadPoolExecutor(1) as pool, campaign:
+        outer, inner = campaign.leadership(), campaign.leadership()
+        pool.submit(outer.__enter__).result()
+        entered = pool.submit(inner.__enter__)
+        until("its wait", lambda: len(campaign._runners) == 2)
+        outer.__exit__(None, None, None)
+        assert entered.result().check()
+        inner.__exit__(None, None, None)
+    assert "already holds" not in caplog.text
 
 
 def test_a_task_that_waits_for_its_own_lock_is_warned(caplog: pytest.LogCaptureFixture) -> None:

@@ -78,10 +78,7 @@ class Call:
                 self.error = error
 
     def is_decided(self) -> bool:
-        """False while only a renewal can tell whether the tenure outlasted a stall of the body."""
-        lease = self._lease
-        is_over = self._runner.stopped or self._runner.is_inherited() or not lease.renewable
-        return lease.stop_seen or is_over or lease.remaining() > 0
+        return self._runner.is_decided(self._leadership)
 
     def report(self) -> None:
         """Sets the result for the release. A service that was told to stop has none."""

@@ -30,6 +30,10 @@ from ._signals import handling
 
 T = TypeVar("T")
 
+#: A block that stalls the whole process outlasts its deadline, although the port may keep its lock.
+#: Its end then waits this many seconds for a renewal, before it reports a loss.
+_RENEWAL_WAIT = 1.0
+
 
 @dataclasses.dataclass(frozen=True)
 class Attempt(Generic[T]):
@@ -193,8 +197,13 @@ class Campaign:
         loses its lock is not interrupted; unless it has seen that, its end logs a warning.
         """
         runner = self._runner(wait)
-        with self._running(runner), _holding(runner, runner.next()) as leadership:
-            yield leadership
+        with self._running(runner):
+            leadership = _elected(runner, runner.next())
+            try:
+                yield leadership
+            finally:
+                runner.notifier.wait(lambda: runner.is_decided(leadership), _RENEWAL_WAIT)
+                runner.warn_if_lost(leadership)
 
     @contextlib.asynccontextmanager
     async def aleadership(self, wait: float | None = None) -> AsyncIterator[Leadership]:
@@ -202,8 +211,13 @@ class Campaign:
         runner = self._runner(wait)
         try:
             self._start(runner)
-            with _holding(runner, await runner.anext()) as leadership:
+            leadership = _elected(runner, await runner.anext())
+            try:
                 yield leadership
+            finally:
+                wait_async = runner.notifier.wait_async
+                await wait_async(lambda: runner.is_decided(leadership), _RENEWAL_WAIT)
+                runner.warn_if_lost(leadership)
         finally:
             await self._finish(runner)
 
@@ -426,14 +440,10 @@ def _close_at_exit() -> None:
             log.warning("exiting although the body for %s is still running", config.election)
 
 
-@contextlib.contextmanager
-def _holding(runner: Runner, leadership: Leadership | None) -> Iterator[Leadership]:
+def _elected(runner: Runner, leadership: Leadership | None) -> Leadership:
     if leadership is None:
         raise NotElected(f"not elected in {runner.config.election}: timed out, or closed")
-    try:
-        yield leadership
-    finally:
-        runner.warn_if_lost(leadership)
+    return leadership
 
 
 def _is_async(body: Callable[..., Any]) -> bool:

@@ -30,6 +30,12 @@ NOT_OUR_TURN = ("not_elected", "slot_taken")
 REJECTED = ("duplicate", "banned")
 # A store may queue a candidate briefly even if the election is vacant.
 MAX_UNCONTESTED_WAIT = 0.5
+NESTED = (
+    "this %s is waiting for a lock that it already holds; locks are not reentrant (election %s)"
+)
+# A pool's thread may have taken the lock for another request, which will release it. So a thread
+# that waits for its own lock gets no error, and a warning only after this many seconds.
+NESTING_WARNING_DELAY = 1.0
 
 
 class _SharedId:
@@ -89,7 +95,10 @@ class Runner:
 
     def next(self) -> Leadership | None:
         """Waits for the next leadership. Returns None at the end, or raises what caused the end."""
-        self._warn_if_nested("thread", threading.get_ident())
+        if self._is_nested(thread := threading.get_ident()):
+            self.notifier.wait(self._is_ready, NESTING_WARNING_DELAY)
+            if (self._election_key, thread) in _holders:
+                log.warning(NESTED, "thread", self.config.election)
         while not self.has_ended():
             self.notifier.wait(self._is_ready)
             if leadership := self._take():
@@ -97,7 +106,8 @@ class Runner:
         return self._raise_error()
 
     async def anext(self) -> Leadership | None:
-        self._warn_if_nested("task", asyncio.current_task())
+        if self._is_nested(asyncio.current_task()):
+            log.warning(NESTED, "task", self.config.election)
         while not self.has_ended():
             await self.notifier.wait_async(self._is_ready)
             if leadership := self._take():
@@ -131,6 +141,12 @@ class Runner:
             self._holder_keys.append((self._election_key, asyncio.current_task()))
         _holders.update(self._holder_keys)
 
+    def is_decided(self, leadership: Leadership) -> bool:
+        """False while only a renewal can tell whether the tenure outlasted a stall of the work."""
+        lease = leadership._lease
+        is_over = self.stopped or self.is_inherited() or not lease.renewable
+        return lease.stop_seen or is_over or lease.remaining() > 0
+
     def warn_if_lost(self, leadership: Leadership) -> bool:
         """Logs work that has outlasted its lease without seeing a stop. Returns whether it has."""
         lease = leadership._lease
@@ -150,15 +166,9 @@ class Runner:
             self.give_back(offer)
         self.stop()
 
-    def _warn_if_nested(self, kind: str, caller: object) -> None:
-        """This is no error: a pool's thread may have taken the lock for another request."""
+    def _is_nested(self, caller: object) -> bool:
         will_wait = self.config.wait_until is None or clock() < self.config.wait_until
-        if will_wait and (self._election_key, caller) in _holders:
-            log.warning(
-                "this %s is waiting for a lock that it already holds; locks are not reentrant "
-                "(election %s)",
-                *(kind, self.config.election),
-            )
+        return will_wait and (self._election_key, caller) in _holders
 
     def _is_ready(self) -> bool:
         offer = self._offer
