@@ -67,16 +67,19 @@ impl Site {
 fn assert_deploy_is_quiet_and_kill_loop_is_not(url: String) {
     let site = Site::new(url);
     let start = |name| site.start(name, "127.0.0.1:0", "tenure.campaign('web').lead(serve)");
-    let check = |flags: &str| tenure(&format!("check web {flags}")).url(&site.url).run();
+    let check = || tenure("check web").url(&site.url).run();
     let mut replicas = Vec::from(["a", "b", "c", "d"].map(start));
-    wait_until("all replicas", || check("--standbys 3").out.starts_with("OK"));
+    // One that joined after the first death would count as a replacement. `check --standbys` can pass too early,
+    // if the first leader is elected between its reads.
+    let has_joined = |replica: &Process| replica.stderr().contains(" leadership event=");
+    wait_until("all replicas", || replicas.iter().all(has_joined));
     (0..3).for_each(|_| site.end_leader(&mut replicas, Signal::TERM));
     replicas.push(start("e"));
     site.end_leader(&mut replicas, Signal::TERM);
-    check("").expect(0);
+    check().expect(0);
     replicas.push(start("f"));
     site.end_leader(&mut replicas, Signal::KILL);
-    assert!(check("").expect(1).out.contains("repeated failures"));
+    assert!(check().expect(1).out.contains("repeated failures"));
 }
 
 #[test]
