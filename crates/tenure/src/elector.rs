@@ -19,7 +19,7 @@ use std::sync::{
 
 use core::{ops::RangeInclusive, time::Duration};
 use tenure_core::{
-    ElectionName,
+    ElectionName, Observation,
     backend::{Backend, Capabilities, StoreError},
 };
 #[cfg(has = "client")]
@@ -117,6 +117,16 @@ impl Elector {
                 Err(Error::FixedTtl { store: backend.capabilities().store.clone() })
             }
         }
+    }
+
+    /// For Tenure's agent, on an external store: like [`Elector::leader`], but asks the store even if this
+    /// elector already observes the election. Concurrent calls share a request.
+    #[doc(hidden)]
+    pub async fn read_leader(&self, election: ElectionName) -> Result<Observation, Error> {
+        let _observer = self.start_observer(election.clone()).await?;
+        let (reply, response) = tokio::sync::oneshot::channel();
+        self.send_command(WorkerCommand::Refresh { election, reply })?;
+        response.await.map_err(|_| Error::Closed)
     }
 
     /// For Tenure's agent: reads each observed election of an external store at least this often from now on.

@@ -259,6 +259,10 @@ impl LeaseWorker {
                 // If the caller was cancelled, it has already sent `Unobserve`.
                 let _ = reply.send(self.observers.add(election));
             }
+            WorkerCommand::Refresh { election, reply } => {
+                self.observers.reply_with_next(&election, reply);
+                self.connection.refresh(&election, now);
+            }
             WorkerCommand::TakePredecessor { election, reply } => {
                 let _ = reply.send(self.connection.take_predecessor(&election, now));
             }

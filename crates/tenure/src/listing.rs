@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tenure_core::{
     ElectionName, Observation,
-    backend::{Backend, Slot, StoreError, Survey},
+    backend::{Backend, Slot, Survey},
 };
 
 use crate::{
@@ -87,16 +87,6 @@ impl Elector {
             Err(Error::Work(error)) => Err(Error::List(error)),
             Err(error) => Err(error),
         }
-    }
-
-    /// Reads an election from an external store. [`Elector::leader`] does not while this elector observes it.
-    #[doc(hidden)]
-    pub async fn read_leader(&self, election: ElectionName) -> Result<Observation, Error> {
-        let read = self.with_backend(|it| async move { read_views(&*it, vec![election]).await });
-        let why = || "the store's response is empty".into();
-        let (_, observation) =
-            read.await?.pop().ok_or_else(|| Error::Work(StoreError::Unavailable { why: why() }))?;
-        Ok(observation)
     }
 
     /// The first `limit` elections after `after`, to complete a [`Elector::survey`] that has omitted some.

@@ -74,6 +74,11 @@ pub(crate) enum WorkerCommand {
         election: ElectionName,
         reply: oneshot::Sender<watch::Receiver<Option<Observation>>>,
     },
+    /// Reads an observed election of an external store, and replies with its next state.
+    Refresh {
+        election: ElectionName,
+        reply: oneshot::Sender<Observation>,
+    },
     /// Asks for the latest leader of an observed election, unless an outage may have ended its tenure.
     TakePredecessor {
         election: ElectionName,

@@ -179,6 +179,14 @@ impl Connection {
         }
     }
 
+    pub(super) fn refresh(&mut self, election: &ElectionName, now: Moment) {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(_) => {}
+            Self::Store(connection) => connection.refresh(election, now),
+        }
+    }
+
     pub(super) fn unfollow(&mut self, election: &ElectionName) {
         dispatch!(self, connection => connection.unfollow(election));
     }

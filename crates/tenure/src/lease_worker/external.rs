@@ -409,6 +409,11 @@ impl StoreConnection {
         self.process_effects();
     }
 
+    pub(super) fn refresh(&mut self, election: &ElectionName, now: Moment) {
+        self.adapter.refresh(election, now);
+        self.process_effects();
+    }
+
     pub(super) fn has_controls(&self) -> bool {
         self.backend.controls().is_some()
     }

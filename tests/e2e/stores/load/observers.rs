@@ -1,5 +1,7 @@
 //! Streams of one election: they hear of each leader, and share one subscription.
 
+use std::{thread::sleep, time::Duration};
+
 use rustix::process::Signal;
 use serde_json::Value;
 use tenure_test_support::wait_until;
@@ -26,9 +28,12 @@ fn assert_observers_follow_each_leader(agent: &Agent) {
         let leader = lead(&agent.web, id);
         // Without notifications, the subscription may not know this leader yet.
         assert_eq!(agent.web.get("/v1/elections/web").ok()["leader"]["id"], id);
-        assert_eq!(observe(&agent.web, "web").1["leader"]["id"], id);
-        assert_eq!(events.next()["leader"]["token"], leader.token);
+        let (mut newcomer, first) = observe(&agent.web, "web");
+        assert_eq!(first["leader"]["id"], id);
         leader.release();
+        // Regression: no poll had seen so brief a leader, so the newcomer never heard of its end.
+        assert_eq!(newcomer.next()["view"], "vacant");
+        assert_eq!(events.next()["leader"]["token"], leader.token);
         assert_eq!(events.next()["view"], "vacant");
     }
 
@@ -88,6 +93,24 @@ fn they_hear_of_an_outage_and_of_its_end() {
     for events in late.iter_mut().chain([&mut early]) {
         while events.next()["view"] != "vacant" {}
     }
+}
+
+/// Regression: a subscription is silent while the leader stays, so it was last seen when it was elected.
+#[test]
+fn last_known_leader_was_seen_until_the_outage() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Redis::start(dir.path(), &[]).unwrap();
+    let agent = Agent::start(&server.url_for(TTL));
+    let _leader = lead(&agent.web, "a");
+    let (mut events, first) = observe(&agent.web, "web");
+    sleep(Duration::from_secs(1));
+    agent.web.get("/v1/elections/web").ok();
+    server.signal(Signal::STOP);
+    events.wait("quorum_lost", "web");
+    let last = agent.web.get("/v1/elections/web").ok()["last_known_leader"].take();
+    let second = |time: &Value| time.as_str().unwrap()[.."2030-01-31T09:00:00".len()].to_owned();
+    assert!(second(&last["seen"]) > second(&first["at"]), "{last} {first}");
+    server.signal(Signal::CONT);
 }
 
 #[test]

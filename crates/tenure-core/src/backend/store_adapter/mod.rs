@@ -251,6 +251,16 @@ impl StoreAdapter {
         self.timers.set(election, Some(now));
     }
 
+    /// Reads a followed election now, and reports the result even if nothing has changed.
+    pub fn refresh(&mut self, election: &ElectionName, now: Moment) {
+        // Without a report, the first read is still under way.
+        if let Some(entry) = self.entries.get_mut(election).filter(|it| it.reported_at().is_some())
+        {
+            entry.is_report_outdated = true;
+            self.process_now(election, now);
+        }
+    }
+
     /// Stops reporting an election.
     pub fn unfollow(&mut self, election: &ElectionName) {
         if let Some(entry) = self.entries.get_mut(election) {

@@ -11,7 +11,7 @@ use std::{
 };
 
 use tenure::Elector;
-use tenure_core::{ElectionName, Observation};
+use tenure_core::{ElectionName, Observation, View, backend::Guarantee};
 use tenure_quorum::{
     client::{Client, ClientError, Watch, WatchEvent},
     clock,
@@ -20,14 +20,11 @@ use tenure_quorum::{
 use tokio::{task::yield_now, time::sleep};
 
 use super::{
-    hub::EventHub,
+    hub::{EventHub, unknown},
     log::{LastView, ViewKind},
     subscription::Subscription,
 };
-use crate::{
-    health::lease_only_summary,
-    http::store::{StoreClient, unknown},
-};
+use crate::{health::lease_only_summary, http::store::StoreClient};
 
 /// A quorum's watch may always be ready, which would starve the other tasks on this thread. So its task
 /// yields after this many updates, which is far fewer than the log holds.
@@ -37,6 +34,8 @@ pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How often to list an external store. A list may scan the whole store, so this trades the delay of an
 /// event for load.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// How often a subscription reads its election if the store sends no notifications, as behind PgBouncer.
+const SUBSCRIPTION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl EventHub {
     /// Starts the tasks, if the store is connected and that has not happened yet.
@@ -69,7 +68,9 @@ impl EventHub {
         self: &Arc<Self>,
         election: &ElectionName,
     ) -> Option<Arc<Subscription>> {
-        let Ok(StoreClient::External(_, own_elections)) = self.reader.client() else { return None };
+        let Ok(StoreClient::External(elector, own_elections)) = self.reader.client() else {
+            return None;
+        };
         if own_elections.contains(election) {
             return None;
         }
@@ -77,31 +78,46 @@ impl EventHub {
         if let Some(subscription) = subscriptions.get(election).and_then(Weak::upgrade) {
             return Some(subscription);
         }
-        let subscription = Arc::new(Subscription::new());
+        if elector.capabilities().pushed != Guarantee::Yes {
+            elector.limit_poll_interval(SUBSCRIPTION_POLL_INTERVAL);
+        }
+        let subscription = Arc::new(Subscription::new(election.clone()));
         let (weak, dropped) = (Arc::downgrade(&subscription), subscription.dropped());
         subscriptions.insert(election.clone(), weak.clone());
-        tokio::spawn(feed_subscription(Arc::clone(self), election.clone(), weak, dropped));
+        let (hub, elector, election) = (Arc::clone(self), elector.clone(), election.clone());
+        tokio::spawn(async move {
+            tokio::select! {
+                _ = feed_subscription(&hub, &elector, &election, &weak) => {}
+                () = dropped => {}
+            }
+            let mut subscriptions = hub.subscriptions.lock();
+            // A new subscription may have taken its place.
+            if subscriptions.get(&election).is_some_and(|known| known.ptr_eq(&weak)) {
+                subscriptions.remove(&election);
+            }
+        });
         Some(subscription)
     }
 }
 
+/// This needs no retry, because an observer outlasts an outage.
 async fn feed_subscription(
-    hub: Arc<EventHub>,
-    election: ElectionName,
-    subscription: Weak<Subscription>,
-    dropped: impl Future,
-) {
-    let on_change = |observation| {
-        hub.record_observation(&election, &observation);
-        if let Some(subscription) = subscription.upgrade() {
-            subscription.record(&election, observation);
+    hub: &EventHub,
+    elector: &Elector,
+    election: &ElectionName,
+    subscription: &Weak<Subscription>,
+) -> Option<()> {
+    let mut observer = elector.observe(election.as_str()).await.ok()?;
+    let mut was_led = false;
+    loop {
+        let observation = observer.changed().await?;
+        // The observer is silent while the leader stays. Only now does it say when it last heard from the store.
+        if was_led && observation.view == View::Unknown {
+            hub.last_leaders.confirm(election, clock::wall_time().before(observation.age));
         }
-    };
-    hub.reader.observe(&election, dropped, on_change).await;
-    let mut subscriptions = hub.subscriptions.lock();
-    // A new subscription may have taken its place.
-    if subscriptions.get(&election).is_some_and(|known| known.ptr_eq(&subscription)) {
-        subscriptions.remove(&election);
+        was_led = observation.view.leader().is_some();
+        hub.record_observation(election, &observation);
+        subscription.upgrade()?.record(observation);
     }
 }
 

@@ -1,9 +1,9 @@
 //! Takes the changes of elections, and passes them on to the event log, its streams and the metrics.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use serde_json::Value;
-use tenure_core::{ElectionName, Observation};
+use tenure_core::{ElectionName, Observation, Revision, View};
 use tenure_quorum::wire::{ElectionSummary, Push};
 use tokio::sync::OnceCell;
 
@@ -14,11 +14,7 @@ use super::{
     subscription::Subscriptions,
     throttle::ListThrottle,
 };
-use crate::{
-    health::lease_only_summary,
-    http::store::{StoreReader, unknown},
-    metrics::Metrics,
-};
+use crate::{health::lease_only_summary, http::store::StoreReader, metrics::Metrics};
 
 /// Capacity of the log. An event's value can be up to 4 KB, so this limits it to a few megabytes.
 const MAX_LOGGED_EVENTS: usize = 1024;
@@ -96,5 +92,14 @@ impl EventHub {
         let observation =
             self.reader.view(election).await.unwrap_or_else(|problem| unknown(problem.detail));
         lease_only_summary(election.clone(), observation)
+    }
+}
+
+pub(super) fn unknown(reason: String) -> Observation {
+    Observation {
+        view: View::Unknown,
+        revision: Revision::default(),
+        age: Duration::MAX,
+        reason: Some(reason),
     }
 }

@@ -39,6 +39,13 @@ impl LastLeaders {
         }
     }
 
+    /// Notes that the recorded leader still led at this time.
+    pub(super) fn confirm(&self, election: &ElectionName, at: WallTime) {
+        if let Some(last) = self.0.lock().get_mut(election) {
+            last.seen = last.seen.max(at);
+        }
+    }
+
     /// `confirmed_at` is the node's last contact with a quorum. A node reports every change, so the leader
     /// still led at that time, even if this process saw it last before then.
     pub(crate) fn to_json(&self, election: &ElectionName, confirmed_at: Option<WallTime>) -> Value {

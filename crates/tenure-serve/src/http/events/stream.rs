@@ -128,7 +128,7 @@ impl EventStream {
             Some(election) => {
                 let mut summary = self.hub.summary_of(election).await;
                 if let Some(subscription) = &self.subscription {
-                    (summary.sighting, position) = subscription.snapshot(summary.sighting).await;
+                    (summary.sighting, position) = subscription.snapshot(summary.sighting);
                 }
                 let _ = write!(text, "data: {}\n\n", snapshot_event(summary));
             }

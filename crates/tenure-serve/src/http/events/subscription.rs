@@ -27,14 +27,15 @@ pub(super) type Subscriptions = Mutex<BTreeMap<ElectionName, Weak<Subscription>>
 
 #[derive(Debug)]
 pub(super) struct Subscription {
+    election: ElectionName,
     pub(super) feed: Feed,
     /// The state after the feed's last event. `None` until the store has responded, or is known to be down.
     latest: watch::Sender<Option<Observation>>,
 }
 
 impl Subscription {
-    pub(super) fn new() -> Self {
-        Self { feed: Feed::new(MAX_LOGGED_EVENTS), latest: watch::Sender::new(None) }
+    pub(super) fn new(election: ElectionName) -> Self {
+        Self { election, feed: Feed::new(MAX_LOGGED_EVENTS), latest: watch::Sender::new(None) }
     }
 
     /// Completes when this is dropped.
@@ -45,18 +46,20 @@ impl Subscription {
 
     /// The state with which a stream starts, and the position in the feed at which it goes on.
     ///
-    /// `fresh` has just been read from the store. It counts only if the subscription is behind, as between two
-    /// polls. Otherwise the feed would repeat it, or never correct it.
-    pub(super) async fn snapshot(&self, fresh: Observation) -> (Observation, u64) {
-        if is_known(&fresh) {
-            // This cannot fail, because `self` has the sender.
-            let _ = self.latest.subscribe().wait_for(Option::is_some).await;
-        }
+    /// `fresh` has just been read through the same elector. The subscription gets that state too, but its task
+    /// may not have run yet, or may already have a later one.
+    pub(super) fn snapshot(&self, fresh: Observation) -> (Observation, u64) {
         // A release may keep the revision of its grant.
         let order = |it: &Observation| (is_known(it), it.revision, it.view == View::Vacant);
-        let latest = self.latest.borrow();
-        let position = self.feed.log.lock().end();
-        (latest.clone().filter(|latest| order(latest) >= order(&fresh)).unwrap_or(fresh), position)
+        let mut snapshot = (fresh.clone(), 0);
+        self.latest.send_modify(|latest| {
+            match latest.as_ref().filter(|latest| order(latest) >= order(&fresh)) {
+                Some(later) => snapshot.0 = later.clone(),
+                None => self.replace(latest, fresh),
+            }
+            snapshot.1 = self.feed.log.lock().end();
+        });
+        snapshot
     }
 
     /// Call this when a stream ends.
@@ -67,15 +70,17 @@ impl Subscription {
         });
     }
 
-    pub(super) fn record(&self, election: &ElectionName, observation: Observation) {
-        // Both change under one lock, so that a snapshot matches its position.
-        self.latest.send_modify(|latest| {
-            if latest.as_ref().is_none_or(|latest| is_change(latest, &observation)) {
-                let summary = lease_only_summary(election.clone(), observation.clone());
-                self.feed.apply(&summary_to_push(summary).into());
-            }
-            *latest = Some(observation);
-        });
+    pub(super) fn record(&self, observation: Observation) {
+        self.latest.send_modify(|latest| self.replace(latest, observation));
+    }
+
+    /// The caller has locked `latest`, so that it always matches the end of the feed.
+    fn replace(&self, latest: &mut Option<Observation>, next: Observation) {
+        if latest.as_ref().is_none_or(|latest| is_change(latest, &next)) {
+            let summary = lease_only_summary(self.election.clone(), next.clone());
+            self.feed.apply(&summary_to_push(summary).into());
+        }
+        *latest = Some(next);
     }
 }
 

@@ -16,4 +16,4 @@ pub(super) use connect::Store;
 pub use connect::StoreAccess;
 pub(super) use elector_pool::ElectorClaim;
 pub use leads::Leads;
-pub(super) use reader::{STORE_TIMEOUT, StoreClient, StoreReader, unknown};
+pub(super) use reader::{STORE_TIMEOUT, StoreClient, StoreReader};

@@ -7,14 +7,13 @@
 //! | `with_history` | also its history | yes | yes | fails |
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use parking_lot::Mutex;
 use tenure::{Elector, Error};
-use tenure_core::{ElectionName, Observation, Revision, View, backend::Guarantee};
+use tenure_core::{ElectionName, Observation, View};
 use tenure_quorum::{
     client::Client,
     clock,
@@ -38,8 +37,6 @@ const FIRST_ATTEMPT_WAIT: Duration = Duration::from_secs(2);
 const FIRST_ATTEMPT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Timeout for the work records of one election. It is short, because a response is useful without them.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often an observed election is read if the store sends no notifications, as behind PgBouncer.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A connection to a Tenure quorum or an external store.
 #[derive(Debug, Clone)]
@@ -57,8 +54,6 @@ pub(crate) struct StoreReader {
     client: Arc<OnceLock<StoreClient>>,
     /// Why the last connection attempt failed.
     last_error: Arc<Mutex<Option<String>>>,
-    /// How many calls of [`Self::observe`] are running for each election.
-    observed: Arc<Mutex<BTreeMap<ElectionName, usize>>>,
     pub(super) overview: OverviewReader,
 }
 
@@ -109,46 +104,16 @@ impl StoreReader {
                     other => Err(Problem::unexpected(&other)),
                 }
             }
-            // The elector would respond with what it has last heard. That can be a second old, and the response
-            // must not depend on whether another client follows the election.
-            StoreClient::External(elector, _) if self.observed.lock().contains_key(election) => {
-                let read = with_timeout(elector.read_leader(election.clone())).await?;
-                Ok(read.unwrap_or_else(|error| unknown(cause_of(error))))
+            // This process follows its own elections anyway, and health probes ask about them often.
+            StoreClient::External(elector, own_elections) if own_elections.contains(election) => {
+                with_timeout(elector.leader(election.as_str())).await?.map_err(Problem::no_quorum)
             }
+            // The last poll can be a second old. A response must not depend on whether a stream has subscribed.
             StoreClient::External(elector, _) => {
-                let request = elector.election(election.as_str());
-                with_timeout(request.leader()).await?.map_err(Problem::no_quorum)
+                with_timeout(elector.read_leader(election.clone()))
+                    .await?
+                    .map_err(Problem::no_quorum)
             }
-        }
-    }
-
-    /// Passes each state of an election on an external store to `on_change`, until `stop` completes. This needs
-    /// no retry, because an observer outlasts an outage.
-    pub(crate) async fn observe(
-        &self,
-        election: &ElectionName,
-        stop: impl Future,
-        mut on_change: impl FnMut(Observation),
-    ) {
-        let Ok(StoreClient::External(elector, _)) = self.client() else { return };
-        if elector.capabilities().pushed != Guarantee::Yes {
-            elector.limit_poll_interval(POLL_INTERVAL);
-        }
-        let report_changes = async {
-            let Ok(mut observer) = elector.observe(election.as_str()).await else { return };
-            while let Some(observation) = observer.changed().await {
-                on_change(observation);
-            }
-        };
-        *self.observed.lock().entry(election.clone()).or_default() += 1;
-        tokio::select! {
-            () = report_changes => {}
-            _ = stop => {}
-        }
-        let mut observed = self.observed.lock();
-        match observed.get_mut(election) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => _ = observed.remove(election),
         }
     }
 
@@ -208,15 +173,6 @@ impl StoreReader {
     }
 }
 
-pub(crate) fn unknown(reason: String) -> Observation {
-    Observation {
-        view: View::Unknown,
-        revision: Revision::default(),
-        age: Duration::MAX,
-        reason: Some(reason),
-    }
-}
-
 pub(super) async fn with_timeout<T>(request: impl Future<Output = T>) -> Result<T, Problem> {
     let result = timeout(STORE_TIMEOUT, request).await;
     result.map_err(|_| Problem::no_quorum("the store did not respond in time"))
@@ -229,13 +185,8 @@ pub(super) async fn ping_backend(elector: &Elector) -> Result<(), Problem> {
         let Some(upkeep) = store.upkeep() else { return Ok(()) };
         upkeep.ping().await
     });
-    ping.await.map_err(|error| Problem::no_quorum(cause_of(error)))
-}
-
-/// A direct request to the backend reports every error as one about work records. This leaves that out.
-fn cause_of(error: Error) -> String {
-    match error {
-        Error::Work(cause) => cause.to_string(),
-        error => error.to_string(),
-    }
+    ping.await.map_err(|error| match error {
+        Error::Work(cause) => Problem::no_quorum(cause),
+        error => Problem::no_quorum(error),
+    })
 }
