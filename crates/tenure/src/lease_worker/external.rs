@@ -54,8 +54,6 @@ pub(super) struct StoreConnection {
     operation_tasks: JoinSet<Completion>,
     requests: Throttle,
     releases: Throttle,
-    /// On PostgreSQL and Redis, reads wait for no disk, and need not hold up acquisitions.
-    reads: Throttle,
     dead_holder_releases: JoinSet<ElectionName>,
     /// The operations that the store currently refuses, with the reasons.
     refused_operations: BTreeMap<OperationKind, String>,
@@ -104,7 +102,6 @@ impl StoreConnection {
             last_error: None,
             operation_tasks: JoinSet::new(),
             requests: Throttle::new(MAX_IN_FLIGHT),
-            reads: Throttle::new(2 * MAX_IN_FLIGHT),
             releases: Throttle::new(MAX_RELEASES_IN_FLIGHT),
             dead_holder_releases: JoinSet::new(),
             refused_operations: BTreeMap::new(),
@@ -186,7 +183,6 @@ impl StoreConnection {
                     matches!(kind, OperationKind::Acquire(_)).then_some(round_trip);
                 self.requests.on_done(number);
                 self.releases.on_done(number);
-                self.reads.on_done(number);
                 self.last_error = result.as_ref().err().cloned();
                 self.predecessors.on_response(result.is_ok(), round_trip, system::moment());
                 self.track_refusal(kind, &result);
@@ -249,8 +245,9 @@ impl StoreConnection {
         while let Some(effect) = self.adapter.poll() {
             match effect {
                 AdapterEffect::Run { number, step: operation } => match operation {
+                    // These wait for no disk, so they need not hold up acquisitions. The adapter limits them.
                     StoreOperation::Look(_) if self.has_controls() => {
-                        self.reads.push(number, operation);
+                        self.spawn_operation(number, operation);
                     }
                     StoreOperation::Acquire(_)
                     | StoreOperation::Look(_)
@@ -276,11 +273,8 @@ impl StoreConnection {
                 }
             }
         }
-        while let Some((number, operation)) = self
-            .releases
-            .start_next()
-            .or_else(|| self.requests.start_next())
-            .or_else(|| self.reads.start_next())
+        while let Some((number, operation)) =
+            self.releases.start_next().or_else(|| self.requests.start_next())
         {
             self.spawn_operation(number, operation);
         }

@@ -5,7 +5,10 @@ use std::{thread::sleep, time::Duration};
 use rustix::process::Signal;
 use serde_json::Value;
 use tenure_test_support::wait_until;
-use tenure_testkit::servers::{Postgres, Redis};
+use tenure_testkit::{
+    proxy::Proxy,
+    servers::{Postgres, Redis},
+};
 
 use super::{Agent, CONNECTIONS, Client, TTL, leaders, number, pooler, stopped};
 use crate::support::web::{EventStream, HttpClient};
@@ -127,4 +130,23 @@ fn a_thousand_stop_no_leader_and_take_no_connections() {
     }
     assert!(number(&server, CONNECTIONS) <= 8);
     assert_eq!(stopped(&tenants), [0; 0]);
+}
+
+/// Regression: each election was read by a request of its own. Those queued for longer than a lease, so every
+/// state was outdated on arrival and was read again, for ever.
+#[test]
+fn a_thousand_that_come_at_once_catch_up_with_a_distant_pooler() {
+    let server = Postgres::start(&[]).unwrap();
+    let pooler = pooler(&server);
+    let proxy = Proxy::start(pooler.port()).unwrap();
+    let agent = Agent::start(&proxy.url(&pooler.url(), pooler.port()));
+    proxy.set_delay(Duration::from_millis(2));
+    let subscribe = |it| agent.web.subscribe(&format!("/v1/elections/name{it}/events"), "");
+    for mut events in Vec::from_iter((0..1000).map(subscribe)) {
+        while events.next()["view"] != "vacant" {}
+    }
+    for _ in 0..3 {
+        assert_eq!(agent.web.get("/v1/elections/other").ok()["view"], "vacant");
+        sleep(TTL / 2);
+    }
 }

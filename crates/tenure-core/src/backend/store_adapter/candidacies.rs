@@ -281,31 +281,6 @@ impl StoreAdapter {
         self.process_now(election, now);
     }
 
-    pub(super) fn on_read_result(
-        &mut self,
-        elections: Vec<ElectionName>,
-        result: Result<StoreResponse, StoreError>,
-        now: Moment,
-    ) {
-        let mut states = match result {
-            Ok(StoreResponse::Stood(states)) => states.into_iter().map(Some).collect(),
-            _ => Vec::<Option<ElectionState>>::new(),
-        };
-        states.resize(elections.len(), None);
-        for (election, state) in elections.into_iter().zip(states) {
-            debug_assert!(
-                self.entries.get(&election).is_some_and(|entry| entry.is_in_flight),
-                "an entry is kept while its operation is in flight"
-            );
-            let Some(entry) = self.entries.get_mut(&election) else { continue };
-            entry.is_in_flight = false;
-            match state {
-                Some(state) => self.on_election_state(&election, state, now),
-                None => self.retry_later(&election, now),
-            }
-        }
-    }
-
     pub(super) fn on_election_state(
         &mut self,
         election: &ElectionName,

@@ -18,6 +18,7 @@ mod candidacies;
 mod entry;
 mod lock_queue;
 mod operations;
+mod reads;
 mod renewals;
 mod requests;
 mod sessions;
@@ -36,6 +37,7 @@ use core::time::Duration;
 use entry::{ElectionEntry, Task};
 pub use operations::{AdapterEffect, StoreOperation, StoreResponse};
 use operations::{PendingOperation, unsupported};
+use reads::ReadQueue;
 use renewals::RenewalTracker;
 use sessions::{CloseRetry, PendingOpen, Session};
 use timers::Timers;
@@ -47,8 +49,6 @@ use crate::{
     timing::Ttl,
 };
 
-/// Maximum number of elections read in one operation.
-const MAX_READ_BATCH: usize = 256;
 /// Acquisitions beyond this limit queue in the adapter instead of at the store, where they would
 /// delay renewals.
 const MAX_CONCURRENT_ACQUISITIONS: usize = 32;
@@ -68,6 +68,7 @@ pub struct StoreAdapter {
     /// The number of acquisitions in flight.
     acquisitions_in_flight: usize,
     acquire_queue: VecDeque<ElectionName>,
+    reads: ReadQueue,
     /// Whether a handover relies on the old leader letting other candidates go first.
     defers_after_handover: bool,
     /// Whether the store has [`Controls`](super::Controls).
@@ -103,6 +104,7 @@ impl StoreAdapter {
             renewals: RenewalTracker::default(),
             acquisitions_in_flight: 0,
             acquire_queue: VecDeque::new(),
+            reads: ReadQueue::default(),
             defers_after_handover: false,
             has_controls: false,
             announcements: VecDeque::new(),
@@ -313,7 +315,6 @@ impl StoreAdapter {
             }
         }
         self.retry_closes(now);
-        let mut reads = Vec::new();
         for election in self.timers.take_due(now) {
             let entry = self.entries.get(&election);
             if entry.and_then(|entry| entry.stale_at(self.ttl)).is_some_and(|at| at <= now) {
@@ -321,18 +322,9 @@ impl StoreAdapter {
             }
             // The state must also expire while a request hangs or is queued.
             self.schedule(&election, None);
-            self.advance(&election, now, &mut reads);
+            self.advance(&election, now);
         }
-        // Counting places makes a read dearer, so only the waiters that need their positions share one.
-        let (in_turn, others): (Vec<_>, Vec<_>) =
-            reads.into_iter().partition(|it| self.has_place(it));
-        for elections in in_turn.chunks(MAX_READ_BATCH).chain(others.chunks(MAX_READ_BATCH)) {
-            let elections = elections.to_vec();
-            self.start_operation(
-                StoreOperation::Look(elections.clone()),
-                PendingOperation::Read(elections),
-            );
-        }
+        self.start_reads();
     }
 
     /// Handles the result of a store operation.
@@ -443,7 +435,7 @@ impl StoreAdapter {
         }
     }
 
-    fn advance(&mut self, election: &ElectionName, now: Moment, reads: &mut Vec<ElectionName>) {
+    fn advance(&mut self, election: &ElectionName, now: Moment) {
         let is_open = self.session.is_some() && self.pending_open.is_none();
         let may_read = self.may_poll_by_reading(election, now);
         let Some(entry) = self.entries.get_mut(election) else { return };
@@ -471,7 +463,7 @@ impl StoreAdapter {
         // After a read in place of a refused acquisition, retry the acquisition at once.
         entry.is_dirty = core::mem::take(&mut entry.needs_read);
         match task {
-            Task::Read => reads.push(election.clone()),
+            Task::Read => self.reads.push(election.clone()),
             Task::Acquire(acquire) => {
                 self.acquisitions_in_flight += 1;
                 self.start_operation(

@@ -1,0 +1,78 @@
+//! Reads of elections. Those that are due together, or that have waited together, are one operation.
+
+use alloc::{collections::VecDeque, vec::Vec};
+
+use super::{
+    super::{ElectionState, StoreError},
+    StoreAdapter, StoreOperation, StoreResponse,
+    operations::PendingOperation,
+};
+use crate::{ElectionName, Moment};
+
+/// Maximum number of elections read in one operation.
+const MAX_READ_BATCH: usize = 256;
+/// A thousand separate reads can take longer than a lease, so that each state is outdated on arrival.
+/// Beyond this many operations, elections therefore wait and then share one. This applies only to
+/// stores with controls, which read a batch in one request.
+const MAX_CONCURRENT_READS: usize = 32;
+
+#[derive(Debug, Default)]
+pub(super) struct ReadQueue {
+    waiting: VecDeque<ElectionName>,
+    /// The number of operations in flight.
+    in_flight: usize,
+}
+
+impl ReadQueue {
+    pub(super) fn push(&mut self, election: ElectionName) {
+        self.waiting.push_back(election);
+    }
+}
+
+impl StoreAdapter {
+    /// Reads the waiting elections while there is capacity.
+    pub(super) fn start_reads(&mut self) {
+        let limit = if self.has_controls { MAX_CONCURRENT_READS } else { usize::MAX };
+        while self.reads.in_flight < limit && !self.reads.waiting.is_empty() {
+            let count = self.reads.waiting.len().min(MAX_READ_BATCH);
+            let batch = Vec::from_iter(self.reads.waiting.drain(..count));
+            // Counting places makes a read dearer, so only the waiters that need their positions share one.
+            let (in_turn, others): (Vec<_>, Vec<_>) =
+                batch.into_iter().partition(|it| self.has_place(it));
+            for elections in [in_turn, others].into_iter().filter(|it| !it.is_empty()) {
+                self.reads.in_flight += 1;
+                self.start_operation(
+                    StoreOperation::Look(elections.clone()),
+                    PendingOperation::Read(elections),
+                );
+            }
+        }
+    }
+
+    pub(super) fn on_read_result(
+        &mut self,
+        elections: Vec<ElectionName>,
+        result: Result<StoreResponse, StoreError>,
+        now: Moment,
+    ) {
+        self.reads.in_flight -= 1;
+        self.start_reads();
+        let mut states = match result {
+            Ok(StoreResponse::Stood(states)) => states.into_iter().map(Some).collect(),
+            _ => Vec::<Option<ElectionState>>::new(),
+        };
+        states.resize(elections.len(), None);
+        for (election, state) in elections.into_iter().zip(states) {
+            debug_assert!(
+                self.entries.get(&election).is_some_and(|entry| entry.is_in_flight),
+                "an entry is kept while its operation is in flight"
+            );
+            let Some(entry) = self.entries.get_mut(&election) else { continue };
+            entry.is_in_flight = false;
+            match state {
+                Some(state) => self.on_election_state(&election, state, now),
+                None => self.retry_later(&election, now),
+            }
+        }
+    }
+}
