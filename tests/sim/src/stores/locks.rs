@@ -21,11 +21,11 @@ impl World {
         let max_hold = self.rng.pick(&[50, 400, 6000]) * MS;
         self.max_lock_hold = Some(max_hold);
         self.trace.line(self.now, || format!("the drill of locks begins, notified: {is_notified}"));
-        // A failover may have set the store's clock back. When that catches up with the place of a waiter that has
-        // left since, the place counts once more. That is a fault of the store, which the drill does not check.
-        // Live waiters take new places within a second.
+        // The faults may have left entries of candidates that no longer wait. Such a place counts once more after
+        // the store's clock was set back, and an entry whose withdrawal was lost lends its age to its owner's next
+        // place. The drill checks neither, so it starts without entries. Live waiters take new places within a second.
         for election in &self.elections {
-            self.model.marks_mut(election).remove_places();
+            self.model.marks_mut(election).remove_standbys();
         }
         for (election, (leader, token)) in self.leaders() {
             self.schedule_finish(leader, max_hold, election, token);

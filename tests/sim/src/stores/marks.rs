@@ -45,8 +45,8 @@ impl RowMarks {
         !self.is_paused && reserved.is_none_or(|(successor, _)| successor == candidate)
     }
 
-    pub(super) fn remove_places(&mut self) {
-        self.standbys.retain(|it| !it.is_place);
+    pub(super) fn remove_standbys(&mut self) {
+        self.standbys.clear();
     }
 
     pub(super) fn is_reserved_for(&self, candidate: &CandidateId, now: Moment) -> bool {

@@ -84,6 +84,8 @@ const STORE_REGRESSION_SEEDS: &[(Store, u64)] = &[
     (Store::Locks, 142_000_168),
     // Simulator bug: it expected a waiter to keep its place, although an earlier freeze ended its session.
     (Store::Locks, 142_002_310),
+    // Simulator bug: a standby's withdrawal was lost before the drill, so its later place counted as older.
+    (Store::Locks, 1_500_005_475),
 ];
 
 /// Regression seeds of the job series.
