@@ -75,7 +75,7 @@ pub(super) struct ElectionEntry {
     pub(super) is_polling_by_read: bool,
     min_revision: Revision,
     /// Since when the store has reported only states older than `min_revision`.
-    behind_since: Option<Moment>,
+    pub(super) behind_since: Option<Moment>,
     /// The store was restored, so its next report counts even if it is older.
     accepts_older_report: bool,
 }

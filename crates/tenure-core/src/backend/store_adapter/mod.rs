@@ -505,8 +505,11 @@ impl StoreAdapter {
     /// reason.
     fn report_unknown(&mut self, election: &ElectionName, now: Moment) {
         let Some(entry) = self.entries.get_mut(election) else { return };
-        let reason = match (&self.last_error, entry.reported_at()) {
-            (Some((at, error)), reported_at) if Some(*at) >= reported_at => error,
+        let reason = match (&self.last_error, entry.behind_since.or(entry.reported_at())) {
+            (Some((at, error)), responded_at) if Some(*at) >= responded_at => error,
+            _ if entry.behind_since.is_some() => {
+                "the store reports an older state than before, as after a failover or a restore"
+            }
             (_, Some(_)) => "no response from the store within the lease TTL",
             (_, None) => "the store has not responded yet",
         };

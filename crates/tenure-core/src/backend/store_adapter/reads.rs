@@ -12,8 +12,7 @@ use crate::{ElectionName, Moment};
 /// Maximum number of elections read in one operation.
 const MAX_READ_BATCH: usize = 256;
 /// A thousand separate reads can take longer than a lease, so that each state is outdated on arrival.
-/// Beyond this many operations, elections therefore wait and then share one. This applies only to
-/// stores with controls, which read a batch in one request.
+/// Beyond this many operations, elections therefore wait and then share one.
 const MAX_CONCURRENT_READS: usize = 32;
 
 #[derive(Debug, Default)]
@@ -32,8 +31,7 @@ impl ReadQueue {
 impl StoreAdapter {
     /// Reads the waiting elections while there is capacity.
     pub(super) fn start_reads(&mut self) {
-        let limit = if self.has_controls { MAX_CONCURRENT_READS } else { usize::MAX };
-        while self.reads.in_flight < limit && !self.reads.waiting.is_empty() {
+        while self.reads.in_flight < MAX_CONCURRENT_READS && !self.reads.waiting.is_empty() {
             let count = self.reads.waiting.len().min(MAX_READ_BATCH);
             let batch = Vec::from_iter(self.reads.waiting.drain(..count));
             // Counting places makes a read dearer, so only the waiters that need their positions share one.

@@ -2,6 +2,7 @@
 
 mod controls;
 mod lock_queue;
+mod reads;
 
 use alloc::{string::String, vec::Vec};
 use core::time::Duration;

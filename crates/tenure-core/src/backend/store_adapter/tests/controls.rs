@@ -272,37 +272,3 @@ fn late_grant_to_a_former_candidate_is_given_back_instead_of_adopted() {
         assert_eq!(standby.renew(1), Some(1));
     }
 }
-
-/// The number and size of each read that was started.
-fn started_reads(adapter: &mut StoreAdapter) -> Vec<(u64, usize)> {
-    let read = |effect| match effect {
-        AdapterEffect::Run { number, step: StoreOperation::Look(names) } => {
-            Some((number, names.len()))
-        }
-        _ => None,
-    };
-    effects(adapter).into_iter().filter_map(read).collect()
-}
-
-#[test]
-fn reads_that_have_to_wait_share_an_operation() {
-    let now = Moment::from_nanos(1);
-    let follow_all = |mut adapter: StoreAdapter| {
-        for number in 0..332 {
-            let name = ElectionName::new(alloc::format!("x{number}")).expect("a valid name");
-            adapter.follow(&name, now);
-        }
-        (started_reads(&mut adapter), adapter)
-    };
-    let (reads, _) = follow_all(StoreAdapter::new(Ttl::DEFAULT));
-    assert_eq!(reads.len(), 332, "other stores read a batch one by one");
-
-    let (reads, mut adapter) = follow_all(StoreAdapter::new(Ttl::DEFAULT).with_controls());
-    assert_eq!(reads.len(), 32);
-    // A failure frees its capacity too.
-    for ((read, _), expected) in reads.into_iter().zip([&[256][..], &[44], &[]]) {
-        adapter.on_result(read, Err(StoreError::Unavailable { why: String::new() }), now);
-        let sizes = Vec::from_iter(started_reads(&mut adapter).into_iter().map(|(_, size)| size));
-        assert_eq!(sizes, expected);
-    }
-}
