@@ -82,8 +82,8 @@ impl Api {
         url: KubernetesUrl,
         read_timeout: Duration,
         write_timeout: Duration,
-    ) -> Result<Self, String> {
-        let dialer = Dialer::new(&cluster)?;
+    ) -> Result<Self, StoreError> {
+        let dialer = Dialer::new(&cluster).map_err(|why| StoreError::Refused { why })?;
         let cluster = Arc::new(cluster);
         let login = Login::new(Arc::clone(&cluster), url).await?;
         Ok(Self {
@@ -150,11 +150,11 @@ impl Api {
                     has_refreshed = true;
                     // Open connections still use the old client certificate.
                     self.idle_connections.lock().clear();
-                    if timeout_at(deadline, self.login.refresh()).await.is_err() {
-                        return Err(unavailable(
+                    timeout_at(deadline, self.login.refresh()).await.map_err(|_| {
+                        unavailable(
                             &"the credentials have expired, and new ones are not available yet",
-                        ));
-                    }
+                        )
+                    })??;
                 }
                 StatusCode::TOO_MANY_REQUESTS => {
                     let now = Instant::now();
@@ -294,6 +294,13 @@ impl Api {
             response.body["details"]["causes"][0]["reason"] == "NamespaceTerminating";
         let reason = match response.status {
             StatusCode::UNAUTHORIZED => self.auth_error(response),
+            // A quota's refusal has the same status and reason as a Role's.
+            StatusCode::FORBIDDEN if response.message().contains("exceeded quota") => {
+                format!(
+                    "{}; raise that ResourceQuota, or delete unused objects",
+                    response.message()
+                )
+            }
             StatusCode::FORBIDDEN if !is_terminating => {
                 format!("{}; a Role must allow {permissions}", response.message())
             }

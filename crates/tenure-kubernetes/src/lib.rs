@@ -17,6 +17,7 @@ mod leases;
 mod login;
 mod names;
 mod object;
+mod plugin;
 mod publisher;
 mod service;
 mod store;
@@ -48,8 +49,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Connects to the API server of this pod, or of a kubeconfig.
 ///
 /// # Errors
-/// [`ConnectError`], with a remedy: the URL or kubeconfig is invalid, the server is unreachable, or
-/// it rejects the credentials.
+/// [`ConnectError`], with a remedy: the URL or kubeconfig is invalid, the server is unreachable, the
+/// credential plugin fails, or the server rejects the credentials.
 pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
     let target = KubernetesUrl::parse(&connect.url)?;
     let unusable =
@@ -62,7 +63,13 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
     let read_timeout = connect.timeout.min(connect.ttl.get()) * 9 / 10;
     let api = Api::new(cluster, target.clone(), read_timeout, connect.ttl.get() * 9 / 10)
         .await
-        .map_err(unusable)?;
+        .map_err(|error| match error {
+            StoreError::Unavailable { why } => {
+                ConnectError::Unavailable { store: String::from("Kubernetes"), why }
+            }
+            StoreError::Refused { why } => unusable(why),
+            other => unusable(other.to_string()),
+        })?;
     probe(&api, connect.timeout).await?;
     let leases = Arc::new(Leases::new(api, namespace, target.prefix, connect.ttl));
     let slice = target.service.map(|route| {

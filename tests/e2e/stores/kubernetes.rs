@@ -3,6 +3,7 @@
 
 mod contexts;
 mod manifests;
+mod plugins;
 mod pods;
 
 use std::{fs, net::TcpListener, path::Path, process::Command, sync::Arc};

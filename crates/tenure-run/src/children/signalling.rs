@@ -5,13 +5,17 @@
 
 use rustix::process::{Signal, kill_process, test_kill_process};
 use tenure_command::process::{from_pid, to_pid};
-use tenure_core::Moment;
+use tenure_core::{
+    Moment,
+    backend::{StoreKind, StoreProfile},
+};
 use tenure_quorum::clock;
 
 use super::{Children, signal_group};
 use crate::{
     machine::recipients::{Process, ProcessTree, Recipients, SignalScope, bypasses_trap},
     process::tree,
+    settings::target::StoreTarget,
 };
 
 impl Children {
@@ -48,7 +52,10 @@ impl Children {
         signal: i32,
         deadline: Option<Moment>,
     ) -> Vec<String> {
-        let tree = self.tree(deadline);
+        let mut tree = self.tree(deadline);
+        if tree.command.is_none() {
+            self.kill_plugin_processes(&mut tree, deadline);
+        }
         let is_listed = deadline.is_none_or(|deadline| clock::moment() < deadline);
         self.is_group_complete = is_listed
             && tree.processes.iter().all(|process| {
@@ -72,6 +79,31 @@ impl Children {
             );
         }
         names
+    }
+
+    /// The supervisor also adopts what a Kubernetes credential plugin leaves in the background, and
+    /// cannot release leadership while it has any child. Such a process is not the command's, and
+    /// may have inherited a blocked stop signal. So it is killed at once, and taken out of `tree`.
+    fn kill_plugin_processes(&self, tree: &mut ProcessTree, deadline: Option<Moment>) {
+        let StoreTarget::Url(url, _) = &self.settings.store else { return };
+        if StoreProfile::of(url).kind != Some(StoreKind::Kubernetes) {
+            return;
+        }
+        let marker = format!("TENURE_PLUGIN_PARENT={}", std::process::id());
+        let has_marker = |process: &mut Process| {
+            deadline.is_none_or(|deadline| clock::moment() < deadline)
+                && std::fs::read(format!("/proc/{}/environ", process.pid)).is_ok_and(|environ| {
+                    environ.split(|byte| *byte == 0).any(|entry| entry == marker.as_bytes())
+                })
+        };
+        let processes: Vec<_> = tree.processes.extract_if(.., has_marker).collect();
+        if !processes.is_empty() {
+            tracing::warn!(
+                processes = tree::describe(&processes).join(", "),
+                "killing the background processes of the Kubernetes credential plugin; to keep them, start them before tenure"
+            );
+            self.send(&processes, &[Signal::KILL.as_raw()], deadline);
+        }
     }
 
     /// Like [`Self::stop`], for the first signal of a stop.
