@@ -18,7 +18,9 @@ rules:
   # Tenure deletes nothing, but some clusters require delete to change an object's owner.
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], resourceNames: [web-leader], verbs: [get, update, delete]}
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [create]}
+  # Optional: with these, Tenure warns if the Service has a selector, or endpoints that are left from one.
   - {apiGroups: [""], resources: [services], resourceNames: [web], verbs: [get]}
+  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list]}
   # Only for --label. This lets the pod change every pod of the namespace.
   #- {apiGroups: [""], resources: [pods], verbs: [get, list, patch]}
 ---

@@ -223,7 +223,7 @@ fn scalar_text(value: &Json) -> Option<String> {
     }
 }
 
-fn items(list: &Json) -> impl Iterator<Item = &Json> {
+pub(crate) fn items(list: &Json) -> impl Iterator<Item = &Json> {
     list.as_array().into_iter().flatten()
 }
 

@@ -6,15 +6,16 @@
 //! reused.
 
 use core::net::IpAddr;
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use hyper::{Method, StatusCode};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value as Json, json};
 use tenure_core::{ElectionName, Token, backend::StoreError};
 use tokio::sync::OnceCell;
 
 use crate::{
-    config::pod_variable,
+    config::{items, pod_variable},
     dial::unavailable,
     leases::{Leases, MAX_ATTEMPTS},
     object::{TOKEN, annotate, annotation},
@@ -24,6 +25,10 @@ use crate::{
 /// Annotation with the token of the tenure that has ended. A late write of that tenure must have no
 /// effect.
 const ENDED_TOKEN: &str = "tenure/ended";
+const SERVICE_LABEL: &str = "kubernetes.io/service-name";
+const MANAGER_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
+/// Maximum number of stale endpoints to name in a warning.
+const MAX_NAMED_ENDPOINTS: usize = 8;
 
 #[derive(Debug)]
 pub(crate) struct EndpointSlice {
@@ -87,18 +92,54 @@ impl EndpointSlice {
             ports.any(|port| port["name"].as_str().unwrap_or_default() == name)
         };
         let reason = match response.status {
-            StatusCode::NOT_FOUND => "it does not exist: create it, without a selector",
-            StatusCode::OK if spec["selector"].is_object() => {
-                "it has a selector, so other pods get traffic too: remove the selector"
+            StatusCode::NOT_FOUND => {
+                String::from("it does not exist: create it, without a selector")
             }
+            StatusCode::OK if spec["selector"].is_object() => format!(
+                "it has a selector, so other pods get traffic too: remove the selector, and then {}",
+                self.cleanup_advice()
+            ),
             StatusCode::OK if !self.route.ports.iter().all(|(name, _)| has_port(name)) => {
-                "its ports have other names: give them as in web:http=8080"
+                String::from("its ports have other names: give them as in web:http=8080")
             }
             // Permission to read the Service is optional.
-            _ => return Ok(()),
+            _ => match self.stale_endpoints().await?.join(", ") {
+                stale if stale.is_empty() => return Ok(()),
+                stale => format!("it also sends traffic to {stale}: {}", self.cleanup_advice()),
+            },
         };
         tracing::warn!(why = %reason, "the service {name} does not follow the leader");
         Ok(())
+    }
+
+    /// The first few addresses in the Service's other slices. Kubernetes neither updates nor deletes
+    /// those after the selector is removed. Permission to list them is optional.
+    async fn stale_endpoints(&self) -> Result<Vec<String>, StoreError> {
+        let path = format!(
+            "/apis/discovery.k8s.io/v1/namespaces/{}/endpointslices?labelSelector={}",
+            self.leases.namespace,
+            utf8_percent_encode(&self.other_slices_selector(), NON_ALPHANUMERIC)
+        );
+        let list = self.leases.api.get(&path).await?.body;
+        let endpoints = items(&list["items"]).flat_map(|slice| items(&slice["endpoints"]));
+        let addresses = endpoints.filter_map(|endpoint| endpoint["addresses"][0].as_str());
+        // Kubernetes also mirrors the old Endpoints object, so each address is listed twice.
+        let addresses: BTreeSet<_> = addresses.collect();
+        Ok(addresses.into_iter().take(MAX_NAMED_ENDPOINTS).map(String::from).collect())
+    }
+
+    fn other_slices_selector(&self) -> String {
+        format!("{SERVICE_LABEL}={},{MANAGER_LABEL}!=tenure", self.service())
+    }
+
+    /// The Endpoints object must go first, or Kubernetes mirrors it into a new slice.
+    fn cleanup_advice(&self) -> String {
+        let kubectl = format!("kubectl -n {} delete", self.leases.namespace);
+        format!(
+            "delete the old endpoints with {kubectl} endpoints {}; {kubectl} endpointslices -l '{}'",
+            self.service(),
+            self.other_slices_selector()
+        )
     }
 
     /// Points the slice to this pod, or to none, unless a later tenure has written it.
@@ -159,8 +200,8 @@ impl EndpointSlice {
         annotate(&mut slice, TOKEN, Some(token.to_string()));
         annotate(&mut slice, ENDED_TOKEN, (!is_leader).then(|| token.to_string()));
         let labels = &mut slice["metadata"]["labels"];
-        labels["kubernetes.io/service-name"] = json!(self.route.service);
-        labels["endpointslice.kubernetes.io/managed-by"] = json!("tenure");
+        labels[SERVICE_LABEL] = json!(self.route.service);
+        labels[MANAGER_LABEL] = json!("tenure");
         slice["addressType"] = json!(if self.address.is_ipv4() { "IPv4" } else { "IPv6" });
         let ports = self.route.ports.iter();
         slice["ports"] = ports

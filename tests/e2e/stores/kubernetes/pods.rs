@@ -30,9 +30,11 @@ fn resign_doctor_and_sidecar_work_with_kubernetes_leases() {
     resign_stops_the_work_and_hands_over(&server);
     a_service_contends_only_while_its_port_is_open(&server);
     missing_or_selector_service_is_reported(&server);
+    stale_endpoints_are_named(&server);
     doctor_finds_missing_rights(&server);
     run_records_survive_a_replace(&server);
     a_terminating_namespace_is_not_blamed_on_the_role(&server);
+    a_full_quota_is_not_blamed_on_the_role(&server);
 }
 
 fn resign_stops_the_work_and_hands_over(server: &Kubernetes) {
@@ -98,11 +100,44 @@ fn a_service_contends_only_while_its_port_is_open(server: &Kubernetes) {
 
 fn missing_or_selector_service_is_reported(server: &Kubernetes) {
     server.kubectl("create service clusterip selects --tcp=80", "").unwrap();
-    for (name, warning) in [("absent", "does not exist"), ("selects", "has a selector")] {
+    for (name, warning) in
+        [("absent", "does not exist"), ("selects", "remove the selector, and then delete")]
+    {
         let service = format!("--service={name}:80");
         let (process, _journal) = sidecar(server, name, &[&service, "--check=true"], "10.1.0.9");
         wait_until(warning, || process.stderr().contains(warning));
     }
+}
+
+/// Regression: after the selector was removed, its last endpoints kept getting traffic unnoticed.
+fn stale_endpoints_are_named(server: &Kubernetes) {
+    let create = |object: Value| server.kubectl("create -f -", &object.to_string()).unwrap();
+    let metadata = json!({"name": "web"});
+    let spec = json!({"ports": [{"port": 80}]});
+    create(json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec}));
+    create(json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": metadata}));
+    create(json!({
+        "apiVersion": "discovery.k8s.io/v1",
+        "kind": "EndpointSlice",
+        "metadata": {"name": "web-old", "labels": {
+            "kubernetes.io/service-name": "web",
+            "endpointslice.kubernetes.io/managed-by": "endpointslice-controller.k8s.io",
+        }},
+        "addressType": "IPv4",
+        "endpoints": [{"addresses": ["10.1.0.2"]}],
+    }));
+    let (process, _) = sidecar(server, "web", &["--service=web:80", "--check=true"], "10.1.0.9");
+    wait_until("the warning", || process.stderr().contains("sends traffic to 10.1.0.2: "));
+    let selector = "kubernetes.io/service-name=web,endpointslice.kubernetes.io/managed-by!=tenure";
+    let slices =
+        || server.kubectl("get endpointslices -l kubernetes.io/service-name=web -o name", "");
+    assert_eq!(slices().unwrap().lines().count(), 2, "Tenure must delete nothing");
+    for advice in ["endpoints web", &format!("endpointslices -l '{selector}'")] {
+        let advice = format!("-n default delete {advice}");
+        assert!(process.stderr().contains(&advice), "{}", process.stderr());
+        server.kubectl(&advice.replace('\'', ""), "").unwrap();
+    }
+    assert_eq!(slices().unwrap().trim(), "endpointslice.discovery.k8s.io/web-leader");
 }
 
 fn doctor_finds_missing_rights(server: &Kubernetes) {
@@ -146,4 +181,23 @@ fn a_terminating_namespace_is_not_blamed_on_the_role(server: &Kubernetes) {
     let _process = Process::start("ending", command, &log, &Arc::default());
     wait_until("the refusal", || fs::read_to_string(&log).unwrap().contains("being terminated"));
     assert!(!fs::read_to_string(&log).unwrap().contains("a Role must"));
+}
+
+fn a_full_quota_is_not_blamed_on_the_role(server: &Kubernetes) {
+    let kubectl = |args: &str| server.kubectl(args, "").unwrap();
+    kubectl("create namespace full");
+    kubectl("-n full create quota leases --hard=count/leases.coordination.k8s.io=1");
+    // No controller runs that would count them.
+    let count = json!({"count/leases.coordination.k8s.io": "1"});
+    let status = json!({"status": {"hard": count, "used": count}});
+    kubectl(&format!("-n full patch quota leases --subresource=status --type=merge -p {status}"));
+    let url = server.url().replace("k8s://", "k8s://full");
+    let mut attempt = 0;
+    wait_until("the refusal", || {
+        attempt += 1;
+        let log = tenure(&format!("lock new-{attempt} --no-wait -- true")).url(&url).run().err;
+        let is_refused = log.contains("exceeded quota");
+        assert!(!is_refused || (log.contains("ResourceQuota") && !log.contains("Role")), "{log}");
+        is_refused
+    });
 }
