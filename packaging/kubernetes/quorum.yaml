@@ -39,7 +39,7 @@ metadata:
   name: tenure
 spec:
   podSelector:
-    matchLabels: {app: tenure}
+    matchLabels: {app: tenure, app.kubernetes.io/name: tenure}
   policyTypes: [Ingress]
   ingress:
     - from:
@@ -64,7 +64,7 @@ spec:
     matchLabels: {app: tenure}
   template:
     metadata:
-      labels: {app: tenure}
+      labels: {app: tenure, app.kubernetes.io/name: tenure}
     spec:
       affinity:
         podAntiAffinity:

@@ -18,11 +18,13 @@ kind: NetworkPolicy
 metadata:
   name: {{ $name }}
 spec:
+  # An application with the name of the release has the same app label, and must keep its ports open.
   podSelector:
-    matchLabels: {app: {{ $name }}}
+    matchLabels: {app: {{ $name }}, app.kubernetes.io/name: tenure}
   policyTypes: [Ingress]
   ingress:
     - from:
+        # During an upgrade, the older nodes may have only this label.
         - podSelector:
             matchLabels: {app: {{ $name }}}
         - podSelector:

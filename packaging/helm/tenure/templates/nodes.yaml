@@ -37,7 +37,7 @@ spec:
     matchLabels: {app: {{ $name }}}
   template:
     metadata:
-      labels: {app: {{ $name }}}
+      labels: {app: {{ $name }}, app.kubernetes.io/name: tenure}
     spec:
       {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" }}
       {{- with get $.Values $key }}

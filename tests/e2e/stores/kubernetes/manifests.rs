@@ -4,7 +4,7 @@
 use std::{fs, path::Path, process::Command, sync::Arc};
 
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tenure_test_support::wait_until;
 use tenure_testkit::{
     assert_safe,
@@ -130,6 +130,21 @@ fn the_chart_renders_the_shipped_quorum(server: &Kubernetes) {
         assert_eq!(chart[kind]["spec"], shipped[kind]["spec"], "{kind}");
     }
     assert_eq!(chart["ConfigMap"]["data"], shipped["ConfigMap"]["data"]);
+
+    // Regression: the policy also closed the ports of an application with the release's name.
+    let (policy, nodes) = (&chart["NetworkPolicy"]["spec"], &chart["StatefulSet"]["spec"]);
+    let released_labels = json!({"app": "tenure"});
+    assert_ne!(policy["podSelector"]["matchLabels"], released_labels);
+    assert_eq!(policy["podSelector"]["matchLabels"], nodes["template"]["metadata"]["labels"]);
+    // During an upgrade, the nodes of older charts must still find and reach the others.
+    for selector in [
+        &policy["ingress"][0]["from"][0]["podSelector"]["matchLabels"],
+        &nodes["selector"]["matchLabels"],
+        &chart["PodDisruptionBudget"]["spec"]["selector"]["matchLabels"],
+        &chart["Service"]["spec"]["selector"],
+    ] {
+        assert_eq!(*selector, released_labels);
+    }
 
     let founded = render(" --set=founded=true");
     assert_eq!(founded["StatefulSet"]["spec"], chart["StatefulSet"]["spec"], "pods would restart");
