@@ -257,6 +257,9 @@ fn certificate_hint(message: &str) -> &'static str {
          with one, or use sslmode=verify-ca"
     } else if message.contains("UnknownIssuer") {
         "; sslrootcert=FILE names the certificates to trust"
+    } else if message.contains("CaUsedAsEndEntity") {
+        "; the server's certificate is probably self-signed: to trust it, name a copy with \
+         sslrootcert=FILE"
     } else if message.contains("fatal alert") && tls_error_hint(message).is_some() {
         "; the server rejects this client's certificate: check sslcert= and sslkey="
     } else if message.contains("HandshakeFailure") {

@@ -73,6 +73,13 @@ impl SslParameters {
             // `sslcompression` is only a hint. An encrypted key, which would need `sslpassword`, is
             // rejected when it is read.
             ("sslcompression" | "sslpassword", _) => {}
+            ("sslaccept", _) => {
+                return Err(String::from(
+                    "sslaccept= is Prisma's own parameter: replace strict with sslmode=verify-full \
+                     (and sslrootcert=FILE for your own CA, which Prisma calls sslcert=), and \
+                     accept_invalid_certs with sslmode=require",
+                ));
+            }
             _ => return Err(unsupported_error(name)),
         }
         Ok(())

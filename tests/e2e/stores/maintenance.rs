@@ -222,6 +222,14 @@ fn postgres_rotation_reader_and_channel_binding() {
     ls_with_binding(&without_password)
         .expect(5)
         .assert_error(&["scram-sha-256", "PGCHANNELBINDING"]);
+    // Regression: a self-signed certificate was refused without advice.
+    shell(
+        dir,
+        "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -keyout server.key -out server.crt",
+    );
+    install(&mut server);
+    let jdbc = format!("jdbc:postgresql://{address}?user=reader&password=secret&ssl=true");
+    tenure("ls").url(&jdbc).run().expect(5).assert_error(&["self-signed", "sslrootcert="]);
     // The handshake of a server with an X.509 v1 certificate cannot be verified.
     shell(dir, "cp client.crt server.crt; cp client.key server.key");
     install(&mut server);

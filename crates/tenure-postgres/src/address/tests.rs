@@ -177,6 +177,15 @@ fn rejects_unsupported_security_settings() {
 }
 
 #[test]
+fn prisma_sslaccept_is_refused_with_its_replacement() {
+    let message = parse_error("postgres://db/d?sslmode=require&sslaccept=strict");
+    assert!(
+        message.contains("sslmode=verify-full") && message.contains("sslrootcert="),
+        "{message}"
+    );
+}
+
+#[test]
 fn fuzz_postgres_url() {
     let corpus = [
         "postgresql://me:hunter2@a:5433,[::1]/app?table=jobs&connect_timeout=3&migrate=no",
