@@ -198,6 +198,33 @@ fn restarted_node_listens_on_its_registered_address() {
     }
 }
 
+/// Regression: nothing warned, and `cluster status` at that node blamed missing initial peers.
+#[test]
+fn joined_node_with_a_wrong_address_names_it() {
+    let mut cluster = ClusterSpec::new(1).start();
+    cluster.add_node("n2");
+    let wrong_address = crate::support::ports::free_address();
+    let mut command = crate::support::process::program();
+    command.args(cluster.node_args("n2")).args(["--json", "--advertise", &wrong_address]);
+    let log = cluster.path().join("wrong.log");
+    let mut node = crate::support::process::Process::start("n2", command, &log, &cluster.journal);
+    tenure_test_support::wait_until("the warning", || {
+        let log = node.stderr();
+        log.lines().any(|line| line.contains("--advertise") && line.contains(&wrong_address))
+    });
+    let status = cluster.tenure_at("n2", "cluster status").run().expect(3);
+    assert!(status.err.contains("--advertise"), "{status:?}");
+    assert!(!cluster.process("n1").stderr().contains("--advertise"));
+
+    node.kill();
+    let mut command = crate::support::process::program();
+    command.args(cluster.node_args("n2")).args(["--json", "--advertise", cluster.address("n2")]);
+    let _node = crate::support::process::Process::start("n2", command, &log, &cluster.journal);
+    tenure_test_support::wait_until("the quorum leader's contact", || {
+        cluster.tenure_at("n2", "cluster status").run().code == Some(0)
+    });
+}
+
 #[test]
 fn node_removed_while_offline_exits_with_reason() {
     let mut cluster = ClusterSpec::new(4).start();

@@ -221,11 +221,19 @@ fn print_status(view: &ClusterView, output: Output) -> CliResult {
     if view.status.leader.is_some() {
         return Ok(Exit::Success);
     }
+    let node = &view.node;
+    if view.members.is_empty() {
+        output.info(&format!(
+            "{node} has joined, but no quorum leader has contacted it: run tenure cluster status at \
+             another node, and if that shows a wrong address for {node}, restart {node} with the \
+             right one in --advertise"
+        ));
+        return Ok(Exit::Unavailable);
+    }
     let condition = match view.revision.get() {
         0 => "all initial peers are up",
         _ => "most voters are up; if they are permanently gone: tenure cluster recover --help",
     };
-    let node = &view.node;
     output.info(&format!(
         "{node} has no quorum leader: the cluster rejects writes until {condition}"
     ));

@@ -8,6 +8,8 @@ use tenure_core::{Incarnation, Moment, NodeId};
 const MIN_OUTAGE: Duration = Duration::from_secs(2);
 /// A long round trip that passes sooner was a stall.
 const MIN_DISTANCE_TIME: Duration = Duration::from_secs(5);
+/// A quorum leader contacts a new node within a heartbeat, or after an election.
+const MAX_FIRST_CONTACT_DELAY: Duration = Duration::from_secs(10);
 
 /// The faults that were logged and have not ended.
 #[derive(Debug, Default)]
@@ -17,6 +19,8 @@ pub(super) struct HealthLog {
     is_disk_slow: bool,
     far_since: Option<Moment>,
     has_logged_distance: bool,
+    uncontacted_since: Option<Moment>,
+    has_logged_no_contact: bool,
     down_peers: BTreeSet<NodeId>,
     /// Set while this node has other voters, whose heartbeats wake it.
     checked_at: Option<Moment>,
@@ -71,6 +75,21 @@ impl HealthLog {
             }
         } else if outage >= MIN_OUTAGE && !std::mem::replace(&mut self.is_quorum_lost, true) {
             tracing::warn!(reason = reason(), "quorum lost");
+        }
+    }
+
+    /// Joining needs only a connection from the new node, so it succeeds with a wrong `address` too.
+    /// Warns once if no quorum leader contacts the node afterwards.
+    pub(super) fn on_first_contact(&mut self, is_awaited: bool, address: &str, now: Moment) {
+        if is_awaited
+            && now.since(*self.uncontacted_since.get_or_insert(now)) >= MAX_FIRST_CONTACT_DELAY
+            && !std::mem::replace(&mut self.has_logged_no_contact, true)
+        {
+            tracing::warn!(
+                address,
+                "joined the cluster, but no quorum leader has contacted this node; let the other \
+                 nodes reach this address, or restart with the right one in --advertise"
+            );
         }
     }
 

@@ -23,6 +23,10 @@ impl Driver {
         // A lagging node is current again after each flush, which is no news.
         let has_quorum = self.voter.is_fresh() || (is_lagging && replica.leader().is_some());
         self.health_log.on_quorum(has_quorum, now, || replica.unavailable_reason(now));
+        // A founder knows the members from the start. A node that joins learns them from the log.
+        let awaits_contact =
+            replica.leader().is_none() && replica.ledger().members().iter().next().is_none();
+        self.health_log.on_first_contact(awaits_contact, &self.address, now);
         let redirects = replica.sends_clients_away();
         if redirects != self.notifier.lag.borrow().is_some() {
             self.notifier.lag.send_replace(redirects.then(|| self.other_nodes()));
