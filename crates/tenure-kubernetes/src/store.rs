@@ -1,6 +1,6 @@
 //! The [`Backend`] implementation.
 
-use core::{future::poll_fn, pin::Pin, time::Duration};
+use core::{future::poll_fn, num::NonZeroUsize, pin::Pin, time::Duration};
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures_util::{StreamExt, TryStreamExt, future::join_all, stream};
@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// Maximum number of concurrent requests of one operation.
-const MAX_CONCURRENT_REQUESTS: usize = 8;
+const MAX_CONCURRENT_REQUESTS: NonZeroUsize = NonZeroUsize::new(8).unwrap();
 /// Maximum number of Events in flight. Further ones are dropped.
 const MAX_PENDING_EVENTS: usize = 2;
 
@@ -82,7 +82,7 @@ impl Kubernetes {
     ) -> Result<Vec<CasOutcome>, StoreError> {
         let operations = stream::iter(requests)
             .map(|(election, request)| async move { self.run(&election, request).await });
-        operations.buffered(MAX_CONCURRENT_REQUESTS).try_collect().await
+        operations.buffered(MAX_CONCURRENT_REQUESTS.get()).try_collect().await
     }
 
     async fn release_candidacy(
@@ -201,7 +201,7 @@ impl Backend for Kubernetes {
         Box::pin(async move {
             // One refused release must not prevent the others.
             let results: Vec<_> =
-                releases.buffer_unordered(MAX_CONCURRENT_REQUESTS).collect().await;
+                releases.buffer_unordered(MAX_CONCURRENT_REQUESTS.get()).collect().await;
             results.into_iter().try_for_each(ignore_refusal)
         })
     }
@@ -266,6 +266,11 @@ impl Backend for Kubernetes {
         Box::pin(async move {
             Ok(self.run_all(requests).await?.into_iter().map(|outcome| outcome.holding).collect())
         })
+    }
+
+    /// Each Lease needs a request of its own.
+    fn max_read_batch(&self) -> NonZeroUsize {
+        MAX_CONCURRENT_REQUESTS
     }
 
     fn list(&self, prefix: String) -> StoreFuture<'_, Vec<ElectionName>> {

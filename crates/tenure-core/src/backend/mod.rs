@@ -20,7 +20,7 @@ mod upkeep;
 mod url;
 
 use alloc::{boxed::Box, string::String, vec::Vec};
-use core::{fmt, future::Future, pin::Pin, time::Duration};
+use core::{fmt, future::Future, num::NonZeroUsize, pin::Pin, time::Duration};
 
 pub use crate::slot::Slot;
 pub use capabilities::{Capabilities, Guarantee};
@@ -64,6 +64,8 @@ pub enum RecordKind {
 
 /// Elections, each with its record or the reason why the store cannot read that record.
 pub type RunRecords = Vec<(ElectionName, Result<Vec<u8>, StoreError>)>;
+
+const DEFAULT_READ_BATCH: NonZeroUsize = NonZeroUsize::new(256).unwrap();
 
 /// A store that can hold elections.
 ///
@@ -136,6 +138,13 @@ pub trait Backend: fmt::Debug + Send + Sync {
 
     /// Reads the state of these elections, in the same order.
     fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>>;
+
+    /// The most elections that [`Backend::look`] is given. One timeout covers them all, so the store
+    /// must read that many in a few round trips.
+    #[doc(hidden)]
+    fn max_read_batch(&self) -> NonZeroUsize {
+        DEFAULT_READ_BATCH
+    }
 
     /// Like [`Backend::look`], with this process's position among the places of each election.
     #[doc(hidden)]

@@ -93,6 +93,7 @@ impl StoreConnection {
             }
             _ => StoreAdapter::new(ttl),
         };
+        let adapter = adapter.with_max_read_batch(backend.max_read_batch());
         Self {
             write_timeout: backend.write_timeout().unwrap_or(timeout).min(ttl.get()),
             release_retry_time: ttl.release_retry_time(backend.controls().is_some()),

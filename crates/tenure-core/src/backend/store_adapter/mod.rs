@@ -104,7 +104,7 @@ impl StoreAdapter {
             renewals: RenewalTracker::default(),
             acquisitions_in_flight: 0,
             acquire_queue: VecDeque::new(),
-            reads: ReadQueue::default(),
+            reads: ReadQueue::new(),
             defers_after_handover: false,
             has_controls: false,
             announcements: VecDeque::new(),

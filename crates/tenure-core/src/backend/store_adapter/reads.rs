@@ -1,38 +1,50 @@
 //! Reads of elections. Those that are due together, or that have waited together, are one operation.
 
 use alloc::{collections::VecDeque, vec::Vec};
+use core::num::NonZeroUsize;
 
 use super::{
-    super::{ElectionState, StoreError},
+    super::{DEFAULT_READ_BATCH, ElectionState, StoreError},
     StoreAdapter, StoreOperation, StoreResponse,
     operations::PendingOperation,
 };
 use crate::{ElectionName, Moment};
 
-/// Maximum number of elections read in one operation.
-const MAX_READ_BATCH: usize = 256;
 /// A thousand separate reads can take longer than a lease, so that each state is outdated on arrival.
 /// Beyond this many operations, elections therefore wait and then share one.
 const MAX_CONCURRENT_READS: usize = 32;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct ReadQueue {
     waiting: VecDeque<ElectionName>,
     /// The number of operations in flight.
     in_flight: usize,
+    max_batch: NonZeroUsize,
 }
 
 impl ReadQueue {
+    pub(super) fn new() -> Self {
+        Self { waiting: VecDeque::new(), in_flight: 0, max_batch: DEFAULT_READ_BATCH }
+    }
+
     pub(super) fn push(&mut self, election: ElectionName) {
         self.waiting.push_back(election);
     }
 }
 
 impl StoreAdapter {
+    /// Reads at most this many elections in one operation.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_max_read_batch(mut self, max: NonZeroUsize) -> Self {
+        self.reads.max_batch = max;
+        self
+    }
+
     /// Reads the waiting elections while there is capacity.
     pub(super) fn start_reads(&mut self) {
         while self.reads.in_flight < MAX_CONCURRENT_READS && !self.reads.waiting.is_empty() {
-            let count = self.reads.waiting.len().min(MAX_READ_BATCH);
+            let count = self.reads.waiting.len().min(self.reads.max_batch.get());
             let batch = Vec::from_iter(self.reads.waiting.drain(..count));
             // Counting places makes a read dearer, so only the waiters that need their positions share one.
             let (in_turn, others): (Vec<_>, Vec<_>) =

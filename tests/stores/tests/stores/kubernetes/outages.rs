@@ -8,7 +8,7 @@ use std::{
 };
 
 use serde_json::json;
-use tenure::Elector;
+use tenure::{Elector, View};
 use tenure_testkit::{
     TEST_TIMEOUT, assert_safe,
     candidate::OverlapCheck,
@@ -188,4 +188,29 @@ fn a_waiter_reads_little_and_a_leader_outlasts_slow_writes() {
     assert_eq!(leader.wait_for_within("lost:expired", ttl), None);
     hanging_webhook.set_nonblocking(true).unwrap();
     assert!(hanging_webhook.accept().is_ok(), "the webhook was never called");
+}
+
+/// Regression: 256 reads shared one timeout, although each is a request of its own. So they never succeeded.
+#[test]
+fn burst_of_observers_gets_states_from_a_distant_server() {
+    let server = Kubernetes::start().unwrap();
+    let proxy = Proxy::start(server.port()).unwrap();
+    let token = json!({"token": Kubernetes::ADMIN});
+    let url = server.write_kubeconfig("distant", proxy.port(), &token).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let elector = Elector::builder().connect(&url).await.unwrap();
+        proxy.set_delay(Duration::from_millis(250));
+        let mut observers = tokio::task::JoinSet::new();
+        for number in 0..300 {
+            let elector = elector.clone();
+            observers.spawn(async move {
+                let mut observer = elector.observe(&format!("n{number}")).await.unwrap();
+                while observer.changed().await.unwrap().view != View::Vacant {}
+                observer
+            });
+        }
+        let states = tokio::time::timeout(TEST_TIMEOUT, observers.join_all()).await;
+        assert!(states.is_ok(), "some observers got no state");
+    });
 }
