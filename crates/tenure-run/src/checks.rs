@@ -10,6 +10,10 @@ use crate::{
     settings::Settings,
 };
 
+/// A handover leaves a partition without a leader for less than this. A longer wait is taken for a pause or a
+/// grace period, which stores do not announce.
+const MAX_HANDOVER_GAP: Duration = Duration::from_secs(1);
+
 /// The exit status of a check, and the output of a probe.
 pub(crate) type CheckExit = io::Result<(End, String)>;
 
@@ -35,11 +39,24 @@ pub(crate) enum CheckOutcome {
     Failures(u32),
 }
 
+/// Whether the ready check that allowed a partition's campaign still counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ReadyAnswer {
+    Current,
+    /// The store has elected nobody since this time.
+    Blocked(Moment),
+    Outdated,
+    /// A grant waits for a new answer.
+    Requested,
+}
+
 /// The state of the checks.
 #[derive(Debug)]
 pub(crate) struct Health {
     has_leader_check: bool,
     has_ready_check: bool,
+    /// `None` unless this is a partition with a ready check.
+    ready_answer: Option<ReadyAnswer>,
     interval: Duration,
     max_failures: u32,
     failures: u32,
@@ -60,6 +77,7 @@ impl Health {
         Self {
             has_leader_check: settings.hooks.check.is_some(),
             has_ready_check: settings.hooks.ready_check.is_some(),
+            ready_answer: settings.repeats_ready_check().then_some(ReadyAnswer::Current),
             interval: health.check_interval,
             max_failures: health.check_fail,
             failures: 0,
@@ -76,8 +94,34 @@ impl Health {
         match phase {
             Phase::Running | Phase::Holding => self.has_leader_check,
             Phase::Preparing => self.has_ready_check || self.has_failed(),
+            Phase::Campaigning => self.ready_answer == Some(ReadyAnswer::Requested),
             _ => false,
         }
+    }
+
+    pub(crate) fn on_campaign(&mut self) {
+        self.ready_answer = self.ready_answer.and(Some(ReadyAnswer::Current));
+    }
+
+    /// Records whether this instance is queued for an election without a leader.
+    pub(crate) fn set_blocked(&mut self, is_blocked: bool, now: Moment) {
+        use ReadyAnswer::{Blocked, Current, Outdated};
+        self.ready_answer = self.ready_answer.map(|answer| match answer {
+            Current if is_blocked => Blocked(now),
+            Blocked(since) if now.since(since) >= MAX_HANDOVER_GAP => Outdated,
+            Blocked(_) if !is_blocked => Current,
+            unchanged => unchanged,
+        });
+    }
+
+    /// At a grant: makes the ready check due if its answer is outdated, and returns whether it is.
+    pub(crate) fn repeat_if_outdated(&mut self, now: Moment) -> bool {
+        self.set_blocked(false, now);
+        let is_outdated = self.ready_answer == Some(ReadyAnswer::Outdated);
+        if is_outdated {
+            (self.ready_answer, self.next_check_at) = (Some(ReadyAnswer::Requested), now);
+        }
+        is_outdated
     }
 
     /// Whether the leader's check has reached the failure limit.
@@ -100,7 +144,7 @@ impl Health {
 
     /// The check to run in this phase.
     pub(crate) fn kind(&self, phase: Phase) -> ChildKind {
-        if phase == Phase::Preparing && !self.has_failed() {
+        if phase == Phase::Campaigning || (phase == Phase::Preparing && !self.has_failed()) {
             ChildKind::ReadyCheck
         } else {
             ChildKind::Check
@@ -122,6 +166,7 @@ impl Health {
         }
         if kind == ChildKind::ReadyCheck {
             self.link_down &= succeeded;
+            self.ready_answer = self.ready_answer.and(Some(ReadyAnswer::Current));
             let should_report = self.record_readiness(succeeded);
             return if succeeded {
                 Some(CheckOutcome::Ready)
@@ -196,6 +241,7 @@ mod tests {
         Health {
             has_leader_check,
             has_ready_check,
+            ready_answer: None,
             interval,
             max_failures: 2,
             failures,
@@ -247,6 +293,26 @@ mod tests {
         assert_eq!(health.next_deadline(Phase::Campaigning), None);
         health.record_result(true);
         assert_eq!(health.next_deadline(Phase::Preparing), None);
+    }
+
+    #[test]
+    fn partition_repeats_its_ready_check_only_after_a_long_wait_without_a_leader() {
+        for (situation, observations, is_repeated) in [
+            ("a grant at once", &[][..], false),
+            ("a slow handover", &[(false, 0), (true, 8500), (false, 8600)], false),
+            ("two short vacancies", &[(true, 0), (false, 900), (true, 8100)], false),
+            ("a pause", &[(true, 0), (true, 8500)], true),
+            ("the grant is observed first", &[(true, 0), (false, 8999)], true),
+            ("another instance leads in between", &[(true, 0), (false, 2000), (true, 8999)], true),
+        ] {
+            let mut health = Health { ready_answer: Some(ReadyAnswer::Current), ..health(true) };
+            for (is_blocked, millis) in observations {
+                health.set_blocked(*is_blocked, at(*millis));
+            }
+            assert_eq!(health.repeat_if_outdated(at(9000)), is_repeated, "{situation}");
+            let deadline = health.start_if_due(Phase::Campaigning, at(9000));
+            assert_eq!(deadline.is_some(), is_repeated, "{situation}");
+        }
     }
 
     #[test]

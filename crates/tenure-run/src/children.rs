@@ -2,11 +2,12 @@
 //! while any of them, or any descendant, is alive.
 
 pub(crate) mod environment;
+mod hook_queue;
 pub(crate) mod output_labels;
 mod signalling;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::BTreeMap,
     io::{self, PipeReader, Read},
     os::fd::{AsFd, AsRawFd, OwnedFd},
     os::unix::process::CommandExt,
@@ -22,7 +23,10 @@ use rustix::{
 use tenure_command::process::to_pid;
 use tenure_core::{CandidateId, Moment};
 
-use self::environment::{FAILURE_EVENT, HookContext};
+use self::{
+    environment::{CHANGE_EVENT, FAILURE_EVENT, HookContext, STANDBY_EVENT},
+    hook_queue::HookQueue,
+};
 use crate::{
     machine::recipients::Signalled,
     process::{
@@ -125,10 +129,7 @@ pub(crate) struct Children {
     /// The launcher writes to this pipe if it cannot exec the command.
     exec_error: Option<PipeReader>,
     running: BTreeMap<u32, Child>,
-    /// Background hooks, which run one at a time.
-    queue: VecDeque<HookContext>,
-    /// The background hook that was started last.
-    last_hook: Option<HookContext>,
+    pub(crate) queue: HookQueue,
     /// The last signal for the command came from the terminal.
     pub(crate) signal_from_terminal: bool,
 }
@@ -149,6 +150,7 @@ impl Children {
             has_terminal: false,
             signalled: Signalled::new(settings.options.child.stop_signal),
             is_group_complete: false,
+            queue: HookQueue::new(id.clone()),
             settings,
             id,
             inherited,
@@ -157,8 +159,6 @@ impl Children {
             lock: None,
             exec_error: None,
             running: BTreeMap::new(),
-            queue: VecDeque::new(),
-            last_hook: None,
             signal_from_terminal: false,
         }
     }
@@ -221,8 +221,8 @@ impl Children {
             ChildKind::Command => None,
             ChildKind::Promote => hooks.promote.as_ref(),
             ChildKind::Demote => hooks.demote.as_ref(),
-            ChildKind::Background("standby") => hooks.standby.as_ref(),
-            ChildKind::Background("change") => hooks.change.as_ref(),
+            ChildKind::Background(STANDBY_EVENT) => hooks.standby.as_ref(),
+            ChildKind::Background(CHANGE_EVENT) => hooks.change.as_ref(),
             ChildKind::Background(FAILURE_EVENT) => hooks.failure.as_ref(),
             ChildKind::Background(_) => hooks.loss.as_ref(),
             ChildKind::Check => hooks.check.as_ref(),
@@ -234,27 +234,8 @@ impl Children {
     /// Queues the background hook for this event, if one is configured.
     pub(crate) fn queue_hook(&mut self, context: HookContext) {
         if self.hook(ChildKind::Background(context.event)).is_some() {
-            self.queue.push_back(context);
+            self.queue.push(context);
         }
-    }
-
-    /// Queues the last background hook again.
-    pub(crate) fn repeat_hook(&mut self) {
-        self.queue.extend(self.last_hook.take());
-    }
-
-    /// Starts the next queued hook unless one is running, and returns its name.
-    pub(crate) fn start_queued(&mut self, now: Moment) -> Option<(&'static str, io::Result<u32>)> {
-        if self.is_running(|kind| matches!(kind, ChildKind::Background(_))) {
-            return None;
-        }
-        let context = self.queue.pop_front()?;
-        self.last_hook = Some(context.clone());
-        let deadline = now + self.settings.options.hooks.hook_timeout;
-        Some((
-            context.event,
-            self.start_hook(ChildKind::Background(context.event), &context, Some(deadline))?,
-        ))
     }
 
     /// Starts a hook or a check. Returns `None` if none of this kind is configured.

@@ -11,8 +11,8 @@
 //! │     Campaigning <──────────────────────────────────────┘                        │
 //! │         │ Elected                                                               │
 //! │         v                                                                       │
-//! │     Renewing                                                                    │
-//! │         │ now < soft_stop_at                                                    │
+//! │     Elected                                                                     │
+//! │         │ now < soft_stop_at, and no older hook delays the promote hook         │
 //! │         v                                                                       │
 //! │     [Promoting] ──HookDone──> [Delaying] ──timer──> Running <───────┐           │
 //! │                                                        │            │ timer     │
@@ -31,7 +31,7 @@
 //! └───────────────────────────┴─────────────────────────────────────────┘
 //!
 //! kill_at      = deadline - kill_margin             Stopping and Demoting kill by then
-//! soft_stop_at = kill_at - at_risk_stop_timeout     a leader stops, unless it is Renewing
+//! soft_stop_at = kill_at - at_risk_stop_timeout     a leader stops, unless it is only Elected
 //! ```
 //!
 //! A phase in brackets is skipped without its hook or delay. A *stop* is any [`StopCause`], such as a
@@ -52,7 +52,7 @@ pub(crate) mod recipients;
 mod restart;
 mod stop;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod timers;
 mod types;
 
@@ -97,6 +97,8 @@ pub(crate) struct StateMachine {
     alarm_raised: bool,
     /// Another candidate is known to lead.
     has_other_leader: bool,
+    /// A background hook must end before the promote hook starts.
+    has_older_hook: bool,
     /// A grant or a restart waits for the result of the eligibility check.
     awaits_check: bool,
     /// Why the current tenure, or the wait for it, is ending.
@@ -141,6 +143,7 @@ impl StateMachine {
             was_killed: false,
             alarm_raised: false,
             has_other_leader: false,
+            has_older_hook: false,
             awaits_check: false,
             cause: None,
             exit_request: None,
@@ -195,6 +198,17 @@ impl StateMachine {
         self.exit_request.is_some()
     }
 
+    /// Whether the release is under way or over, and the exit follows it.
+    pub(crate) fn is_exiting(&self) -> bool {
+        matches!(self.phase, Phase::Releasing | Phase::Done)
+            && matches!(self.next_step(), NextStep::Exit(_))
+    }
+
+    /// True from the election until the release begins.
+    pub(crate) fn has_tenure(&self) -> bool {
+        self.deadline.is_some()
+    }
+
     pub(crate) fn phase(&self) -> Phase {
         self.phase
     }
@@ -218,7 +232,7 @@ impl StateMachine {
         match input {
             Input::Prepared if self.phase == Phase::Preparing => self.on_prepared(),
             Input::Eligible(is_eligible) => self.on_eligibility(is_eligible, now),
-            Input::Granted if self.phase == Phase::Campaigning => self.request_check(),
+            Input::Granted if self.phase == Phase::Campaigning => self.on_granted(),
             Input::AttemptsLeft(has_attempts_left) => {
                 self.is_job = true;
                 self.has_attempts_left = has_attempts_left;
@@ -241,6 +255,7 @@ impl StateMachine {
                 self.stop(StopCause::StartFailed(code), now);
             }
             Input::HookStarted => self.has_processes = true,
+            Input::OlderHook(is_pending) => self.has_older_hook = is_pending,
             Input::ChildExited(end) => self.on_child_exited(end, now),
             Input::ChildrenAdopted if self.is_stopping_softly() => self.emit(Effect::StopLeftovers),
             Input::TreeEmpty => self.on_tree_empty(now),
@@ -269,7 +284,7 @@ impl StateMachine {
     fn is_leading(&self) -> bool {
         matches!(
             self.phase,
-            Phase::Renewing
+            Phase::Elected
                 | Phase::Promoting { .. }
                 | Phase::Delaying { .. }
                 | Phase::Running
@@ -289,10 +304,14 @@ impl StateMachine {
         self.restarts = 0;
         self.work_started = false;
         self.ran_stably = false;
-        self.phase = Phase::Renewing;
-        if !self.is_at_risk(now) {
+        self.phase = Phase::Elected;
+        if self.may_start_work(now) {
             self.start_work(now);
         }
+    }
+
+    fn may_start_work(&self, now: Moment) -> bool {
+        !(self.is_at_risk(now) || (self.config.has_promote_hook && self.has_older_hook))
     }
 
     /// Call only when enough of the lease remains to start and stop the work.

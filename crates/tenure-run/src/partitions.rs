@@ -255,9 +255,7 @@ impl Coordinator {
         let mut stop_requested_at = None::<Instant>;
         let mut is_forced = false;
         while !(stop_requested_at.is_some() && self.holders.is_empty()) {
-            if manager.should_ping() {
-                manager.on_alive();
-            }
+            manager.keep_alive();
             let usage = self.usage(&ready_check);
             self.shares.set_ready_for(|partition| ready_check.passes(partition, &usage));
             // Running work must not move to make room for a guess.
@@ -464,7 +462,7 @@ impl Coordinator {
             HolderEvent::Replaced => self.stop_holder(partition),
             HolderEvent::Exited(status) => {
                 let code = status.as_ref().ok().and_then(std::process::ExitStatus::code);
-                let is_ineligible = self.permits_name.is_some() && code == Some(INELIGIBLE.into());
+                let is_ineligible = self.has_checks && code == Some(INELIGIBLE.into());
                 let is_stopping = holder.is_stopping;
                 let ran_stably = holder.started_at.elapsed() >= ServiceStatus::STABLE_AFTER;
                 holder.observer.abort();

@@ -297,6 +297,11 @@ impl Settings {
         }
     }
 
+    /// Whether `--ready-check` is asked again after a pause or a grace period.
+    pub(crate) fn repeats_ready_check(&self) -> bool {
+        self.partition.is_some() && self.hooks.ready_check.is_some()
+    }
+
     pub(crate) fn work_kind(&self) -> WorkKind {
         let Options { timing, restart, is_lock, is_cron, .. } = &self.options;
         if self.job.slot.is_some() || *is_cron || self.options.has_job_flag() {

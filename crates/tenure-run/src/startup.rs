@@ -16,8 +16,12 @@ use crate::{
     front, ipc,
     machine::FAILED,
     partitions,
-    process::{launch, notify::ServiceManager, systemd, tree},
-    settings::{Settings, options::Options},
+    process::{
+        launch,
+        notify::{Notify, ServiceManager},
+        systemd, tree,
+    },
+    settings::{Settings, WorkKind, options::Options},
     supervisor,
 };
 
@@ -105,7 +109,7 @@ pub(crate) fn run_with_options(
     } else if is_supervisor {
         supervisor::run(settings, output)
     } else {
-        let manager = ServiceManager::from_env(settings.options.monitoring.notify);
+        let manager = ServiceManager::from_env(notify_mode(&settings));
         let result = manager.and_then(|manager| front::run(manager, &settings, output));
         if own_partition.is_some() && partitions::own_partition().is_err() {
             tracing::warn!("stopped the partition: the main tenure process died");
@@ -115,6 +119,17 @@ pub(crate) fn run_with_options(
     match result {
         Ok(code) => Ok(code),
         Err(failure) => fail((FAILED, failure)),
+    }
+}
+
+/// A lock or a job inside somebody else's unit says nothing about that unit. A service that a wrapper
+/// script starts is what the unit waits for.
+fn notify_mode(settings: &Settings) -> Notify {
+    let is_step = settings.work_kind() != WorkKind::Service
+        && systemd::has_other_main_process(std::process::id());
+    match settings.options.monitoring.notify {
+        Notify::Auto if is_step => Notify::Off,
+        mode => mode,
     }
 }
 

@@ -51,7 +51,7 @@ use crate::{
     checks::Health,
     children::{
         ChildKind, Children, KillOutcome,
-        environment::{HookContext, candidate_id},
+        environment::{HookContext, LOSS_EVENT, candidate_id},
         grow_descriptor_table,
     },
     front::supervisor_loss::previous_loss,
@@ -59,6 +59,7 @@ use crate::{
     machine::{Effect, End, FAILED, Input, Phase, StateMachine, StopCause},
     process::{
         signals::SignalReader,
+        systemd,
         tree::{self, WaitResult},
     },
     report::{Event, EventLog},
@@ -150,7 +151,7 @@ impl Supervisor {
             Children::new(settings.clone(), id.clone(), inherited, safeguards.cgroup());
         if let Some((token, reason)) = previous_loss() {
             event_log.emit(&Event::Lost { token, reason });
-            let context = tenure.hook_context("loss", false, None);
+            let context = tenure.hook_context(LOSS_EVENT, false, None);
             children.queue_hook(HookContext {
                 token: Some(token),
                 reason: Some(reason),
@@ -234,6 +235,7 @@ impl Supervisor {
             self.campaign_if_link_up();
         }
         self.start_next_hook();
+        self.update_older_hook();
         self.handle(Input::Tick);
         self.workload.arm(&self.machine, self.tenure.token);
         if let Err(input) = self.workload.renew_addresses(&self.machine) {
@@ -277,6 +279,7 @@ impl Supervisor {
             Effect::Campaign => {
                 self.event_log.emit(&Event::Campaigning);
                 self.candidacy.leader_tracker.on_campaign();
+                self.health.on_campaign();
                 // Otherwise it is sent as soon as the store thread has connected.
                 if self.candidacy.is_connected() {
                     self.send_campaign();
@@ -322,7 +325,9 @@ impl Supervisor {
                     messages::early_exit_message(settings, tenure, cause, code, is_retry_cancelled)
                 });
                 self.event_log.emit(&Event::Exiting { code, reason, exit_message });
-                self.workload.front.notify("STOPPING=1");
+                if !systemd::has_other_main_process(self.workload.front.pid) {
+                    self.workload.front.notify("STOPPING=1");
+                }
                 self.report_exit(code);
                 self.exit_code = Some(code);
             }
@@ -406,7 +411,7 @@ impl Supervisor {
                 }),
             }
             if cause.is_some_and(StopCause::is_loss) {
-                self.workload.children.queue_hook(self.hook_context("loss", false));
+                self.workload.children.queue_hook(self.hook_context(LOSS_EVENT, false));
             }
         }
         self.tenure.token = None;
@@ -433,23 +438,28 @@ impl Supervisor {
         }
     }
 
-    /// Starts the next background hook, except while stopping, during the promote and demote hooks,
-    /// or while waiting for a renewal.
+    /// Starts the next background hook, if one is due.
     fn start_next_hook(&mut self) {
-        use Phase::{Demoting, Promoting, Renewing, Stopping};
-        if let Renewing | Stopping { .. } | Demoting { .. } | Promoting { .. } =
-            self.machine.phase()
-        {
+        let deadline = clock::moment() + self.settings.options.hooks.hook_timeout;
+        let children = &mut self.workload.children;
+        let Some(context) = children.queue.start_next(&self.machine, self.tenure.token, deadline)
+        else {
             return;
-        }
-        match self.workload.children.start_queued(clock::moment()) {
-            Some((_, Ok(_))) => self.handle(Input::HookStarted),
-            Some((hook, Err(error))) => {
+        };
+        let hook = context.event;
+        match children.start_hook(ChildKind::Background(hook), &context, Some(deadline)) {
+            Some(Err(error)) => {
+                children.queue.on_ended(false, self.machine.phase());
                 tracing::warn!(%error, hook, "cannot start a hook");
                 self.event_log.emit(&Event::HookSkipped { hook, reason: "cannot be started" });
             }
-            None => {}
+            _ => self.handle(Input::HookStarted),
         }
+    }
+
+    fn update_older_hook(&mut self) {
+        let is_pending = self.workload.children.queue.delays_promotion(clock::moment());
+        self.handle(Input::OlderHook(is_pending));
     }
 
     /// Runs the remaining background hooks before exiting.

@@ -90,6 +90,24 @@ fn standby_change_and_loss_hooks_run() {
     assert!(output.lines().any(|line| line == loss_line), "{output}");
 }
 
+/// Regression: the exit of the command stopped the hook, and nothing repeated it.
+#[test]
+fn change_hook_that_a_crash_interrupts_is_repeated() {
+    let cluster = cluster();
+    let hook = cluster.path().join("hook");
+    let text =
+        "#!/bin/sh\ntest $2 = leader || exit 0\nmkdir $0.began && exec sleep 1000\ntouch $0.sent\n";
+    std::fs::write(&hook, text).unwrap();
+    make_executable(&hook);
+    let path = hook.display();
+    let script = format!(
+        "mkdir {path}.crashed || exec sleep 1000; until test -e {path}.began; do sleep 0.05; done; exit 3"
+    );
+    let flags = format!("--forever --hook-timeout 5m --on-change {path}");
+    let _leader = Wrapper::start(&cluster, "w1", &flags, &script);
+    wait_until("the notification", || hook.with_extension("sent").exists());
+}
+
 #[test]
 fn listen_serves_status_over_loopback_tcp() {
     let cluster = cluster();

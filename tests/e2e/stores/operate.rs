@@ -1,6 +1,7 @@
 //! An operator's commands do the same on Tenure's nodes, PostgreSQL and Redis.
 
 mod dashboard;
+mod hooks;
 mod pauses;
 
 use std::{
@@ -20,8 +21,10 @@ use tenure_testkit::{
     servers::{PgBouncer, Postgres, Redis},
 };
 
+use self::hooks::hooks_end_with_the_true_roles;
 use self::pauses::{
-    application_is_paused_by_prefix, overtaken_start_gives_up, partition_is_kept_stopped,
+    application_is_paused_by_prefix, overtaken_start_gives_up,
+    partition_asks_its_ready_check_again_after_a_pause, partition_is_kept_stopped,
     resumed_job_has_time_for_its_next_run,
 };
 use super::services::{start_agent, stop, wait_for_verdict};
@@ -326,6 +329,8 @@ on_each_store!(
     frozen_leader_is_evicted,
     job_is_paused_and_its_run_is_stopped,
     partition_is_kept_stopped,
+    partition_asks_its_ready_check_again_after_a_pause,
+    hooks_end_with_the_true_roles,
     overtaken_start_gives_up,
     application_is_paused_by_prefix,
     resumed_job_has_time_for_its_next_run,

@@ -18,8 +18,11 @@ use crate::{
 pub(crate) const EVENT_VAR: &str = "TENURE_EVENT";
 /// The slot of a crontab's job, as the log spells it.
 pub(crate) const TICK_VAR: &str = "TENURE_TICK";
-/// The event of `--on-failure`.
+// The events of the background hooks.
 pub(crate) const FAILURE_EVENT: &str = "failure";
+pub(crate) const STANDBY_EVENT: &str = "standby";
+pub(crate) const CHANGE_EVENT: &str = "change";
+pub(crate) const LOSS_EVENT: &str = "loss";
 
 /// Whether this process was started by another `tenure run`, whose id is in the environment.
 pub fn is_nested() -> bool {

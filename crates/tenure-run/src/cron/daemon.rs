@@ -55,7 +55,9 @@ use crate::{
     machine::{End, FAILED, SIGNAL_DEBOUNCE, STOP_SIGNALS},
     process::{
         launch::NOT_FOUND,
+        notify::{Notify, ServiceManager},
         signals::{CANCEL_SIGNAL, SignalReader},
+        systemd,
         tree::{self, WaitResult},
     },
     settings::{scheduled_tick::ProgressPipe, target::StoreTarget},
@@ -100,6 +102,7 @@ struct Daemon<'a> {
     children: BTreeMap<u32, Child>,
     progress: ProgressPipe,
     log: TickLog,
+    manager: ServiceManager,
 }
 
 /// Runs until a signal stops it, and its jobs have ended.
@@ -158,8 +161,10 @@ pub(super) fn run(args: &CronArgs, source: &Source<'_>, store: &StoreTarget) -> 
             children: BTreeMap::new(),
             progress: ProgressPipe::new().map_err(failure)?,
             log: TickLog::start(store, output)?,
+            manager: service_manager(output),
         };
         daemon.install(crontab, started_at);
+        daemon.manager.notify("READY=1");
         daemon.serve().await.map_err(failure)?;
         daemon.drain().await;
         daemon.log.finish();
@@ -185,7 +190,10 @@ impl Daemon<'_> {
             }
             self.reap();
             self.run_effects();
+            self.manager.keep_alive();
+            let watchdog = self.manager.time_to_ping();
             tokio::select! {
+                () = time::sleep(watchdog.unwrap_or_default()), if watchdog.is_some() => {}
                 ready = signals.readable() => ready?.clear_ready(),
                 () = self.progress.wait() => {}
                 Some(read) = self.reads.join_next() => {
@@ -432,6 +440,7 @@ impl Daemon<'_> {
         let mut boot_stop = BootStop::new(self.source.shared.clone());
         while !self.children.is_empty() || !self.boot.is_empty() {
             time::sleep(DRAIN_POLL_INTERVAL).await;
+            self.manager.keep_alive();
             let elapsed = clock::moment().since(started_at);
             let is_repeated = self.signals.next().is_some_and(|(signal, _)| {
                 STOP_SIGNALS.contains(&signal) && elapsed >= SIGNAL_DEBOUNCE
@@ -446,6 +455,16 @@ impl Daemon<'_> {
             }
         }
     }
+}
+
+/// A scheduler that runs beside a unit's application must not report that application as ready.
+fn service_manager(output: Output) -> ServiceManager {
+    let is_beside = systemd::has_other_main_process(std::process::id());
+    let mode = if is_beside { Notify::Off } else { Notify::Auto };
+    ServiceManager::from_env(mode).unwrap_or_else(|failure| {
+        notice(output, Err(format!("{}: {}", failure.message, failure.reason)));
+        ServiceManager::default()
+    })
 }
 
 fn report_store(store: &StoreTarget, output: Output) {

@@ -37,7 +37,15 @@ impl StateMachine {
         }
     }
 
-    pub(super) fn request_check(&mut self) {
+    pub(super) fn on_granted(&mut self) {
+        if self.config.has_eligible_check {
+            self.request_check();
+        } else {
+            self.emit(Effect::Accept);
+        }
+    }
+
+    fn request_check(&mut self) {
         self.awaits_check = true;
         self.emit(Effect::Recheck);
     }

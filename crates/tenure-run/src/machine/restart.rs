@@ -220,7 +220,7 @@ impl StateMachine {
             _ => ServiceState::Stopping,
         };
         Some(match self.phase {
-            Phase::Renewing | Phase::Promoting { .. } | Phase::Delaying { .. } => {
+            Phase::Elected | Phase::Promoting { .. } | Phase::Delaying { .. } => {
                 ServiceState::Starting
             }
             Phase::Running => ServiceState::Running,

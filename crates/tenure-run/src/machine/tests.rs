@@ -22,7 +22,7 @@ fn at(millis: u64) -> Moment {
 }
 
 /// A ttl of 1 s, 300 ms to stop, 100 ms of margin.
-fn default_config() -> Config {
+pub(crate) fn default_config() -> Config {
     let ttl = Ttl::try_from(1000).unwrap();
     let drift = Drift::default();
     Config {

@@ -15,7 +15,7 @@ impl StateMachine {
     /// The latest time for the next [`Input::Tick`].
     pub(crate) fn next_deadline(&self) -> Option<Moment> {
         let soft_stop_at =
-            self.deadline.filter(|_| self.is_leading() && self.phase != Phase::Renewing);
+            self.deadline.filter(|_| self.is_leading() && self.phase != Phase::Elected);
         let soft_stop_at = soft_stop_at.map(|at| self.config.budget.soft_stop_at(at));
         let phase_deadline = match self.phase {
             Phase::RestartPending { .. } if self.awaits_check => None,
@@ -88,11 +88,11 @@ impl StateMachine {
     /// input a process exit may still be waiting to be delivered.
     pub(super) fn advance(&mut self, now: Moment, is_tick: bool) {
         let at_risk = self.is_at_risk(now);
-        if self.phase != Phase::Renewing && self.is_leading() && at_risk {
+        if self.phase != Phase::Elected && self.is_leading() && at_risk {
             return self.stop(StopCause::AtRisk, now);
         }
         match self.phase {
-            Phase::Renewing if !at_risk => self.start_work(now),
+            Phase::Elected if self.may_start_work(now) => self.start_work(now),
             Phase::Preparing | Phase::Ineligible | Phase::Campaigning
                 if self
                     .config

@@ -80,7 +80,7 @@ pub(crate) enum OnExit {
 pub(crate) enum Input {
     /// This instance is ready to campaign.
     Prepared,
-    /// The eligibility check has passed, or failed.
+    /// The eligibility check has passed, or failed. A ready check that fails at a grant counts too.
     Eligible(bool),
     /// The store has granted the election, and the store thread waits for [`Effect::Accept`].
     Granted,
@@ -114,6 +114,8 @@ pub(crate) enum Input {
     StartFailed(u8),
     /// A background hook or a check was started.
     HookStarted,
+    /// Whether a background hook must end before the promote hook starts.
+    OlderHook(bool),
     /// The command has exited.
     ChildExited(End),
     /// A child has exited, so the supervisor may have become the parent of its children.
@@ -182,9 +184,9 @@ pub(crate) enum Phase {
     Ineligible,
     /// In the queue.
     Campaigning,
-    /// Elected, but waiting for a renewal: after a store outage, too little of the lease remains to
-    /// start.
-    Renewing,
+    /// Elected, but nothing has started. After a store outage, too little of the lease remains until
+    /// the next renewal. The promote hook also waits for an older hook.
+    Elected,
     /// The promote hook is running.
     Promoting { until: Moment },
     /// Waiting before the first start.

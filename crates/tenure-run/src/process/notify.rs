@@ -227,6 +227,13 @@ impl ServiceManager {
         should_ping
     }
 
+    /// Sends the watchdog keepalive if one is due, for a process that has no supervisor to ping.
+    pub(crate) fn keep_alive(&mut self) {
+        if self.should_ping() {
+            self.on_alive();
+        }
+    }
+
     /// Sends the watchdog keepalive if a ping was outstanding.
     pub(crate) fn on_alive(&mut self) {
         if std::mem::take(&mut self.ping_pending) {

@@ -22,6 +22,14 @@ fn holds_pid(variable: &str, pid: u32) -> bool {
     std::env::var(variable).is_ok_and(|value| value == pid.to_string())
 }
 
+/// Whether systemd says that the unit's main process is another than `pid`, so that the unit outlives
+/// `pid`. A command such as `ExecReload=` has its own id in `SYSTEMD_EXEC_PID`, but also gets `MAINPID`.
+pub(crate) fn has_other_main_process(pid: u32) -> bool {
+    let read = |variable| std::env::var(variable).ok()?.parse::<u32>().ok();
+    read("SYSTEMD_EXEC_PID")
+        .is_some_and(|started| started != pid || read("MAINPID").is_some_and(|main| main != pid))
+}
+
 /// Makes the variables that hold the PID of the unit's main process refer to the command, unless
 /// they are overridden or removed for the command.
 pub(crate) fn retarget_pid_variables(command: &mut Command, front_pid: u32) {

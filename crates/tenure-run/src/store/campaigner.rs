@@ -466,7 +466,7 @@ impl Campaigner {
         {
             self.events.send(StoreEvent::Recovered);
         }
-        if self.settings.hooks.eligible_check.is_some() {
+        if self.settings.hooks.eligible_check.is_some() || self.settings.repeats_ready_check() {
             let (accept_tx, accept_rx) = oneshot::channel();
             self.events.send(StoreEvent::Granted(leadership.token(), accept_tx));
             if accept_rx.await.is_err() {

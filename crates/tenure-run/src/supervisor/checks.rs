@@ -51,7 +51,8 @@ impl Supervisor {
 
     pub(super) fn start_check(&mut self, now: Moment) {
         let phase = self.machine.phase();
-        if phase == Phase::Preparing
+        let is_waiting = matches!(phase, Phase::Preparing | Phase::Campaigning);
+        if is_waiting
             && self.health.next_deadline(phase).is_some_and(|at| at <= now)
             && Instance::of(&self.settings).is_some_and(|instance| instance.is_checking())
         {
@@ -59,7 +60,7 @@ impl Supervisor {
         }
         let Some(deadline) = self.health.start_if_due(phase, now) else { return };
         let kind = self.health.kind(phase);
-        let context = self.hook_context(kind.event(), phase != Phase::Preparing);
+        let context = self.hook_context(kind.event(), !is_waiting);
         match self.workload.children.start_hook(kind, &context, Some(deadline)) {
             Some(Ok(_)) => self.handle(Input::HookStarted),
             Some(Err(error)) => self.on_check_result(kind, Err(error)),
@@ -77,12 +78,19 @@ impl Supervisor {
             // The next failure repeats a lost report.
             let _ = instance.report_failure();
         }
-        match self.health.on_result(kind, self.machine.phase(), succeeded, clock::moment()) {
+        let phase = self.machine.phase();
+        // A ready check runs during a campaign only while a grant waits for it.
+        let has_grant = kind == ChildKind::ReadyCheck && phase == Phase::Campaigning;
+        match self.health.on_result(kind, phase, succeeded, clock::moment()) {
             None => {}
+            Some(CheckOutcome::Ready) if has_grant => self.handle(Input::Granted),
             Some(CheckOutcome::Ready) => self.campaign_if_link_up(),
             Some(CheckOutcome::NotReady) => {
                 self.event_log
                     .emit(&self.candidacy.on_refused(format!("--ready-check {error}"), false));
+                if has_grant {
+                    self.handle(Input::Eligible(false));
+                }
             }
             Some(CheckOutcome::Failures(failures)) => {
                 self.event_log.emit(&Event::CheckFailed { failures, error });

@@ -2,7 +2,7 @@
 
 use super::{Supervisor, messages};
 use crate::{
-    children::{ChildKind, environment::FAILURE_EVENT},
+    children::ChildKind,
     ipc::Message,
     machine::{End, Input, LOST, Phase, recipients::Recipients},
     process::{
@@ -88,12 +88,7 @@ impl Supervisor {
             }
             ChildKind::Background(hook) => {
                 self.event_log.emit(&Event::HookEnded { hook, code, signal });
-                // The end of the command stops every hook, but a failure must be reported.
-                let was_stopped =
-                    !succeeded && matches!(self.machine.phase(), Phase::Stopping { .. });
-                if hook == FAILURE_EVENT && was_stopped {
-                    self.workload.children.repeat_hook();
-                }
+                self.workload.children.queue.on_ended(succeeded, self.machine.phase());
             }
             ChildKind::Check | ChildKind::ReadyCheck => {
                 self.on_check_result(kind, Ok((status, output)));

@@ -117,6 +117,11 @@ impl LeaderTracker {
         others.collect::<BTreeSet<_>>().len() == self.slot_leaders.len()
     }
 
+    /// Whether this process is queued although no leader is known, as in a pause or a grace period.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.is_queued && self.observation.as_ref().is_none_or(|it| it.view.leader().is_none())
+    }
+
     /// Whether a lock is free at the moment, but goes to another waiter first.
     fn is_kept_for_others(&self) -> bool {
         self.observation.as_ref().is_some_and(Observation::is_kept_for_others)

@@ -15,7 +15,7 @@ use tenure_quorum::clock;
 
 use super::{Supervisor, messages, tick::Claim};
 use crate::{
-    children::environment::HookContext,
+    children::environment::{CHANGE_EVENT, HookContext, STANDBY_EVENT},
     ipc::Message,
     machine::{Input, Phase, StopCause},
     report::Event,
@@ -68,13 +68,15 @@ impl Supervisor {
             StoreEvent::Waiting(position, has_queue) => {
                 event_log.emit(&candidacy.queue(position, has_queue, will_wait));
                 self.workload.front.send(&Message::Standby);
-                self.workload.children.queue_hook(self.hook_context("standby", false));
+                self.workload.children.queue_hook(self.hook_context(STANDBY_EVENT, false));
                 self.update_other_leader();
             }
             StoreEvent::Granted(token, accept_tx) => {
                 candidacy.leader_tracker.on_elected(token);
                 self.eligibility.accept_tx = Some(accept_tx).filter(|_| is_campaigning);
-                self.handle(Input::Granted);
+                if !self.health.repeat_if_outdated(clock::moment()) {
+                    self.handle(Input::Granted);
+                }
             }
             // The release is under way, and this instance must not keep the tenure's lock.
             StoreEvent::Elected(..) if self.machine.cause() == Some(StopCause::Ineligible) => {}
@@ -151,6 +153,7 @@ impl Supervisor {
         self.tick.claim = Claim::Ended;
         self.tenure.begin(election, token);
         self.event_log.emit(&Event::Elected { token });
+        self.update_older_hook();
         // Without a deadline the lease has already expired, and a loss event follows.
         self.handle(Input::Elected(self.workload.lease.deadline().unwrap_or_default()));
     }
@@ -230,6 +233,7 @@ impl Supervisor {
             std::mem::replace(&mut self.status.lock().leader, observed_leader.clone());
         let ((leader, leader_token), (_, previous_token)) =
             (observed_leader.unzip(), previous_leader.unzip());
+        self.workload.children.queue.on_observation(leader.clone());
         if observation.view != View::Unknown && previous_token != leader_token {
             // After an outage, the old leader is no news.
             let is_awaited = leader_token != self.candidacy.last_leader
@@ -241,13 +245,14 @@ impl Supervisor {
                 is_awaited,
             });
             self.tenure.observe_leader(leader.clone());
-            let context = self.hook_context("change", self.tenure.token.is_some());
+            let context = self.hook_context(CHANGE_EVENT, self.tenure.token.is_some());
             self.workload.children.queue_hook(HookContext { leader, ..context });
         }
     }
 
     /// With `--no-wait`, gives up as soon as another candidate is known to lead.
     fn update_other_leader(&mut self) {
+        self.health.set_blocked(self.candidacy.leader_tracker.is_blocked(), clock::moment());
         self.handle(Input::OtherLeaderKnown(self.candidacy.leader_tracker.has_other_leader()));
         if self.settings.options.timing.no_wait && self.candidacy.leader_tracker.can_give_up() {
             self.handle(Input::GiveUp);

@@ -10,7 +10,7 @@ use tenure_test_support::wait_until;
 use super::{EXIT_NOT_FOUND, Store, start_agent, wait_for_verdict};
 use crate::support::{
     process::{Process, children, program},
-    wrapper::{SLEEPER, Wrapper},
+    wrapper::{SLEEPER, Wrapper, make_executable},
 };
 
 const EXIT_OVERTAKEN: i32 = 119;
@@ -44,6 +44,37 @@ pub(super) fn partition_is_kept_stopped(store: &Store<'_>) {
     if !store.is_quorum() {
         wait_until("no alarm", || store.run("check orders --standbys 1").out.starts_with("OK"));
     }
+}
+
+/// Regression: the command started on the answer that its process had got before the pause.
+pub(super) fn partition_asks_its_ready_check_again_after_a_pause(store: &Store<'_>) {
+    let check = store.dir.join("ready");
+    fs::write(&check, "#!/bin/sh\ntest ! -e $0.$TENURE_PARTITION\n").unwrap();
+    make_executable(&check);
+    let [down, starts] = ["1", "starts"].map(|extension| check.with_extension(extension));
+    let flags = format!("--partitions 2 --check-interval 1s --ready-check {}", check.display());
+    let script = format!("{}; echo $? >>{}; {SLEEPER}", check.display(), starts.display());
+    let instance = store.start("orders", "a", &flags, &script);
+    let read_starts = || fs::read_to_string(&starts).unwrap_or_default();
+    let wait_for_refusal = |from, text: &str| {
+        store.journal.wait_until(text, |lines| {
+            lines[from..].iter().any(|line| line.text("reason").contains(text)).then_some(())
+        });
+    };
+    wait_until("both partitions", || read_starts() == "0\n0\n");
+    store.run("pause orders/1").expect(0);
+    store.run("evict orders/1 --yes").expect(0);
+    wait_for_refusal(0, "the election is paused");
+    // The process must have waited for longer than a handover takes.
+    sleep(Duration::from_secs(2));
+    fs::write(&down, "").unwrap();
+    let position = store.journal.lines().len();
+    store.run("resume orders/1").expect(0);
+    wait_for_refusal(position, "--ready-check failed");
+    fs::remove_file(&down).unwrap();
+    wait_until("a third start", || read_starts().lines().count() == 3);
+    assert_eq!(read_starts(), "0\n0\n0\n");
+    assert!(instance.events().iter().all(|line| line.text("event") != "stepping_aside"));
 }
 
 /// Regression: every start waited with a connection, until the database had none left.

@@ -86,6 +86,51 @@ fn watchdog_follows_the_command_and_spares_a_standby(machines: &Machines) {
     });
 }
 
+/// Regression: a lock or a job sent `READY=1` and `STOPPING=1`, so systemd stopped the application.
+fn only_a_service_reports_from_inside_a_script(machines: &Machines) {
+    let tenure = "/usr/lib/tenure-under-test";
+    let ready = "touch /run/%n; systemd-notify --ready; exec sleep 1000";
+    for (name, script) in [
+        ("lock", format!("{tenure} lock migrate -- sleep 1; {ready}")),
+        ("job", format!("{tenure} run seed --once-per v1 -- sleep 1; {ready}")),
+        ("scheduler", format!("timeout 2 {tenure} cron /srv/crontab --name app; {ready}")),
+        ("wrapped", format!("touch /run/%n; {tenure} run wrapped --forever -- sleep 1000; true")),
+        ("step", format!("touch /run/%n; {tenure} run step -- true; exec sleep 1000")),
+    ] {
+        let unit = format!(
+            "# /etc/systemd/system/{name}.service\n[Service]\nType=notify\nNotifyAccess=all\n\
+             Environment=TENURE_URL=file:///var/lib/elections\nExecStart=sh -c '{script}'\n\
+             ExecReload={tenure} lock reload -- true\n"
+        );
+        machines.save(HOST, &unit);
+        machines.run_lines(HOST, &format!("systemctl start {name}; test -e /run/{name}.service"));
+        machines.run_lines(HOST, &format!("systemctl reload {name}; sleep 1"));
+        assert_eq!(show(machines, "SubState", name), "running", "{name}");
+    }
+}
+
+/// Regression: systemd waited in vain for the scheduler to start.
+fn scheduler_serves_the_watchdog_until_it_hangs(machines: &Machines) {
+    let unit = "# /etc/systemd/system/clock.service\n[Service]\nType=notify\nWatchdogSec=4s\n\
+        TimeoutStartSec=30s\nExecStart=/usr/lib/tenure-under-test cron /srv/crontab --name app \
+        --url file:///var/lib/elections\n";
+    machines.save(HOST, unit);
+    machines.run_lines(HOST, "systemctl start clock; sleep 6");
+    assert_eq!(show(machines, "SubState", "clock"), "running");
+    machines.run_lines(HOST, "kill -STOP $(systemctl show -P MainPID clock)");
+    machines.wait_until("the watchdog", || {
+        (show(machines, "Result", "clock") == "watchdog").then_some(())
+    });
+}
+
+#[test]
+fn systemd_hears_only_about_units_that_tenure_controls() {
+    let Some(machines) = Machines::only(&[HOST]) else { return };
+    machines.save(HOST, "# /srv/crontab\n@daily true\n");
+    only_a_service_reports_from_inside_a_script(&machines);
+    scheduler_serves_the_watchdog_until_it_hangs(&machines);
+}
+
 #[test]
 fn systemd_sees_the_wrapper_as_it_would_see_the_command() {
     let Some(machines) = Machines::only(&[HOST]) else { return };
@@ -129,8 +174,9 @@ fn unit_in_the_manual_runs_on_one_machine_at_a_time() {
     let settings = jobs.split("```").find_map(|block| block.strip_prefix("ini")).unwrap();
     let unit = "/etc/systemd/system/billing.service";
     machines.save(HOST, "# /srv/app/crontab\n@every 5s echo the job ran\n");
-    machines.run_lines(HOST, &format!("sed -i '/^Type=/d; /^ExecStart=/d' {unit}"));
+    machines.run_lines(HOST, &format!("sed -i '/^ExecStart=/d' {unit}"));
     machines.run_lines(HOST, &format!("echo '[Service]{settings}' >>{unit}"));
     machines.run_lines(HOST, "systemctl daemon-reload; systemctl start billing");
     wait_for_log("the job ran");
+    assert_eq!(show(&machines, "OOMPolicy", "billing"), "continue");
 }

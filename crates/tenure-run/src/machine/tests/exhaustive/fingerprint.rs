@@ -27,6 +27,7 @@ pub(super) fn fingerprint(machine: &StateMachine, now: Moment) -> u64 {
         was_killed,
         alarm_raised,
         has_other_leader,
+        has_older_hook,
         awaits_check,
         cause,
         exit_request,
@@ -73,7 +74,7 @@ pub(super) fn fingerprint(machine: &StateMachine, now: Moment) -> u64 {
         Phase::Preparing
         | Phase::Ineligible
         | Phase::Campaigning
-        | Phase::Renewing
+        | Phase::Elected
         | Phase::Holding
         | Phase::Releasing
         | Phase::Done => 0,
@@ -110,6 +111,7 @@ pub(super) fn fingerprint(machine: &StateMachine, now: Moment) -> u64 {
         was_killed,
         alarm_raised,
         has_other_leader,
+        has_older_hook,
         awaits_check,
         work_started,
         stays_queued,

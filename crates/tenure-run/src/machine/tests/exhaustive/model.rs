@@ -404,6 +404,8 @@ impl System {
             Some(Input::TreeEmpty)
         } else if environment.hook == Tree::Running {
             Some(Input::HookDone { succeeded: true })
+        } else if self.machine.has_older_hook {
+            Some(Input::OlderHook(false))
         } else if needs_renewal && !environment.is_lost {
             Some(Input::Renewed(self.after_ticks(LEASE)))
         } else {
@@ -480,6 +482,8 @@ impl Model for System {
             StartFailed if command == Tree::Running || is_promoting =>
                 [StartFailed(LOST), StartFailed(127)];
             HookStarted if !is_stopping => [HookStarted];
+            OlderHook if config.has_promote_hook && matches!(phase, Phase::Campaigning | Phase::Elected) =>
+                [OlderHook(true), OlderHook(false)];
             ChildExited if command == Tree::Running =>
                 [ChildExited(End::Code(0)), ChildExited(End::Signal(9))];
             ChildrenAdopted if self.processes.is_some() => [ChildrenAdopted];
