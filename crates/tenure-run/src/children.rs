@@ -2,7 +2,7 @@
 //! while any of them, or any descendant, is alive.
 
 pub(crate) mod environment;
-mod hook_queue;
+pub(crate) mod hook_queue;
 pub(crate) mod output_labels;
 mod signalling;
 
@@ -150,7 +150,7 @@ impl Children {
             has_terminal: false,
             signalled: Signalled::new(settings.options.child.stop_signal),
             is_group_complete: false,
-            queue: HookQueue::new(id.clone()),
+            queue: HookQueue::default(),
             settings,
             id,
             inherited,

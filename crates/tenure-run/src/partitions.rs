@@ -204,14 +204,15 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
     }
     let (results_tx, check_results) = unbounded_channel();
     let participant = checks::add_eligible_check(participant, &settings, &id, results_tx);
-    let permits_name =
-        settings.hooks.eligible_check.as_ref().map(|_| random_id(std::process::id()));
+    let has_checks =
+        settings.hooks.eligible_check.is_some() || settings.hooks.ready_check.is_some();
+    let permits_name = has_checks.then(|| random_id(std::process::id()));
     let mut coordinator = Coordinator {
         event_log,
         probes,
         permits_name: permits_name.transpose()?.map(|name| format!("tenure/{name}")),
         ready_channel: ready_check.channel_name(),
-        has_checks: settings.hooks.eligible_check.is_some() || settings.hooks.ready_check.is_some(),
+        has_checks,
         check_results,
         check_interval: settings.options.health.check_interval,
         partitions,

@@ -63,7 +63,7 @@ use crate::{
         tree::{self, WaitResult},
     },
     report::{Event, EventLog},
-    settings::Settings,
+    settings::{Settings, WorkKind},
     store::{SharedLease, StoreCommand},
 };
 
@@ -325,7 +325,8 @@ impl Supervisor {
                     messages::early_exit_message(settings, tenure, cause, code, is_retry_cancelled)
                 });
                 self.event_log.emit(&Event::Exiting { code, reason, exit_message });
-                if !systemd::has_other_main_process(self.workload.front.pid) {
+                let is_service = self.settings.work_kind() == WorkKind::Service;
+                if systemd::ends_unit(self.workload.front.pid, is_service) {
                     self.workload.front.notify("STOPPING=1");
                 }
                 self.report_exit(code);
@@ -441,8 +442,10 @@ impl Supervisor {
     /// Starts the next background hook, if one is due.
     fn start_next_hook(&mut self) {
         let deadline = clock::moment() + self.settings.options.hooks.hook_timeout;
+        let (token, observed) =
+            (self.tenure.token, self.candidacy.leader_tracker.observed_leader());
         let children = &mut self.workload.children;
-        let Some(context) = children.queue.start_next(&self.machine, self.tenure.token, deadline)
+        let Some(context) = children.queue.start_next(&self.machine, token, observed, deadline)
         else {
             return;
         };

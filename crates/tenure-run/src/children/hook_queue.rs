@@ -19,34 +19,32 @@ struct QueuedHook {
     is_repeat: bool,
 }
 
-#[derive(Debug)]
+/// The leader in the latest observation.
+#[derive(Debug, Clone)]
+pub(crate) struct ObservedLeader {
+    pub(crate) id: CandidateId,
+    pub(crate) token: Token,
+    /// It has this instance's id, and is not known to be another process, such as a killed predecessor.
+    pub(crate) may_be_self: bool,
+}
+
+/// In the queue, the token of a call of `--on-change` is that of the leader which it announces.
+#[derive(Debug, Default)]
 pub(crate) struct HookQueue {
-    id: CandidateId,
     queue: VecDeque<QueuedHook>,
     /// The hook that runs, and when it times out.
     running: Option<(HookContext, Moment)>,
-    /// The leader in the latest observation. `None` also during an outage.
-    observed_leader: Option<CandidateId>,
-    /// The last call of `--on-change`, if its role was that of the leader.
-    last_change_as_leader: Option<HookContext>,
+    /// The last call of `--on-change` that has started.
+    last_change: Option<HookContext>,
 }
 
 impl HookQueue {
-    pub(crate) fn new(id: CandidateId) -> Self {
-        let queue = VecDeque::new();
-        Self { id, queue, running: None, observed_leader: None, last_change_as_leader: None }
-    }
-
     pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
     pub(crate) fn push(&mut self, context: HookContext) {
         self.queue.push_back(QueuedHook { context, is_repeat: false });
-    }
-
-    pub(crate) fn on_observation(&mut self, leader: Option<CandidateId>) {
-        self.observed_leader = leader;
     }
 
     /// Whether `--on-promote` must wait. A hook that has timed out does not count, because it may
@@ -60,10 +58,12 @@ impl HookQueue {
     }
 
     /// Returns the hook to start now, which times out at `deadline`. `token` is that of the last grant.
+    /// `observed` is `None` for a vacancy and during an outage.
     pub(crate) fn start_next(
         &mut self,
         machine: &StateMachine,
         token: Option<Token>,
+        observed: Option<ObservedLeader>,
         deadline: Moment,
     ) -> Option<HookContext> {
         use Phase::{Demoting, Elected, Promoting, Stopping};
@@ -75,17 +75,21 @@ impl HookQueue {
         }
         let (is_leader, is_exiting) = (machine.has_tenure(), machine.is_exiting());
         // A grant or a loss may come before or after its observation. `--on-change` waits for both.
-        let is_role_observed = is_leader == (self.observed_leader.as_ref() == Some(&self.id));
+        let is_role_observed = match &observed {
+            Some(leader) if is_leader => Some(leader.token) == token,
+            Some(leader) => !leader.may_be_self,
+            None => !is_leader,
+        };
         self.queue.retain(|QueuedHook { context, is_repeat }| match context.event {
             FAILURE_EVENT => true,
             // A repetition must not make a stop longer.
             _ if *is_repeat && is_exiting => false,
             STANDBY_EVENT => !is_leader,
-            CHANGE_EVENT if is_leader && is_role_observed => context.leader == self.observed_leader,
+            CHANGE_EVENT if is_leader && is_role_observed => context.token == token,
             _ => true,
         });
-        if !is_leader && is_role_observed && !is_exiting {
-            self.queue_missed_change();
+        if is_role_observed && !is_exiting {
+            self.queue_missed_change(is_leader, observed);
         }
         let may_start = |hook: &QueuedHook| match hook.context.event {
             _ if phase == Elected => false,
@@ -98,7 +102,7 @@ impl HookQueue {
         let mut context = self.queue.remove(index)?.context;
         if context.event == CHANGE_EVENT {
             (context.is_leader, context.token) = (is_leader, token.filter(|_| is_leader));
-            self.last_change_as_leader = is_leader.then(|| context.clone());
+            self.last_change = Some(context.clone());
         }
         self.running = Some((context.clone(), deadline));
         Some(context)
@@ -113,13 +117,15 @@ impl HookQueue {
         }
     }
 
-    /// A leader that loses its lease in an outage observes no successor, but its role has changed.
-    fn queue_missed_change(&mut self) {
+    /// The role can change without another observation, as when a leader loses its lease in an outage.
+    fn queue_missed_change(&mut self, is_leader: bool, observed: Option<ObservedLeader>) {
         if !self.contains(CHANGE_EVENT)
-            && let Some(last) = self.last_change_as_leader.take()
+            && let Some(last) = self.last_change.take_if(|last| last.is_leader != is_leader)
         {
-            let (leader, previous_leader) = (self.observed_leader.clone(), Some(self.id.clone()));
-            self.push(HookContext { leader, previous_leader, ..last });
+            let (leader, token) = observed.map(|it| (it.id, it.token)).unzip();
+            let previous_leader =
+                last.leader.clone().filter(|_| last.leader != leader).or(last.previous_leader);
+            self.push(HookContext { leader, token, previous_leader, ..last });
         }
     }
 

@@ -41,7 +41,7 @@ pub(super) const PERMITS_VAR: &str = "TENURE_RUN_PERMITS";
 /// How many holders of one instance run their check after the grant at once.
 const PERMIT_COUNT: u32 = 8;
 
-/// The right to run one eligibility check. Without it, an instance that wins a thousand partitions
+/// The right to run one check after a grant. Without it, an instance that wins a thousand partitions
 /// would run a thousand checks at once.
 ///
 /// A permit is the name of an abstract unix socket, which the kernel frees if its holder dies.

@@ -14,11 +14,11 @@ use crate::{
     checks::{CheckExit, CheckOutcome, check_error},
     children::ChildKind,
     machine::{Input, Phase},
-    partitions::Instance,
+    partitions::{CheckPermit, Instance},
     report::Event,
 };
 
-/// How often a partition's process tests whether its instance has finished a ready check.
+/// How often a partition's process tests whether it is its turn to run the ready check.
 const INSTANCE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Supervisor {
@@ -54,7 +54,7 @@ impl Supervisor {
         let is_waiting = matches!(phase, Phase::Preparing | Phase::Campaigning);
         if is_waiting
             && self.health.next_deadline(phase).is_some_and(|at| at <= now)
-            && Instance::of(&self.settings).is_some_and(|instance| instance.is_checking())
+            && !self.take_turn(phase)
         {
             self.health.next_check_at = now + INSTANCE_POLL_INTERVAL;
         }
@@ -66,6 +66,19 @@ impl Supervisor {
             Some(Err(error)) => self.on_check_result(kind, Err(error)),
             None => self.on_check_result(kind, Err(io::ErrorKind::NotFound.into())),
         }
+    }
+
+    /// Whether a partition's check may start now. Its instance may be running the same one, and after a grace
+    /// period all partitions are granted at once.
+    fn take_turn(&mut self, phase: Phase) -> bool {
+        if Instance::of(&self.settings).is_some_and(|instance| instance.is_checking()) {
+            return false;
+        }
+        if phase != Phase::Campaigning {
+            return true;
+        }
+        self.eligibility.permit = CheckPermit::try_acquire(&self.settings);
+        self.eligibility.permit.is_some()
     }
 
     pub(super) fn on_check_result(&mut self, kind: ChildKind, result: CheckExit) {
@@ -81,6 +94,7 @@ impl Supervisor {
         let phase = self.machine.phase();
         // A ready check runs during a campaign only while a grant waits for it.
         let has_grant = kind == ChildKind::ReadyCheck && phase == Phase::Campaigning;
+        self.eligibility.permit.take_if(|_| kind == ChildKind::ReadyCheck);
         match self.health.on_result(kind, phase, succeeded, clock::moment()) {
             None => {}
             Some(CheckOutcome::Ready) if has_grant => self.handle(Input::Granted),

@@ -23,8 +23,8 @@ const PERMIT_RETRY_DELAY: Duration = Duration::from_millis(20);
 #[derive(Default)]
 pub(super) struct Eligibility {
     next_check_at: Moment,
-    /// Set while a check runs.
-    permit: Option<CheckPermit>,
+    /// Set while this check runs, or a ready check at a grant.
+    pub(super) permit: Option<CheckPermit>,
     /// The last check has failed, and that was reported.
     is_failing: bool,
     /// Lets the store thread go on with a grant.

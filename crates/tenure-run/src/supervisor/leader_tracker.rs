@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 use tenure_command::error::{Exit, Failure};
 use tenure_core::{CandidateId, Observation, Token, View};
 
+use crate::children::hook_queue::ObservedLeader;
+
 /// What the store has reported so far.
 #[derive(Debug)]
 pub(crate) struct LeaderTracker {
@@ -151,6 +153,12 @@ impl LeaderTracker {
             let is_duplicate = self.has_duplicate_id || self.overdue_token == Some(leader.token);
             leader.id != self.own_id || (is_duplicate && self.last_token != Some(leader.token))
         })
+    }
+
+    pub(crate) fn observed_leader(&self) -> Option<ObservedLeader> {
+        let leader = self.observation.as_ref()?.view.leader()?;
+        let may_be_self = !self.saw_other_leader();
+        Some(ObservedLeader { id: leader.id.clone(), token: leader.token, may_be_self })
     }
 
     /// Whether a `--no-wait` instance can give up. A queue position alone is not enough: it is also

@@ -233,7 +233,6 @@ impl Supervisor {
             std::mem::replace(&mut self.status.lock().leader, observed_leader.clone());
         let ((leader, leader_token), (_, previous_token)) =
             (observed_leader.unzip(), previous_leader.unzip());
-        self.workload.children.queue.on_observation(leader.clone());
         if observation.view != View::Unknown && previous_token != leader_token {
             // After an outage, the old leader is no news.
             let is_awaited = leader_token != self.candidacy.last_leader
@@ -246,7 +245,11 @@ impl Supervisor {
             });
             self.tenure.observe_leader(leader.clone());
             let context = self.hook_context(CHANGE_EVENT, self.tenure.token.is_some());
-            self.workload.children.queue_hook(HookContext { leader, ..context });
+            self.workload.children.queue_hook(HookContext {
+                leader,
+                token: leader_token,
+                ..context
+            });
         }
     }
 

@@ -109,6 +109,28 @@ fn only_a_service_reports_from_inside_a_script(machines: &Machines) {
     }
 }
 
+fn lock_before_the_main_process_does_not_stop_the_unit(machines: &Machines) {
+    let unit = format!(
+        "# /etc/systemd/system/prepared.service\n[Service]\nNotifyAccess=all\nTimeoutStopSec=5s\n\
+         ExecStartPre={RUN} prepare --no-wait -- true\nExecStart=sleep 1000\n"
+    );
+    machines.save(HOST, &unit);
+    machines.run_lines(HOST, "systemctl start prepared");
+    assert_eq!(show(machines, "SubState", "prepared"), "running");
+}
+
+/// Like `PrivatePIDs=yes`, which the machine's systemd may lack.
+fn lock_in_its_own_pid_namespace_is_the_main_process(machines: &Machines) {
+    let unit = format!(
+        "# /etc/systemd/system/private.service\n[Service]\nType=notify\nNotifyAccess=all\n\
+         TimeoutStartSec=30s\n\
+         ExecStart=unshare --pid --fork --mount-proc {RUN} private --no-wait -- sleep 1000\n"
+    );
+    machines.save(HOST, &unit);
+    machines.run_lines(HOST, "systemctl start private");
+    assert_eq!(show(machines, "SubState", "private"), "running");
+}
+
 /// Regression: systemd waited in vain for the scheduler to start.
 fn scheduler_serves_the_watchdog_until_it_hangs(machines: &Machines) {
     let unit = "# /etc/systemd/system/clock.service\n[Service]\nType=notify\nWatchdogSec=4s\n\
@@ -128,6 +150,8 @@ fn systemd_hears_only_about_units_that_tenure_controls() {
     let Some(machines) = Machines::only(&[HOST]) else { return };
     machines.save(HOST, "# /srv/crontab\n@daily true\n");
     only_a_service_reports_from_inside_a_script(&machines);
+    lock_before_the_main_process_does_not_stop_the_unit(&machines);
+    lock_in_its_own_pid_namespace_is_the_main_process(&machines);
     scheduler_serves_the_watchdog_until_it_hangs(&machines);
 }
 

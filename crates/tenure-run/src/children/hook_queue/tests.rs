@@ -15,9 +15,13 @@ enum Step {
     // What happens at the store, and to the command.
     Grant,
     RivalLeads,
+    /// A killed process with the same id still holds the lease.
+    PredecessorLeads,
     Handover,
     Outage,
     Crash,
+    /// A tenure under this instance's id has been observed for a second, and no grant has come.
+    GrantOverdue,
     // What follows from that, after any delay.
     ReceiveInput,
     ReceiveObservation,
@@ -28,7 +32,8 @@ enum Step {
 
 use Step::*;
 
-const CAUSES: [Step; 5] = [Grant, RivalLeads, Handover, Outage, Crash];
+const CAUSES: [Step; 7] =
+    [Grant, RivalLeads, PredecessorLeads, Handover, Outage, Crash, GrantOverdue];
 const CONSEQUENCES: [Step; 5] =
     [ReceiveInput, ReceiveObservation, BackgroundHookEnds, WorkEnds, TimePasses];
 
@@ -46,11 +51,13 @@ struct Instance {
     queue: HookQueue,
     now: Moment,
     has_promote_hook: bool,
-    token: u64,
+    last_token: u64,
+    own_token: Option<Token>,
     holds_grant: bool,
     inputs: VecDeque<Input>,
     /// The outer `None` is an outage.
-    observations: VecDeque<Option<Option<CandidateId>>>,
+    observations: VecDeque<Option<Option<ObservedLeader>>>,
+    observed: Option<ObservedLeader>,
     background_hook: Option<HookContext>,
     has_foreground_hook: bool,
     /// Whether the last hook to succeed described a leader.
@@ -73,13 +80,15 @@ impl Instance {
         };
         let mut instance = Self {
             machine: StateMachine::new(config, Moment::default()),
-            queue: HookQueue::new(id("me")),
+            queue: HookQueue::default(),
             now: Moment::default(),
             has_promote_hook,
-            token: 0,
+            last_token: 0,
+            own_token: None,
             holds_grant: false,
             inputs: VecDeque::new(),
             observations: VecDeque::new(),
+            observed: None,
             background_hook: None,
             has_foreground_hook: false,
             is_registered_as_leader: false,
@@ -128,7 +137,13 @@ impl Instance {
         }
     }
 
-    fn lose_grant(&mut self, observation: Option<Option<CandidateId>>) {
+    fn next_leader(&mut self, name: &str) -> ObservedLeader {
+        self.last_token += 1;
+        let token = Token::new(self.last_token);
+        ObservedLeader { id: id(name), token, may_be_self: name == "me" }
+    }
+
+    fn lose_grant(&mut self, observation: Option<Option<ObservedLeader>>) {
         self.observations.push_back(observation);
         if std::mem::take(&mut self.holds_grant) {
             self.inputs.push_back(Input::Lost(None));
@@ -165,11 +180,16 @@ impl Instance {
         let phase = self.machine.phase();
         match step {
             Grant if phase == Phase::Campaigning && self.inputs.is_empty() => {
-                (self.token, self.holds_grant) = (self.token + 1, true);
-                self.observations.push_back(Some(Some(id("me"))));
+                let leader = self.next_leader("me");
+                (self.own_token, self.holds_grant) = (Some(leader.token), true);
+                self.observations.push_back(Some(Some(leader)));
                 self.inputs.push_back(Input::Elected(self.now + HOOK_TIMEOUT));
             }
-            RivalLeads => self.lose_grant(Some(Some(id("rival")))),
+            RivalLeads | PredecessorLeads => {
+                let leader = self.next_leader(if step == RivalLeads { "rival" } else { "me" });
+                self.lose_grant(Some(Some(leader)));
+            }
+            GrantOverdue => self.observed.iter_mut().for_each(|it| it.may_be_self = false),
             Outage => self.lose_grant(None),
             Handover if self.holds_grant => self.inputs.push_back(Input::HandoverRequested),
             Crash if phase == Phase::Running => self.handle(Input::ChildExited(End::Code(1))),
@@ -177,9 +197,10 @@ impl Instance {
             ReceiveInput => self.receive_input(),
             ReceiveObservation => {
                 if let Some(observation) = self.observations.pop_front() {
-                    self.queue.on_observation(observation.clone().flatten());
+                    self.observed = observation.clone().flatten();
                     if let Some(leader) = observation {
-                        self.queue.push(HookContext { leader, ..context(CHANGE_EVENT) });
+                        let (leader, token) = leader.map(|it| (it.id, it.token)).unzip();
+                        self.queue.push(HookContext { leader, token, ..context(CHANGE_EVENT) });
                     }
                 }
             }
@@ -189,11 +210,18 @@ impl Instance {
             TimePasses if matches!(phase, Phase::Stopping { .. } | Phase::Demoting { .. }) => {}
             TimePasses => self.now = self.now + Duration::from_millis(500),
         }
-        let token = Some(Token::new(self.token));
-        if let Some(hook) = self.queue.start_next(&self.machine, token, self.now + HOOK_TIMEOUT) {
+        let (observed, deadline) = (self.observed.clone(), self.now + HOOK_TIMEOUT);
+        if let Some(hook) = self.queue.start_next(&self.machine, self.own_token, observed, deadline)
+        {
             assert!(self.background_hook.is_none() && !self.has_foreground_hook, "hooks overlap");
             if hook.event == CHANGE_EVENT {
                 assert_eq!(hook.is_leader, self.machine.has_tenure(), "{hook:?}");
+            }
+            if self.machine.has_tenure() {
+                let may_be_late = !self.has_promote_hook || self.machine.phase() == Phase::Elected;
+                let is_current =
+                    hook.leader == Some(id("me")) || (hook.event == LOSS_EVENT && may_be_late);
+                assert!(is_current, "the leader runs an outdated hook: {hook:?}");
             }
             self.background_hook = Some(hook);
             self.handle(Input::HookStarted);
@@ -207,6 +235,8 @@ impl Instance {
     }
 
     fn settle(&mut self) {
+        (0..100).for_each(|_| self.run(&CONSEQUENCES));
+        self.apply(GrantOverdue);
         (0..100).for_each(|_| self.run(&CONSEQUENCES));
     }
 
@@ -245,7 +275,7 @@ proptest! {
         prop_assert_eq!(last_change.is_some_and(|call| call.is_leader), is_leader);
         if let Some(call) = last_change.filter(|_| is_leader) {
             prop_assert_eq!(instance.machine.phase(), Phase::Running);
-            prop_assert_eq!((&call.leader, call.token), (&Some(id("me")), Some(Token::new(instance.token))));
+            prop_assert_eq!((&call.leader, call.token), (&Some(id("me")), instance.own_token));
         }
         let loss_calls = instance.calls.iter().filter(|call| call.event == LOSS_EVENT).count();
         prop_assert_eq!(loss_calls, instance.losses);
@@ -261,6 +291,20 @@ fn new_leader_is_announced_once_whichever_comes_first() {
         instance.settle();
         let roles = Vec::from_iter(instance.changes().iter().map(|call| call.role()));
         assert_eq!(roles, ["leader"], "{order:?}");
+    }
+}
+
+/// Regression: the instance took its predecessor for itself, and announced its own tenure twice.
+#[test]
+fn predecessor_with_the_same_id_is_another_leader() {
+    for (wait, expected) in [(GrantOverdue, &["standby", "leader"][..]), (TimePasses, &["leader"])]
+    {
+        let mut instance = Instance::new(false, false);
+        instance.settle();
+        instance.run(&[PredecessorLeads, ReceiveObservation, wait, BackgroundHookEnds, Grant]);
+        instance.settle();
+        let roles = Vec::from_iter(instance.changes().iter().map(|call| call.role()));
+        assert_eq!(roles, expected, "{wait:?}");
     }
 }
 
@@ -287,12 +331,19 @@ fn promotion_waits_only_for_a_hook_of_the_role_and_only_until_its_timeout() {
         (&[FAILURE_EVENT, CHANGE_EVENT], false),
         (&[FAILURE_EVENT, LOSS_EVENT], true),
     ] {
-        let mut queue = HookQueue::new(id("me"));
+        let mut queue = HookQueue::default();
         for event in events {
             queue.push(context(event));
-            queue.start_next(&machine, None, deadline);
+            queue.start_next(&machine, None, None, deadline);
         }
         assert_eq!(queue.delays_promotion(Moment::default()), is_delayed, "{events:?}");
         assert!(!queue.delays_promotion(deadline), "{events:?}");
     }
+}
+
+#[test]
+fn promotion_waits_for_a_loss_that_has_not_started() {
+    let mut queue = HookQueue::default();
+    queue.push(context(LOSS_EVENT));
+    assert!(queue.delays_promotion(Moment::default()));
 }
