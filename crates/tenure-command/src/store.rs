@@ -212,12 +212,14 @@ const LOGIN_ERRORS: [&str; 4] =
 fn connect_failure(error: &ConnectError) -> Failure {
     match error {
         ConnectError::Url { .. } => Failure::usage("invalid store URL", error, "use another --url"),
-        ConnectError::Unavailable { .. } => Failure::new(
-            Exit::Unavailable,
-            "cannot connect to the store",
-            error,
-            "check that it is running at the address of --url, and try again",
-        ),
+        ConnectError::Unavailable { why, .. } => {
+            let advice = if why.contains("the exec plugin") {
+                "restore the plugin's login, and try again"
+            } else {
+                "check that it is running at the address of --url, and try again"
+            };
+            Failure::new(Exit::Unavailable, "cannot connect to the store", error, advice)
+        }
         ConnectError::Unusable { why, .. } => {
             let advice = if LOGIN_ERRORS.iter().any(|text| why.contains(text)) {
                 "give the right user and password, and try again"

@@ -45,6 +45,7 @@ struct CacheState {
     /// The result of the run in progress.
     pending: Option<watch::Receiver<RunResult>>,
     last_run_ended_at: Option<Instant>,
+    has_last_run_failed: bool,
 }
 
 impl PluginCache {
@@ -109,9 +110,21 @@ impl PluginCache {
                 Err(error) => Err(unavailable(&format!("cannot run the exec plugin: {error}"))),
             };
             let mut state = cache.state.lock();
+            // Nobody waits for a refresh, or only a request that reports its own timeout.
+            if let Err(StoreError::Unavailable { why }) = &result
+                && state.status.is_some()
+                && !state.has_last_run_failed
+            {
+                tracing::warn!(%why, "cannot renew the credentials for Kubernetes; retrying");
+            }
             // After a failed refresh, the previous credentials may still be valid.
             let status = result.clone().ok().or(state.status.take());
-            *state = CacheState { status, pending: None, last_run_ended_at: Some(Instant::now()) };
+            *state = CacheState {
+                status,
+                pending: None,
+                last_run_ended_at: Some(Instant::now()),
+                has_last_run_failed: result.is_err(),
+            };
             drop(sender.send_replace(result));
         });
         thread.map_err(|error| unavailable(&format!("cannot run the exec plugin: {error}")))?;

@@ -27,7 +27,10 @@ use crate::{
 };
 
 /// Maximum number of concurrent requests of one operation.
-const MAX_CONCURRENT_REQUESTS: NonZeroUsize = NonZeroUsize::new(8).unwrap();
+const MAX_CONCURRENT_REQUESTS: usize = 8;
+/// Each Lease needs a request of its own, and an elector runs 16 reads at once. Larger batches would exceed the
+/// pool of connections, and take the API server's capacity from renewals.
+const MAX_READ_BATCH: NonZeroUsize = NonZeroUsize::new(2).unwrap();
 /// Maximum number of Events in flight. Further ones are dropped.
 const MAX_PENDING_EVENTS: usize = 2;
 
@@ -82,7 +85,7 @@ impl Kubernetes {
     ) -> Result<Vec<CasOutcome>, StoreError> {
         let operations = stream::iter(requests)
             .map(|(election, request)| async move { self.run(&election, request).await });
-        operations.buffered(MAX_CONCURRENT_REQUESTS.get()).try_collect().await
+        operations.buffered(MAX_CONCURRENT_REQUESTS).try_collect().await
     }
 
     async fn release_candidacy(
@@ -201,7 +204,7 @@ impl Backend for Kubernetes {
         Box::pin(async move {
             // One refused release must not prevent the others.
             let results: Vec<_> =
-                releases.buffer_unordered(MAX_CONCURRENT_REQUESTS.get()).collect().await;
+                releases.buffer_unordered(MAX_CONCURRENT_REQUESTS).collect().await;
             results.into_iter().try_for_each(ignore_refusal)
         })
     }
@@ -268,9 +271,8 @@ impl Backend for Kubernetes {
         })
     }
 
-    /// Each Lease needs a request of its own.
     fn max_read_batch(&self) -> NonZeroUsize {
-        MAX_CONCURRENT_REQUESTS
+        MAX_READ_BATCH
     }
 
     fn list(&self, prefix: String) -> StoreFuture<'_, Vec<ElectionName>> {

@@ -88,7 +88,11 @@ fn expired_token_is_not_reused(server: &Kubernetes) {
 /// Regression: all of these exited at once.
 fn failing_plugin_is_an_outage(server: &Kubernetes) {
     let url = |name| plugin_url(server, name, "[ -e provider-is-up ] || exit 1");
-    tenure("leader x").url(&url("reader")).run().expect(3).assert_error(&["exec plugin"]);
+    tenure("leader x")
+        .url(&url("reader"))
+        .run()
+        .expect(3)
+        .assert_error(&["exec plugin", "restore the plugin's login"]);
     fs::write(server.dir().join("crontab"), "@every 2s echo >>cron.work\n").unwrap();
     let service = ["run", "service", "--forever", "-c", "echo >>service.work; sleep 600"];
     let _service = start(server, &url("service"), "service", &service);
@@ -136,7 +140,7 @@ fn rejected_token_is_replaced_after_an_outage(server: &Kubernetes) {
     );
     fs::write(server.dir().join("token"), kubectl("create token old")).unwrap();
     let url = plugin_url(server, "revoked", "[ ! -e provider-is-down ] || exit 1");
-    let (_agent, web) = start_agent(server, &url, "revoked");
+    let (agent, web) = start_agent(server, &url, "revoked");
     wait_until("a lock", || campaign(&web, "eight") == "200");
 
     fs::write(server.dir().join("provider-is-down"), "").unwrap();
@@ -146,6 +150,8 @@ fn rejected_token_is_replaced_after_an_outage(server: &Kubernetes) {
         count_lines(server, "revoked.runs") > 1
     });
     assert_eq!(campaign(&web, "nine"), "503");
+    // Regression: the log only said that requests had timed out.
+    wait_until("the warning", || agent.stderr().contains("cannot renew the credentials"));
 
     fs::write(server.dir().join("token"), Kubernetes::ADMIN).unwrap();
     fs::remove_file(server.dir().join("provider-is-down")).unwrap();
