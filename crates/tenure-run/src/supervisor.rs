@@ -455,6 +455,7 @@ impl Supervisor {
                 children.queue.on_ended(false, self.machine.phase());
                 tracing::warn!(%error, hook, "cannot start a hook");
                 self.event_log.emit(&Event::HookSkipped { hook, reason: "cannot be started" });
+                self.start_next_hook();
             }
             _ => self.handle(Input::HookStarted),
         }
@@ -472,20 +473,23 @@ impl Supervisor {
         let timeout = if reports_failure { timeout } else { timeout.min(FINAL_HOOKS_TIMEOUT) };
         let deadline = clock::moment() + timeout;
         loop {
-            self.start_next_hook();
             while let change @ (WaitResult::Exited(..) | WaitResult::Stopped(..)) = tree::try_wait()
             {
                 if let WaitResult::Exited(pid, status) = change {
                     self.on_child_exit(pid, status);
                 }
             }
+            self.start_next_hook();
             let now = clock::moment();
             if !self.workload.children.is_busy() || now >= deadline {
                 break;
             }
             let poll_timeout = Timespec::try_from(deadline.since(now)).ok();
-            let _ = poll(&mut [PollFd::new(&self.signals, PollFlags::IN)], poll_timeout.as_ref());
+            let mut sources = vec![PollFd::new(&self.signals, PollFlags::IN)];
+            sources.extend(self.workload.front.poll_fds());
+            let _ = poll(&mut sources, poll_timeout.as_ref());
             while self.signals.next().is_some() {}
+            self.workload.front.answer_pings();
         }
         self.workload.children.kill_overdue(clock::moment() + timeout);
         // A hook that runs as another user survives this, but it was not part of the work.

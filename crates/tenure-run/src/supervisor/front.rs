@@ -87,6 +87,15 @@ impl FrontHandle {
         }
     }
 
+    /// Keeps the service manager's watchdog alive during the last hooks, and discards other messages.
+    pub(super) fn answer_pings(&mut self) {
+        while let RecvResult::Message(message, _) = self.try_recv() {
+            if matches!(message, Message::Ping) {
+                self.send(&Message::Pong);
+            }
+        }
+    }
+
     /// Sends a message. Errors are ignored, because the front process may be gone.
     pub(super) fn send(&self, message: &Message) {
         self.send_with_fd(message, None);
