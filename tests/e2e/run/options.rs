@@ -238,33 +238,41 @@ fn watchdog_is_pinged_as_leader_and_as_standby() {
     assert_eq!(standby.exit_code(), 143);
 }
 
-/// Regression: the watchdog was not served during these hooks, and the second hook started only at the timeout.
+/// Regression: the supervisor answered no ping during its last hooks, so the watchdog killed them.
 #[test]
-fn hooks_at_the_exit_follow_each_other_and_keep_the_watchdog_alive() {
+fn watchdog_is_pinged_during_the_last_hook() {
     let cluster = cluster();
     let manager = ServiceManager::new(&cluster);
     let hook = cluster.path().join("hook");
-    let text = "#!/bin/sh\nuntil test -e $0.go; do sleep 0.05; done\necho $1 >>$0.log\n";
-    std::fs::write(&hook, text).unwrap();
+    std::fs::write(&hook, "#!/bin/sh\nuntil test -e $0.go; do sleep 0.05; done\n").unwrap();
     make_executable(&hook);
     let mut command = program();
     command.env("NOTIFY_SOCKET", &manager.1).env("WATCHDOG_USEC", "100000");
-    command.args(["run", DEMO, "--url", &cluster.url()]);
-    command.args(["--hook-timeout", "5m", "--on-loss"]).arg(&hook).arg("--on-failure").arg(&hook);
-    command.args(["--", "sleep", "1000"]);
+    command.env_remove("SYSTEMD_EXEC_PID");
+    command.args(["run", DEMO, "--url", &cluster.url(), "--hook-timeout", "5m", "--on-failure"]);
+    command.arg(&hook).args(["--", "false"]);
     let mut job = Process::start("w1", command, &cluster.path().join("w1.log"), &cluster.journal);
-    while !manager.recv().contains("STATUS=leader") {}
-    let url = cluster.url();
-    let eviction =
-        std::thread::spawn(move || tenure(&format!("evict {DEMO} --yes")).url(&url).ok());
     while manager.recv() != "STOPPING=1" {}
     (0..3).for_each(|_| while manager.recv() != "WATCHDOG=1" {});
-    std::fs::write(hook.with_extension("go"), "").unwrap();
     // A full socket would block the sender.
     drop(manager);
-    assert_eq!(job.exit_code(), 120);
+    std::fs::write(hook.with_extension("go"), "").unwrap();
+    assert_eq!(job.exit_code(), 1);
+}
+
+/// Regression: the second hook started only at the timeout, and was killed at once.
+#[test]
+fn last_hooks_follow_each_other() {
+    let cluster = cluster();
+    let hook = cluster.path().join("hook");
+    std::fs::write(&hook, "#!/bin/sh\nsleep 1; echo $1 >>$0.log\n").unwrap();
+    make_executable(&hook);
+    let flags = format!("--hook-timeout 5m --on-loss {0} --on-failure {0}", hook.display());
+    let mut job = Wrapper::start(&cluster, "w1", &flags, SLEEPER);
+    job.wait_for_output("runs");
+    cluster.tenure(&format!("evict {DEMO} --yes")).ok();
+    assert_eq!(job.process.exit_code(), 120);
     assert_eq!(std::fs::read_to_string(hook.with_extension("log")).unwrap(), "loss\nfailure\n");
-    eviction.join().unwrap();
 }
 
 #[test]
