@@ -1,7 +1,7 @@
 package tenure_test
 
 // What a body can rely on, with a real node and with the test double. Process and port faults
-// are tested in clients/cases.
+// are tested in clients/conformance.
 
 import (
 	"bytes"

@@ -1,4 +1,4 @@
-/** The worker of the shared cases in clients/cases. */
+/** The worker of the shared cases in clients/conformance. */
 
 import { existsSync, writeSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';

@@ -5,4 +5,4 @@ mod scene;
 mod upgrade;
 
 /// What the releases printed and stored.
-const RECORDINGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/stores/released");
+const RECORDINGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released");

@@ -1,5 +1,5 @@
 //! The data that each release stored opens completely: commands print what they printed then, slots
-//! do not run again, and tokens continue. `tests/stores/released/record.sh` made the recordings.
+//! do not run again, and tokens continue. `tests/released/record.sh` made the recordings.
 
 use std::{
     fs,

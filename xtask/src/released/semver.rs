@@ -59,7 +59,7 @@ fn library_crates(workspace: &Path) -> io::Result<Vec<String>> {
     let mut names = fs::read_dir(workspace.join("crates"))?
         .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
         .collect::<io::Result<Vec<_>>>()?;
-    names.retain(|name| !PROGRAM_CRATES.contains(&name.as_str()));
+    names.retain(|name| name != "README.md" && !PROGRAM_CRATES.contains(&name.as_str()));
     names.sort();
     Ok(names)
 }

@@ -29,7 +29,8 @@ const FEATURES: [&str; 9] =
 
 /// The directories in `clients/` that have a `check`. Those of one group are tested side by side.
 /// The packages' tests have no retries, so a group must not overload two cores.
-const CLIENTS: [&[&str]; 3] = [&["python", "go"], &["typescript", "java", "program"], &["cases"]];
+const CLIENTS: [&[&str]; 3] =
+    [&["python", "go"], &["typescript", "java", "program"], &["conformance"]];
 
 /// Which of the optional tools are installed.
 #[derive(Clone, Copy)]

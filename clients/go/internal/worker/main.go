@@ -1,4 +1,4 @@
-// The worker for the shared cases; clients/cases/README.md describes it.
+// The worker for the shared cases; clients/conformance/README.md describes it.
 package main
 
 import (

@@ -1,5 +1,5 @@
 //! Scripts depend on the released commands, flags, values, environment variables and exit codes.
-//! `released.txt` lists them. Never remove a line: `tests/stores/released/record.sh` adds to it.
+//! `released.txt` lists them. Never remove a line: `tests/released/record.sh` adds to it.
 
 use std::{collections::BTreeSet, ffi::OsStr};
 

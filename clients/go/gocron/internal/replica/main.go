@@ -1,4 +1,4 @@
-// One replica of an application for the plug-in cases; clients/cases/README.md describes it.
+// One replica of an application for the plug-in cases; clients/conformance/README.md describes it.
 package main
 
 import (

@@ -12,7 +12,7 @@ import org.springframework.scheduling.annotation.Scheduled;
 import tenure.Options;
 import tenure.Tenure;
 
-/** One replica of an application for the plug-in cases; clients/cases/README.md describes it. */
+/** One replica of an application for the plug-in cases; see clients/conformance/README.md. */
 @Configuration(proxyBeanMethods = false)
 @EnableScheduling
 @EnableSchedulerLock(defaultLockAtMostFor = "4s")

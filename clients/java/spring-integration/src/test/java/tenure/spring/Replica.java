@@ -15,7 +15,7 @@ import org.springframework.scheduling.support.CronTrigger;
 import tenure.Options;
 import tenure.Tenure;
 
-/** One replica of an application for the plug-in cases; clients/cases/README.md describes it. */
+/** One replica of an application for the plug-in cases; see clients/conformance/README.md. */
 @Configuration(proxyBeanMethods = false)
 @EnableIntegration
 class Replica {

@@ -13,7 +13,7 @@ fi
 hostname recorder
 ip link set lo up
 tenure=$(realpath "$1")
-kubernetes=$(realpath "$(dirname "$0")"/../../../target/servers/kubernetes-*/bin)
+kubernetes=$(realpath "$(dirname "$0")"/../../target/servers/kubernetes-*/bin)
 mkdir -p "$2"
 out=$(realpath "$2")
 work=$(mktemp -d /tmp/tenure-record-XXXXXX)

@@ -136,7 +136,7 @@ def summarize(results: Sequence[Result]) -> int:
 
 def arguments() -> argparse.Namespace:
     names = [language.name for language in LANGUAGES]
-    parser = argparse.ArgumentParser(prog="clients/cases/check", description=__doc__)
+    parser = argparse.ArgumentParser(prog="clients/conformance/check", description=__doc__)
     add = parser.add_argument
     add("languages", nargs="*", metavar="LANG", help=f"{', '.join(names)}; python includes asyncio")
     add("--case", type=int, action="append", metavar="N", help="only this case; can be repeated")
@@ -146,7 +146,7 @@ def arguments() -> argparse.Namespace:
     if unknown := set(options.languages) - set(names):
         parser.error(f"no language {', '.join(unknown)}: choose from {', '.join(names)}")
     if missing := set(options.case or ()) - {case.number for case in CASES}:
-        parser.error(f"no case {min(missing)}: clients/cases/README.md lists them")
+        parser.error(f"no case {min(missing)}: clients/conformance/README.md lists them")
     options.languages += ["asyncio"] if "python" in options.languages else []
     options.program = shutil.which(os.environ.get("TENURE_PROGRAM", "tenure"))
     if not options.program:

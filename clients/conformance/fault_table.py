@@ -1,4 +1,7 @@
-"""Counts the ticks that three replicas lose or repeat under faults. Run by clients/faults/run."""
+"""Counts the ticks that three replicas lose or repeat under faults.
+
+Run by clients/fault-measurement/run.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ from fixture import HERE, Fixture, Language, Port
 from processes import CaseFailed, Process, interrupted, pause, until
 
 ROOT = HERE.parents[1]
-APPS = ROOT / "target/clients/faults"
+APPS = ROOT / "target/clients/fault-measurement"
 PERIODS = {"short": 2, "long": 10}
 LOSSLESS = ["apscheduler-ticks", "nest-ticks", "node-cron"]
 PLUGINS = [*LOSSLESS, "gocron-locker", "shedlock", "apscheduler", "apscheduler-store"]
@@ -39,7 +42,7 @@ def command(plugin: str, version: str) -> list[str]:
         path = f"{built}/classes:{(built / 'classpath').read_text().strip()}"
         return ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", path, "App"]
     path = f"PYTHONPATH={built}/clients/python/src"
-    return [path, sys.executable, f"{ROOT}/clients/faults/app.py"]
+    return [path, sys.executable, f"{ROOT}/clients/fault-measurement/app.py"]
 
 
 def ticks(replica: Process) -> list[tuple[str, int]]:
@@ -188,7 +191,7 @@ def measure(plugin: str, options: argparse.Namespace) -> bool:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="clients/faults/run")
+    parser = argparse.ArgumentParser(prog="clients/fault-measurement/run")
     add = parser.add_argument
     add("plugins", nargs="*", metavar="PLUGIN", help=", ".join(PLUGINS))
     add("--jobs", type=int, default=4, metavar="N", help="plug-ins side by side (4)")
