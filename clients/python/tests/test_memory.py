@@ -53,7 +53,7 @@ def test_idle_observer_gets_keepalives(monkeypatch: pytest.MonkeyPatch) -> None:
             await stream.request("GET", "/v1/elections/e/events")
             return [await stream.line() for _ in range(4)]
 
-    monkeypatch.setattr(tenure.testing, "_KEEPALIVE_INTERVAL", 0)
+    monkeypatch.setattr(tenure._memory, "_KEEPALIVE_INTERVAL", 0)
     assert asyncio.run(read())[1:] == [b""] * 3
 
 

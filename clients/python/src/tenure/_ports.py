@@ -15,6 +15,7 @@ from ._credentials import Credentials
 from ._errors import Error, Refused, Unavailable, is_access_error, is_retryable, main_cause
 from ._http import HttpPort
 from ._io_thread import log
+from ._memory import process_port
 
 File = Union[str, "os.PathLike[str]", None]
 DEFAULT_ADDRESS = "127.0.0.1:7480"
@@ -61,9 +62,7 @@ class Ports:
             urls = os.environ.get("TENURE_HTTP", "").strip() or DEFAULT_ADDRESS
         text = urls if isinstance(urls, str) else " ".join(urls)
         if _is_memory(text):
-            from .testing import _process_port  # That module imports this one.
-
-            self._ports: Sequence[Port] = [_process_port]
+            self._ports: Sequence[Port] = [process_port]
             return
         files = file(token_file, "TOKEN_FILE"), file(ca, "CA"), file(cert, "CERT"), file(key, "KEY")
         credentials = Credentials(token, *files)
