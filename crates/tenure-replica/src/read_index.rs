@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use core::time::Duration;
-use tenure_core::{Moment, NodeId, SessionId, hash::mix64};
+use tenure_core::{Backoff, Moment, NodeId, SessionId, hash::mix64};
 
 /// A read-index request from one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,8 +100,9 @@ type PendingRead = (Moment, Waiter, Vec<SessionId>);
 #[derive(Debug)]
 struct Batch {
     sent_at: Moment,
-    /// When to resend the batch if it is unconfirmed, and the backoff after that.
-    retry: (Moment, Duration),
+    /// When to resend the batch if it is unconfirmed.
+    retry_at: Moment,
+    backoff: Backoff,
     waiters: Vec<PendingRead>,
     /// Set once confirmed: the read index, and the sessions that are closed.
     confirmed: Option<(u64, Vec<SessionId>)>,
@@ -176,9 +177,8 @@ impl PendingReads {
     ) -> Option<(u64, Vec<SessionId>)> {
         let mut waiting =
             self.in_flight.iter_mut().filter(|(_, batch)| batch.is_pending(is_renewal));
-        if let Some((&number, batch)) = waiting.find(|(_, batch)| batch.retry.0 <= now) {
-            let backoff = batch.retry.1;
-            batch.retry = (now + backoff, backoff * 2);
+        if let Some((&number, batch)) = waiting.find(|(_, batch)| batch.retry_at <= now) {
+            batch.retry_at = now + batch.backoff.next_delay();
             return Some((number, batch.sessions()));
         }
         if self.newest_sent_at(is_renewal).is_some_and(|sent_at| now.since(sent_at) < timeout) {
@@ -189,8 +189,9 @@ impl PendingReads {
             return None;
         }
         self.last_number += 1;
-        let retry = (now + timeout, timeout * 2);
-        let batch = Batch { sent_at: now, retry, waiters, confirmed: None };
+        let mut backoff = Backoff::new(timeout, Duration::MAX);
+        let retry_at = now + backoff.next_delay();
+        let batch = Batch { sent_at: now, retry_at, backoff, waiters, confirmed: None };
         let sessions = batch.sessions();
         self.in_flight.insert(self.last_number, batch);
         Some((self.last_number, sessions))
@@ -205,7 +206,7 @@ impl PendingReads {
     /// When [`PendingReads::next`] will next have a batch to send.
     pub(crate) fn next_deadline(&self, timeout: Duration) -> Option<Moment> {
         let unconfirmed = self.in_flight.values().filter(|batch| batch.confirmed.is_none());
-        let next_retry = unconfirmed.map(|batch| batch.retry.0).min();
+        let next_retry = unconfirmed.map(|batch| batch.retry_at).min();
         let queued_deadline = |is_renewal: bool, queue: &[PendingRead]| {
             self.newest_sent_at(is_renewal)
                 .filter(|_| !queue.is_empty())

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use core::time::Duration;
-use tenure_core::{Moment, RequestId, WallTime};
+use tenure_core::{Backoff, Moment, RequestId, WallTime};
 
 use crate::{ForwardedWrite, WriteRequest, read_index::Waiter};
 
@@ -19,8 +19,7 @@ struct PendingWrite {
     received_at: Moment,
     /// When to resend the request. `None` if it was not sent yet.
     retry_at: Option<Moment>,
-    /// The retry delay after the next send.
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 /// Pending writes by request ID. Ten thousand may be pending and the replica polls after every
@@ -43,10 +42,8 @@ const MAX_PENDING: usize = 65_536;
 /// Maximum number of writes in flight to the quorum leader. With a hundred thousand in flight, all
 /// would be retried before the leader reached the last, and the leader would never catch up.
 const MAX_IN_FLIGHT: usize = 1024;
-/// Delay before the first retry.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
-/// The delay doubles up to this limit, so that retries do not add to an overload.
-const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// The delay grows, so that retries do not add to an overload.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(2));
 /// Bytes to send per interval. Forty large writes would overflow the peer's send queue and displace
 /// all other frames to the quorum leader.
 const MAX_BURST_BYTES: usize = 8 << 20;
@@ -75,7 +72,7 @@ impl PendingWrites {
             write,
             received_at: now,
             retry_at: None,
-            backoff: INITIAL_BACKOFF,
+            backoff: RETRY_BACKOFF,
         };
         self.pending.insert(request, pending);
         self.unsent.insert((now, request));
@@ -99,9 +96,8 @@ impl PendingWrites {
         debug_assert!(self.pending.contains_key(&request), "both sets index only pending writes");
         let pending = self.pending.get_mut(&request)?;
         self.burst.0 += pending.write.approx_size();
-        let retry_at = now + pending.backoff;
+        let retry_at = now + pending.backoff.next_delay();
         pending.retry_at = Some(retry_at);
-        pending.backoff = (pending.backoff * 2).min(MAX_BACKOFF);
         self.in_flight.insert((retry_at, request));
         Some(ForwardedWrite { request, at: pending.wall_time, wish: pending.write.clone() })
     }
@@ -116,7 +112,7 @@ impl PendingWrites {
     pub(crate) fn resend_all(&mut self) {
         self.in_flight.clear();
         for (request, pending) in &mut self.pending {
-            (pending.retry_at, pending.backoff) = (None, INITIAL_BACKOFF);
+            (pending.retry_at, pending.backoff) = (None, RETRY_BACKOFF);
             self.unsent.insert((pending.received_at, *request));
         }
     }

@@ -40,6 +40,7 @@ use tenure_command::{
     error::{CliResult, Exit, Failure},
     output::{Output, queue},
 };
+use tenure_core::Backoff;
 use tenure_quorum::clock;
 
 use self::helpers::{Helpers, KillDeadline};
@@ -508,7 +509,7 @@ impl Front {
             let any_alive = || !matches!(tree::signal_all(own_pid, &[], Signal::KILL), Ok(0));
             armed.is_late || (expired && any_alive())
         });
-        let mut delay = Duration::from_millis(1);
+        let mut backoff = Backoff::new(Duration::from_millis(1), MAX_KILL_INTERVAL);
         loop {
             if let Some(group) = &group {
                 let _ = cgroup::kill(group);
@@ -524,9 +525,8 @@ impl Front {
             }
             while self.next_signal().is_some() {}
             // SIGCHLD ends the wait early. The backoff avoids a busy loop on an unkillable process.
-            let poll_timeout = Timespec::try_from(delay).ok();
+            let poll_timeout = Timespec::try_from(backoff.next_delay()).ok();
             let _ = poll(&mut [PollFd::new(&self.signals, PollFlags::IN)], poll_timeout.as_ref());
-            delay = (delay * 2).min(MAX_KILL_INTERVAL);
         }
         if let Some(group) = &group {
             let _ = std::fs::remove_dir(group);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure::{Campaign, Elector, Error, Leadership};
-use tenure_core::{ElectionName, Token};
+use tenure_core::{Backoff, ElectionName, Token};
 use tenure_quorum::clock;
 use tenure_serve::http::Leads;
 use tokio::sync::{mpsc::UnboundedSender, watch};
@@ -11,9 +11,10 @@ use tokio::sync::{mpsc::UnboundedSender, watch};
 use super::{CandidateConfig, RESIGN_TIMEOUT, TimedEvent};
 use crate::events::NodeEvent;
 
-/// Initial delay before campaigning again after a rejection, for example while the session of this
-/// node's previous process is still alive.
-const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Delay before campaigning again after the candidate has left the election.
+const REJOIN_DELAY: Duration = Duration::from_millis(50);
+/// Delays after a rejection, for example while the session of this node's previous process is still alive.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(500));
 
 /// Contends until asked to stop.
 pub(super) async fn contend(
@@ -24,7 +25,7 @@ pub(super) async fn contend(
     mut stop_rx: watch::Receiver<bool>,
 ) {
     let mut candidate = Candidate { config, election, events_tx, held_tenures };
-    let mut backoff = RETRY_DELAY;
+    let mut backoff = RETRY_BACKOFF;
     while !*stop_rx.borrow() {
         let campaign = elector
             .campaign(candidate.election.as_str(), &candidate.config.candidate)
@@ -35,16 +36,19 @@ pub(super) async fn contend(
             Ok(campaign) => candidate.run_campaign(campaign, &mut stop_rx).await,
             Err(error) => Err(error),
         };
-        match result {
+        let delay = match result {
             Ok(()) => return,
-            Err(Error::Left) => backoff = RETRY_DELAY,
+            Err(Error::Left) => {
+                backoff.reset();
+                REJOIN_DELAY
+            }
             Err(error) => {
                 tracing::info!(election = %candidate.election, %error, "campaign failed; retrying");
-                backoff = (backoff * 2).min(RETRY_DELAY * 10);
+                backoff.next_delay()
             }
-        }
+        };
         tokio::select! {
-            () = tokio::time::sleep(backoff) => {}
+            () = tokio::time::sleep(delay) => {}
             () = wait_for_stop(&mut stop_rx) => {}
         }
     }

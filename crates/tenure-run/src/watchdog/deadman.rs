@@ -28,7 +28,7 @@ use tenure_command::{
     error::{CliResult, Failure},
     realtime::ThreadHook,
 };
-use tenure_core::Moment;
+use tenure_core::{Backoff, Moment};
 use tenure_quorum::clock;
 
 use crate::{
@@ -39,8 +39,7 @@ use crate::{
 };
 
 /// After the deadline, the kill is repeated with exponential backoff from this interval.
-const MIN_KILL_INTERVAL: Duration = Duration::from_millis(5);
-const MAX_KILL_INTERVAL: Duration = Duration::from_secs(1);
+const KILL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_secs(1));
 
 /// Handle to the deadman thread. It is armed while anything may run that must die before the lease
 /// expires.
@@ -84,14 +83,14 @@ impl Deadman {
         budget: Budget,
         cgroup: Option<&std::path::Path>,
     ) {
-        let mut interval = MIN_KILL_INTERVAL;
+        let mut backoff = KILL_BACKOFF;
         loop {
             let armed = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
             drop(self.0.1.wait_while(armed, |armed| !*armed));
             let now = clock::moment();
             match lease.deadline().map(|deadline| budget.deadman_kill_at(deadline)) {
                 Some(kill_at) if kill_at > now => {
-                    interval = MIN_KILL_INTERVAL;
+                    backoff.reset();
                     sleep_until(kill_at);
                 }
                 _ if self.is_armed() => {
@@ -101,8 +100,7 @@ impl Deadman {
                         let _ = cgroup::kill(group);
                     }
                     let _ = tree::kill_all(std::process::id(), &[]);
-                    sleep_until(now + interval);
-                    interval = (interval * 2).min(MAX_KILL_INTERVAL);
+                    sleep_until(now + backoff.next_delay());
                 }
                 _ => {}
             }

@@ -21,7 +21,7 @@
 use std::time::Duration;
 
 use tenure::{Elector, Leadership, SlotOutcome};
-use tenure_core::{ElectionName, Value, WallTime, backend::Slot, job::is_later_slot};
+use tenure_core::{Backoff, ElectionName, Value, WallTime, backend::Slot, job::is_later_slot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -34,9 +34,9 @@ use super::{
 };
 use crate::http::store::STORE_TIMEOUT;
 
-/// A waiting job reads the recorded slot at growing intervals, up to this one. A short wait then ends
+/// A waiting job reads the recorded slot at growing intervals. A short wait then ends
 /// quickly, and a long one costs the store two reads a second.
-const MAX_SLOT_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_BACKOFF: Backoff = Backoff::new(POLL_INTERVAL, Duration::from_millis(500));
 /// How long a job waits for a renewal before its slot is taken. Clients allow only a few seconds for
 /// the renewal and the slot together.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -80,10 +80,9 @@ pub(super) async fn wait_until_taken(
     election: &ElectionName,
     slot: &Value,
 ) -> CandidateError {
-    let mut interval = POLL_INTERVAL;
+    let mut backoff = POLL_BACKOFF;
     loop {
-        sleep(interval).await;
-        interval = (2 * interval).min(MAX_SLOT_POLL_INTERVAL);
+        sleep(backoff.next_delay()).await;
         if let Ok(Some(taken)) = elector.slot(election.as_str()).await
             && taken.name.as_str() >= slot.as_str()
         {
