@@ -1,8 +1,5 @@
 //! Helpers for starting an embedded node, shared by `tenure node` and `tenure run --peers`.
 
-// If a node's own host name resolves to loopback, as on Debian, it also listens on the interface
-// that leads to its peers.
-
 mod etcd;
 mod timing;
 

@@ -10,9 +10,6 @@
 //! A sentinel forgets its peers on `SENTINEL RESET`, so its own list does not define the majority:
 //! see [`count_voters`].
 
-// Under Sentinel, each `REPLICAOF NO ONE` starts a grace period, also one that a script sends to
-// the current primary.
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

@@ -1,13 +1,7 @@
 //! Name resolution that tolerates a slow or failing name server.
 //!
-//! A process has at most one lookup in flight for each name. It outlives the connection attempts
-//! that wait for it, so a retry gets its result. While it is slow or fails, the last addresses serve.
-
-// Edge cases:
-// - The Java package relies on the JVM's address cache. In the other packages, a single call can
-//   time out during the first DNS lookup.
-// - A starting process waits up to twice `--timeout` for its first DNS lookup. The jobs of `tenure
-//   cron` inherit its addresses.
+//! A process has at most one lookup in flight for each name. The lookup continues when a connection attempt
+//! gives up, so a retry gets its result. While lookups are slow or fail, the last known addresses are used.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +14,7 @@ use std::{
 use tenure_core::Span;
 use tokio::{sync::watch, task::JoinSet, time::timeout};
 
-/// How long a lookup may take before the last addresses serve instead.
+/// How long a lookup may take before the last known addresses are used instead.
 pub const SLOW_LOOKUP: Duration = Duration::from_millis(250);
 /// A lookup that takes this long has probably waited for a name server that is down.
 const WARN_AFTER: Duration = Duration::from_secs(2);
@@ -131,14 +125,14 @@ async fn resolve_with(
     Ok(entry.addresses.clone())
 }
 
-/// The last addresses of each name, for [`inherit`] in a child process.
+/// The last addresses of each name, for [`inherit`] in a job of `tenure cron`.
 #[must_use]
 pub fn known_addresses() -> BTreeMap<String, Vec<SocketAddr>> {
     let names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
     names.iter().map(|(name, entry)| (name.clone(), entry.borrow().addresses.clone())).collect()
 }
 
-/// Sets the addresses that serve while this process's own lookups are slow or fail.
+/// Sets the addresses to use while this process's own lookups are slow or fail.
 pub fn inherit(known: BTreeMap<String, Vec<SocketAddr>>) {
     for (name, addresses) in known {
         entry(&name).send_modify(|entry| entry.addresses = addresses);

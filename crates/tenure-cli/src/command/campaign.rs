@@ -1,8 +1,5 @@
 //! `tenure campaign`: contend for an election, and lead until a signal.
 
-// On Kubernetes, with `--service`, `--label` or an HTTP port, `tenure campaign` waits for an API
-// server that is not up yet.
-
 mod health;
 
 use std::{
@@ -50,7 +47,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 const WAIT_NOTICE_DELAY: Duration = Duration::from_millis(200);
 /// Report that the store is not responding after this time.
 const NO_RESPONSE_NOTICE_DELAY: Duration = Duration::from_secs(2);
-/// Delay before a sidecar tries the API server again.
+/// Delay before a sidecar tries the API server again. A sidecar runs on Kubernetes, with `--service`,
+/// `--label` or an HTTP port.
 const CONNECT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Contend for an election, and hold leadership until ctrl-C or SIGTERM

@@ -4,12 +4,6 @@
 //! after which a thread writes its lines. That thread starts with the first line, so a silent
 //! command does not pay for it.
 
-// Edge cases:
-// - The log lines that an exiting process loses are counted only for the jobs of `tenure cron`.
-//   Until its work begins, a command holds no lease, and waits for a slow reader like any program.
-// - If nobody reads the log, 4096 lines are queued and new ones then dropped, operator actions
-//   last. An exiting process waits about a second for the reader.
-
 use std::{
     io::{self, Write},
     sync::{
@@ -35,7 +29,8 @@ pub static STDOUT: Stream = Stream::new("standard output", |line| io::stdout().w
 /// Standard error, for the log.
 pub static STDERR: Stream = Stream::new("standard error", |line| io::stderr().write_all(line));
 
-/// Queues all further lines. Call it after blocking signals, because threads inherit the mask.
+/// Queues all further lines. Until then, a command holds no lease, and waits for a slow reader like any
+/// program. Call this after blocking signals, because threads inherit the mask.
 pub fn enable() {
     IS_ENABLED.store(true, Relaxed);
 }
@@ -45,7 +40,7 @@ pub(crate) fn is_enabled() -> bool {
 }
 
 /// Waits up to [`FLUSH_TIMEOUT`] for the queued lines. Call it before an exit or exec. Returns the
-/// number of lines that the exit loses without a report.
+/// number of lines that the exit loses. Only a job of `tenure cron` has a parent that reports them.
 pub fn flush() -> u64 {
     static DEADLINE: OnceLock<Instant> = OnceLock::new();
     let deadline = *DEADLINE.get_or_init(|| Instant::now() + FLUSH_TIMEOUT);

@@ -6,11 +6,6 @@
 //! **Invariant:** safety never depends on a mark. A mark can make a leader stop sooner, or keep a
 //! candidate from starting. It never shortens a lease.
 
-// On PostgreSQL and Redis, a pause does not undo a grant that is being committed at that moment. A
-// tenure's history entry says `expired` for the milliseconds between its release and the write of
-// its end, and for good if that write fails. When a listed standby leaves a full list, the next one
-// appears within half a minute.
-
 use alloc::{boxed::Box, format, string::String, vec::Vec};
 use core::{fmt, time::Duration};
 
@@ -21,6 +16,7 @@ use crate::{
 };
 
 /// Maximum number of standbys that a store lists for one election. Further ones write nothing.
+/// When a listed one leaves, another takes its place within half a minute.
 pub const MAX_STANDBYS: usize = 16;
 /// The same limit for a waiter that takes a place in the queue for a lock. Each poll counts the places, so
 /// their number is limited too.

@@ -1,8 +1,5 @@
 //! Operations of a store that keeps every name, and whose connections serve many candidates.
 
-// On PostgreSQL and Redis, a list of more than 2000 elections shows no pause of a vacant one that
-// is neither a job nor a service.
-
 use alloc::{string::String, vec::Vec};
 use core::time::Duration;
 

@@ -3,16 +3,6 @@
 //! **Invariant:** only [`RetryPolicy::retry_at`] decides whether a failure is final. If a retry that
 //! it has promised does not start, the run of the next slot reports that failure.
 
-// Edge cases:
-// - If a final failure does not reach the store although attempts were left, the next slot's host
-//   calls `--on-failure` for it again. If a retry did not come, and that host cannot read the
-//   record or dies, nobody calls it.
-// - With `--attempts`, another host may repeat a run before its late result arrives. The slot's
-//   success then decides the job's health, but a failed repetition still calls `--on-failure`, and
-//   the deadline keeps its previous interval.
-// - If a retry was due but never started, for example during a pause, the host that runs the next
-//   tick calls `--on-failure` for it afterwards.
-
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -51,7 +41,7 @@ impl RetryPolicy {
         let backoff = self.backoff?;
         match result {
             RunResult::Succeeded => None,
-            // A lost run records nothing more, so what its start has promised stands.
+            // A lost run cannot record a backoff, so its start already promises an immediate retry.
             RunResult::Running | RunResult::Lost => Some(ended),
             RunResult::Failed(_) | RunResult::TimedOut => {
                 Some(ended.after(backoff)).filter(|at| self.next_tick.is_none_or(|next| *at < next))
@@ -67,10 +57,11 @@ impl JobSpec {
     }
 }
 
-/// What a tenure takes over from the runs before its own.
+/// What a new run needs to know about the job's earlier runs.
 #[derive(Debug, Clone, Default)]
 pub(super) struct History {
-    /// The failure of an earlier slot whose retry has not come.
+    /// A failure in an earlier slot whose retry never started, for example because of a pause. This host
+    /// calls `--on-failure` for it.
     pub(super) abandoned: Option<Run>,
     /// See [`LostRun::inherited`].
     pub(super) unreported: Vec<LostRun>,

@@ -1,9 +1,5 @@
 //! Whether a surviving host reports a run that another host has lost.
 
-// A survivor reports a lost run only for a job with slots. If it dies during its 10 s wait, the
-// next survivor reports that run only if the first one had started a run too. A survivor also calls
-// the hook if the run's host is alive, but has 0.1.8 or stays cut off for 10 s longer.
-
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -14,17 +10,20 @@ use crate::work::{Job, Run, RunResult};
 pub struct LostRun {
     /// The run.
     pub run: Run,
-    /// Its own host expected a retry, and so reports no failure.
+    /// The run's own host expected a retry, so it does not call `--on-failure` even if it is alive.
     pub(super) had_attempts_left: bool,
-    /// An earlier tenure found it, and was lost too.
+    /// An earlier run found this one lost, but was itself lost before it could report that.
     pub(super) is_inherited: bool,
 }
 
 impl LostRun {
-    /// How long a host that is alive gets to deliver its result.
+    /// How long to wait before reporting the run, in case its host is alive and delivers a result. A host
+    /// that stays cut off for longer, or has 0.1.8, is reported although it is alive.
     pub const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
     /// The lost runs that nobody may have reported, because every run since was lost too. Oldest first.
+    ///
+    /// This covers a survivor that died during its wait, but only if it had started a run too.
     pub(super) fn inherited(job: &Job) -> Vec<Self> {
         let runs: Vec<_> = job.runs().iter().filter(|run| run.took_slot()).collect();
         let has_no_result = |run: &Run| matches!(run.result, RunResult::Running | RunResult::Lost);
@@ -41,7 +40,8 @@ impl LostRun {
     pub fn is_settled_by(&self, job: &Job) -> bool {
         let mut runs = job.runs().iter().chain(job.last_success());
         job.is_reported(self.run.token)
-            // The record keeps only the latest report, whose host has made the earlier ones too.
+            // The record keeps only the latest report. A host reports the inherited runs first, so a later
+            // report covers this one.
             || (self.is_inherited && job.last_reported() > Some(self.run.token))
             || match runs.find(|run| run.token == self.run.token).map(|run| run.result) {
                 Some(RunResult::Succeeded) => true,

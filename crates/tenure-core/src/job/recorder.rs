@@ -1,12 +1,7 @@
 //! Writes the result of a run to both records.
 //!
-//! A result stays true after its lease is lost, so it is then still sent to the run record: a *late
-//! result*. The slot record belongs to the next leader, which copies the result from there.
-
-// Edge cases:
-// - If a run cannot be recorded, the job still runs, but is not retried.
-// - A crontab retries sending a result for five minutes, and other jobs for 30 s, or while their
-//   lease lasts. SIGTERM ends the retries, and so does a refusal, such as a missing privilege.
+//! A run's result is still worth recording after its lease is lost. Such a *late result* goes only to the
+//! run record. The slot record belongs to the next leader by then, which copies the result into it.
 
 use alloc::format;
 use core::{mem, time::Duration};
@@ -58,7 +53,7 @@ impl Recorder {
         }
     }
 
-    /// For a result that nobody waits for: if the lease is lost, the retries outlast a failover.
+    /// Retries a late result for long enough to outlast a failover. Use this if nobody waits for it.
     pub fn in_background(self) -> Self {
         self.with_max_delay(super::machine::MAX_BACKGROUND_RESULT_DELAY)
     }

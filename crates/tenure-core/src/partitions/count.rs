@@ -6,9 +6,6 @@
 //! All participants started with that count contend for it, so it survives the loss of any one. A
 //! participant with a different count waits until all of them have left.
 
-// On a store that refuses `tenure ls`, a new number waits only for the partitions of numbers that
-// the instance has seen.
-
 use alloc::format;
 use core::time::Duration;
 

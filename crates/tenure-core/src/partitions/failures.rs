@@ -1,13 +1,5 @@
 //! Counts the failures of a participant's work, and times its quarantine.
 
-// Edge cases:
-// - Only its log shows that an instance is in quarantine. After an outage of a shared dependency
-//   all are, so one that starts within 30 s of the recovery can get most partitions, until the
-//   quarantine ends.
-// - If a partition fails everywhere and all other instances are at their maximum, each of them
-//   hands over one healthy partition to try the failing one. That happens once for each instance,
-//   ten minutes apart.
-
 use core::time::Duration;
 
 use crate::{Moment, work::FailureHistory};
@@ -27,8 +19,8 @@ pub(super) struct Quarantine {
 }
 
 impl Quarantine {
-    /// Starts a period, or restarts the current one. Any start within a day is a relapse: the
-    /// participant may have had no chance to fail before.
+    /// Starts a period, or restarts the current one. Any failure within a day of the last period counts as
+    /// a relapse, because the participant may not have been given a partition any sooner.
     pub(super) fn start(&mut self, now: Moment) {
         if now.since(self.until) >= MAX_QUARANTINE {
             self.period = MIN_QUARANTINE;

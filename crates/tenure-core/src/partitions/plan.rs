@@ -1,9 +1,5 @@
 //! Assigns partitions to participants, given who is present and who leads now.
 
-// The plan does not know of bans, and instances of 0.1.7 do not see spares. After `evict --ban`, or
-// in a rolling upgrade with spares, a partition can stay vacant for about 30 s, or 46 s if only
-// 0.1.7 can take it.
-
 use alloc::{collections::BTreeMap, vec, vec::Vec};
 
 use crate::{CandidateId, hash};
@@ -33,6 +29,9 @@ impl Default for Capacity {
 /// A partition goes to the highest-ranking participant that has not reached its share (rendezvous
 /// hashing: D. Thaler, C. Ravishankar, 1996), so a crashed participant's load spreads over all
 /// others.
+///
+/// Instances of 0.1.7 do not see spares. So in a rolling upgrade with spares, a partition can stay vacant
+/// for about 30 s, or 46 s if only 0.1.7 can take it.
 #[must_use]
 pub fn plan(
     participants: &BTreeMap<CandidateId, Capacity>,

@@ -1,16 +1,4 @@
-//! Why tenures ended against their leaders' will, and how long the election then had no leader.
-
-// Edge cases:
-// - An outage counts from the last time that the quorum worked, although the command may run for up
-//   to a lease longer. After a restart of the nodes, it may count from up to two seconds later. One
-//   under two seconds is an ordinary election.
-// - A lease that survives an outage leaves no gap. But if its tenure ends soon afterwards other
-//   than by a handover, the outage gets the blame: within half the outage's length, and 30 s at
-//   most.
-// - A tenure includes the time until `--check` notices a hang, and a restart after which the
-//   command runs for two seconds or more.
-// - A lost run ends when the quorum notices the loss, so `tenure jobs` and the history's unknown
-//   time include up to one more lease, and any outage of the quorum itself.
+//! Which fault ended a tenure, and how long the election then had no leader.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::{fmt, time::Duration};

@@ -3,14 +3,6 @@
 //! **Invariant:** each field names the run or deadline that it refers to, and is ignored once that
 //! has been replaced. An older version adds runs to a store's record, and keeps these fields unchanged.
 
-// Edge cases:
-// - The record does not have the schedule. So acknowledging missed ticks advances the deadline by
-//   whole multiples of "expected every", which is inexact for a weekday job.
-// - `tenure cron` excuses the ticks of a pause. `tenure resume` postpones the deadline of any other
-//   job that is overdue by then, but the HTTP port and the library do not.
-// - `--acknowledge` changes no run: a tick that could not start still runs once it can, within its
-//   `--wait`.
-
 use alloc::boxed::Box;
 use core::time::Duration;
 use serde::{Deserialize, Serialize};
@@ -90,14 +82,15 @@ pub enum JobUpdate {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Expectations {
-    /// Of the latest run for a slot. That of a declaration has token 0.
+    /// The follow-up of the latest run for a slot, with that run's token. A declared job that has never
+    /// run has one with token 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     follow_up: Option<(Token, FollowUp)>,
     /// The latest run that was followed by something other than a promised retry. Unless it succeeded,
     /// its alarm lasts through the attempts of later slots.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) last_final: Option<Token>,
-    /// The deadline that follows from the last success, and the one that applies instead.
+    /// A moved deadline, as `(from, to)`. It applies only while the last success still implies `from`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     deadline: Option<(WallTime, WallTime)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -106,7 +99,8 @@ pub(super) struct Expectations {
     reported: Option<Token>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     removed: Option<(Token, WallTime)>,
-    /// This outlasts the runs of an older version, which are from the same crontab during an upgrade.
+    /// Unlike the other fields, this stays valid when an older version adds a run. During an upgrade, such
+    /// a run comes from the same crontab.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     crontab: Option<ElectionName>,
     /// The schedule that a crontab has declared since the latest follow-up.

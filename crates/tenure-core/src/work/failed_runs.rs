@@ -1,8 +1,5 @@
 //! The count of a job's failed runs, which outlasts the runs themselves.
 
-// The count of failed runs falls by one if a lost run reports a success after all. While a node or
-// host of 0.1.6 remains, it may cover only the runs that the record keeps.
-
 use serde::{Deserialize, Serialize};
 
 use super::{Run, RunResult};
@@ -12,7 +9,8 @@ use crate::{Token, WallTime};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct FailedRuns {
-    /// How many there were.
+    /// How many there were. It falls by one if a lost run reports a success after all. While a node or
+    /// host of 0.1.6 remains, it may cover only the runs that the record keeps.
     pub count: u64,
     /// The token of the latest one, and its end, or its start if the end is unknown.
     pub last: Option<(Token, WallTime)>,

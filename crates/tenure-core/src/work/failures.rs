@@ -1,14 +1,5 @@
 //! The latest failures of a service. Unlike its status, they outlast the tenure that reports them.
 
-// Edge cases:
-// - A leader that is cut off alone has vanished too.
-// - A large fleet in a kill loop warns only when a replacement's turn has come. On Tenure's nodes,
-//   a replacement is a candidate that joined after the first leader's lease had ended.
-// - On PostgreSQL and Redis, a vanished leader counts only if its agent or another instance saw it
-//   go, because an outage looks the same afterwards. If all instances are killed and return after
-//   the lease has ended, `check` is critical only while nobody leads. On other external stores,
-//   only an agent reports one.
-
 use alloc::vec::Vec;
 use core::time::Duration;
 use serde::{Deserialize, Serialize};
@@ -27,7 +18,7 @@ pub enum FailureReason {
     CheckFailed,
     /// The promote hook failed.
     PromoteFailed,
-    /// The leader disappeared while the store worked: it was killed, or its host was lost.
+    /// The leader disappeared while the store worked: it was killed, or its host was lost or cut off.
     Vanished = 4,
     /// A reason from a later version.
     #[serde(other)]
@@ -90,7 +81,7 @@ impl FailureHistory {
         let key = |failure: &ServiceFailure| (failure.token, failure.sequence);
         if let Err(index) = self.0.binary_search_by_key(&key(&failure), key) {
             self.0.insert(index, failure);
-            // The ends of a deploy must not displace the failures that count.
+            // Keep the latest failures. Those that a deploy may explain must not push out those that count.
             let (mut later, mut later_counted) = (self.0.len(), self.counted().count());
             self.0.retain(|failure| {
                 later -= 1;
@@ -100,10 +91,11 @@ impl FailureHistory {
         }
     }
 
-    /// Adds a leader that vanished. Such ends count only once a process that joined after the first
-    /// has ended that way too: a deploy kills old processes, and a crash loop also their replacements.
+    /// Adds a leader that vanished. A deploy kills only old processes, while a crash loop also kills their
+    /// replacements. So vanished leaders count as failures only once a *replacement* has vanished too: a
+    /// candidate that joined after the first of them had ended.
     ///
-    /// `joined` and `ended` are on one scale. A leader without `joined` counts as a replacement.
+    /// `joined` and `ended` must have the same unit. A leader without `joined` counts as a replacement.
     pub(crate) fn record_vanished(
         &mut self,
         mut failure: ServiceFailure,

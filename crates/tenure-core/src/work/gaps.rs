@@ -1,8 +1,5 @@
 //! The ticks of a job that never ran. For the time between two leaders, see `downtime`.
 
-// Beyond 500 000 runs in all, Tenure's nodes drop the oldest. A job keeps its latest eight gaps of
-// missed ticks.
-
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 

@@ -167,7 +167,8 @@ pub struct Run {
     /// A fingerprint of the job's schedule and time zone, if it has a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<u32>,
-    /// Only in a report: the job keeps that of its latest run.
+    /// What follows this run. It is set only while the run is being reported: the job's record takes it
+    /// out, and stores only the follow-up of the latest run.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub follow_up: Option<Box<FollowUp>>,

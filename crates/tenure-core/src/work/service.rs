@@ -1,12 +1,5 @@
 //! The state of a service, as its leader reports it.
 
-// Edge cases:
-// - On Kubernetes, a service's state is written with its next renewal, so it can be two seconds
-//   old.
-// - A service's state comes from its leader. It is `running` during `--check-start-period`. An
-//   instance that failed when it last led counts as restarting for its first minute, unless the
-//   service has worked elsewhere since. One that is stopped during its backoff counts so for five.
-
 use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +16,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(300);
 pub enum ServiceState {
     /// The instance leads, and has not started the command yet.
     Starting,
-    /// The command is running.
+    /// The command is running. That includes its `--check-start-period`.
     Running,
     /// The command has exited or could not be started, and will be tried again after a backoff.
     Restarting,

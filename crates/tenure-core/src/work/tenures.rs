@@ -1,12 +1,7 @@
 //! A service's latest tenures, for a store that keeps no history of its own.
 //!
-//! Each leader enters its start and its end. An entry without an end belongs to the current leader,
+//! Each leader records its start and its end. An entry without an end belongs to the current leader,
 //! or to one that vanished.
-
-// Edge cases:
-// - In the history, a leader that still resigns in good order has no cause, even if it lost its
-//   address's link or its front process.
-// - The history shows `tenure resign` as `transferred`. A gap keeps its cause during a later pause.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -23,7 +18,7 @@ use crate::{
 const MAX_PAST_TENURES: usize = 8;
 /// A waiting candidate takes over within a lease. After a longer vacancy, none was ready.
 const MAX_HANDOVER_GAP: Duration = Ttl::DEFAULT.get();
-/// A leader enters its end just after its release, so its successor may write first.
+/// A leader records its end just after its release, so its successor may write first.
 const MAX_END_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,9 +28,10 @@ pub(crate) struct TenureRecord {
     started: WallTime,
     ended: Option<WallTime>,
     reason: Option<EndReason>,
-    /// The failure that explains the end, if the leader resigns now.
+    /// The failure that explains the end, if the leader resigns now. Only a failure of its work is a cause:
+    /// the loss of an address's link, or of the front process, is not.
     cause: Option<EndCause>,
-    /// When a successor that saw no outage took over. Unless an end is entered, the leader has vanished.
+    /// When a successor that saw no outage took over. Unless an end is recorded, the leader has vanished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     replaced_at: Option<WallTime>,
     /// When the leader became a candidate.
@@ -59,7 +55,7 @@ impl TenureRecord {
 
 #[doc(hidden)]
 impl Work {
-    /// Enters the tenure that sent this report. Call it after [`Work::apply`].
+    /// Records the tenure that sent this report. Call it after [`Work::apply`].
     pub fn record_tenure(&mut self, id: &CandidateId, report: &WorkReport) {
         let (token, started, service) = match report {
             WorkReport::Service(status) => (status.token, status.since, Some(status.clone())),
@@ -96,7 +92,7 @@ impl Work {
         }
     }
 
-    /// Enters when this tenure's leader became a candidate. Call it after [`Work::record_tenure`].
+    /// Records when this tenure's leader became a candidate. Call it after [`Work::record_tenure`].
     pub fn record_joined(&mut self, token: Token, at: WallTime) {
         if let Some(known) = self.tenures.iter_mut().find(|known| known.token == token) {
             known.joined_at.get_or_insert(at);
@@ -114,7 +110,7 @@ impl Work {
         }
     }
 
-    /// Enters that this tenure ended while the store worked. Call it before its successor's first report is applied.
+    /// Records that this tenure ended while the store worked. Call it before its successor's first report is applied.
     pub fn record_takeover(&mut self, token: Token, at: WallTime) {
         if self.was_serving(token)
             && let Some(known) = self.tenures.iter_mut().find(|known| known.token == token)
@@ -123,7 +119,7 @@ impl Work {
         }
     }
 
-    /// Adds the leaders that vanished to the failures. This is not stored, because an end may still be entered.
+    /// Adds the leaders that vanished to the failures. This is not stored, because an end may still be recorded.
     #[must_use]
     pub fn with_vanished_leaders(mut self, now: WallTime) -> Self {
         let is_settled = |at| now.since(at) >= MAX_END_DELAY;
@@ -133,7 +129,7 @@ impl Work {
         self
     }
 
-    /// Enters why a tenure ends, and when, if that is known. An eviction outranks other reasons.
+    /// Records why a tenure ends, and when, if that is known. An eviction outranks other reasons.
     pub fn record_end(&mut self, token: Token, reason: EndReason, at: Option<WallTime>) {
         if let Some(known) = self.tenures.iter_mut().find(|known| known.token == token) {
             known.ended = known.ended.or(at);

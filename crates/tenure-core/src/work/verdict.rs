@@ -1,4 +1,4 @@
-//! Whether a job needs a person.
+//! Derives a job's state, and whether it raises an alarm.
 //!
 //! A [`JobState`] is not stored: [`Job::state`] derives it from the record and the time.
 //!
@@ -24,13 +24,6 @@
 //! or is lost has failed too. [`Job::overdue_at`] gives the deadline.
 //!
 //! **Invariant:** nothing here predicts a retry. The job machine decides that, and records it.
-
-// Edge cases:
-// - An external store does not know when a run was lost, so its retry counts as due from the run's
-//   start. A run of over a minute is therefore failed between the end of its lease and the start of
-//   its retry.
-// - A job is overdue, even without a deadline, if its last run or success is dated over a minute
-//   ahead of the reader's clock.
 
 use core::time::Duration;
 
@@ -115,7 +108,7 @@ impl Job {
     pub fn retry_at(&self) -> Option<WallTime> {
         let run = self.unrepaired_run()?;
         let (_, follow_up) = self.follow_up().filter(|(token, _)| *token == run.token)?;
-        // A lost run is retried at once.
+        // A lost run is retried at once. An external store does not know when it ended, so its start is used.
         Some(follow_up.retry_at?.max(run.ended.unwrap_or(run.started)))
     }
 
@@ -176,7 +169,8 @@ impl Job {
         self.expect_every().map(|period| match next {
             None => now.after(period),
             Some(next) if next > now => next,
-            // Ticks were missed, and the record does not have the schedule.
+            // Ticks were missed. The record does not have the schedule, so advance by whole periods, which is
+            // inexact for a weekday job.
             Some(next) => {
                 let periods = now.since(next).as_micros() / period.as_micros().max(1) + 1;
                 next.after(period.saturating_mul(periods.try_into().unwrap_or(u32::MAX)))

@@ -1,15 +1,8 @@
 //! The CPU quota of this process's cgroup, v1 or v2.
 //!
-//! Everything that can kill the command shares its quota, and waits behind its busy processes. Beside
-//! 64 of them, a process woke up to 0.8 s late at 0.5 CPU, and 4.3 s at 0.1. A higher priority did
-//! not bring that below a second.
-
-// Edge cases:
-// - A container that has used up its quota waits for the next period. The manual's table of CPU
-//   limits is for the usual period of 100 ms. A longer one adds its excess to the margin, under any
-//   limit: 2 CPUs with a period of 1 s get 1.15 s, and a lease of 7.1 s.
-// - Within a fixed lease, or the lower bound of a range, a CPU limit's wider kill margin leaves
-//   less time for outages: `--dry-run` prints both, while `tenure doctor` ignores the limit.
+//! The processes that kill the command share its quota, so a busy command delays its own kill. Beside 64
+//! busy processes, a timer fired up to 0.8 s late at 0.5 CPU, and 4.3 s late at 0.1. A higher priority
+//! did not bring that below a second.
 
 use std::{cmp::Reverse, fmt, fs, path::Path, sync::OnceLock, time::Duration};
 
@@ -83,7 +76,8 @@ impl CpuQuota {
         (millis < 1000 || period > DEFAULT_PERIOD).then_some(Self { millis, period })
     }
 
-    /// The time that a kill may take under this quota.
+    /// The time that a kill may take under this quota. A period above the default adds its excess under
+    /// any limit: 2 CPUs with a period of 1 s get 250 ms + 900 ms.
     pub(crate) fn kill_margin(self) -> Duration {
         let margin = (CPU_TIME_TO_KILL * 1000 / self.millis).max(DEFAULT_KILL_MARGIN);
         whole_millis(margin + self.period.saturating_sub(DEFAULT_PERIOD)).min(MAX_KILL_MARGIN)

@@ -3,12 +3,6 @@
 //! Each pipe has its own thread, which waits for the log's reader. So a reader that stalls holds up
 //! the child, as it would without the flag, and nothing else.
 
-// `--label-output` splits a line at 3000 bytes, or earlier if it is not ASCII. All parts but the
-// last have `partial=true`. A job waits for a slow reader of its output, as it does without the
-// flag, and so does the exit of `tenure run`. Under `tenure cron` or after a stop signal, the exit
-// gives up once the log has not been read for 5 s, and after 35 s at the latest. The scheduler then
-// logs `dropped lines` with their number, if it still runs when the reader returns.
-
 use std::{
     io::{self, BufReader, Read},
     process::{Child, Command, Stdio},
@@ -26,8 +20,8 @@ use tenure_command::{log::OUTPUT_TARGET, output::queue::STDERR};
 
 use crate::ipc;
 
-/// A longer line is split. With its fields, a log line then stays within `PIPE_BUF`, so that the
-/// kernel does not mix it with those of other jobs.
+/// A longer line is split, and all parts but the last have `partial=true`. With its fields, a log line then
+/// stays within `PIPE_BUF`, so that the kernel does not mix it with those of other jobs.
 const MAX_ESCAPED_LEN: usize = 3000;
 /// How long an exit waits for the next line, if it cannot wait forever.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);

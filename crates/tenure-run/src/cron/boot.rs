@@ -1,8 +1,5 @@
 //! `@reboot` entries. They run without an election or a supervisor, as under cron.
 
-// The output of `@reboot` commands is not labelled, and the processes that they have started
-// survive a kill of `tenure cron`.
-
 use std::{
     collections::BTreeMap,
     convert::Infallible,
@@ -42,7 +39,7 @@ use crate::{
 
 const BOOT_VAR: &str = "TENURE_CRON_BOOT";
 
-/// The task of a process that restores the signal mask, and then becomes the shell.
+/// One `@reboot` command. A child process receives it, restores the signal mask, and execs the shell.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Boot {
     command: String,
@@ -65,10 +62,12 @@ impl Boot {
     }
 }
 
-/// The line of each command that still has processes, by their process group.
+/// The `@reboot` commands that still have processes: the crontab line of each, by its process group.
 pub(super) struct BootProcesses(BTreeMap<u32, usize>);
 
 impl BootProcesses {
+    /// Starts all `@reboot` commands. Their output is not labelled, and their own children survive a kill of
+    /// `tenure cron`.
     pub(super) fn start(crontab: &Crontab, signal_mask: u64) -> CliResult<Self> {
         let processes = crontab.boot_entries.iter().map(|entry| {
             let variables = crontab.variables[..entry.variable_count].to_vec();

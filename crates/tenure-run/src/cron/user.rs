@@ -2,10 +2,6 @@
 //!
 //! **Invariant:** Tenure changes no user, so an entry that names another one does not run.
 
-// An entry without a name is refused if its first word is an unknown command, since that could be a
-// user. `--dry-run` often runs on another host, so it only warns of that, and of a column with
-// another user.
-
 use std::{ffi::OsStr, path::Path};
 
 use nix::unistd::{Uid, User};
@@ -69,6 +65,7 @@ pub(super) fn check_column(
 }
 
 /// Checks that a command in any other crontab does not begin with a user after all.
+/// An unknown command fails this check too, because it could be a user.
 pub(super) fn check_command(command: &str, path: Option<&OsStr>) -> Result<(), String> {
     let (word, rest) = split_word(command);
     let may_be_command =

@@ -10,9 +10,6 @@
 //!
 //! A script that called `tenure run` misses the signal, too: see [`CtrlC::pass_to_caller`].
 
-// If the command handles Ctrl-C and exits normally, the script or `make` that called Tenure goes
-// on. With `--foreground` it stops too.
-
 use std::{
     ffi::OsString,
     io, iter,
@@ -69,6 +66,9 @@ impl CtrlC {
 
     /// If Ctrl-C ended the run, terminates by SIGINT: a shell stops its script or loop only if it got
     /// the signal and its child died of it. A session leader has no caller on its terminal.
+    ///
+    /// If the command handles Ctrl-C and exits normally, the calling script or `make` therefore goes on.
+    /// With `--foreground`, the caller gets the signal from the terminal, and stops too.
     pub(crate) fn pass_to_caller(self, code: u8) {
         // The session's id is 0 if its leader is outside this PID namespace.
         let is_session_leader = getsid(None) == Ok(getpid());

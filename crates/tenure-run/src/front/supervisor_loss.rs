@@ -1,9 +1,5 @@
 //! What the user and the next supervisor are told after a supervisor was killed.
 
-// When the supervisor fails, the front kills all of its own descendants. After `helper & exec
-// tenure run …` those include the helper, so Tenure warns of it. Leave out that `exec`, or start
-// the helper elsewhere.
-
 use std::time::Duration;
 
 use tenure_core::Token;

@@ -1,12 +1,5 @@
 //! Runs `--eligible-check` for `--partitions`.
 
-// Edge cases:
-// - If its `--eligible-check` has failed again, an instance takes a vacant partition as soon as the
-//   check passes, but one that has a leader only after 15 passes in a row. So a flapping check does
-//   not keep moving healthy work.
-// - An instance runs at most 16 eligibility checks at once, so many partitions or slow checks
-//   stretch `--check-interval`.
-
 use std::{
     collections::BTreeSet,
     io,
@@ -83,7 +76,7 @@ pub(super) fn add_eligible_check(
     })
 }
 
-/// Reports its result when dropped, as the check is at its time limit.
+/// Reports its result when dropped, so that a check that is cancelled at its time limit counts as failed.
 struct CheckResult {
     partition: u32,
     passed: bool,

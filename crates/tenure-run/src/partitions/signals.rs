@@ -1,7 +1,5 @@
 //! The signals of `--partitions`, which mean the same as for a single command.
 
-// At SIGTERM, partitions first wait 0.25 s for their successors.
-
 use std::{collections::BTreeSet, fs::File, future::poll_fn, io, task::Poll};
 
 use rustix::process::{Signal, getpid, kill_process};

@@ -3,10 +3,8 @@
 //!
 //! Only one group can be in the foreground. The command gets it from the start if nothing else in
 //! the front's group can need it. Otherwise, as in `tenure lock db -- report | less`, it goes to
-//! whichever group is suspended for using it.
-
-// On a terminal, the command can ask for a password although its input is redirected, and a pager
-// behind it gets its keys.
+//! whichever group is suspended for using it. So `report` can prompt for a password even if its input
+//! is redirected, and `less` can still read the keyboard.
 
 use std::{
     io::{self, IsTerminal},

@@ -3,12 +3,6 @@
 //! Only a leader may write the record. So this process lets the other hosts go first, contends,
 //! records the failure and withdraws. Then it calls `--on-failure`, once for each slot.
 
-// Edge cases:
-// - A start that the store refuses, as after a changed password, calls `--on-failure` but cannot be
-//   recorded.
-// - If a replica cannot start a job, for example because it lacks the script, it lets the others go
-//   first. If none takes the tick, each such host calls `--on-failure` once, and keeps trying.
-
 use std::{io, time::Duration};
 
 use nix::sys::signal::{SigSet, Signal};
@@ -39,10 +33,11 @@ const HOOK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What became of a failed start.
 enum Outcome {
-    /// It is this host's first for the slot.
+    /// It is this host's first failed start for the slot.
     Recorded,
     /// The slot is not due, another instance has it, or the failure was known.
     NothingNew,
+    /// For example, the store has refused a changed password. `--on-failure` is called anyway.
     NotRecorded(String),
 }
 
@@ -76,7 +71,7 @@ pub(crate) fn report(settings: &Settings, code: u8, is_repeat: bool) {
     }
 }
 
-/// There is no supervisor that could run it.
+/// Runs `--on-failure` directly, because a start that fails has no supervisor.
 fn run_hook(settings: &Settings, code: u8, signal_mask: u64) -> io::Result<()> {
     let Some(hook) = &settings.hooks.failure else { return Ok(()) };
     let id =
@@ -103,7 +98,7 @@ fn run_hook(settings: &Settings, code: u8, signal_mask: u64) -> io::Result<()> {
     if status.success() { Ok(()) } else { Err(io::Error::other(status.to_string())) }
 }
 
-/// The failure must be recorded before its tick expires.
+/// [`START_DELAY`], or less for a frequent job, whose failure must be recorded before its tick expires.
 fn start_delay(settings: &Settings) -> Duration {
     let Some(OncePer::Schedule(schedule)) = &settings.options.candidate.once_per else {
         return START_DELAY;

@@ -1,9 +1,5 @@
 //! The lease deadline, shared by the store thread with the threads that enforce it.
 
-// These processes can hold an election for one more lease if they exit during an outage: a standby,
-// partitions without `--forever`, and a crontab's job that was running or starting when the outage
-// began.
-
 use std::{
     sync::{Arc, Mutex, PoisonError},
     time::Duration,

@@ -4,9 +4,6 @@
 //! A start with `--wait` waits for that long instead. An outage does not count: its starts have no
 //! connection, and run in order afterwards.
 
-// After an outage, a `--once-per` start waits some seconds for starts of earlier periods, but their
-// order is not guaranteed. An overtaken one exits with 119, and counts as missed.
-
 use tenure::Elector;
 use tenure_core::{View, job::Mode};
 use tokio::{sync::watch::Receiver, time::timeout};
@@ -24,7 +21,8 @@ pub(super) async fn report_overtaken(
     events: EventSender,
     mut views: Receiver<View>,
 ) {
-    // `tenure cron` cancels its own ticks, and nothing replaces a start by hand.
+    // Only starts by the system's cron pile up: `tenure cron` cancels its own, and a manual one is not
+    // repeated.
     let is_repeated = settings.options.tick.is_none() && settings.job.mode == Mode::Scheduled;
     let Some(slot) = settings.job.slot.as_ref().filter(|_| is_repeated) else { return };
     let has_wait = settings.options.timing.wait.is_some();

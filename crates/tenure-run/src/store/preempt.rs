@@ -1,12 +1,5 @@
 //! `--preempt`: a waiting candidate replaces a leader of lower priority.
 
-// Edge cases:
-// - An instance whose `--eligible-check` has failed again preempts only after 15 passes in a row.
-// - After an operator has moved the leadership, any other instance with `--preempt` and a higher
-//   priority than the new leader still preempts.
-// - After `evict --ban`, an instance with `--preempt` leaves its successor alone for as long as the
-//   ban lasts.
-
 use std::time::Duration;
 
 use tenure::Elector;
@@ -21,8 +14,11 @@ use tokio::task::JoinHandle;
 /// Retry delay if the request failed, or the candidate is not queued yet.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Sends one preempt request per observed leader. The quorum compares the priorities. `was_refused`
-/// means that this candidate has waited out a ban, which has set the eviction's length.
+/// Sends one preempt request per observed leader. The quorum compares the priorities.
+///
+/// If an operator moved the leadership away from this candidate, it leaves its successor alone. The exception
+/// is `evict --ban`, which lasts only as long as the ban. `was_refused` means that such a ban has ended.
+/// Any other candidate with a higher priority still preempts the successor.
 pub(crate) async fn preempt(
     elector: Elector,
     election: ElectionName,

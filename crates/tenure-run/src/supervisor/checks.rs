@@ -1,8 +1,5 @@
 //! Runs the health and ready checks, and waits for the link of an address.
 
-// A job, `tenure address` and `tenure campaign` contend again only when their failed `--check`
-// passes. A service cannot wait for that, because its command runs only on the leader.
-
 use std::{io, time::Duration};
 
 use tenure_core::Moment;
@@ -81,6 +78,8 @@ impl Supervisor {
         self.eligibility.permit.is_some()
     }
 
+    /// After a failed `--check`, a job, `tenure address` and `tenure campaign` contend again only when it passes.
+    /// A service cannot wait for that, because its command runs only on the leader.
     pub(super) fn on_check_result(&mut self, kind: ChildKind, result: CheckExit) {
         let error = check_error(result, clock::moment() >= self.health.next_check_at);
         let (succeeded, error) = (error.is_none(), error.unwrap_or_default());

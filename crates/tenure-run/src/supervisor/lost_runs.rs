@@ -1,7 +1,5 @@
 //! Calls `--on-failure` for runs whose own host could not, even while this instance's command runs.
 
-// The hook for a lost run is called again if the end of the job's next run interrupts it.
-
 use tenure_core::{
     Token,
     job::scheduler::Progress,
@@ -35,6 +33,7 @@ impl Supervisor {
         }
     }
 
+    /// Queues the hook. If the end of the job's next run interrupts it, it is called again.
     fn report_lost_run(&mut self, run: &Run) {
         tracing::warn!(slot = run.slot.as_str(), host = %run.host, "a run was lost with its host");
         let context = self.earlier_run_context(run, StopCause::Lost);

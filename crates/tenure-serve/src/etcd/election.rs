@@ -1,12 +1,5 @@
 //! The election and lock API, mapped to the same elections that native candidates use.
 
-// Edge cases:
-// - `Lock` and `Campaign` do not succeed in the two seconds by which a lease ends late, if you
-//   renew through the node that you call. If you move your renewals to another node, they may
-//   succeed, and one call may take three seconds longer.
-// - A name with characters other than letters, digits and `._:/@-`, or with more than 255 bytes,
-//   stays plain keys.
-
 use std::time::Duration;
 
 use tenure_core::{
@@ -76,6 +69,7 @@ impl Port {
         let session = session_of(lease);
         self.check_owner(caller, session).await?;
         let guard = self.campaign_locks.acquire(session, name).await;
+        // A name or value that Tenure's elections do not allow contends through plain keys instead.
         let (Ok(election), Ok(value)) = (parse_election(name), parse_value(value)) else {
             return self.contend_by_key(name, lease, is_implicit_lease, value, guard).await;
         };

@@ -1,7 +1,5 @@
 //! Message encodings: length-prefixed protobuf for gRPC, or JSON.
 
-// Compressed gRPC is refused, with the status that makes clients retry without compression.
-
 use hyper::{HeaderMap, body::Bytes, header::HeaderValue};
 use serde::{Serialize, de::DeserializeOwned};
 

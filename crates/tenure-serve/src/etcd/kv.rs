@@ -1,7 +1,5 @@
 //! The KV API: range, put, delete, transactions and compaction.
 
-// Ranges with a limit and a sort target sort all keys first.
-
 use tenure_core::{
     Revision,
     ledger::records::{
@@ -215,6 +213,7 @@ fn is_stale_read(request: &TxnRequest) -> bool {
 }
 
 fn parse_query(request: &RangeRequest) -> Result<Query, Status> {
+    // A range with a limit sorts all its keys first, and is cut afterwards.
     let sort_by = match request.sort_target {
         0 => SortBy::Key,
         1 => SortBy::Version,

@@ -3,8 +3,6 @@
 //! **Invariant:** a token issued by one node is valid on every node with the same user and
 //! password, because clients log in once and then switch between nodes.
 
-// After a wrong password, the same client waits a tenth of a second for its next try.
-
 use std::{
     collections::BTreeMap,
     fs, io,

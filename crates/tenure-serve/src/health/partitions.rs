@@ -2,12 +2,6 @@
 //!
 //! **Invariant:** no other code that shows elections parses those names.
 
-// Edge cases:
-// - etcd and ZooKeeper keep nothing of an election without candidates or records. There, a name
-//   that has never run is critical, and the partitions of a stopped service appear, and alert, one
-//   by one.
-// - The dashboard, `status`, the metrics and `check NAME/N` show a moving partition as vacant.
-
 use std::collections::BTreeMap;
 
 use serde::Serialize;

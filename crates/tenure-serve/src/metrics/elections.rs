@@ -1,13 +1,5 @@
 //! Metrics of elections, and of this process's candidates.
 
-// Edge cases:
-// - An agent on another store counts at most one change of leader between two scrapes.
-// - `tenure_leaderless_seconds_total` misses a gap that ends while the process is down or
-//   disconnected. `tenure_downtime_seconds_total` is replicated, so it survives a restart. It
-//   covers only services, and omits an ordinary failover to a standby, which
-//   `tenure_failover_seconds` measures.
-// - An agent counts leader changes only if some scrape names no elections.
-
 use tenure_core::View;
 
 use super::{

@@ -5,12 +5,6 @@
 //!
 //! **Invariant:** only a living replica removes a job. If all are down, their jobs become overdue.
 
-// Edge cases:
-// - A replica that still has a removed job restores it at its next tick, or after ten minutes.
-// - A replica looks for removed jobs only when it loads its file, and only with `--name`. If you
-//   stop a canary that had a new job, send SIGHUP to another replica. After a rollback, the ticks
-//   in between count as missed, which raises no alarm.
-
 use alloc::boxed::Box;
 use core::time::Duration;
 
@@ -23,7 +17,7 @@ use crate::{
 
 /// A replica that still has a job this long after its removal is not being replaced, and restores it.
 pub(super) const MAX_DEPLOY_TIME: Duration = Duration::from_secs(600);
-/// If no replica has started a tick within this time, none has the job.
+/// If no replica has started a tick this long after it was due, no replica has the job any more.
 const MAX_START_DELAY: Duration = Duration::from_secs(5);
 /// The same, for a job with a tight deadline.
 const MIN_START_DELAY: Duration = Duration::from_secs(1);
@@ -80,7 +74,7 @@ impl JobView {
         let is_excused = job.removed_at().is_some()
             || (job.schedule().is_some_and(|known| known != schedule) && !job.is_overdue(now))
             || (self.is_paused && job.overdue_at().is_some_and(|at| Some(at) < deadline));
-        // Only its next tick makes a job that something else has run this crontab's.
+        // If something else ran the job last, this crontab claims it only by running its next tick.
         let crontab = if job.was_run_elsewhere() { job.crontab() } else { crontab };
         let is_adopted = job.crontab() != crontab && (is_loading || job.crontab().is_none());
         let (crontab, deadline) = (crontab.cloned(), deadline.filter(|_| is_excused));

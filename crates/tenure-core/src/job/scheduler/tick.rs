@@ -1,11 +1,5 @@
 //! One tick on one replica: what it waits for, and what its records mean.
 
-// Edge cases:
-// - A scheduler remembers a lost tick only if it has made its start, or read it, which takes about
-//   a second. An entry that has `--attempts`, and also `--priority`, `--delay` or a check,
-//   remembers nothing. If attempts remain, they count from what the store still has.
-// - A rollback of a crontab does not repeat the ticks that the edited entry has run.
-
 use alloc::string::ToString;
 use core::{mem, time::Duration};
 
@@ -26,23 +20,24 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A held election is watched. This only makes up for a notification that was lost.
 const HELD_POLL_INTERVAL: Duration = Duration::from_secs(30);
-/// After a process has lost a race, or the store.
+/// Delays after a process has lost the election, or could not reach the store.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
-/// Each failed start is recorded, and displaces an older run.
+/// Delays after a failed start. They are long, because each one pushes an older run out of the history.
 const FAILURE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(3600));
-/// How long a tick lets later ones go first, because they expire sooner.
+/// How long a tick lets those of more frequent jobs go first, because they expire sooner.
 const MAX_YIELD: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
-    /// Until this time, and then for its turn.
+    /// It waits until this time, and then until the scheduler has room for another start.
     Waiting(Moment),
     Reading(u64),
     Started(u64),
     Done,
 }
 
-/// What this replica has seen of a tick, and the store may lose in a failover.
+/// The attempts at a tick that this replica has started or read. It remembers them, because the store
+/// may lose them in a failover.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Seen {
     pub(super) attempts: u16,
@@ -62,10 +57,12 @@ pub(super) struct TickState {
     pub(super) seen: Seen,
     /// When the latest read began.
     read_at: WallTime,
-    /// The target of the job's oldest tick that had no turn, so that no job starves under overload.
+    /// The [`Self::target`] of the job's oldest tick that never got its turn. Later ticks inherit it as
+    /// their rank, so that no job starves under overload.
     owed_since: Option<WallTime>,
     shuffle_key: u64,
-    /// The failed attempt whose backoff was waited for. Another host's clock must not prolong it.
+    /// The failed attempt whose backoff this replica has waited out. It waits only once, because the
+    /// backoff's end was set by another host, whose clock may be ahead.
     backed_off_from: Option<Token>,
     retry_backoff: Backoff,
     failure_backoff: Backoff,
@@ -103,8 +100,8 @@ impl TickState {
         self.next.min(self.at.after(self.job.max_delay))
     }
 
-    /// When the tick should have started. By its deadline, a daily job would wait behind frequent
-    /// ones until it is too late.
+    /// When the tick should have started. Ticks are ranked by this and not by their deadlines, or a daily
+    /// job would wait behind frequent ones until it is too late.
     fn target(&self) -> WallTime {
         self.at.after(MAX_YIELD.min(self.start_deadline().since(self.at) / 3))
     }
@@ -123,7 +120,8 @@ impl TickState {
         self.owed_since = self.owed_since.map(|_| self.target());
     }
 
-    /// Further attempts may start until the next tick. A run is watched as long, to report its loss.
+    /// A tick normally expires at its start deadline. It lasts until the next tick if it may be retried,
+    /// or if it was taken: its run is then watched, to report a loss.
     pub(super) fn has_expired(&self, wall: WallTime) -> bool {
         wall >= if self.job.max_attempts > 1 || self.is_taken {
             self.next
@@ -175,8 +173,8 @@ impl TickState {
         runs.rfind(|run| run.took_slot() && calendar::parse(run.slot.as_str()) == Some(self.at))
     }
 
-    /// Adopts the view, unless it lacks an attempt that was seen. A failed start is no such loss: it
-    /// gives the slot back under its own token.
+    /// Updates `seen` from the view, unless the view's token is lower, which means that the store has lost
+    /// an attempt. A failed start also gives the slot back, but under its own token, so it does update `seen`.
     fn remember(&mut self, view: &JobView) {
         let run = self.last_run_in(view);
         let taker = view.slot.as_ref().map(last_taker);
