@@ -1,12 +1,18 @@
 //! Decides when one replica of a crontab starts a process for a tick.
 //!
-//! A tick is *pending* until its records settle it or it expires. The scheduler reads those records,
-//! and starts a process only if the election is vacant and an attempt is due. The process's
-//! [`JobMachine`](super::JobMachine) decides again as the leader, so a stale read runs no tick twice.
+//! A tick is *pending* until the job's records show that nothing is left to do, or until it expires.
+//! To start it, the scheduler takes two steps. It first reads the records. If the election is vacant
+//! and an attempt is due, it then starts a process. That process's [`JobMachine`](super::JobMachine)
+//! decides again as the leader, so a stale read runs no tick twice.
 //!
-//! **Invariant:** a start is *in flight* from its read until its process is decided. None begins
-//! beyond [`MAX_FRESH`] or [`MAX_IN_FLIGHT`].
+//! The two steps together are a *start*, and share one id. A start is *in flight* until its read
+//! shows that no process is needed, or its process waits, runs or exits.
+//!
+//! **Invariant:** no start begins while [`MAX_FRESH`] recent ones, or [`MAX_IN_FLIGHT`] in all, are
+//! in flight.
+//!
 //! **Invariant:** a pending tick that ends is reported, unless it is known to have been taken.
+//!
 //! **Invariant:** a tick whose last attempt was seen does not start again, even if the store loses it.
 //! There is one exception. The scheduler recognises the loss by a record whose token is lower than the
 //! one that it saw. If a replica whose clock is behind runs an earlier tick first, that raises the
@@ -25,13 +31,15 @@ pub use ownership::Ownership;
 use tick::{State, TickState};
 pub use types::{Action, Cause, CronJob, Effect, JobView, Progress};
 
-/// More starts at once would starve the renewals of the jobs that run.
+/// The most starts in flight that began recently. More would take so much CPU that running jobs miss
+/// their renewals.
 pub const MAX_FRESH: usize = 4;
-/// A start that takes longer is probably waiting for a slow store, and not for the processor.
+/// How long a start counts towards [`MAX_FRESH`]. After that it probably waits for a slow store, and
+/// uses no CPU.
 const FRESH_TIME: Duration = Duration::from_secs(2);
-/// The limit for fresh and slow starts together. Each has a connection to the store.
+/// The most starts in flight, whatever their age. Each has a connection to the store.
 pub const MAX_IN_FLIGHT: usize = 12;
-/// A start that is still undecided after this long no longer holds up the other jobs.
+/// After this long, a start no longer counts as in flight, so that it cannot hold up the other jobs.
 pub const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The wall clock may jump, so it is read at least this often.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
@@ -43,10 +51,12 @@ pub struct Scheduler {
     seed: u64,
     /// The latest tick of each job.
     ticks: BTreeMap<ElectionName, TickState>,
-    /// Expired ticks, by the read that shows whether another replica took them.
+    /// Expired ticks that await a last read, by the id of that read. It shows whether another replica
+    /// took the tick, and is never followed by a process.
     expired: BTreeMap<u64, TickState>,
-    /// When each start in flight began.
+    /// When each start in flight began, by its id.
     in_flight: BTreeMap<u64, Moment>,
+    /// Starts and last reads take their ids from this one counter, so that `on_read` can tell them apart.
     last_id: u64,
     effects: VecDeque<Effect>,
 }
@@ -79,8 +89,8 @@ impl Scheduler {
         self.effects.extend(self.ticks.remove(name).and_then(|tick| tick.cancel()));
     }
 
-    /// Removes all jobs. The ticks that this leaves to other replicas are read once more, and then
-    /// reported. To report them without waiting for those reads, call this again.
+    /// Removes all jobs. Each pending tick is read once more, and reported unless another replica has
+    /// taken it. If those reads take too long, follow up with [`Self::stop_without_reads`].
     pub fn stop(&mut self) {
         self.effects.retain(|effect| !matches!(effect.action, Action::Start { .. }));
         self.report_expired();
@@ -95,7 +105,8 @@ impl Scheduler {
         }
     }
 
-    /// Like [`Self::stop`], but reports the ticks at once.
+    /// Removes all jobs, and reports their pending ticks at once. That includes the ticks whose last read
+    /// is still outstanding.
     pub fn stop_without_reads(&mut self) {
         self.stop();
         self.report_expired();
@@ -140,10 +151,15 @@ impl Scheduler {
         if let Some(tick) = self.expired.remove(&id) {
             match tick.cause_of_miss(view, wall) {
                 Some(cause) => self.effects.push_back(tick.effect(Action::GiveUp(cause))),
-                None => _ = self.ticks.get_mut(&tick.job.name).map(TickState::reset_rank),
+                None => {
+                    if let Some(latest) = self.ticks.get_mut(&tick.job.name) {
+                        latest.reset_rank();
+                    }
+                }
             }
         } else if let Some(tick) = find(&mut self.ticks, State::Reading(id)) {
             let action = tick.on_read(id, view, now, wall);
+            // The read has led to a process, so the start stays in flight.
             if tick.state == State::Started(id) {
                 self.in_flight.insert(id, began_at.unwrap_or(now));
             }
@@ -158,7 +174,7 @@ impl Scheduler {
         (seen.attempts >= job.max_attempts).then_some(seen.min_token)
     }
 
-    /// The tenure of [`Action::Watch`] may have ended.
+    /// Call this when the tenure of [`Action::Watch`] may have ended. The tick is then read again.
     pub fn on_change(&mut self, name: &ElectionName) {
         if let Some(TickState { state: State::Waiting(until), cause: Cause::Held, .. }) =
             self.ticks.get_mut(name)
@@ -201,7 +217,7 @@ impl Scheduler {
                 tick.state = State::Done;
             }
             if was_set_back {
-                // The slot record refuses the ticks that come again.
+                // The clock went back, so some ticks will come again. The slot record refuses those.
                 *tick = TickState::new(tick.job.clone(), wall, true, self.seed);
                 tick.state = State::Done;
             } else if wall >= tick.next {
@@ -235,7 +251,7 @@ fn find<K>(ticks: &mut BTreeMap<K, TickState>, state: State) -> Option<&mut Tick
     ticks.values_mut().find(|tick| tick.state == state)
 }
 
-/// A replica's own random order of the jobs of one tick.
+/// Sorts the jobs that are due at one tick. Each replica gets a different order.
 fn shuffle_key(seed: u64, name: &ElectionName, tick: WallTime) -> u64 {
     let salt = (seed ^ tick.as_micros()).to_le_bytes();
     fnv1a(salt.into_iter().chain(name.as_str().bytes()).chain(salt))

@@ -171,10 +171,12 @@ pub(crate) async fn dial(
     }
 }
 
-/// Like [`dial`], for a node or client that may know its cluster's founding id. Clusters that were
-/// founded with the same peers share their cluster id, so a rejection that would stop a node counts
-/// only if it is repeated for the founding id. The first attempt cannot ask for that id, because a
-/// peer that is catching up does not know it yet.
+/// Like [`dial`], but fails if the remote node belongs to a cluster with another founding id.
+///
+/// Two clusters that were founded with the same peers have the same cluster id, and only their founding
+/// ids differ. A node of the other cluster could therefore reject us as "not a member", which would stop
+/// this node. So after such a rejection we dial again and name the founding id, and only that response
+/// counts. The first attempt cannot name it, because a peer that is catching up does not know it yet.
 pub(crate) async fn dial_own_cluster(
     target: Target<'_>,
     hello: &Hello,
@@ -190,9 +192,10 @@ pub(crate) async fn dial_own_cluster(
         result => result?,
     };
     match connection.welcome.founding.zip(founding_id) {
-        // `Rejected` takes the view of the remote node, so `ours` is its cluster.
-        Some((ours, theirs)) if ours != theirs => {
-            Err(DialError::Rejected(Rejected::Cluster { ours, theirs, replaced: false }))
+        Some((remote, local)) if remote != local => {
+            // A `Rejected` is normally sent by the remote node, so its fields are named from that side.
+            let rejected = Rejected::Cluster { ours: remote, theirs: local, replaced: false };
+            Err(DialError::Rejected(rejected))
         }
         _ => Ok(connection),
     }

@@ -14,11 +14,12 @@ use crate::{dial::Connection, error::is_temporary, keys};
 
 /// The `COUNT` of each `SCAN`, which bounds how long it blocks Redis.
 const SCAN_COUNT: u32 = 1000;
-/// A full batch blocks Redis for about 3 ms.
+/// The number of names in one call of `sweep.lua`. A full batch blocks Redis for about 3 ms.
 const SWEEP_BATCH_SIZE: usize = 250;
 const KEYS_PER_NAME: usize = 7;
 
-/// The election that publishes the count of partitions, if this is a partition, a seat or that count.
+/// The election that would publish the number of partitions for this name: `orders/count` for
+/// `orders`, `orders/3`, `orders/seat/0` and `orders/count`.
 fn count_of(name: &ElectionName) -> Option<ElectionName> {
     let family = match name.as_str().rsplit_once('/') {
         Some((family, "count")) => family,
@@ -89,7 +90,8 @@ impl RedisStore {
         Ok(keys.iter().filter_map(|key| self.keys.election_of(kind, key)).collect())
     }
 
-    /// The name's record, and the keys of which any one keeps it.
+    /// The keys for `sweep.lua`: the name's record, and then those that show that the name is in use. If any of
+    /// the latter exists, the record is kept.
     fn sweep_keys(&self, name: &ElectionName) -> [String; KEYS_PER_NAME] {
         let keys = &self.keys;
         [
@@ -139,13 +141,19 @@ impl Upkeep for RedisStore {
             };
             let (mut names, mut total) = (BTreeSet::new(), 0);
             let visit = |name| {
-                // `SCAN` may repeat a key.
-                total += usize::from(total > limit && !is_internal(&name) || names.insert(name));
+                if total > limit && !is_internal(&name) {
+                    // Beyond the limit, ordinary names are only counted, to bound the memory.
+                    total += 1;
+                } else if names.insert(name) {
+                    // `SCAN` may repeat a key, so only a new name counts.
+                    total += 1;
+                }
             };
             self.scan_with(keys::RECORD, &prefix, visit).await?;
             if total <= limit {
                 return Ok(Survey { names: names.into_iter().collect(), total });
             }
+            // There are too many names. List only those that are held, and the seats and counts of partitions.
             let is_in_family = |name: &&ElectionName| {
                 is_internal(name) && count_of(name).is_some_and(|it| names.contains(&it))
             };
@@ -163,6 +171,7 @@ impl Upkeep for RedisStore {
     ) -> StoreFuture<'_, Vec<ElectionName>> {
         Box::pin(async move {
             let mut names = BTreeSet::new();
+            // `SCAN` returns keys in any order, so keep the `limit` lowest names seen so far.
             let visit = |name| {
                 if Some(&name) > after.as_ref() && names.insert(name) && names.len() > limit {
                     names.pop_last();
@@ -182,11 +191,8 @@ impl Upkeep for RedisStore {
         Box::pin(async move {
             let conn = self.manager.wait_connected().await?;
             let mut removed = 0;
-            for names in self
-                .scan_page(&conn, keys::RECORD, &prefix, &mut cursor)
-                .await?
-                .chunks(SWEEP_BATCH_SIZE)
-            {
+            let page = self.scan_page(&conn, keys::RECORD, &prefix, &mut cursor).await?;
+            for names in page.chunks(SWEEP_BATCH_SIZE) {
                 let mut script = self.scripts.sweep.key(self.keys.server_run());
                 script.key(Vec::from_iter(names.iter().flat_map(|name| self.sweep_keys(name))));
                 script.arg(millis(age)).arg(KEYS_PER_NAME);

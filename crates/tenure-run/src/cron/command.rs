@@ -1,7 +1,4 @@
-//! What a shell command plainly shows, without parsing the shell's language.
-
-// In a crontab, a missing script leaves the slot free only if the command starts with the script's
-// path and has no `;` or `||`. Otherwise a shell does start, so its failure uses up an attempt.
+//! Finds the program and common mistakes in a shell command, without parsing the shell's language.
 
 use std::path::{Path, PathBuf};
 
@@ -24,6 +21,9 @@ pub(super) fn is_interpreter(word: &str) -> bool {
 }
 
 /// The path with which a command starts, unless the command has other work or a fallback.
+///
+/// If that file is missing, the start fails and leaves the slot free. For any other command a shell
+/// does start, so a missing script uses up an attempt.
 pub(super) fn leading_path(command: &str) -> Option<PathBuf> {
     let word = command.split_whitespace().next()?;
     let has_more = [";", "||", " & "].iter().any(|operator| command.contains(operator));
@@ -84,6 +84,25 @@ pub(super) fn ends_in_background(command: &str, shell: &str) -> bool {
             && !is_redirection
             && (rest.is_empty() || rest.starts_with(['>', '#']))
     })
+}
+
+/// Warnings about a command that may not do what it did under cron. They are guesses, so only
+/// `--dry-run` shows them.
+pub(super) fn pitfalls(command: &str, flags: &str, shell: &str) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if let Some(path) = relative_path(command).filter(|_| !flags.contains("--cwd")) {
+        warnings.push(format!(
+            "{path} is relative to the directory of tenure cron, and not to the home directory"
+        ));
+    }
+    if command.contains("&>") && base_name(shell) == "sh" {
+        warnings
+            .push("sh may read &> as & and >, which hides the exit code: write >FILE 2>&1".into());
+    }
+    if command.contains("schedule:run") {
+        warnings.push("runs never overlap, so a long task would hold up the others: run schedule:work under tenure run --forever".into());
+    }
+    warnings
 }
 
 /// A script, directory or output file whose meaning depends on the working directory.

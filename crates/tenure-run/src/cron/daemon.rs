@@ -2,9 +2,6 @@
 //!
 //! It runs on the main thread, because a start's parent-death signal is tied to the thread that forked.
 
-// Each replica starts four jobs at a time, or twelve if they are slow to start, and keeps processes
-// only for the jobs that it runs.
-
 use std::{
     collections::BTreeMap,
     hash::{BuildHasher, RandomState},
@@ -175,7 +172,8 @@ pub(super) fn run(args: &CronArgs, source: &Source<'_>, store: &StoreTarget) -> 
 impl Daemon<'_> {
     /// Returns at a stop signal.
     async fn serve(&mut self) -> io::Result<()> {
-        // Its replacement is `unsafe`, and requires only what `BorrowedFd` guarantees.
+        // The replacement for `AsyncFd::new` is `unsafe`. It asks for nothing that a `BorrowedFd` does not
+        // already guarantee.
         #[allow(deprecated)]
         let signals = AsyncFd::new(self.signals.as_fd())?;
         let mut file_poll = time::interval(file_watch::POLL_INTERVAL);
@@ -226,7 +224,7 @@ impl Daemon<'_> {
         self.leads.set_reload_result(crontab.is_ok());
         match crontab {
             Ok(crontab) => {
-                // The effects that are due belong to the previous entries.
+                // Run the pending effects first, because they refer to the previous file's entries.
                 self.run_effects();
                 self.install(crontab, clock::wall_time());
             }
@@ -284,7 +282,8 @@ impl Daemon<'_> {
         let (mut present, mut new) = (Vec::new(), entries.clone());
         for (name, job) in &jobs {
             let view = || JobView { job: Some(job.clone()), ..JobView::default() };
-            // Of an older version's jobs, only a derived name says whose they are.
+            // Older versions did not record a job's crontab. Such a job is ours only if its name was derived
+            // from our `--name`.
             let is_derived = name.as_str().strip_prefix(&prefix).is_some_and(names::is_derived);
             if let Some(entry) = new.remove(name) {
                 present.push((entry.job.clone(), view()));
@@ -397,7 +396,7 @@ impl Daemon<'_> {
     fn reap(&mut self) {
         loop {
             let change = tree::try_wait();
-            // A process's reports come before its exit.
+            // Read the progress reports first, so that the scheduler sees them before the process's exit.
             while let Some((id, progress)) = self.progress.next() {
                 self.scheduler.on_progress(id, progress);
             }
@@ -427,7 +426,7 @@ impl Daemon<'_> {
         {
             self.scheduler.on_read(id, view, clock::moment(), clock::wall_time());
         }
-        self.scheduler.stop();
+        self.scheduler.stop_without_reads();
         self.run_effects();
     }
 

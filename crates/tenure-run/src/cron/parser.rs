@@ -1,4 +1,7 @@
 //! Parses a crontab. Whatever could mean two things is refused, with the corrected line.
+//!
+//! A *header* is a comment such as `# tenure: backup --attempts 3`. It gives a name and flags to the
+//! entry directly below it.
 
 use std::{collections::BTreeMap, ffi::OsString};
 
@@ -24,7 +27,7 @@ const MAX_ENTRIES: usize = 1000;
 /// environment variable, which the kernel limits to 128 KiB.
 const MAX_TEXT_BYTES: usize = 16 << 10;
 
-/// Returns all errors.
+/// On failure, returns every error in the file.
 pub(super) fn parse(bytes: &[u8], source: &Source<'_>) -> Result<Crontab, Vec<String>> {
     if bytes.len() as u64 > MAX_FILE_BYTES {
         return Err(vec!["it is larger than 1 MB".into()]);
@@ -32,25 +35,37 @@ pub(super) fn parse(bytes: &[u8], source: &Source<'_>) -> Result<Crontab, Vec<St
     let text = decode_text(bytes).filter(|text| !text.contains('\0'));
     let text = text.ok_or_else(|| vec![String::from("it is not text: save it as UTF-8")])?;
 
-    // It may be in the middle of being rewritten.
+    // A deploy may have truncated the file, and not yet written it.
     if text.trim().is_empty() {
         return Err(vec!["it is empty; to run no jobs, put a comment into it".into()]);
     }
     let mut parser = Parser::run(&text, source, false);
-    // The entries above the first certain user have that column, too.
+    // In a system crontab, every entry has a user column. But that may become clear only at a later
+    // entry, so the file is then parsed again from the top.
     if parser.has_users {
         parser = Parser::run(&text, source, true);
     }
     if parser.errors.is_empty() { Ok(parser.crontab) } else { Err(parser.errors) }
 }
 
-/// What a line means for a `# tenure:` comment above it.
+/// What a line means for a header above it.
 #[derive(Clone, Copy)]
 enum LineKind {
     Header,
     Entry,
+    /// An entry that is commented out.
     DisabledEntry,
     Other,
+}
+
+/// A header that no entry has used yet.
+enum PendingHeader {
+    /// It is in the previous line, and has this name and these flags.
+    DirectlyAbove(String),
+    /// It is in this line, and something other than an entry followed it.
+    Stray(usize),
+    /// It is in this line, and only disabled entries have followed it.
+    Disabled(usize),
 }
 
 struct Parser<'a> {
@@ -59,15 +74,10 @@ struct Parser<'a> {
     crontab: Crontab,
     /// The number of the current line.
     number: usize,
-    /// This is a system crontab.
+    /// This is a system crontab, whose entries have a user column.
     has_users: bool,
     zone: Option<String>,
-    /// The name and flags in the previous line.
-    header: Option<String>,
-    /// The line of such a comment that no entry followed directly.
-    stray_header: Option<usize>,
-    /// The line of such a comment whose entry, in the previous line, is commented out.
-    disabled_header: Option<usize>,
+    header: Option<PendingHeader>,
     name_lines: BTreeMap<ElectionName, usize>,
     entry_count: usize,
     variable_bytes: usize,
@@ -84,8 +94,6 @@ impl<'a> Parser<'a> {
             has_users,
             zone: None,
             header: None,
-            stray_header: None,
-            disabled_header: None,
             name_lines: BTreeMap::new(),
             entry_count: 0,
             variable_bytes: 0,
@@ -112,6 +120,7 @@ impl<'a> Parser<'a> {
         self.crontab.warnings.push(format!("line {}: {text}", self.number));
     }
 
+    /// For a problem that depends on the host. `--dry-run` often runs on another one, so it only warns.
     fn refuse_on_this_host(&mut self, problem: &str) {
         if self.source.is_dry_run {
             self.warn(&format!("would be refused here: {problem}"));
@@ -121,7 +130,10 @@ impl<'a> Parser<'a> {
     }
 
     fn parse_line(&mut self, line: &str) -> Result<(), String> {
-        let header = self.header.take();
+        let header = match &self.header {
+            Some(PendingHeader::DirectlyAbove(text)) => text.clone(),
+            _ => String::new(),
+        };
         let comment = line.strip_prefix('#').map(|text| text.trim_start_matches(['#', ' ', '\t']));
         let next_header = comment.and_then(|text| text.split_once(':'));
         let next_header = next_header.filter(|(key, _)| key.trim().eq_ignore_ascii_case("tenure"));
@@ -134,12 +146,14 @@ impl<'a> Parser<'a> {
             }
             _ => LineKind::Other,
         };
-        self.check_header(header.is_some(), kind)?;
+        self.check_header(kind)?;
         if line.len() > MAX_TEXT_BYTES {
             return Err("it is longer than 16 KB: put it into a script".into());
         }
         if line.is_empty() || line.starts_with('#') {
-            self.header = next_header.map(|(_, text)| text.to_owned());
+            if let Some((_, text)) = next_header {
+                self.header = Some(PendingHeader::DirectlyAbove(text.to_owned()));
+            }
             return Ok(());
         }
         if line.contains(char::REPLACEMENT_CHARACTER) {
@@ -153,43 +167,41 @@ impl<'a> Parser<'a> {
             None if line.starts_with("export ") => {
                 Err("a crontab sets variables without export".into())
             }
-            None => self.add_entry(line, &header.unwrap_or_default()),
+            None => self.add_entry(line, &header),
         }
     }
 
-    /// A job must never lose its name or flags unnoticed: it would run its ticks a second time.
-    fn check_header(&mut self, follows_header: bool, kind: LineKind) -> Result<(), String> {
+    /// Reports a header that has become separated from its entry. A job that lost its name unnoticed
+    /// would run its ticks a second time, under another name.
+    fn check_header(&mut self, kind: LineKind) -> Result<(), String> {
+        use PendingHeader::{DirectlyAbove, Disabled, Stray};
+        let Some(header) = self.header.take() else { return Ok(()) };
         let previous = self.number - 1;
-        let disabled_header = self.disabled_header.take();
-        match (kind, follows_header) {
-            (LineKind::Header, true) => {
+        let advice = |number| {
+            format!("move the # tenure: comment of line {number} directly above its entry")
+        };
+        match (header, kind) {
+            (DirectlyAbove(_), LineKind::Header) => {
                 return Err(format!("line {previous} is a # tenure: comment, too: join the two"));
             }
-            (LineKind::Other, true) => self.stray_header = Some(previous),
-            (LineKind::Header, false) => {
-                if let Some(number) = self.stray_header.take() {
-                    self.warn(&format!("this replaces the # tenure: comment of line {number}"));
-                }
+            (DirectlyAbove(_), LineKind::DisabledEntry) => self.header = Some(Disabled(previous)),
+            (DirectlyAbove(_), LineKind::Other) => self.header = Some(Stray(previous)),
+            (Stray(number), LineKind::Header) => {
+                self.warn(&format!("this replaces the # tenure: comment of line {number}"));
             }
-            (LineKind::DisabledEntry, _) => {
-                self.stray_header = None;
-                self.disabled_header = follows_header.then_some(previous).or(disabled_header);
+            (Stray(number), LineKind::Entry) => {
+                return Err(format!("{}, or remove it", advice(number)));
             }
-            (LineKind::Entry, false) => {
-                let advice = |number| {
-                    format!("move the # tenure: comment of line {number} directly above its entry")
-                };
-                if let Some(number) = self.stray_header.take() {
-                    return Err(format!("{}, or remove it", advice(number)));
-                }
-                if let Some(number) = disabled_header {
-                    self.warn(&format!(
-                        "this entry has no name or flags: {}, or add an empty line",
-                        advice(number)
-                    ));
-                }
-            }
-            (LineKind::Entry, true) | (LineKind::Other, false) => {}
+            (Disabled(number), LineKind::Entry) => self.warn(&format!(
+                "this entry has no name or flags: {}, or add an empty line",
+                advice(number)
+            )),
+            (header @ Stray(_), LineKind::Other)
+            | (header @ Disabled(_), LineKind::DisabledEntry) => self.header = Some(header),
+            // The header has found its entry, or belongs to a disabled one.
+            (DirectlyAbove(_), LineKind::Entry)
+            | (Stray(_), LineKind::DisabledEntry)
+            | (Disabled(_), LineKind::Header | LineKind::Other) => {}
         }
         Ok(())
     }
@@ -245,7 +257,7 @@ impl<'a> Parser<'a> {
             REBOOT => return Err("@reboot has no ticks, so it takes no name or flags".into()),
             text => Some(columns::parse_schedule(text, self.zone.as_deref())?),
         };
-        // People disable an entry this way.
+        // Some people disable an entry with a date such as February 31.
         if schedule == Some(None) {
             self.warn("the schedule never fires, so the entry is skipped");
             return Ok(());
@@ -254,7 +266,11 @@ impl<'a> Parser<'a> {
         let command = columns::unescape(written, line)
             .inspect_err(|error| self.fail(error))
             .unwrap_or_default();
-        self.warn_of_differences(&command, flags);
+        if self.source.is_dry_run {
+            for warning in command::pitfalls(&command, flags, shell(&self.crontab.variables)) {
+                self.warn(&warning);
+            }
+        }
         let Some(schedule) = schedule.flatten() else {
             self.warn("@reboot runs on every replica, each time that tenure cron starts");
             let variable_count = self.crontab.variables.len();
@@ -301,6 +317,7 @@ impl<'a> Parser<'a> {
             user::check_command(command, path.as_deref())
         };
         match checked {
+            // A named entry was written for Tenure, so its unknown first word is unlikely to be a user.
             Err(problem) if is_named && !self.has_users => self.warn(&problem),
             Err(problem) => self.refuse_on_this_host(&problem),
             Ok(()) if self.source.is_dry_run => {
@@ -312,24 +329,6 @@ impl<'a> Parser<'a> {
             Ok(()) => {}
         }
         Ok(command)
-    }
-
-    /// These are guesses, so only `--dry-run` shows them.
-    fn warn_of_differences(&mut self, command: &str, flags: &str) {
-        if !self.source.is_dry_run {
-            return;
-        }
-        if let Some(path) = command::relative_path(command).filter(|_| !flags.contains("--cwd")) {
-            self.warn(&format!(
-                "{path} is relative to the directory of tenure cron, and not to the home directory"
-            ));
-        }
-        if command.contains("&>") && command::base_name(shell(&self.crontab.variables)) == "sh" {
-            self.warn("sh may read &> as & and >, which hides the exit code: write >FILE 2>&1");
-        }
-        if command.contains("schedule:run") {
-            self.warn("runs never overlap, so a long task would hold up the others: run schedule:work under tenure run --forever");
-        }
     }
 
     fn register_name(
@@ -367,7 +366,7 @@ impl<'a> Parser<'a> {
         }
         let in_flags = |error| format!("in the flags of {name}: {error}");
         let mut options = self.flags.job(&text.flags, &schedule).map_err(in_flags)?;
-        // Otherwise the job would fail to start, and nobody would be told.
+        // With a missing `--on-failure` hook the job cannot start, and no hook could report that.
         if let Err(failure) = hooks::find_failure_hook(&options) {
             self.refuse_on_this_host(&format!("{}: {}", failure.message, failure.reason));
         }

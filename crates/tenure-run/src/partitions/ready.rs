@@ -29,14 +29,17 @@ use channel::Channel;
 
 /// Repeats the check in rounds, one in each `--check-interval`.
 pub(super) struct ReadyCheck {
+    /// `None` without a `--ready-check`.
     checker: Option<Arc<Checker>>,
+    /// The partitions' processes report their own failed checks here.
     channel: Option<Channel>,
     /// The partitions whose process has reported a failed check since their last answer.
     reported: BTreeSet<u32>,
     answers: Answers,
     next_round_at: Instant,
-    /// Whether this round has logged a failure, and a recovery.
-    has_logged: [bool; 2],
+    /// A round logs only its first new failure and its first recovery.
+    has_logged_failure: bool,
+    has_logged_recovery: bool,
     /// One check at most, because several would slow each other down until all time out. It returns
     /// its partition and its error, and is killed if this is dropped.
     running: JoinSet<(u32, Option<String>)>,
@@ -64,7 +67,8 @@ impl ReadyCheck {
             checker,
             answers: Answers::new(partitions),
             next_round_at: Instant::now(),
-            has_logged: [false; 2],
+            has_logged_failure: false,
+            has_logged_recovery: false,
             running: JoinSet::new(),
         }
     }
@@ -106,7 +110,7 @@ impl ReadyCheck {
             if self.next_round_at <= Instant::now() {
                 self.next_round_at =
                     Instant::now() + checker.settings.options.health.check_interval;
-                self.has_logged = [false; 2];
+                (self.has_logged_failure, self.has_logged_recovery) = (false, false);
                 self.answers.start_round(usage);
             }
             if let Some(partition) = self.answers.next_question(usage) {
@@ -124,6 +128,7 @@ impl ReadyCheck {
             () = sleep_until(self.next_round_at), if self.running.is_empty() => {}
             Some(result) = self.running.join_next() => {
                 if let Ok((partition, error)) = result {
+                    // The partition has started here during the check, and may itself have made it fail.
                     let error = error.filter(|_| usage[partition as usize] != Usage::Running);
                     self.record(partition, error, event_log);
                 }
@@ -139,13 +144,18 @@ impl ReadyCheck {
 
     fn record(&mut self, partition: u32, error: Option<String>, event_log: &mut EventLog) {
         self.reported.remove(&partition);
-        if self.answers.record(partition, error.is_none())
-            && !std::mem::replace(&mut self.has_logged[usize::from(error.is_none())], true)
-        {
-            match error.map(|error| format!("--ready-check {error} for partition {partition}")) {
-                Some(reason) => event_log.emit(&Event::Refused { reason }),
-                None => tracing::info!(partition, "--ready-check passed"),
+        let has_changed = self.answers.record(partition, error.is_none());
+        match error {
+            Some(error) if has_changed && !self.has_logged_failure => {
+                self.has_logged_failure = true;
+                let reason = format!("--ready-check {error} for partition {partition}");
+                event_log.emit(&Event::Refused { reason });
             }
+            None if has_changed && !self.has_logged_recovery => {
+                self.has_logged_recovery = true;
+                tracing::info!(partition, "--ready-check passed");
+            }
+            _ => {}
         }
     }
 }
@@ -158,6 +168,8 @@ struct Checker {
 }
 
 impl Checker {
+    /// Returns the partition and the check's error. `may_run` means that the partition counted as ready,
+    /// so it may start here during the check.
     async fn check(self: Arc<Self>, partition: u32, may_run: bool) -> (u32, Option<String>) {
         let settings = match self.settings.clone().for_partition(partition) {
             Ok(settings) => settings,
@@ -167,13 +179,15 @@ impl Checker {
         let exit = timeout_at(deadline, run_check(&settings, &self.id, &self.hook)).await;
         let exit = exit.unwrap_or(Ok((End::Signal(9), String::new())));
         let error = check_error(exit, Instant::now() >= deadline);
-        // A check for a free port fails as soon as the command runs here. Without notifications,
-        // this process learns of that only seconds later.
+        // A check for a free port fails as soon as the command runs here, so `check_next` ignores a
+        // failure for a running partition. But on a store without notifications, it learns of the start
+        // only seconds later. So ask the store as well.
         let runs_here = error.is_some() && may_run && self.leads(&settings).await;
         (partition, error.filter(|_| !runs_here))
     }
 
-    /// Asks an external store. Tenure's nodes always notify.
+    /// Whether an external store shows this instance as the leader. Tenure's nodes always notify, and are
+    /// not asked.
     async fn leads(&self, settings: &Settings) -> bool {
         let names = vec![settings.election.clone()];
         let read = self.elector.with_backend(|store| async move { store.look(names).await });

@@ -1,43 +1,43 @@
-//! Decides which partition the ready check is asked about next, and what holds for the others meanwhile.
+//! Decides which partition `--ready-check` runs for next, and which partitions count as ready meanwhile.
 //!
-//! Checks run one at a time, and asking about hundreds of partitions can take minutes. Three rules avoid that wait:
+//! Checks run one at a time, so checking hundreds of partitions can take minutes. The last result for each
+//! partition is therefore kept as its *answer*, and three rules avoid most checks:
 //!
-//! 1. A round asks about a sample: some vacant partitions, one that passed and one that failed. If
-//!    an answer has changed, those like it are stale, and are asked for too.
-//! 2. A vacant partition with a stale answer counts as ready. That guess is cheap, because the
-//!    partition's process repeats the check before it starts the command.
-//! 3. A new failure is compared with a partition that should pass. If that fails too, the whole
-//!    instance is unready until any check passes. A starting partition is still left to its own check.
-
-// Edge cases:
-// - In each `--check-interval`, `--ready-check` is asked about four vacant partitions and two
-//   others at most, and about all at the start or when an answer changes. So a change for a single
-//   partition that runs elsewhere can go unnoticed until that partition moves. These checks run one
-//   after another, and until one fails, the others are assumed to pass. So with a slow check, a
-//   partition can move to an instance that then turns out not to be ready for it, and move on. Its
-//   command does not start there.
-// - The processes of starting partitions run their checks at once. If a backend cannot answer them all
-//   within `--check-interval`, they time each other out, and the start can take a minute.
-// - If the check begins to hang for most partitions, the instance counts as unready until it
-//   reaches one that passes.
-// - When a failing check passes again, the instance tries all vacant partitions. It does not
-//   rebalance until each has started or failed its check. With a flaky check beside a backend that
-//   hangs, that can take minutes.
-// - After a vacant partition has become ready, an instance postpones handovers for up to 8 s, so
-//   that the others can catch up. With checks that need longer, healthy partitions can move and
-//   return.
+//! 1. **Sample.** A round checks a few vacant partitions. Of those that run elsewhere, it checks one that passed
+//!    and one that failed. If a result has changed, the partitions that had the same old result become *stale*,
+//!    and are checked too.
+//! 2. **Guess.** A vacant partition with a stale answer counts as ready. A wrong guess does little harm, because
+//!    the partition's process repeats the check before it starts the command.
+//! 3. **Compare.** After a new failure, the next check is for a partition that should pass. If that fails too, the
+//!    whole instance is unready until any check passes. A starting partition is still left to its own check.
+//!
+//! Suppose partition 0 runs here, 1 and 2 are vacant, and 3 runs elsewhere. All have passed. Then the backend
+//! that the check tests goes down, and returns before the next round:
+//!
+//! | check | result | instance | ready afterwards | why |
+//! |---|---|---|---|---|
+//! | 1 | fails | `Suspect` | 0, 2, 3 | the result has changed, so 2 and 3 are stale |
+//! | 2 | fails | `Unready` | 0 | the comparison has failed too; a running partition is always ready |
+//! | 3 | fails | `Unready` | 0 | the round ends |
+//! | 1 | passes | `Ready` | 0, 1, 2 | 2 and 3 are stale again, but only the vacant one is guessed to be ready |
+//! | 2 | passes | `Ready` | 0, 1, 2 | the guess is confirmed |
+//! | 3 | passes | `Ready` | all | 3 may now move here |
+//!
+//! `docs/reference/partitions.md` says what these shortcuts cost a user.
 
 use std::cmp::Reverse;
 
 /// The most vacant partitions in one sample.
 const MAX_VACANT: usize = 4;
 
-/// What a partition is to this instance, in the order in which it needs answers.
+/// What this instance is doing with a partition. Earlier variants are checked first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Usage {
     /// Its process here has reported that its own check has failed.
     Contending,
+    /// Nobody leads it.
     Vacant,
+    /// Another instance leads it.
     Elsewhere,
     /// Its process here waits for a handover, or for the end of a pause. It is asked about only for a
     /// comparison, because it can start at any time.
@@ -52,9 +52,11 @@ pub(crate) enum Usage {
 #[derive(Debug, Clone, Copy, Default)]
 struct Answer {
     has_failed: bool,
+    /// It has never been checked, or another partition's result suggests that it has changed.
     is_stale: bool,
+    /// It is in this round's sample.
     is_sampled: bool,
-    /// The number of the check that gave it, if any has.
+    /// The sequence number of the check that gave this answer, so lower is older. `None` before the first.
     check: Option<u64>,
 }
 
@@ -97,7 +99,8 @@ impl Answers {
             {
                 false
             }
-            // A wrong guess would interrupt running work.
+            // Taking it over interrupts running work, so a stale failure still counts. An unchecked
+            // partition is ready only while no other is known to fail.
             Usage::Elsewhere => {
                 !answer.has_failed && (answer.check.is_some() || !self.has_failures)
             }
@@ -120,7 +123,7 @@ impl Answers {
         let mut answers: Vec<_> =
             self.answers.iter_mut().zip(usage).filter(|(it, _)| !it.is_stale).collect();
         answers.sort_by_key(|(answer, _)| answer.check);
-        let (mut vacant, mut has_sample) = (0, [false; 2]);
+        let (mut vacant, mut failed_elsewhere, mut passed_elsewhere) = (0, 0, 0);
         for (answer, usage) in answers {
             answer.is_sampled = match usage {
                 Usage::Contending | Usage::Vacant => {
@@ -128,7 +131,13 @@ impl Answers {
                     vacant <= MAX_VACANT
                 }
                 Usage::Elsewhere => {
-                    !std::mem::replace(&mut has_sample[usize::from(answer.has_failed)], true)
+                    let count = if answer.has_failed {
+                        &mut failed_elsewhere
+                    } else {
+                        &mut passed_elsewhere
+                    };
+                    *count += 1;
+                    *count == 1
                 }
                 Usage::Waiting | Usage::Starting | Usage::Running => false,
             };
@@ -140,18 +149,21 @@ impl Answers {
         self.answers[partition as usize].is_sampled = true;
     }
 
-    /// `None` until the next round.
+    /// The partition to check next, or `None` if this round is complete.
     pub(super) fn next_question(&self, usage: &[Usage]) -> Option<u32> {
         let all =
             (0..).zip(&self.answers).zip(usage).map(|((it, answer), usage)| (it, answer, *usage));
         let idle = all.filter(|(.., usage)| !matches!(usage, Usage::Starting | Usage::Running));
-        // The one that is likeliest to pass. The last partition is least like the first.
+        // Rule 3: compare with the partition that is likeliest to pass, which is one that has passed before.
+        // Among unchecked ones this picks the highest number. Checks begin at the lowest, and neighbours
+        // are likelier to share a backend.
         let comparison = (idle.clone())
             .filter(|(_, answer, _)| self.instance == Instance::Suspect && !answer.has_failed)
             .max_by_key(|(_, answer, usage)| {
                 (answer.check.is_some(), Reverse(*usage), answer.check)
             });
-        // Every third check goes by age alone, so that a vacant partition whose check hangs starves no other.
+        // Vacant partitions go first. But if their checks hang, the others would never get a turn, so every
+        // third check takes the oldest answer instead.
         let is_by_usage = self.check_count % 3 != 2;
         let due = idle
             .filter(|(.., usage)| *usage != Usage::Waiting)
@@ -166,9 +178,11 @@ impl Answers {
         let has_changed = previous.has_failed == passed;
         let has_recovered = passed && self.instance == Instance::Unready;
         for other in &mut self.answers {
+            // Rule 1: an answer from an earlier round that was the same may have changed too.
             let was_alike =
                 other.has_failed == previous.has_failed && other.check < Some(self.round_start);
             other.is_stale |= has_changed && !previous.is_stale && was_alike;
+            // When the instance recovers, any failure may be over.
             other.is_stale |= has_recovered && other.has_failed;
         }
         self.answers[partition as usize] =
