@@ -478,7 +478,8 @@ impl Coordinator {
                 } else if is_stopping {
                     self.shares.ended(partition, false);
                 } else if self.is_forever && code.is_some() {
-                    // It has counted the failures itself, unlike a holder that was killed.
+                    // With `--forever`, a holder exits by itself only after repeated failures. One that was
+                    // killed counts as a single failure below.
                     self.shares.step_aside(partition);
                 } else if ran_stably && status.is_ok_and(|status| status.success()) {
                     self.shares.ended(partition, true);

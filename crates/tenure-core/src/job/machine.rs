@@ -196,7 +196,8 @@ impl JobMachine {
             .or_else(|| self.tenure.lost_run.clone())
     }
 
-    /// [`JobMachine::lost_run`], after the runs whose report was lost with the run before this tenure.
+    /// All lost runs that this tenure must report, oldest first: those that an earlier host died before
+    /// reporting, and then [`JobMachine::lost_run`].
     #[must_use]
     pub fn lost_runs(&self) -> Vec<LostRun> {
         let (history, last) = (&self.tenure.history, self.lost_run());
@@ -228,13 +229,14 @@ impl JobMachine {
             (true, false) => records.failed,
             (true, true) => records.succeeded,
         });
-        // The longest names leave no room for a status.
+        // With a very long slot name, the status does not fit into the record. Skip that write.
         let text = text.filter(|text| !has_started || text.len() <= Value::MAX_BYTES);
         let run = self.tenure.run.take();
         if let Some(run) = run.as_ref().filter(|_| has_started) {
             self.remember(run, has_succeeded);
         }
-        // The end of the tenure implies that a run is lost, and the store may be unreachable.
+        // A lost run needs no result: the end of its tenure implies it, and the store may be unreachable
+        // anyway.
         if end.result == RunResult::Lost && has_started {
             let is_reported = self.options.has_failure_hook
                 && self.tenure.retry_policy.retry_at(end.result, now).is_none();

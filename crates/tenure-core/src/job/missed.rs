@@ -10,7 +10,7 @@ use crate::{
     work::{Gap, Job, Run},
 };
 
-/// The slots of time that have runs, with those runs, oldest first.
+/// The runs whose slot is a time, each with that time, oldest first.
 fn timed_runs(job: &Job) -> impl DoubleEndedIterator<Item = (WallTime, &Run)> {
     job.runs().iter().filter_map(|run| Some((calendar::parse(run.slot.as_str())?, run)))
 }
@@ -39,8 +39,8 @@ impl Tick {
 }
 
 impl SlotRequest {
-    /// This period, after a later one has overtaken it, if the record shows that it has no run.
-    /// Periods without a start are not missed: a monthly job has a period of one day.
+    /// The gap to record when a later period has overtaken this one, unless this one has a run. A period in
+    /// which nobody started the job is not missed: a monthly job may use `--once-per 1d`.
     pub(super) fn overtaken(&self, job: &Job) -> Option<Gap> {
         let Cadence::Period { start, length, zone, .. } = &self.cadence else { return None };
         let reaches_back =

@@ -22,7 +22,8 @@ pub(super) struct Memory {
     pub(super) succeeded: Option<Token>,
     /// The slot of its last attempt.
     pub(super) attempted: Option<String>,
-    /// The tenures that it lost while it took the slot, each with its attempt.
+    /// The tenures that it lost while taking the slot, so that their work never started. Each has its attempt
+    /// number.
     pub(super) unused: Vec<(Token, u16)>,
 }
 
@@ -66,7 +67,7 @@ impl<'a> Planner<'a> {
         memory: &'a Memory,
         (slot, job): (&'a Slot, Option<&'a Job>),
     ) -> Self {
-        // A declaration says nothing about the past.
+        // A job that was only declared has no runs to learn from, so treat it as having no record.
         let job = job.filter(|job| !job.runs().is_empty());
         let last = SlotRecord::newest(slot);
         let holder = last.map_or_else(SlotHolder::default, |last| SlotHolder {
@@ -100,8 +101,8 @@ impl<'a> Planner<'a> {
             && self.recorded_success(&self.label).is_none()
     }
 
-    /// The slot record with the result that it lacks. A host with another schedule or period cannot
-    /// tell which runs belong to that slot.
+    /// The slot record with its missing result filled in from the run record. `None` if this host has another
+    /// schedule or period, because it then cannot tell which runs belong to that slot.
     pub(super) fn completed_record(&self) -> Option<String> {
         let is_other_tick = self.request.as_tick().is_some()
             && self.request.is_of_other_calendar(&self.holder.slot);
@@ -220,7 +221,8 @@ impl<'a> Planner<'a> {
             (Position::Same, _) => self.extra(false),
             (Position::Older, Mode::Scheduled) => {
                 match self.recorded_success(self.request.name()) {
-                    // An older name is an older release, whose caller must hear of the newest.
+                    // A named slot is a version. Its caller is told the newest one that has run, and not its
+                    // own.
                     Some(_) if self.request.cadence == Cadence::Named => {
                         self.skip(SkipReason::Done)
                     }
@@ -288,7 +290,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Whether the last attempt was declared final. That binds a host whose clock is behind, too.
+    /// Whether the last attempt's host found no time for a retry before the next tick. A host whose clock is
+    /// behind must accept that too.
     fn is_out_of_time(&self) -> bool {
         let last = self.job.and_then(Job::follow_up);
         last.is_some_and(|(token, follow_up)| {
@@ -297,8 +300,9 @@ impl<'a> Planner<'a> {
     }
 
     fn remaining_backoff(&self, now: WallTime) -> Duration {
-        // A tenure that gives a later slot back leaves its token on this one. Unless its failed
-        // start is recorded, only the name shows that its run was not a lost attempt at this slot.
+        // If a tenure takes a later slot and gives it back, its token stays on this slot's record. Its run
+        // then looks like a lost attempt at this slot. So a run without a result counts only if it names this
+        // slot.
         let is_certain = |run: &&Run| {
             !matches!(run.result, RunResult::Running | RunResult::Lost)
                 || run.is_for(&self.label)

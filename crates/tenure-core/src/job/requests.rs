@@ -10,9 +10,9 @@ use crate::{
     work::{Job, WorkReport},
 };
 
-/// A short ttl does not make a store faster. A new cluster needs a second to accept reports.
+/// The lower limit of a timeout, however short the ttl. A new cluster needs a second to accept reports.
 const MIN_TIMEOUT: Duration = Duration::from_secs(3);
-/// Nor does a long one make it slower, and a connection may hang after a failover.
+/// The upper limit of the first timeout, however long the ttl. A connection may hang after a failover.
 const MAX_FIRST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(400));
 
@@ -115,7 +115,8 @@ impl Requests {
             let timeout = match self.pending.front()? {
                 (_, None) if now.is_leader => self.timeout,
                 _ if now.is_leader => self.timeout.min(remaining),
-                // A result stays true after a loss, but the slot then belongs to the next leader.
+                // After the lease is lost, a result is still sent. The slot record belongs to the next leader
+                // by then.
                 (Request::Report(_), None) => MIN_TIMEOUT,
                 _ => Duration::ZERO,
             };

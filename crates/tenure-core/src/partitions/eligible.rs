@@ -143,7 +143,8 @@ impl Matching {
         while let Some(source) =
             bits(open).max_by_key(|index| self.cost(*index, self.shares[*index].len()))
         {
-            // What this source cannot improve, those that it reaches cannot improve either.
+            // If this participant has no path to a cheaper one, neither has any that the search reached. Skip
+            // them all.
             if let Err(reached) = self.shift_from(source, open, may_move_led) {
                 open &= !reached;
             }

@@ -338,8 +338,8 @@ impl PartitionBalancer {
         let selected = self.select(&participants, &planned);
         for ((number, state), owner) in (0..).zip(&mut self.partitions).zip(planned) {
             let is_mine = selected.contains(number) && !must_release;
-            // An outage takes every participant's seat, and loses a release: the partition would stay
-            // blocked for a whole lease afterwards.
+            // In an outage all seats disappear, so the plan assigns nothing. Keep the partition anyway: its
+            // release would be lost, and it would stay blocked for a whole lease afterwards.
             let keeps = is_mine || (state.is_stale && !must_release);
             state.phase = match state.phase {
                 Phase::Backoff(retry_at) if retry_at <= now => Phase::Idle,

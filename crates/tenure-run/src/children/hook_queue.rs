@@ -82,7 +82,7 @@ impl HookQueue {
         };
         self.queue.retain(|QueuedHook { context, is_repeat }| match context.event {
             FAILURE_EVENT => true,
-            // A repetition must not make a stop longer.
+            // Do not repeat a hook during an exit, which it would delay.
             _ if *is_repeat && is_exiting => false,
             STANDBY_EVENT => !is_leader,
             CHANGE_EVENT if is_leader && is_role_observed => context.token == token,

@@ -36,7 +36,8 @@ pub(super) fn split_entry(line: &str, is_named: bool) -> Result<(String, &str), 
     let line = line.strip_prefix('-').unwrap_or(line);
     let words: Vec<_> = line.split_whitespace().take(7).collect();
     let is_numeric = |word: &str| word.chars().all(|c| c.is_ascii_digit() || "*?,-/".contains(c));
-    // In a named entry, `friday` has always been a command.
+    // A sixth word that is a weekday suggests a schedule with six fields. But in a named entry, released
+    // versions take a full name such as `friday` for the command, so that must stay.
     let is_weekday = |word: &str| {
         !(is_named && word.to_ascii_lowercase().ends_with("day") && !word.contains(['-', ',']))
             && Schedule::cron(&format!("* * * * {word}"), Calendar::UTC).is_ok()

@@ -22,7 +22,7 @@ pub(super) struct Crontab {
     pub(super) variables: Vec<(String, String)>,
     pub(super) has_derived_names: bool,
     pub(super) warnings: Vec<String>,
-    /// The times that its jobs use under a CPU quota.
+    /// Log lines about how a CPU quota has changed its jobs' lease and kill margin. `Err` is a warning.
     pub(super) quota_notices: std::collections::BTreeSet<Result<String, String>>,
 }
 

@@ -74,7 +74,7 @@ pub(super) struct FlagParser(clap::Command);
 impl FlagParser {
     pub(super) fn new() -> Self {
         let command = clap::Command::new("tenure").no_binary_name(true).disable_help_flag(true);
-        // The variables are those of `tenure cron`, or of a node beside it.
+        // Ignore environment variables: they are meant for `tenure cron` itself, or for a node beside it.
         Self(Options::augment_args(command).mut_args(|arg| arg.env(None::<&str>)))
     }
 
@@ -122,8 +122,9 @@ pub(super) fn max_delay(options: &Options) -> Duration {
     options.timing.wait.filter(|wait| !wait.is_zero()).unwrap_or(CronJob::DEFAULT_MAX_DELAY)
 }
 
-/// Whether the scheduler cannot wait in place of the job's process. On Kubernetes, each new process
-/// would have to watch an abandoned Lease for a whole ttl.
+/// Whether the job's process must contend for every tick. Normally the scheduler waits, and starts a process
+/// only when the election is vacant. That fails with options such as a priority or a check. On Kubernetes,
+/// each new process would also have to watch an abandoned Lease for a whole ttl.
 pub(super) fn needs_candidate(settings: &Settings) -> bool {
     let Options { candidate, timing, health, .. } = &settings.options;
     candidate.priority != 0

@@ -39,7 +39,8 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// A wrong URL or login must fail the deploy, and not the first tick. An outage may be over by then.
+    /// Connects at the start, so that a wrong URL or login fails the deploy, and not the first tick. An
+    /// outage is no error, because it may be over by then.
     pub(super) async fn connect(store: &StoreTarget, global: &GlobalArgs) -> CliResult<Self> {
         let connecting = Failure::new(Exit::Unavailable, "cannot run jobs", "still connecting", "");
         let (sender, mut elector) = watch::channel(Err(connecting));

@@ -89,7 +89,8 @@ impl Start {
         let schedule = schedule.ok_or_else(|| failure("its schedule never fires"))?;
         let mut options = FlagParser::new().job(&text.flags, &schedule).map_err(failure)?;
         let shell = crontab::shell(&variables);
-        // A hook may provide the script, and another interpreter may not take the word for a path.
+        // Check that the script exists before the slot is taken. Skip that if a hook may still create it, or
+        // if `SHELL` is another interpreter, for which the first word need not be a path.
         if is_shell(shell)
             && options.hooks.on_promote.is_none()
             && options.health.ready_check.is_none()
@@ -109,7 +110,7 @@ impl Start {
                 (options.candidate.once_per, options.script) = (None, None);
                 (options.job.attempts, options.job.expect_every) = (1, None);
                 options.extra_run_of = Some(schedule.clone());
-                // The command may take its date from there.
+                // An extra run has no tick, but the command may read its date from these variables.
                 let now = schedule.format(clock::wall_time());
                 let variables = [("TENURE_SLOT", &*now), (TICK_VAR, &now), ("TENURE_ATTEMPT", "1")];
                 options
@@ -161,8 +162,8 @@ pub(super) fn self_command(title: &str, variable: &str, task: &impl Serialize) -
     command
 }
 
-/// A start with attempts waits until the next tick cancels it, so that it can repeat a long run that
-/// is lost. The job machine still begins no first attempt after the deadline.
+/// A job with `--attempts` waits until the next tick cancels it, so that it can retry a long run that is lost
+/// elsewhere. The job machine still begins no first attempt after the deadline.
 fn limit_wait(options: &mut Options, deadline: WallTime) {
     let remaining = deadline.since(clock::wall_time()).max(Duration::from_secs(1));
     let timing = &mut options.timing;

@@ -84,7 +84,7 @@ impl TickLog {
         let job = &entry.job;
         let (reason, description) = cause.describe(&job.name);
         let event = match cause {
-            // The event of a start that finds this out by itself.
+            // Emit the same event as a job's process that finds its schedule to be new.
             Cause::NewSchedule => Event::SlotTaken {
                 slot: String::new(),
                 slot_token: Token::default(),

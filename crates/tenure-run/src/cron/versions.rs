@@ -16,9 +16,9 @@ use super::names;
 /// The jobs of one application that have derived names.
 #[derive(Debug, Default)]
 pub(super) struct Versions {
-    /// When the latest run began of any that is not in this version of the file.
+    /// The latest start of any job that is not in this version of the file.
     other_started_at: Option<WallTime>,
-    /// When each of the others last ran.
+    /// When each job that is in this version last ran.
     active_at: BTreeMap<ElectionName, WallTime>,
 }
 
@@ -46,8 +46,9 @@ impl Versions {
         versions
     }
 
-    /// Whether another version was running at this tick, and did not have this job. A run of its own
-    /// at that time shows that the tick only had to wait.
+    /// Whether this tick was left to another version of the file: a job of that version has started since the
+    /// tick, and this job last ran before it. If this job was still running at the tick, the tick only had to
+    /// wait.
     pub(super) fn was_replaced(&self, name: &ElectionName, tick: WallTime) -> bool {
         self.other_started_at >= Some(tick) && self.active_at.get(name).is_some_and(|at| *at < tick)
     }

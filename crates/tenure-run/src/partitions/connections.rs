@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use crate::settings::Settings;
 
-/// The partitions that have a leader also have their connection.
+/// Counts only the vacant partitions, because those with a leader are connected already.
 pub(super) async fn check(elector: &Elector, settings: &Settings, partitions: u32) {
     let name = |number| partition_name(settings.election.as_str(), number).ok();
     let names: Vec<_> = (0..partitions).filter_map(name).collect();

@@ -199,7 +199,9 @@ impl Campaigner {
         true
     }
 
-    /// A failing eligibility check ends the campaign, so the check must pass throughout this delay.
+    /// How long to wait before preempting. An instance whose `--eligible-check` has failed again must first
+    /// pass [`PROBATION_CHECKS`] times in a row. A delay is enough for that, because a failing check ends the
+    /// campaign.
     fn preempt_delay(&self) -> Duration {
         let has_relapsed = self.has_unused_campaign && self.settings.hooks.eligible_check.is_some();
         let checks = if has_relapsed { PROBATION_CHECKS } else { 0 };

@@ -28,7 +28,8 @@ impl Ownership {
         jobs: impl Iterator<Item = (&'a Job, bool)> + Clone,
         now: WallTime,
     ) -> Self {
-        // A file that already has jobs has not moved: only an entry has, from another file.
+        // If this id has no jobs yet, the file may have moved, and its jobs' ids are its former ones.
+        // Otherwise a job with another id is only an entry that was moved here from another file.
         let is_new =
             jobs.clone().all(|(job, _)| job.crontab() != Some(&id) || job.removed_at().is_some());
         let inherited = jobs.filter(|(_, is_in_file)| is_new && *is_in_file);
@@ -54,7 +55,8 @@ impl Ownership {
         let is_from_former_file = self.is_of_app(job) != Some(false)
             && job.crontab().is_none_or(|id| self.former_ids.contains(id))
             && job.last_run().is_none_or(|run| run.started.since(self.loaded_at) < MAX_DEPLOY_TIME);
-        // A record without a path may belong to any file of this `--name`, so its alarm stays.
+        // A record without a path may belong to any file of this `--name`, so it is not retired while it may
+        // alert.
         let keeps_alarm = job.crontab().is_none_or(|id| *id == self.app) && job.may_alert(now);
         !job.was_run_elsewhere()
             && (job.crontab() == Some(&self.id) || (is_from_former_file && !keeps_alarm))

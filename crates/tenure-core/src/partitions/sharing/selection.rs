@@ -45,7 +45,8 @@ impl PartitionBalancer {
         let offers = others.map(|it| (&it.id, &it.offer)).chain([(&self.id, &own_offer)]);
         let offers: BTreeMap<_, _> =
             offers.filter_map(|(id, offer)| Some((id, offer.as_ref()?))).collect();
-        // A retry of failing work is no part of a share. Otherwise it would displace healthy work.
+        // A leader that is only retrying a failing partition does not count as its leader here. Otherwise
+        // that partition would use up its share, and displace healthy work.
         let leaders = (0..).zip(&self.partitions).map(|(number, state)| {
             let leader = state.current_leader(&self.id)?;
             offers.get(leader).is_none_or(|offer| offer.contains(number)).then(|| leader.clone())

@@ -175,7 +175,8 @@ impl Registration {
         note: impl FnOnce(&mut Status),
     ) -> Result<(), CandidateError> {
         self.update(|status| {
-            // While a tenure is being resumed or abandoned, only its ticket has the token.
+            // While a tenure is being resumed or abandoned, the status has no lead, so the token comes from
+            // its ticket.
             let held = status.lead().map(Lead::token).or(status.ticket.map(|ticket| ticket.token));
             if held != token {
                 return Err(CandidateError::TokenChanged(self.key.clone(), held));

@@ -111,7 +111,8 @@ async fn feed_subscription(
     let mut was_led = false;
     loop {
         let observation = observer.changed().await?;
-        // The observer is silent while the leader stays. Only now does it say when it last heard from the store.
+        // An observer reports nothing while the leader stays the same. So only when the view becomes unknown
+        // do we learn how recently that leader was confirmed.
         if was_led && observation.view == View::Unknown {
             hub.last_leaders.confirm(election, clock::wall_time().before(observation.age));
         }
