@@ -7,15 +7,6 @@
 //! only once the last lease that was not released has been expired for that long, and until then reads
 //! report it as held. This lasts until the longest TTL of any candidate has passed since the step.
 
-// Edge cases:
-// - If PostgreSQL's clock is set back and a job's host then dies before its next renewal, that job
-//   can wait for as long as the clock moved.
-// - After a forward jump of the clock, processes that were already connected report an expired
-//   lease as held for the length of the jump.
-// - A clock that is set back delays the next leader by one lease at most. One that is set forward
-//   delays the successor of an expired lease by that step, until the longest lease ever used has
-//   passed. A released lease costs no wait, unless 0.1.10 or earlier took it after the step.
-
 use core::time::Duration;
 
 use tenure_core::Moment;

@@ -39,6 +39,7 @@ use crate::{
     address::{ConnectionSettings, Endpoint, is_balanced},
     error::{self, DialError, QueryError},
     sql::Statements,
+    timeouts::Timeouts,
     tls,
 };
 
@@ -78,19 +79,16 @@ pub(crate) struct Dialer {
     pub(crate) label: String,
     /// Connect timeout.
     pub(crate) timeout: Duration,
+    pub(crate) timeouts: Timeouts,
     /// The store is only observed, and never used to campaign.
     pub(crate) read_only: bool,
-    /// How long to wait for one server before also trying the next.
-    pub(crate) attempt_delay: Duration,
     /// Drives the connections, whichever thread asks for one.
     pub(crate) runtime: Handle,
     /// Several electors use the connections.
     pub(crate) is_shared: bool,
     /// The result of the last probe. `None` while the first is due.
     pub(crate) notify_support: Mutex<Option<NotifySupport>>,
-    /// The server's limit for each statement of an operation.
-    pub(crate) statement_timeout: Duration,
-    /// The pooler has rejected `BEGIN`, so statements must do without that limit.
+    /// The pooler has rejected `BEGIN`, so statements must do without a `statement_timeout`.
     pub(crate) is_statement_pool: AtomicBool,
     /// When a statement first missed a table or the lineage row, since the last repair.
     pub(crate) damaged_at: Mutex<Option<Instant>>,
@@ -287,7 +285,7 @@ impl Dialer {
                         pending_attempts.extend(untried_indices.next().map(&attempt));
                     }
                 },
-                () = tokio::time::sleep(self.attempt_delay) => {
+                () = tokio::time::sleep(self.timeouts.attempt_delay) => {
                     let repeat = may_repeat(pending_attempts.len()).then_some(0);
                     pending_attempts.extend(untried_indices.next().or(repeat).map(&attempt));
                 }
@@ -407,7 +405,8 @@ impl Dialer {
     }
 
     /// A logical subscriber counts as a standby: its rows are a copy, and a write of ours would
-    /// conflict with the next one that arrives, and stop the application's replication.
+    /// conflict with the next one that arrives, and stop the application's replication. A role
+    /// that may not read `pg_subscription` cannot tell.
     pub(crate) fn refuse_subscriber(
         &self,
         subscriptions: Result<Vec<Row>, QueryError>,
@@ -462,7 +461,8 @@ impl Dialer {
                 ))
                 .into());
         }
-        // During a switchover every server is a standby or read-only for a while.
+        // During a switchover every server is a standby or read-only for a while. Readers leave such a
+        // server too, and report the leader as unknown once they have had no primary for a lease.
         if is_standby(row) {
             return Err(DialError::Standby);
         }

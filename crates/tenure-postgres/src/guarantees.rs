@@ -1,16 +1,5 @@
 //! The guarantees that a server provides, given its configuration.
 
-// Edge cases:
-// - To detect a missing synchronous standby, a role without `pg_read_all_stats` can only compare
-//   the names of the connected standbys: it counts one that is still catching up, and notices one
-//   that hangs only by commits of the same role.
-// - After you correct `synchronous_standby_names`, an idle PostgreSQL releases a waiting commit
-//   only at the standby's next status message. So Tenure can report for another 10 s that it cannot
-//   commit.
-// - If `pg_stat_replication` lists too few standbys, Tenure first tests a commit, and reports
-//   nothing if that succeeds. A read-only role goes by the list alone. Neon's `walproposer`, which
-//   is never listed, counts as connected.
-
 use core::time::Duration;
 
 use tenure_core::backend::{Capabilities, Guarantee};

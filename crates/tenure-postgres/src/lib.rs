@@ -21,6 +21,7 @@ mod schema;
 mod sql;
 mod ssl_settings;
 mod store;
+mod timeouts;
 mod tls;
 
 use std::sync::{
@@ -30,10 +31,7 @@ use std::sync::{
 
 use core::time::Duration;
 use parking_lot::Mutex;
-use tenure_core::{
-    backend::{Backend, Connect, ConnectError, StoreUrl},
-    timing::Ttl,
-};
+use tenure_core::backend::{Backend, Connect, ConnectError, StoreUrl};
 use tokio::runtime::Handle;
 
 use address::ConnectionSettings;
@@ -42,13 +40,8 @@ use connection::{Dialer, NotifySupport};
 use environment::Environment;
 use reconnect::ReconnectingClient;
 use sql::Statements;
-use store::{
-    Postgres, StoreState,
-    renewal_queue::{RenewalQueue, SLOW_RESPONSE},
-};
-
-/// A locked row holds up every elector on a shared connection.
-const SHARED_LOCK_TIMEOUT: Duration = Duration::from_millis(250);
+use store::{Lineage, Postgres, Renewer, SlotsTable, StandbyCheck, StoreState};
+use timeouts::Timeouts;
 
 /// Returns the SQL that creates the tables, for a privileged user to run. Uses the URL's `schema`
 /// and `table`. The schema must exist.
@@ -115,6 +108,7 @@ pub async fn connect_dry_run(connect: &Connect) -> Result<Arc<dyn Backend>, Conn
     Ok(Arc::new(Postgres::new(open(connect, Mode::DryRun).await?, None)))
 }
 
+/// Which of the functions above has opened the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
     Normal,
@@ -124,8 +118,7 @@ enum Mode {
     DryRun,
 }
 
-async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectError> {
-    let (is_shared, is_lazy) = (mode == Mode::Shared, mode == Mode::Lazy);
+fn new_dialer(connect: &Connect, mode: Mode) -> Result<Dialer, ConnectError> {
     let mut settings = ConnectionSettings::parse(&connect.url, &Environment::from_process())?;
     if settings.config.get_tcp_user_timeout().is_none() {
         settings.config.tcp_user_timeout(connect.timeout);
@@ -136,49 +129,38 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
             let why = why + &settings.variable_notes(&["sslrootcert", "sslcert", "sslkey"]);
             ConnectError::Unusable { store: label.clone(), why }
         })?;
-    let sql = Arc::new(Statements::new(&settings.schema, &settings.table));
-    let listen = settings.listen && mode != Mode::OneShot;
-    let response_budget = connect.timeout.min(connect.ttl.get());
-    // One elector's lease must not set the timeouts for all others.
-    let ttl = if is_shared { Ttl::DEFAULT } else { connect.ttl };
-    // Half a lease tolerates a slow disk, and still leaves time to replace a dead connection and
-    // save the lease, which is renewed every quarter.
-    let idle_timeout = (ttl.get() / 2).max(Duration::from_millis(30)).min(connect.timeout);
-    // The server must abort a blocked statement before the client drops the connection, and within
-    // a renewal interval, because a full server has no spare connection for the renewal.
-    let response_limit = idle_timeout.min(SLOW_RESPONSE);
-    let mut statement_timeout = response_limit * 9 / 10;
-    if !connect.only_looks {
-        let renew_interval = ttl.for_intervals(true).renew_interval();
-        statement_timeout = statement_timeout.min(renew_interval.max(response_limit / 2));
-    }
-    let lock_timeout = if is_shared { SHARED_LOCK_TIMEOUT } else { statement_timeout * 9 / 10 };
-    let dialer = Arc::new(Dialer {
+    let is_shared = mode == Mode::Shared;
+    let notify_support = match mode {
+        _ if !settings.listen => Some(NotifySupport::Disabled),
+        Mode::OneShot => Some(NotifySupport::Disabled),
+        Mode::Lazy => Some(NotifySupport::Deferred),
+        Mode::Normal | Mode::Shared | Mode::DryRun => None,
+    };
+    Ok(Dialer {
+        sql: Arc::new(Statements::new(&settings.schema, &settings.table)),
         settings,
         last_endpoint: AtomicUsize::new(0),
         tls,
-        sql: Arc::clone(&sql),
         hints: Arc::default(),
         probe_payload: format!("?{:016x}", connect.process.get()),
         label,
         timeout: connect.timeout,
+        timeouts: Timeouts::new(connect, is_shared),
         read_only: connect.only_looks,
-        // Long enough for a distant server, short enough to fail over within a lease.
-        attempt_delay: (response_budget / 8).max(Duration::from_millis(20)),
         runtime: Handle::current(),
         is_shared,
-        notify_support: Mutex::new(if listen {
-            is_lazy.then_some(NotifySupport::Deferred)
-        } else {
-            Some(NotifySupport::Disabled)
-        }),
-        statement_timeout,
+        notify_support: Mutex::new(notify_support),
         is_statement_pool: AtomicBool::new(false),
         damaged_at: Mutex::default(),
         had_other_schema: OnceLock::new(),
-    });
+    })
+}
+
+async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectError> {
+    let dialer = Arc::new(new_dialer(connect, mode)?);
     dialer.prefetch().await?;
-    let client = ReconnectingClient::new(&dialer, listen, idle_timeout);
+    let should_listen = *dialer.notify_support.lock() != Some(NotifySupport::Disabled);
+    let client = ReconnectingClient::new(&dialer, should_listen);
     let connection = client.connection().await?;
     let sent_at = tenure_clock::now();
     let tables = schema::Tables::find(&dialer, &connection, mode).await?;
@@ -189,40 +171,29 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         if connect.only_looks { tables.check().await? } else { tables.prepare(None).await? };
     let (setup_warnings, predates_slots) = (tables.warn().await, tables.predate_slots());
     let notify_support = dialer.notify_support.lock().unwrap_or(NotifySupport::Unknown);
-    let spare_client = Arc::new(ReconnectingClient::new(&dialer, false, idle_timeout));
+    let mut spare_client = Arc::new(ReconnectingClient::new(&dialer, false));
+    if dialer.is_shared {
+        spare_client = pool::share_spare(connect, spare_client);
+    }
     let state = Arc::new(StoreState {
-        capabilities: guarantees::capabilities(&connection.server, notify_support),
-        sql,
+        sql: Arc::clone(&dialer.sql),
         client,
-        spare_client: if is_shared {
-            pool::share_spare(connect, spare_client)
-        } else {
-            spare_client
-        },
-        is_candidate: AtomicBool::new(false),
-        renewal_queue: (idle_timeout > SLOW_RESPONSE).then(RenewalQueue::default),
-        blocked_since: Mutex::default(),
-        slots_lock: tokio::sync::Mutex::default(),
-        records_lock: tokio::sync::Mutex::default(),
-        slots_are_failing: AtomicBool::new(false),
-        lock_timeout: format!("{}ms", lock_timeout.as_millis()),
-        read_grant: schema::grant_statement(&dialer, connect.only_looks, true),
-        write_grant: schema::grant_statement(&dialer, false, true),
-        has_tables: AtomicBool::new(has_tables),
-        has_slots: AtomicBool::new(has_tables && !predates_slots),
-        surveys_in_pages: AtomicBool::new(false),
-        predates_slots,
+        spare_client,
+        capabilities: guarantees::capabilities(&connection.server, notify_support),
         setup_warnings,
-        longest_ttl: Mutex::new(connect.ttl.get()),
-        lacks_standby: AtomicBool::new(false),
-        test_commits: Mutex::default(),
-        elections_in_grace_period: Mutex::default(),
+        lock_timeout: format!("{}ms", dialer.timeouts.lock.as_millis()),
         writer_ttl: (!connect.only_looks && mode != Mode::DryRun).then_some(connect.ttl),
-        recorded_lineage: Mutex::default(),
+        has_tables: AtomicBool::new(has_tables),
+        surveys_in_pages: AtomicBool::new(false),
+        slots: SlotsTable::new(has_tables, predates_slots),
+        renewer: Renewer::new(dialer.timeouts),
+        lineage: Lineage::new(connect.ttl),
         clock_jumps: Mutex::new(clock_jumps),
+        standbys: StandbyCheck::default(),
         notify_queue: Mutex::default(),
         dialer,
     });
+    let is_lazy = mode == Mode::Lazy;
     if !is_lazy {
         state.warn_of_connection_usage().await;
     }

@@ -1,15 +1,9 @@
 //! Connections that the electors of one process share. Each elector keeps its own session.
 
-// The reads of `tenure cron` and an agent's shared connections time out after 2.5 s without a
-// response, even with a longer `--timeout`.
-
 use std::{
     collections::BTreeMap,
     io,
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
@@ -35,23 +29,43 @@ pub(crate) struct PooledConnection {
     connecting: Arc<tokio::sync::Mutex<()>>,
 }
 
-static POOLS: Mutex<BTreeMap<String, [Entry; POOL_SIZE]>> = Mutex::new(BTreeMap::new());
-static RUNTIME: Mutex<Option<Handle>> = Mutex::new(None);
+/// The connections to one URL.
+#[derive(Default)]
+struct Pool {
+    entries: [Entry; POOL_SIZE],
+    spare: Weak<ReconnectingClient>,
+}
+
+/// All pools of this process.
+struct Pools {
+    by_url: BTreeMap<String, Pool>,
+    runtime: Option<Handle>,
+    /// The last attempt to add a connection has failed, which is logged once.
+    is_server_full: bool,
+}
+
+static POOLS: Mutex<Pools> =
+    Mutex::new(Pools { by_url: BTreeMap::new(), runtime: None, is_server_full: false });
+
+impl Pools {
+    fn pool(&mut self, connect: &Connect) -> &mut Pool {
+        self.by_url.entry(connect.url.expose().to_owned()).or_default()
+    }
+}
 
 /// Returns the first of the connections with the fewest electors, connecting if necessary. If that
 /// fails, as on a full server, it returns one that is open.
 pub(crate) async fn get(connect: Connect) -> Result<(Arc<StoreState>, Entry), ConnectError> {
-    static IS_FULL: AtomicBool = AtomicBool::new(false);
     let entry = least_used(&connect, |_| true).unwrap_or_default();
     let must_connect = !is_open(&entry);
     let result = check_out(entry, connect.clone()).await;
     match &result {
-        Ok(_) if must_connect => IS_FULL.store(false, Ordering::Relaxed),
+        Ok(_) if must_connect => POOLS.lock().is_server_full = false,
         Err(error) if must_connect => {
             if let Some(entry) = least_used(&connect, is_open)
                 && let Ok(shared) = check_out(entry, connect).await
             {
-                if !IS_FULL.swap(true, Ordering::Relaxed) {
+                if !std::mem::replace(&mut POOLS.lock().is_server_full, true) {
                     tracing::warn!(%error, "cannot open another connection, sharing an open one");
                 }
                 return Ok(shared);
@@ -67,9 +81,8 @@ pub(crate) fn share_spare(
     connect: &Connect,
     client: Arc<ReconnectingClient>,
 ) -> Arc<ReconnectingClient> {
-    static SPARES: Mutex<BTreeMap<String, Weak<ReconnectingClient>>> = Mutex::new(BTreeMap::new());
-    let mut spares = SPARES.lock();
-    let spare = spares.entry(connect.url.expose().to_owned()).or_default();
+    let mut pools = POOLS.lock();
+    let spare = &mut pools.pool(connect).spare;
     let client = spare.upgrade().unwrap_or(client);
     *spare = Arc::downgrade(&client);
     client
@@ -77,8 +90,8 @@ pub(crate) fn share_spare(
 
 fn least_used(connect: &Connect, accept: impl Fn(&Entry) -> bool) -> Option<Entry> {
     let mut pools = POOLS.lock();
-    let pool = pools.entry(connect.url.expose().to_owned()).or_default();
-    pool.iter().filter(|entry| accept(entry)).min_by_key(|entry| Arc::strong_count(entry)).cloned()
+    let entries = pools.pool(connect).entries.iter();
+    entries.filter(|entry| accept(entry)).min_by_key(|entry| Arc::strong_count(entry)).cloned()
 }
 
 fn is_open(entry: &Entry) -> bool {
@@ -99,7 +112,8 @@ async fn check_out(
         drop(guard);
         // Connecting must fail during an outage, so that a client can try another agent.
         if !state.client.has_just_responded() {
-            // A statement would retry for seconds, although another connection works.
+            // A statement would retry for seconds. If another connection works, fail fast instead, so
+            // that the caller can share that one.
             if least_used(&connect, is_open).is_some() {
                 state.client.connection().await?;
             }
@@ -119,7 +133,9 @@ async fn check_out(
 async fn close_idle_connections() {
     loop {
         tokio::time::sleep(MAX_IDLE_TIME / 4).await;
-        for entry in POOLS.lock().values().flatten().filter(|entry| Arc::strong_count(entry) == 1) {
+        let pools = POOLS.lock();
+        let entries = pools.by_url.values().flat_map(|pool| &pool.entries);
+        for entry in entries.filter(|entry| Arc::strong_count(entry) == 1) {
             entry.state.lock().take_if(|(_, used_at)| used_at.elapsed() >= MAX_IDLE_TIME);
         }
     }
@@ -127,13 +143,13 @@ async fn close_idle_connections() {
 
 /// The pool has its own thread: an elector's thread ends with it, and the application's may block.
 fn runtime() -> io::Result<Handle> {
-    let mut handle = RUNTIME.lock();
-    if let Some(handle) = &*handle {
+    let mut pools = POOLS.lock();
+    if let Some(handle) = &pools.runtime {
         return Ok(handle.clone());
     }
     // Leaked, because dropping it in this async context would panic if the thread cannot start.
     let runtime = &*Box::leak(Box::new(Builder::new_current_thread().enable_all().build()?));
     let thread = std::thread::Builder::new().name(String::from("tenure-postgres"));
     thread.spawn(|| runtime.block_on(close_idle_connections()))?;
-    Ok(handle.insert(runtime.handle().clone()).clone())
+    Ok(pools.runtime.insert(runtime.handle().clone()).clone())
 }

@@ -1,19 +1,5 @@
-//! Tests for a transaction pooler, whose sessions belong to the application.
-
-// Edge cases:
-// - Each connection needs a second one for a moment before it listens, to detect a pooler, and for
-//   up to ten seconds after a slow statement has held up a renewal or a release. On a full server
-//   Tenure does without it: slow statements time out after a quarter of the lease, and a process
-//   that starts then polls instead of listening. A heartbeat every 5 s keeps load balancers from
-//   dropping a connection.
-// - PgBouncer 1.18 can mix up the responses if a client pipelines transactions, which Tenure does
-//   only without a pooler.
-// - Tenure changes no setting of a pooled session, and only defines an empty one of its own,
-//   `tenure.SCHEMA_TABLE`. It almost always detects a transaction pooler before it sends `LISTEN`.
-//   Otherwise that start takes 5 s, and its `UNLISTEN` may reach another session. The `LISTEN` then
-//   stays until the pooler closes the connection, and PgBouncer logs a warning for each
-//   notification. A session pool ends the `LISTEN` with its `server_reset_query`. With `listen=no`
-//   Tenure never sends one, and neither do commands that read once, such as `tenure check`.
+//! Tests for a transaction pooler before it sends `LISTEN`. A pooler's sessions belong to the
+//! application, so Tenure must leave no subscription in them.
 
 use std::sync::atomic::Ordering;
 
@@ -26,7 +12,8 @@ use crate::{
     error::QueryError,
 };
 
-/// The pooler decides which session gets each `UNLISTEN`.
+/// Behind a pooler, an `UNLISTEN` may reach another session than the `LISTEN` did. If all attempts do,
+/// the subscription stays until the pooler closes that session.
 const UNLISTEN_ATTEMPTS: usize = 4;
 
 /// Subscribes a new connection to notifications, unless it is behind a transaction pooler. Every
@@ -46,20 +33,22 @@ pub(crate) async fn listen(dialer: &Dialer, listener: &PgConnection) -> Result<(
 }
 
 /// Sends a `NOTIFY` on a temporary connection, which a transaction pooler cannot deliver to the idle
-/// listener. Most poolers show before that, by mixing sessions, and so never see a `LISTEN`.
+/// listener. That takes a whole timeout to find out. But most poolers give themselves away earlier, by
+/// running our statements in different server processes, and so never see a `LISTEN`.
 async fn probe(
     dialer: &Dialer,
     listener: &PgConnection,
     previous: Option<NotifySupport>,
 ) -> Result<NotifySupport, QueryError> {
     // A renewal may be waiting for a reconnection.
-    let dial_timeout = previous.map_or(dialer.timeout, |_| dialer.attempt_delay);
+    let dial_timeout = previous.map_or(dialer.timeout, |_| dialer.timeouts.attempt_delay);
     let sender = timeout(dial_timeout, dialer.dial()).await.ok().and_then(Result::ok);
     let pid = |connection: &PgConnection| connection.process.pid.load(Ordering::Relaxed);
     if sender.as_ref().map(pid) == Some(pid(listener)) {
         return Ok(NotifySupport::NotDelivered);
     }
-    // Taking turns exposes a pool that reuses its latest session, and repeating one that rotates.
+    // A pool that rotates its sessions shows when one connection asks twice. A pool that reuses its
+    // latest session shows when the two connections take turns.
     let other = sender.as_ref().unwrap_or(listener);
     for connection in [listener, listener, other, listener, other, listener] {
         let rows = connection.query("SELECT pg_backend_pid()", &[], dialer.timeout).await?;

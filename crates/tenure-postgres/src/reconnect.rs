@@ -1,11 +1,5 @@
 //! A client that reconnects on demand.
 
-// Edge cases:
-// - If the first host is silent, a new process tries the next after 0.6 s. Readers also leave a
-//   server that turns read-only, and report the leader as unknown once they have had no primary for
-//   a lease.
-// - If PgBouncer's connections to the server are dead, an agent tries one of them every 5 s.
-
 use std::{
     sync::{
         Arc, Weak,
@@ -14,7 +8,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tenure_core::backend::{ConnectError, StoreError};
+use tenure_core::{
+    Backoff,
+    backend::{ConnectError, StoreError},
+};
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio_postgres::Row;
 
@@ -37,14 +34,14 @@ const MAX_PIPELINED: u32 = 8;
 /// How a statement waits for its turn on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
-    /// Renewals and heartbeats. They go first, and are not part of the [backlog](ReconnectingClient::backlog):
+    /// Renewals and heartbeats, which go first. They do not count as [backlog](ReconnectingClient::backlog):
     /// if they are slow, so is the server, and more connections would not help.
     Renewal,
-    /// The claim of a slot, which is left in doubt if it times out. It goes first too, so its caller must
-    /// send one at a time.
+    /// The claim of a slot. If it timed out in a queue, nobody would know whether the slot is taken, so
+    /// it goes first too. Its caller must send one at a time, so that claims cannot delay a renewal.
     Claim,
-    /// A statement on the slots table that may overlap with others. It waits only briefly for a lock on
-    /// that table, so that a full pipeline holds a renewal up for no longer than one other statement can.
+    /// A pipelined statement on the slots table. If that table is locked, a renewal waits for all of them
+    /// to time out, so each gets only its share of one statement's timeout.
     Record,
     /// All others.
     Ordinary,
@@ -55,7 +52,6 @@ pub(crate) enum Lane {
 pub(crate) struct ReconnectingClient {
     dialer: Arc<Dialer>,
     should_listen: bool,
-    idle_timeout: Duration,
     state: Arc<Mutex<State>>,
     /// The connection of `state`, for those who must not wait for its lock.
     latest: Arc<parking_lot::Mutex<Weak<PgConnection>>>,
@@ -81,28 +77,27 @@ impl Drop for CloseOnCancel<'_> {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct State {
     connection: Option<Arc<PgConnection>>,
+    backoff: Backoff,
     failure: Option<ConnectFailure>,
 }
 
 /// The last failed connection attempt, and when the next one is allowed.
 #[derive(Debug)]
 struct ConnectFailure {
-    backoff: Duration,
     retry_at: Instant,
     error: ConnectError,
 }
 
 impl ReconnectingClient {
-    /// A connection that does not respond for `idle_timeout` is closed.
-    pub(crate) fn new(dialer: &Arc<Dialer>, should_listen: bool, idle_timeout: Duration) -> Self {
+    pub(crate) fn new(dialer: &Arc<Dialer>, should_listen: bool) -> Self {
+        let backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         Self {
             dialer: Arc::clone(dialer),
             should_listen,
-            idle_timeout,
-            state: Arc::default(),
+            state: Arc::new(Mutex::new(State { connection: None, backoff, failure: None })),
             latest: Arc::default(),
             statement_lock: Mutex::default(),
             places: Semaphore::new(MAX_PIPELINED as usize),
@@ -164,27 +159,23 @@ impl ReconnectingClient {
             return Ok(Arc::clone(connection));
         }
         state.connection = None;
-        let backoff = match &state.failure {
-            Some(failure) if failure.retry_at > Instant::now() => {
-                return Err(failure.error.clone());
-            }
-            Some(failure) => (failure.backoff * 2).min(MAX_BACKOFF),
-            None => MIN_BACKOFF,
-        };
-        // An attempt that times out has waited long enough.
-        let retry_at = Instant::now() + backoff;
+        if let Some(failure) = state.failure.as_ref().filter(|it| it.retry_at > Instant::now()) {
+            return Err(failure.error.clone());
+        }
+        // The delay counts from the start of the attempt: one that times out has waited long enough.
+        let retry_at = Instant::now() + state.backoff.next_delay();
         let (dialer, should_listen) = (Arc::clone(&self.dialer), self.should_listen);
         let latest = Arc::clone(&self.latest);
         let task = self.dialer.runtime.spawn(async move {
             match connect(&dialer, open, should_listen).await {
                 Ok(connection) => {
                     *latest.lock() = Arc::downgrade(&connection);
-                    *state = State { connection: Some(Arc::clone(&connection)), failure: None };
+                    (state.connection, state.failure) = (Some(Arc::clone(&connection)), None);
+                    state.backoff.reset();
                     Ok(connection)
                 }
                 Err(error) => {
-                    state.failure =
-                        Some(ConnectFailure { backoff, retry_at, error: error.clone() });
+                    state.failure = Some(ConnectFailure { retry_at, error: error.clone() });
                     Err(error)
                 }
             }
@@ -205,15 +196,7 @@ impl ReconnectingClient {
         self.query_in(Lane::Ordinary, statement, params).await
     }
 
-    /// Like [`Self::query`], in [`Lane::Renewal`].
-    pub(crate) async fn query_untracked(
-        &self,
-        statement: &str,
-        params: &[SqlParam<'_>],
-    ) -> Result<Vec<Row>, QueryError> {
-        self.query_in(Lane::Renewal, statement, params).await
-    }
-
+    /// Like [`Self::query`], in any lane.
     pub(crate) async fn query_in(
         &self,
         lane: Lane,
@@ -224,7 +207,7 @@ impl ReconnectingClient {
         loop {
             match self.query_once(lane, statement, params).await {
                 Err(QueryError { error: StoreError::Unavailable { .. }, .. })
-                    if started_at.elapsed() < self.idle_timeout =>
+                    if started_at.elapsed() < self.dialer.timeouts.idle =>
                 {
                     tokio::time::sleep(MIN_BACKOFF).await;
                 }
@@ -242,6 +225,7 @@ impl ReconnectingClient {
         self.places.acquire_many(if self.is_direct() { 1 } else { MAX_PIPELINED }).await.ok()
     }
 
+    /// Runs one statement, without retries.
     pub(crate) async fn query_once(
         &self,
         lane: Lane,
@@ -253,19 +237,19 @@ impl ReconnectingClient {
         let needs_place = matches!(lane, Lane::Record | Lane::Ordinary) && self.dialer.is_shared;
         let _place = if needs_place { self.wait_for_place().await } else { None };
         let guard = self.statement_lock.lock().await;
-        let statement_timeout = self.dialer.statement_timeout;
-        let table_lock = (lane == Lane::Record).then(|| statement_timeout / MAX_PIPELINED);
-        let limit = ServerTimeouts { statement: statement_timeout, table_lock };
+        let timeouts = self.dialer.timeouts;
+        let table_lock = (lane == Lane::Record).then(|| timeouts.statement / MAX_PIPELINED);
+        let limit = ServerTimeouts { statement: timeouts.statement, table_lock };
         let comment = if self.dialer.read_only { "" } else { &self.dialer.sql.writer_comment };
         let result = match self.connection().await {
             Ok(connection) if connection.is_direct.load(Ordering::Relaxed) => {
                 drop(guard);
-                connection.transact(limit, comment, statement, params, self.idle_timeout).await
+                connection.transact(limit, comment, statement, params, timeouts.idle).await
             }
             Ok(connection) => {
                 let mut on_cancel = CloseOnCancel(Some(&connection));
                 let result =
-                    connection.transact(limit, comment, statement, params, self.idle_timeout).await;
+                    connection.transact(limit, comment, statement, params, timeouts.idle).await;
                 on_cancel.0 = None;
                 result
             }

@@ -1,28 +1,6 @@
 //! Finds, creates and validates the tables: the lease table, the slots table, and the one-row
 //! lineage table, which records the server's identity and timeline in order to detect a failover.
 
-// Edge cases:
-// - A new process, and the SQL that Tenure prints, tell dropped tables from their first use by the
-//   last statements of the other connections, and by the probe's setting. They can miss a former
-//   leader that is disconnected, is of 0.1.8 or earlier, has another role, or has used only other
-//   sessions of a busy pool. The new process then leads at once, and overlaps with that leader
-//   until the leader's next renewal, or the end of its lease. Emptying only `tenure_lease` has the
-//   same effect, and so does SQL that was saved from 0.1.8 or earlier.
-// - The same check keeps a new process from creating tables in `public` after they have moved to
-//   `tenure`. If no other process with the old URL is connected, it creates them and warns. The
-//   manual's marker type prevents that.
-// - After a reset, a new process assumes that no lease was longer than its own or 15 s.
-// - A restore with psql is recognised only between its `CREATE TABLE` and its primary keys. Before
-//   that it looks like a dropped schema, which a new process repairs at once, and a running one
-//   after 5 to 10 s. A schema that still waits for a data-only restore, or for its subscription,
-//   looks like emptied tables. The row that Tenure then adds to `tenure_lease_line` collides with
-//   the one that arrives.
-// - A running process notices a new subscription within 5 s. A role that may not read
-//   `pg_subscription` never does.
-// - While `pg_restore` is connected, the tables are left to it. If they may have moved between
-//   `public` and `tenure`, a running process waits and logs which URL to use, because new tables
-//   would elect a second leader.
-
 mod columns;
 mod warnings;
 
@@ -175,6 +153,9 @@ impl<'a> Tables<'a> {
 
     /// Fails if the missing tables may have moved: new ones would elect a second leader. Tables that
     /// were in `public` from the start are only left over.
+    ///
+    /// A new process gets here only while another one with the old URL is connected. Otherwise it
+    /// creates the tables and warns, unless the marker of `docs/move-out-of-public.md` stops it.
     fn check_not_moved(&self) -> Result<(), ConnectError> {
         let Self { dialer, .. } = self;
         let is_leftover = |other| other == "public" && dialer.had_other_schema.get() == Some(&true);
@@ -200,7 +181,8 @@ impl<'a> Tables<'a> {
     }
 
     /// Records that leases may have been lost. No server has the empty lineage, so the next
-    /// candidate of any release starts a grace period.
+    /// candidate of any release starts a grace period. A new process cannot know the former leases,
+    /// and assumes that none was longer than its own or 15 s.
     fn reset_script(&self, former_ttl: Option<Duration>) -> String {
         let longest_ms = former_ttl.unwrap_or_default().max(MAX_SHARED_GRACE).as_millis();
         let has_lost_only_leases = self.flag("has_lineage") && !self.flag("has_leases");
@@ -212,8 +194,15 @@ impl<'a> Tables<'a> {
         )
     }
 
-    /// Returns whether a process that has used the tables is still connected. Fails during a
-    /// restore, which would collide with anything that is created now.
+    /// Returns whether a process that has used the tables is still connected, which tells dropped
+    /// tables from their first use. It goes by the last statements of the other connections, and by
+    /// the setting that they define. So it misses a leader that is disconnected, has another role, is
+    /// of 0.1.8 or earlier, or has used only other sessions of a busy pool.
+    ///
+    /// Fails during a restore, which would collide with anything that is created now. A restore with
+    /// psql shows only from its `CREATE TABLE` until its primary keys. Before that, it looks like a
+    /// dropped schema. Tables that wait for a data-only restore, or for their subscription, look
+    /// emptied, and the row that Tenure then adds to the lineage table collides with the one to come.
     async fn check_activity(&self) -> Result<bool, ConnectError> {
         let Self { dialer, connection, .. } = self;
         let rows = connection.query(&dialer.sql.activity, &[], dialer.timeout).await;

@@ -3,20 +3,20 @@
 mod connections;
 mod controls;
 mod grants;
+mod lineage;
 mod records;
-pub(crate) mod renewal_queue;
+mod renewal_queue;
 mod renewals;
 mod slots;
+mod standbys;
 mod upkeep;
 
 use std::{
     any::Any,
-    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    time::Instant,
 };
 
 use core::{
@@ -36,6 +36,9 @@ use tenure_core::{
 };
 use tokio_postgres::{Row, types::Type};
 
+pub(crate) use self::{
+    lineage::Lineage, renewals::Renewer, slots::SlotsTable, standbys::StandbyCheck,
+};
 use crate::{
     clock_jump::ClockJumpDetector,
     connection::{Dialer, SqlParam},
@@ -53,13 +56,15 @@ pub(crate) struct Postgres {
     state: Arc<StoreState>,
     /// Its pending change notifications.
     hints: Arc<Mutex<Hints>>,
-    /// While these counts are equal, every request was granted and released, so no row is left.
+    /// Requests to acquire, and successful releases. While they are equal, the session has no row left,
+    /// and closing it needs no statement.
     acquisitions: AtomicU64,
     releases: AtomicU64,
     /// Counts as load in the pool.
     _pool_entry: Option<Arc<dyn Any + Send + Sync>>,
 }
 
+/// A main connection, and what is known about its server. Electors in a pool share one.
 #[derive(Debug)]
 pub(crate) struct StoreState {
     pub(crate) sql: Arc<Statements>,
@@ -68,50 +73,23 @@ pub(crate) struct StoreState {
     pub(crate) client: ReconnectingClient,
     /// Connected only while renewals or releases are held up on the main connection. A pool has one for all.
     pub(crate) spare_client: Arc<ReconnectingClient>,
-    /// Set at the first acquisition. Until then there is no renewal to hold up.
-    pub(crate) is_candidate: AtomicBool,
-    /// Only if requests may take longer than with a job's default lease.
-    pub(crate) renewal_queue: Option<renewal_queue::RenewalQueue>,
-    /// Since when locked rows have kept the renewals of these sessions from succeeding.
-    pub(crate) blocked_since: Mutex<BTreeMap<SessionId, Instant>>,
-    pub(crate) slots_lock: tokio::sync::Mutex<()>,
-    /// Statements that claim no slot queue here before `slots_lock`, so a claim waits for only one of them.
-    pub(crate) records_lock: tokio::sync::Mutex<()>,
-    /// The last statement on the slots table has failed, for example because that is locked.
-    pub(crate) slots_are_failing: AtomicBool,
     pub(crate) capabilities: Capabilities,
+    pub(crate) setup_warnings: Vec<(String, String)>,
     /// The value for the server's `lock_timeout` setting.
     pub(crate) lock_timeout: String,
-    /// The `GRANT` to advise when a read or a write of the slots table is denied.
-    pub(crate) read_grant: String,
-    pub(crate) write_grant: String,
-    /// A read-only client does not create the tables; it waits for the first candidate to do so.
-    pub(crate) has_tables: AtomicBool,
-    pub(crate) has_slots: AtomicBool,
-    pub(crate) surveys_in_pages: AtomicBool,
-    /// See [`crate::schema::Tables::predate_slots`].
-    pub(crate) predates_slots: bool,
-    pub(crate) setup_warnings: Vec<(String, String)>,
-    /// The longest lease of any candidate, for the grace period after a reset.
-    pub(crate) longest_ttl: Mutex<Duration>,
-    /// Whether these conditions held at the last check, so that each is logged once.
-    pub(crate) lacks_standby: AtomicBool,
-    pub(crate) elections_in_grace_period: Mutex<BTreeSet<ElectionName>>,
     /// The lease that this process asks for. `None` if it must not write by itself.
     pub(crate) writer_ttl: Option<Ttl>,
-    /// The server's lineage when this process last recorded it, and its time then in microseconds.
-    pub(crate) recorded_lineage: Mutex<Option<(String, i64)>>,
-    /// The first and the last test commit that succeeded while too few standbys were listed.
-    pub(crate) test_commits: Mutex<Option<(Moment, Moment)>>,
-    pub(crate) clock_jumps: Mutex<ClockJumpDetector>,
-    pub(crate) notify_queue: Mutex<NotifyQueue>,
-}
 
-/// Grants that have not been announced to observers yet.
-#[derive(Debug, Default)]
-pub(crate) struct NotifyQueue {
-    pending: BTreeSet<ElectionName>,
-    is_draining: bool,
+    /// A read-only client does not create the tables; it waits for the first candidate to do so.
+    pub(crate) has_tables: AtomicBool,
+    /// The lease table has proved too large for one scan.
+    pub(crate) surveys_in_pages: AtomicBool,
+    pub(crate) slots: SlotsTable,
+    pub(crate) renewer: Renewer,
+    pub(crate) lineage: Lineage,
+    pub(crate) standbys: StandbyCheck,
+    pub(crate) clock_jumps: Mutex<ClockJumpDetector>,
+    pub(crate) notify_queue: Mutex<grants::NotifyQueue>,
 }
 
 fn millis(duration: impl Into<Duration>) -> i64 {
@@ -170,25 +148,6 @@ fn to_unsigned(number: i64) -> u64 {
 }
 
 impl StoreState {
-    /// Records a lease length, and starts the grace period if there has been a failover.
-    async fn record_lineage(&self, ttl: Ttl) -> Result<(), StoreError> {
-        let (last_lineage, last_micros) = self.recorded_lineage.lock().clone().unzip();
-        let params: &[SqlParam<'_>] = &[
-            (&self.lock_timeout, Type::TEXT),
-            (&millis(ttl), Type::INT8),
-            (&last_lineage, Type::TEXT),
-            (&last_micros, Type::INT8),
-        ];
-        for row in self.client.query(&self.sql.open_session, params).await? {
-            self.on_lineage_recorded(&row);
-        }
-        Ok(())
-    }
-
-    fn on_lineage_recorded(&self, row: &Row) {
-        *self.recorded_lineage.lock() = Some((row.get("lineage"), row.get("now_micros")));
-    }
-
     /// Whether the lease table exists, without which there can be no leader. If only the lineage
     /// table (which records failovers) is missing, the state is unknown and reads fail.
     async fn has_tables(&self) -> Result<bool, StoreError> {
@@ -201,7 +160,7 @@ impl StoreState {
         Ok(self.has_tables.load(Ordering::Relaxed))
     }
 
-    /// The states have the positions of the `waiter`, if there is one.
+    /// With a `waiter`, each state also has that process's position in the lock's queue.
     async fn read_elections(
         &self,
         waiter: Option<Incarnation>,
@@ -250,9 +209,7 @@ impl StoreState {
     /// Feeds the server's time to the clock jump detector.
     fn check_clock(&self, row: &Row, sent_at: Moment) {
         let max_ttl = Duration::from_millis(to_unsigned(row.get("longest_ms")));
-        if !max_ttl.is_zero() {
-            *self.longest_ttl.lock() = max_ttl;
-        }
+        self.lineage.set_longest_ttl(max_ttl);
         let server_micros = row.get("now_micros");
         let jump =
             self.clock_jumps.lock().observe(server_micros, sent_at, tenure_clock::now(), max_ttl);
@@ -295,33 +252,6 @@ impl StoreState {
             )
             .await;
         Ok(released?.first().is_some_and(|row| row.get("released")))
-    }
-
-    /// Notifies observers of a grant in the background, batching concurrent grants.
-    fn notify_grant(self: &Arc<Self>, election: ElectionName) {
-        let mut notify_queue = self.notify_queue.lock();
-        notify_queue.pending.insert(election);
-        if core::mem::replace(&mut notify_queue.is_draining, true) {
-            return;
-        }
-        let store = Arc::clone(self);
-        self.dialer.runtime.spawn(async move {
-            while let Some(batch) = store.next_batch() {
-                let names: Vec<_> = batch.iter().map(ElectionName::as_str).collect();
-                let channel = &store.sql.channel;
-                let params = [(channel as _, Type::TEXT), (&names as _, Type::TEXT_ARRAY)];
-                if let Err(error) = store.client.query(&store.sql.notify, &params).await {
-                    tracing::debug!(error = %error.error, "NOTIFY failed; observers fall back to polling");
-                }
-            }
-        });
-    }
-
-    fn next_batch(&self) -> Option<BTreeSet<ElectionName>> {
-        let mut notify_queue = self.notify_queue.lock();
-        let batch = core::mem::take(&mut notify_queue.pending);
-        notify_queue.is_draining = !batch.is_empty();
-        notify_queue.is_draining.then_some(batch)
     }
 }
 
@@ -465,7 +395,7 @@ impl Backend for Postgres {
 
     fn accepts_writes(&self) -> StoreFuture<'_, bool> {
         Box::pin(async move {
-            self.state.client.query_untracked(&self.state.sql.heartbeat, &[]).await?;
+            self.state.client.query_in(Lane::Renewal, &self.state.sql.heartbeat, &[]).await?;
             self.state.check_standbys().await.map(|()| true)
         })
     }

@@ -1,26 +1,26 @@
 //! Acquires an election, and decides whether the response confirms a grant.
 
-// `status`, `check` and `doctor` compute an election's grace period from its previous lease. A
-// candidate with a longer one waits longer, and logs for how long. Processes of 0.1.8 and earlier
-// wait for the longest lease that the store has ever seen.
-
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tenure_core::{
-    ElectionName, Leader, SessionId, Span, WallTime,
+    ElectionName, Leader, SessionId, WallTime,
     backend::{AcquireRequest, ElectionState, HeldLease, StoreError},
 };
 use tokio_postgres::{Row, types::Type};
 
-use super::{StoreState, millis, parse_election_state, process_id, to_unsigned};
+use super::{
+    StoreState, lineage::GRACE_PERIOD, millis, parse_election_state, process_id, to_unsigned,
+};
 
-const GRACE_PERIOD: &str = "PostgreSQL was promoted, restored or reset, and may have lost a lease \
-     whose holder still works";
 /// A statement does not see the grace period that it starts. The next one learns its length.
 const GRACE_POLL_DELAY: Duration = Duration::from_millis(100);
+
+/// Grants that have not been announced to observers yet.
+#[derive(Debug, Default)]
+pub(crate) struct NotifyQueue {
+    pending: BTreeSet<ElectionName>,
+    is_draining: bool,
+}
 
 impl StoreState {
     /// `statement` is one of the forms of `acquire.sql`.
@@ -29,9 +29,9 @@ impl StoreState {
         statement: &str,
         acquire: AcquireRequest,
     ) -> Result<ElectionState, StoreError> {
-        self.is_candidate.store(true, Ordering::Relaxed);
+        self.slots.on_acquire();
         let sent_at = tenure_clock::now();
-        let (last_lineage, last_micros) = self.recorded_lineage.lock().clone().unzip();
+        let (last_lineage, last_micros) = self.lineage.recorded();
         let rows = self
             .client
             .query(
@@ -52,12 +52,12 @@ impl StoreState {
         let row = rows.first().ok_or_else(|| self.missing_lineage_error())?;
         let mut state = parse_election_state(row, None)?;
         self.check_clock(row, sent_at);
-        self.on_lineage_recorded(row);
+        self.lineage.on_recorded(row);
         match &state.holder {
             None if row.get("is_grace_outdated") => state.again = Some(GRACE_POLL_DELAY),
             holder => {
                 let is_waiting = holder.is_none() && row.get("in_grace_period");
-                self.log_grace_period(&acquire.election, state.again.filter(|_| is_waiting));
+                self.lineage.log_wait(&acquire.election, state.again.filter(|_| is_waiting));
             }
         }
         if state.is_held_for(&acquire) {
@@ -104,18 +104,6 @@ impl StoreState {
         self.clock_jumps.lock().uncertain_for(micros, tenure_clock::now()).is_some()
     }
 
-    /// Warns once when an election begins to wait for its grace period.
-    fn log_grace_period(&self, election: &ElectionName, wait: Option<Duration>) {
-        let mut waiting = self.elections_in_grace_period.lock();
-        match wait.map(Span) {
-            None => _ = waiting.remove(election),
-            Some(remaining) if waiting.insert(election.clone()) => {
-                tracing::warn!(%election, %remaining, why = GRACE_PERIOD, "waiting for the grace period to end");
-            }
-            Some(_) => {}
-        }
-    }
-
     /// The adapter withdraws a place itself, but an acquire request whose response was lost may have won.
     /// Release that grant by token, so that a delayed request cannot end a later tenure of the same
     /// session.
@@ -124,7 +112,7 @@ impl StoreState {
         session: SessionId,
         election: ElectionName,
     ) -> Result<(), StoreError> {
-        self.elections_in_grace_period.lock().remove(&election);
+        self.lineage.log_wait(&election, None);
         let state = self.read_elections(None, vec![election.clone()]).await?.pop();
         let own_grant =
             state.and_then(|state| state.holder).filter(|(holder, _)| *holder == session);
@@ -136,5 +124,32 @@ impl StoreState {
             return Ok(());
         }
         self.release(HeldLease { session, election, token, ttl }, None).await.map(drop)
+    }
+
+    /// Notifies observers of a grant in the background, batching concurrent grants.
+    fn notify_grant(self: &Arc<Self>, election: ElectionName) {
+        let mut notify_queue = self.notify_queue.lock();
+        notify_queue.pending.insert(election);
+        if core::mem::replace(&mut notify_queue.is_draining, true) {
+            return;
+        }
+        let store = Arc::clone(self);
+        self.dialer.runtime.spawn(async move {
+            while let Some(batch) = store.next_batch() {
+                let names: Vec<_> = batch.iter().map(ElectionName::as_str).collect();
+                let channel = &store.sql.channel;
+                let params = [(channel as _, Type::TEXT), (&names as _, Type::TEXT_ARRAY)];
+                if let Err(error) = store.client.query(&store.sql.notify, &params).await {
+                    tracing::debug!(error = %error.error, "NOTIFY failed; observers fall back to polling");
+                }
+            }
+        });
+    }
+
+    fn next_batch(&self) -> Option<BTreeSet<ElectionName>> {
+        let mut notify_queue = self.notify_queue.lock();
+        let batch = core::mem::take(&mut notify_queue.pending);
+        notify_queue.is_draining = !batch.is_empty();
+        notify_queue.is_draining.then_some(batch)
     }
 }

@@ -42,7 +42,7 @@ impl StoreState {
                 (&suffix as _, Type::TEXT),
             ];
             let rows = self.query_slots(Lane::Ordinary, &query, &params).await;
-            let rows = match rows.map_err(|error| self.slots_error(error, &self.read_grant)) {
+            let rows = match rows.map_err(|error| self.slots_read_error(error)) {
                 // To a user who may read only the leases, any election may have a record.
                 Err(error @ StoreError::Refused { .. }) => {
                     let names = self.list(prefix, None).await?.into_iter();
@@ -81,7 +81,7 @@ impl StoreState {
             &self.sql.remove_run_record
         };
         let rows = self.query_slots(Lane::Ordinary, statement, &params).await;
-        Ok(!rows.map_err(|error| self.slots_error(error, &self.write_grant))?.is_empty())
+        Ok(!rows.map_err(|error| self.slots_write_error(error))?.is_empty())
     }
 }
 

@@ -1,24 +1,20 @@
 //! Sends one renewal at a time, and of those that wait only the latest.
 //!
-//! Under a long timeout, a slow pool serves renewals less often than they are requested. In a plain
-//! queue, each would be about to time out when its turn came.
+//! With a long `--timeout`, a slow pooler may answer renewals less often than we send them. In a plain
+//! queue, each would wait longer than the one before, until all of them timed out.
 
 use std::{
     pin::pin,
     sync::atomic::{AtomicU64, Ordering},
-    time::Duration,
 };
 
 use tenure_core::backend::StoreError;
 use tokio::{sync::Mutex, time::timeout};
 
-use crate::{error::QueryError, reconnect::ReconnectingClient};
-
-/// After this long, a connection is more probably dead than slow.
-pub(crate) const SLOW_RESPONSE: Duration = Duration::from_millis(7500);
+use crate::{error::QueryError, reconnect::ReconnectingClient, timeouts::SLOW_RESPONSE};
 
 #[derive(Debug, Default)]
-pub(crate) struct RenewalQueue {
+pub(super) struct RenewalQueue {
     /// Whether the last renewal was slow. Locked while one is in flight.
     was_slow: Mutex<bool>,
     arrivals: AtomicU64,

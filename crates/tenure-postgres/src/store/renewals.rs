@@ -1,23 +1,54 @@
 //! Renews the leases of a session in one statement, and reads the requests for their leaders.
+//!
+//! A renewal can be held up in three ways, and each has its own remedy:
+//!
+//! | cause | remedy |
+//! |---|---|
+//! | a slow statement ahead of it on the connection | send it on the spare connection too (`hedge`) |
+//! | a locked row, which would cost an agent all its leases | renew the others (`renew_unlocked`) |
+//! | earlier renewals that wait in a slow pooler | send only the latest (`RenewalQueue`) |
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
 use tenure_core::{
     SessionId,
     backend::{HeldLease, LeaderRequest, StoreError},
 };
 use tokio_postgres::{Row, types::Type};
 
-use super::{StoreState, millis, process_id, token_to_sql};
-use crate::{connection::SqlParam, error::QueryError, reconnect::ReconnectingClient};
+use super::{StoreState, millis, process_id, renewal_queue::RenewalQueue, token_to_sql};
+use crate::{
+    connection::SqlParam,
+    error::QueryError,
+    reconnect::{Lane, ReconnectingClient},
+    timeouts::{SLOW_RESPONSE, Timeouts},
+};
 
-/// A row that is locked in so many attempts is not just being written by another statement of ours.
+/// Our own statements lock a row only for a moment. If it is locked in this many attempts, another
+/// transaction holds it.
 const LOCKED_ATTEMPTS: usize = 3;
 
+#[derive(Debug)]
+pub(crate) struct Renewer {
+    /// Needed only if the timeout lets a response take longer than [`SLOW_RESPONSE`].
+    queue: Option<RenewalQueue>,
+    /// Since when locked rows have kept the renewals of these sessions from succeeding.
+    blocked_since: Mutex<BTreeMap<SessionId, Instant>>,
+}
+
+impl Renewer {
+    pub(crate) fn new(timeouts: Timeouts) -> Self {
+        let queue = (timeouts.idle > SLOW_RESPONSE).then(RenewalQueue::default);
+        Self { queue, blocked_since: Mutex::default() }
+    }
+}
+
 impl StoreState {
+    /// Returns the request for each lease's leader, or `None` if that lease has lapsed.
     pub(super) async fn renew(
         &self,
         session: SessionId,
@@ -26,26 +57,20 @@ impl StoreState {
         let ttl = holds.first().map(|hold| hold.ttl.for_intervals(true));
         let delay = ttl.map_or(Duration::ZERO, |ttl| ttl.renew_interval() / 4);
         let has_backlog = self.client.backlog();
-        // On a shared connection, another elector's renewal may be the slow statement. Under a long
+        // Without a backlog, the server itself is slow, and a second connection would not help. But on
+        // a shared connection, another elector's renewal may be the slow statement. And with a long
         // timeout, the work may have to stop before a dead connection is replaced.
-        let always_hedges = self.dialer.is_shared || self.renewal_queue.is_some();
+        let always_hedges = self.dialer.is_shared || self.renewer.queue.is_some();
         let should_hedge = || !holds.is_empty() && (always_hedges || has_backlog());
-        let renewal = self.hedge(delay, should_hedge, |client| async move {
-            match holds.len() {
-                0 | 1 => self.send_renewal(client, &self.sql.renew_one, session, holds).await,
-                _ if self.dialer.is_shared => {
-                    self.renew_unlocked(client, session, holds.to_vec(), delay).await
-                }
-                _ => self.send_renewal(client, &self.sql.renew_many, session, holds).await,
-            }
-        });
-        let rows = match &self.renewal_queue {
+        let renewal =
+            self.hedge(delay, should_hedge, |client| self.renew_on(client, session, holds, delay));
+        let rows = match &self.renewer.queue {
             Some(queue) => queue.run(&self.client, renewal).await?,
             None => renewal.await?,
         };
         // The renewal of one new grant says nothing about the session's other rows.
         if holds.len() != 1 {
-            self.blocked_since.lock().remove(&session);
+            self.renewer.blocked_since.lock().remove(&session);
         }
         let renewed: BTreeMap<&str, Option<&str>> =
             rows.iter().map(|row| (row.get("election"), row.get("request"))).collect();
@@ -53,7 +78,24 @@ impl StoreState {
         Ok(holds.iter().map(|hold| request(hold.election.as_str())).collect())
     }
 
-    /// Returns the renewed rows. A session has one deadline for all its leases, so this fails while any
+    /// Returns the renewed rows.
+    async fn renew_on(
+        &self,
+        client: &ReconnectingClient,
+        session: SessionId,
+        holds: &[HeldLease],
+        retry_delay: Duration,
+    ) -> Result<Vec<Row>, QueryError> {
+        match holds.len() {
+            0 | 1 => self.send_renewal(client, &self.sql.renew_one, session, holds).await,
+            _ if self.dialer.is_shared => {
+                self.renew_unlocked(client, session, holds.to_vec(), retry_delay).await
+            }
+            _ => self.send_renewal(client, &self.sql.renew_many, session, holds).await,
+        }
+    }
+
+    /// Skips locked rows. A session has one deadline for all its leases, so this fails while any
     /// row is locked. After a quarter of a lease, it gives up the locked ones to save the others.
     async fn renew_unlocked(
         &self,
@@ -76,7 +118,8 @@ impl StoreState {
             let locked: BTreeSet<&str> = rows.iter().map(|row| row.get("election")).collect();
             holds.retain(|hold| locked.contains(hold.election.as_str()));
         }
-        let blocked_for = self.blocked_since.lock().entry(session).or_insert(started_at).elapsed();
+        let blocked_for =
+            self.renewer.blocked_since.lock().entry(session).or_insert(started_at).elapsed();
         // If all rows are locked, an earlier renewal probably waits for its commit.
         if renewed.is_empty() || holds.iter().any(|hold| blocked_for < hold.ttl.get() / 4) {
             let why = String::from("another transaction holds a lock on a lease's row");
@@ -106,6 +149,6 @@ impl StoreState {
             (&tokens, Type::INT8_ARRAY),
             (&ttls, Type::INT8_ARRAY),
         ];
-        client.query_untracked(statement, params).await
+        client.query_in(Lane::Renewal, statement, params).await
     }
 }

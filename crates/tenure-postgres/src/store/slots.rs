@@ -1,22 +1,54 @@
 //! The slots table, which has the last slot of each job and all records.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tenure_core::{
     ElectionName, Token, Value,
     backend::{Slot, StoreError},
 };
+use tokio::sync::Mutex;
 use tokio_postgres::{Row, types::Type};
 
 use super::{StoreState, to_unsigned, token_to_sql};
-use crate::{connection::SqlParam, error::QueryError, reconnect::Lane, sql::on_one_line};
+use crate::{
+    connection::SqlParam, error::QueryError, reconnect::Lane, schema::grant_statement,
+    sql::on_one_line,
+};
+
+#[derive(Debug, Default)]
+pub(crate) struct SlotsTable {
+    exists: AtomicBool,
+    /// The database was set up by 0.1.0, which had no slots table.
+    predates_slots: bool,
+    /// The last statement on the table has failed, for example because that is locked.
+    is_failing: AtomicBool,
+    /// Set at the first acquisition. Until then there is no renewal that a statement could hold up.
+    is_candidate: AtomicBool,
+    /// Held by the one statement that is in flight, except in [`Lane::Record`].
+    turn: Mutex<()>,
+    /// Statements other than claims queue here before `turn`, so a claim waits for only one of them.
+    ordinary_turn: Mutex<()>,
+}
+
+impl SlotsTable {
+    pub(crate) fn new(has_tables: bool, predates_slots: bool) -> Self {
+        let exists = AtomicBool::new(has_tables && !predates_slots);
+        Self { exists, predates_slots, ..Self::default() }
+    }
+
+    pub(super) fn on_acquire(&self) {
+        self.is_candidate.store(true, Ordering::Relaxed);
+    }
+}
 
 impl StoreState {
-    /// Runs a statement on the slots table. If that is locked and the server is full, a renewal waits
-    /// for the timeout of each statement ahead of it. So a candidate sends one at a time, and claims first.
+    /// Runs a statement on the slots table. A caller in [`Lane::Claim`] already holds the turn.
     ///
-    /// At a distant server, that is too slow for the records of an agent's many jobs. While they succeed,
-    /// those go together in [`Lane::Record`]. A caller in [`Lane::Claim`] already holds `slots_lock`.
+    /// If the table is locked and the server has no spare connection, a renewal must wait until each
+    /// statement ahead of it has timed out. So a candidate sends one at a time, and claims go first.
+    ///
+    /// With a distant server, that is too slow for the records of an agent's many jobs. So a shared
+    /// connection pipelines those in [`Lane::Record`], until a statement fails.
     pub(super) async fn query_slots(
         &self,
         lane: Lane,
@@ -25,17 +57,17 @@ impl StoreState {
     ) -> Result<Vec<Row>, QueryError> {
         let may_overlap = self.dialer.is_shared
             && self.client.is_connected()
-            && !self.slots_are_failing.load(Ordering::Relaxed);
+            && !self.slots.is_failing.load(Ordering::Relaxed);
         let lane = if lane == Lane::Ordinary && may_overlap { Lane::Record } else { lane };
-        let _guards = if lane == Lane::Ordinary && self.is_candidate.load(Ordering::Relaxed) {
-            Some((self.records_lock.lock().await, self.slots_lock.lock().await))
+        let _guards = if lane == Lane::Ordinary && self.slots.is_candidate.load(Ordering::Relaxed) {
+            Some((self.slots.ordinary_turn.lock().await, self.slots.turn.lock().await))
         } else {
             None
         };
         let result = self.client.query_in(lane, statement, params).await;
-        self.slots_are_failing.store(result.is_err(), Ordering::Relaxed);
+        self.slots.is_failing.store(result.is_err(), Ordering::Relaxed);
         if result.as_ref().is_err_and(QueryError::is_missing_table) {
-            self.has_slots.store(false, Ordering::Relaxed);
+            self.slots.exists.store(false, Ordering::Relaxed);
             return Err(self.dropped_slots_error().into());
         }
         result
@@ -47,9 +79,10 @@ impl StoreState {
         }
     }
 
-    /// In a statement pool, only the check itself keeps a statement from waiting for a locked table.
+    /// A statement pool allows no `statement_timeout`, so a statement could wait for a locked table for
+    /// ever. There the check always runs first, because it has a lock timeout of its own.
     fn may_skip_slots_check(&self) -> bool {
-        self.has_slots.load(Ordering::Relaxed)
+        self.slots.exists.load(Ordering::Relaxed)
             && !self.dialer.is_statement_pool.load(Ordering::Relaxed)
     }
 
@@ -57,9 +90,9 @@ impl StoreState {
         let params =
             [(&self.lock_timeout as _, Type::TEXT), (&self.sql.slots_table as _, Type::TEXT)];
         let rows = self.query_slots(lane, &self.sql.has_slots, &params).await;
-        let rows = rows.map_err(|error| self.slots_error(error, &self.read_grant))?;
+        let rows = rows.map_err(|error| self.slots_read_error(error))?;
         let exists = rows.iter().any(|row| row.get("there"));
-        self.has_slots.store(exists, Ordering::Relaxed);
+        self.slots.exists.store(exists, Ordering::Relaxed);
         Ok(exists)
     }
 
@@ -69,20 +102,20 @@ impl StoreState {
         if self.may_skip_slots_check() || self.has_slots_table(lane).await? {
             return Ok(());
         }
-        if !self.predates_slots {
+        if !self.slots.predates_slots {
             self.dialer.report_damage();
             return Err(self.dropped_slots_error());
         }
         for statement in [&self.sql.create_slots, &self.sql.revoke_slots] {
             let result = self.client.query(statement, &[]).await;
-            result.map_err(|error| self.slots_error(error, &self.write_grant))?;
+            result.map_err(|error| self.slots_write_error(error))?;
         }
         Ok(())
     }
 
     pub(super) async fn take_slot(&self, slot: Slot) -> Result<Slot, StoreError> {
         // In a statement pool, a claim is two statements, and must not queue for each.
-        let _guard = self.slots_lock.lock().await;
+        let _guard = self.slots.turn.lock().await;
         self.ensure_slots_table(Lane::Claim).await?;
         let rows = self
             .query_slots(
@@ -96,7 +129,7 @@ impl StoreState {
                 ],
             )
             .await
-            .map_err(|error| self.slots_error(error, &self.write_grant))?;
+            .map_err(|error| self.slots_write_error(error))?;
         let row = rows.first().ok_or_else(|| self.missing_lineage_error())?;
         self.parse_slot(slot.election, row)
     }
@@ -115,7 +148,7 @@ impl StoreState {
         }
         let rows =
             self.query_slots(Lane::Ordinary, &self.sql.read_slot, &[(&key, Type::TEXT)]).await;
-        let row = rows.map_err(|error| self.slots_error(error, &self.read_grant))?.pop();
+        let row = rows.map_err(|error| self.slots_read_error(error))?.pop();
         Ok(row.filter(|row| row.get("there")))
     }
 
@@ -127,11 +160,19 @@ impl StoreState {
         Ok(Slot { election, name, token: Token::new(to_unsigned(row.get("token"))) })
     }
 
+    pub(super) fn slots_read_error(&self, error: QueryError) -> StoreError {
+        self.slots_error(error, self.dialer.read_only)
+    }
+
+    pub(super) fn slots_write_error(&self, error: QueryError) -> StoreError {
+        self.slots_error(error, false)
+    }
+
     /// Makes a temporary error retryable, and adds a hint for users whose privileges were granted
     /// before the slots table existed.
-    pub(super) fn slots_error(&self, error: QueryError, grant: &str) -> StoreError {
+    fn slots_error(&self, error: QueryError, read_only: bool) -> StoreError {
         let Some(denial) = error.denial() else { return error.into_retryable() };
-        let mut statements = grant.to_owned();
+        let mut statements = grant_statement(&self.dialer, read_only, true);
         if !error.is_denied_on(&self.sql.slots_table) {
             statements = format!("{}; {statements}", on_one_line(&self.sql.create_slots));
         }

@@ -12,7 +12,7 @@ use super::{StoreState, millis};
 use crate::{
     connection::SqlParam,
     reconnect::{Lane, to_query_error},
-    schema::quoted,
+    schema::{grant_statement, quoted},
 };
 
 /// Longer than any name can have been unused, and short enough for an `interval`.
@@ -60,7 +60,7 @@ impl Upkeep for StoreState {
     fn ping(&self) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             if !self.client.has_just_responded() {
-                // A statement would retry for seconds.
+                // Connect first, which fails fast: a statement would retry for seconds.
                 self.client.connection().await.map_err(to_query_error)?;
                 self.sample_clock().await.map_err(to_query_error)?;
             }
@@ -141,7 +141,7 @@ impl Upkeep for StoreState {
                 let (table, user) = (&self.sql.leases_table, quoted(self.dialer.settings.user()));
                 let why = format!(
                     "{denial}; let the owner run: {}; GRANT DELETE ON {table} TO {user};",
-                    self.write_grant
+                    grant_statement(&self.dialer, false, true)
                 );
                 StoreError::Refused { why }
             })?;
