@@ -6,7 +6,7 @@ use core::time::Duration;
 use super::{
     super::{AcquireRequest, ElectionState, HeldLease, LeaderRequest, StoreError, StoreEvent},
     StoreAdapter, StoreOperation, StoreResponse,
-    entry::{ElectionEntry, PendingEnd},
+    entry::PendingEnd,
     operations::PendingOperation,
 };
 use crate::{
@@ -19,23 +19,23 @@ impl StoreAdapter {
     pub(super) fn campaign(&mut self, request: RequestId, acquire: AcquireRequest, now: Moment) {
         let election = acquire.election.clone();
         let entry = self.entry(&election);
-        if let Some(superseded) = entry.pending_campaign.replace(request) {
+        if let Some(superseded) = entry.candidacy.pending_campaign.replace(request) {
             // The newer campaign supersedes the older one.
             self.refuse(superseded, Refusal::NotCandidate { election: election.clone() });
         }
         let entry = self.entry(&election);
-        if let (Some(token), None) = (entry.held_token(), &entry.pending_end) {
-            entry.pending_campaign = None;
+        if let (Some(token), None) = (entry.held_token(), &entry.candidacy.pending_end) {
+            entry.candidacy.pending_campaign = None;
             self.emit(StoreEvent::Outcome(request, Outcome::Leading { token }));
             // A contender ignores a request while its campaign is pending.
             return self.emit_request(&election, now);
         }
-        if entry.pending_end.is_none() {
-            entry.acquire = Some(acquire);
+        if entry.candidacy.pending_end.is_none() {
+            entry.candidacy.acquire = Some(acquire);
         }
         // Respond now: a contender cannot withdraw while its campaign is pending.
-        if entry.deferred_until.is_some() && entry.pending_end.is_none() {
-            entry.pending_campaign = None;
+        if entry.candidacy.deferred_until.is_some() && entry.candidacy.pending_end.is_none() {
+            entry.candidacy.pending_campaign = None;
             self.emit(StoreEvent::Outcome(request, Outcome::Waiting { position: 1 }));
             self.update_announcement(&election, now);
         }
@@ -46,7 +46,10 @@ impl StoreAdapter {
     /// contender can then withdraw it, even if the store keeps refusing the acquisition.
     pub fn take_pending_campaign(&mut self, election: &ElectionName) -> Option<RequestId> {
         let entry = self.entries.get_mut(election)?;
-        entry.pending_campaign.take_if(|_| self.has_controls && entry.pending_end.is_none())
+        entry
+            .candidacy
+            .pending_campaign
+            .take_if(|_| self.policy.has_standbys && entry.candidacy.pending_end.is_none())
     }
 
     pub(super) fn withdraw(
@@ -67,11 +70,11 @@ impl StoreAdapter {
             let election = election.clone();
             return self.refuse(request, Refusal::Leads { election, token });
         }
-        if entry.acquire.is_none() {
+        if entry.candidacy.acquire.is_none() {
             self.refuse(request, Refusal::NotCandidate { election: election.clone() });
             return self.remove_if_idle(election);
         }
-        entry.pending_end = Some(PendingEnd::Withdraw { request });
+        entry.candidacy.pending_end = Some(PendingEnd::Withdraw { request });
         self.update_announcement(election, now);
         self.process_now(election, now);
     }
@@ -90,7 +93,7 @@ impl StoreAdapter {
             return;
         }
         let entry = self.entry(&election);
-        if entry.held_token() != Some(token) || entry.pending_end.is_some() {
+        if entry.held_token() != Some(token) || entry.candidacy.pending_end.is_some() {
             let current = entry.held_token();
             return self.refuse(request, Refusal::NotLeader { election, given: token, current });
         }
@@ -99,7 +102,7 @@ impl StoreAdapter {
             _ => successor,
         };
         let hold = HeldLease { session, election: election.clone(), token, ttl };
-        entry.pending_end = Some(PendingEnd::Release { request, hold, successor });
+        entry.candidacy.pending_end = Some(PendingEnd::Release { request, hold, successor });
         self.process_now(&election, now);
     }
 
@@ -111,24 +114,28 @@ impl StoreAdapter {
         let Some(
             PendingEnd::Release { request: superseded, .. }
             | PendingEnd::Withdraw { request: superseded },
-        ) = &mut entry.pending_end
+        ) = &mut entry.candidacy.pending_end
         else {
             return false;
         };
         let superseded = core::mem::replace(superseded, request);
         // Also cancel a campaign that was queued behind the handover.
-        let campaign = entry.pending_campaign.take();
+        let campaign = entry.candidacy.pending_campaign.take();
         for request in [Some(superseded), campaign].into_iter().flatten() {
             self.refuse(request, Refusal::NotCandidate { election: election.clone() });
         }
         true
     }
 
-    /// A grant keeps the renewals that were requested after its own request from being acknowledged.
-    /// It must be renewed before it counts if that leaves it less than half a lease, or shortens the
-    /// short lease of other tenures.
+    /// Whether a grant must be renewed before it counts.
+    ///
+    /// Renewals that were sent while the acquisition was in flight did not include it. Once the grant counts,
+    /// they cannot be acknowledged, and the session loses the time that they would have added. That is
+    /// too much if it is half a lease, or if other tenures depend on a short lease.
     pub(super) fn should_extend_grant(&self, operation_id: u64) -> bool {
-        let Some(session) = self.session.filter(|_| self.has_controls) else { return false };
+        let Some(session) = self.session.filter(|_| self.policy.confirms_grants) else {
+            return false;
+        };
         let held_back = self.renewals.count_pending_after(operation_id);
         let lost_time = session.ttl.for_intervals(true).renew_interval() * held_back;
         lost_time >= session.ttl.get() / 2
@@ -151,11 +158,11 @@ impl StoreAdapter {
         let election = &acquire.election;
         // A later renewal that did not include this tenure was already acknowledged.
         let must_extend = self.renewals.acknowledged_operation() > operation_id;
-        let (poll_interval, has_controls) = (self.poll_interval, self.has_controls);
+        let poll_interval = self.poll_interval;
         let entry = self.entry(election);
         debug_assert!(entry.is_in_flight, "an entry has one operation in flight at a time");
         entry.is_in_flight = false;
-        if entry.acquire.as_ref() != Some(acquire) {
+        if entry.candidacy.acquire.as_ref() != Some(acquire) {
             // The request was sent under a session that has ended.
             self.release_late_grant(acquire, &result, now);
             return self.process_now(election, now);
@@ -164,7 +171,7 @@ impl StoreAdapter {
         // view from expiring.
         entry.needs_read = matches!(result, Err(StoreError::Refused { .. }))
             && entry.followed_since.is_some()
-            && entry.reported_at().is_none_or(|reported_at| reported_at + poll_interval <= now);
+            && entry.reports.received_at().is_none_or(|at| at + poll_interval <= now);
         if matches!(result, Err(StoreError::Refused { .. })) {
             // Its place lapses, and a free lock no longer counts as busy.
             self.set_position(election, None, now);
@@ -174,7 +181,7 @@ impl StoreAdapter {
         };
         let Some(state) = states.pop() else { return self.retry_later(election, now) };
         let (token, holder_ttl) = (state.token_of(acquire.session), holder_ttl(&state));
-        if has_controls && token.is_some() && !state.is_held_for(acquire) {
+        if self.policy.confirms_grants && token.is_some() && !state.is_held_for(acquire) {
             // The request of a former candidate of this session has arrived late, and won. No work
             // runs under that grant, and adopting it would publish the wrong id and value.
             self.entry(election).is_in_flight = true;
@@ -187,14 +194,15 @@ impl StoreAdapter {
         }
         self.set_position(election, token.is_none().then_some(state.position), now);
         let entry = self.entry(election);
-        entry.held_tenure = token.map(|token| (token, operation_id));
+        entry.candidacy.held_tenure = token.map(|token| (token, operation_id));
         let has_changed = entry.record_state(state, now) || token.is_some();
         let outcome = match token {
             Some(token) => Outcome::Leading { token },
             None => Outcome::Waiting { position: entry.position() },
         };
-        let campaign = entry.pending_campaign.take();
+        let campaign = entry.candidacy.pending_campaign.take();
         let withdrawal = entry
+            .candidacy
             .pending_end
             .take_if(|ending| token.is_some() && matches!(ending, PendingEnd::Withdraw { .. }));
         // This comes first, so that a grant starts with the lease that its own request got.
@@ -224,7 +232,7 @@ impl StoreAdapter {
         now: Moment,
     ) {
         let AcquireRequest { session, election, ttl, .. } = acquire.clone();
-        if !self.has_controls {
+        if !self.policy.confirms_grants {
             return self.process_now(&election, now);
         }
         self.entry(&election).is_in_flight = true;
@@ -242,30 +250,31 @@ impl StoreAdapter {
         now: Moment,
     ) {
         let election = &acquire.election;
-        // A candidate that is not notified needs its next poll, and the time for a response.
-        // Releases up to 0.1.8 poll only twice in a lease, however long it is.
-        let margin = if self.has_controls { self.retry_delay } else { Duration::ZERO };
+        // After a handover, the successor may learn of the release only from its next poll. That can be
+        // half a lease away (up to 0.1.8, however long the lease is), and its response takes time too.
+        let margin = if self.policy.has_standbys { self.retry_delay } else { Duration::ZERO };
         let deferred_until = now + self.ttl / 2 + margin;
-        let defers_to_successor = self.defers_after_handover;
+        let defers_to_successor = self.policy.defers_after_handover;
         let entry = self.entry(election);
         debug_assert!(entry.is_in_flight, "an entry has one operation in flight at a time");
         entry.is_in_flight = false;
-        if entry.acquire.as_ref() != Some(acquire) {
+        if entry.candidacy.acquire.as_ref() != Some(acquire) {
             return self.process_now(election, now);
         }
         let Ok(response) = result else { return self.retry_later(election, now) };
-        let Some(ending) = entry.pending_end.take() else { return };
-        if entry.pending_campaign.is_none() {
-            entry.acquire = None;
+        let Some(ending) = entry.candidacy.pending_end.take() else { return };
+        if entry.candidacy.pending_campaign.is_none() {
+            entry.candidacy.acquire = None;
         }
         let (request, outcome) = match ending {
             PendingEnd::Withdraw { request } => (request, Outcome::Done),
             PendingEnd::Release { request, hold, successor } => {
-                entry.held_tenure = None;
-                entry.is_report_outdated = true;
+                entry.candidacy.held_tenure = None;
+                entry.reports.mark_outdated();
                 let should_defer = (successor.is_some() && defers_to_successor)
                     || entry.request_for(hold.token).is_some();
-                entry.deferred_until = should_defer.then_some((deferred_until, hold.session));
+                entry.candidacy.deferred_until =
+                    should_defer.then_some((deferred_until, hold.session));
                 let given = hold.token;
                 let election = election.clone();
                 match response {
@@ -290,14 +299,13 @@ impl StoreAdapter {
         if self.acquires_after_read(election, &state, now) {
             return;
         }
-        let (session, has_controls) = (self.session_id(), self.has_controls);
+        let (session, policy) = (self.session_id(), self.policy);
         let entry = self.entry(election);
-        // On other stores, a revision also rises without a tenure.
-        if has_controls {
+        if policy.has_clock_revisions {
             entry.end_deferral_after_unseen_tenure(&state);
         }
         if let Some(token) = entry.held_token()
-            && entry.pending_end.is_none()
+            && entry.candidacy.pending_end.is_none()
             && state.revision.get() >= token.get()
             && session.and_then(|session| state.token_of(session)) != Some(token)
         {
@@ -326,17 +334,22 @@ impl StoreAdapter {
     ) {
         let ttl = self.ttl;
         let entry = self.entry(election);
-        if !entry.is_rolled_back(ttl, now) {
+        // A store that has been behind for a whole lease will not catch up.
+        if !entry.reports.is_behind_for(ttl, now) {
             return;
         }
-        // On these stores tokens follow the clock, so the next grant usually catches up. A waiter gives
-        // a former holder's lease the time to expire before it sacrifices other tenures.
-        let has_live_holder = holder_ttl.is_some_and(|it| entry.is_rolled_back(ttl + it, now));
-        let is_waiting = !has_live_holder && entry.acquire.is_some() && entry.held_tenure.is_none();
-        if self.has_controls && is_waiting && self.holds_any_tenure() {
+        // Ending the session costs all its other tenures. Where revisions follow the clock, the next
+        // grant usually catches up, so a waiter waits for that. It gives up only if the restored holder
+        // has outlasted its own lease, and so is alive.
+        let has_live_holder =
+            holder_ttl.is_some_and(|it| entry.reports.is_behind_for(ttl + it, now));
+        let is_waiting = !has_live_holder
+            && entry.candidacy.acquire.is_some()
+            && entry.candidacy.held_tenure.is_none();
+        if self.policy.has_clock_revisions && is_waiting && self.holds_any_tenure() {
             return;
         }
-        self.entries.values_mut().for_each(ElectionEntry::forget_reports);
+        self.entries.values_mut().for_each(|entry| entry.reports.on_restored());
         if let Some(session) = self.session_id() {
             self.on_session_gone(session, now);
         }

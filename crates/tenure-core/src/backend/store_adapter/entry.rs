@@ -1,17 +1,16 @@
 //! The store adapter's state for one election.
 
-use alloc::string::String;
-
 use core::time::Duration;
 
 use super::{
     super::{AcquireRequest, ElectionState, ElectionUpdate, HeldLease, LeaderRequest},
     StoreOperation,
     lock_queue::QueueState,
+    reports::ReportTracker,
     standby::Listing,
 };
 use crate::{
-    CandidateId, ElectionName, Moment, Observation, RequestId, Revision, SessionId, Token, View,
+    CandidateId, ElectionName, Moment, RequestId, Revision, SessionId, Token,
     candidate::HolderStatus, timing::Ttl,
 };
 
@@ -20,15 +19,6 @@ use crate::{
 pub(super) enum PendingEnd {
     Withdraw { request: RequestId },
     Release { request: RequestId, hold: HeldLease, successor: Option<CandidateId> },
-}
-
-/// The latest state reported by the store, and when it was received.
-#[derive(Debug)]
-struct LastReport {
-    state: ElectionState,
-    /// The lock is free, but other waiters go first.
-    is_kept_for_others: bool,
-    received_at: Moment,
 }
 
 /// The next operation for an election.
@@ -40,85 +30,61 @@ pub(super) enum Task {
     Read,
 }
 
-#[derive(Debug)]
-pub(super) struct ElectionEntry {
-    /// Since when the election is followed.
-    pub(super) followed_since: Option<Moment>,
+/// This process's candidacy in one election. It ends with the session.
+#[derive(Debug, Default)]
+pub(super) struct Candidacy {
     /// The acquire request, while this process is a candidate.
     pub(super) acquire: Option<AcquireRequest>,
-    /// The pending campaign request.
     pub(super) pending_campaign: Option<RequestId>,
-    /// The current session's token, and the id of the store operation that last confirmed it.
+    /// The tenure's token, and the id of the store operation that last confirmed it.
     pub(super) held_tenure: Option<(Token, u64)>,
     pub(super) pending_end: Option<PendingEnd>,
-    /// A store operation for the election is in flight.
-    pub(super) is_in_flight: bool,
-    /// The acquisition is queued, because too many others are in flight.
-    pub(super) is_queued: bool,
-    /// The election changed while an operation was in flight.
-    pub(super) is_dirty: bool,
     /// After a handover: until when other candidates go first, and the session that handed over,
     /// which the last report may still name as the holder.
     pub(super) deferred_until: Option<(Moment, SessionId)>,
-    /// The store refuses acquisitions, so the next operation reads who leads instead.
-    pub(super) needs_read: bool,
-    last_report: Option<LastReport>,
-    /// This process has released its tenure since `last_report` arrived.
-    pub(super) is_report_outdated: bool,
-    /// Followers were notified that the state is unknown.
-    pub(super) reported_unknown: bool,
     /// An operator's latest request, and the token of the tenure that it names.
     pub(super) request: Option<(Token, LeaderRequest)>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ElectionEntry {
+    pub(super) followed_since: Option<Moment>,
+    pub(super) candidacy: Candidacy,
     pub(super) listing: Option<Listing>,
     pub(super) queue: QueueState,
+    pub(super) reports: ReportTracker,
+
+    // An election has one store operation at a time. These fields select the next one.
+    pub(super) is_in_flight: bool,
     /// The operation in flight is a read in place of an acquisition.
     pub(super) is_polling_by_read: bool,
-    min_revision: Revision,
-    /// Since when the store has reported only states older than `min_revision`.
-    pub(super) behind_since: Option<Moment>,
-    /// The store was restored, so its next report counts even if it is older.
-    accepts_older_report: bool,
+    /// The election is in the adapter's queue of acquisitions. A release or a read may be in flight
+    /// meanwhile.
+    pub(super) is_queued: bool,
+    /// The election may have changed since the last operation was sent, so the next one is due at once.
+    pub(super) is_dirty: bool,
+    /// The store refuses acquisitions, so the next operation reads who leads instead.
+    pub(super) needs_read: bool,
 }
 
 impl ElectionEntry {
-    pub(super) fn new() -> Self {
-        Self {
-            followed_since: None,
-            acquire: None,
-            pending_campaign: None,
-            held_tenure: None,
-            pending_end: None,
-            is_in_flight: false,
-            is_queued: false,
-            is_dirty: false,
-            deferred_until: None,
-            needs_read: false,
-            last_report: None,
-            is_report_outdated: false,
-            reported_unknown: false,
-            request: None,
-            listing: None,
-            queue: QueueState::default(),
-            is_polling_by_read: false,
-            min_revision: Revision::default(),
-            behind_since: None,
-            accepts_older_report: false,
-        }
-    }
-
     pub(super) fn is_idle(&self) -> bool {
         self.followed_since.is_none()
-            && self.acquire.is_none()
-            && self.pending_end.is_none()
+            && self.candidacy.acquire.is_none()
+            && self.candidacy.pending_end.is_none()
             && !self.is_in_flight
     }
 
     pub(super) fn held_token(&self) -> Option<Token> {
-        self.held_tenure.map(|(token, _)| token)
+        self.candidacy.held_tenure.map(|(token, _)| token)
     }
 
     pub(super) fn request_for(&self, token: Token) -> Option<&LeaderRequest> {
-        self.request.as_ref().filter(|(named, _)| *named == token).map(|(_, request)| request)
+        self.candidacy
+            .request
+            .as_ref()
+            .filter(|(named, _)| *named == token)
+            .map(|(_, request)| request)
     }
 
     /// Whether the held tenure is evicted.
@@ -128,17 +94,9 @@ impl ElectionEntry {
 
     /// The held tenure, unless the contender no longer relies on it.
     pub(super) fn active_tenure(&self) -> Option<(Token, u64)> {
-        self.held_tenure.filter(|_| self.pending_end.is_none() && !self.is_revoked())
-    }
-
-    /// Clears the tenure and the requests of a session that has ended.
-    pub(super) fn reset_session_state(&mut self) {
-        self.acquire = None;
-        self.pending_campaign = None;
-        self.held_tenure = None;
-        self.pending_end = None;
-        self.deferred_until = None;
-        self.request = None;
+        self.candidacy
+            .held_tenure
+            .filter(|_| self.candidacy.pending_end.is_none() && !self.is_revoked())
     }
 
     /// What to do next, if anything.
@@ -147,7 +105,9 @@ impl ElectionEntry {
             self.is_dirty = true;
             return None;
         }
-        if let (Some(pending_end), Some(acquire)) = (&self.pending_end, &self.acquire) {
+        if let (Some(pending_end), Some(acquire)) =
+            (&self.candidacy.pending_end, &self.candidacy.acquire)
+        {
             return Some(match pending_end {
                 PendingEnd::Withdraw { .. } => Task::Withdraw(acquire.clone()),
                 PendingEnd::Release { hold, successor, .. } => {
@@ -155,104 +115,57 @@ impl ElectionEntry {
                 }
             });
         }
-        if let Some((until, old_leader)) = self.deferred_until
-            && (until <= now || self.is_led_by_other(old_leader))
+        if let Some((until, old_leader)) = self.candidacy.deferred_until
+            && (until <= now || self.reports.last_holder().is_some_and(|it| it != old_leader))
         {
-            self.deferred_until = None;
+            self.candidacy.deferred_until = None;
         }
-        match &self.acquire {
+        match &self.candidacy.acquire {
             Some(acquire)
-                if self.held_tenure.is_none()
-                    && self.deferred_until.is_none()
+                if self.candidacy.held_tenure.is_none()
+                    && self.candidacy.deferred_until.is_none()
                     && !self.needs_read =>
             {
                 Some(Task::Acquire(acquire.clone()))
             }
-            _ => (self.followed_since.is_some() || self.acquire.is_some()).then_some(Task::Read),
+            _ => (self.followed_since.is_some() || self.candidacy.acquire.is_some())
+                .then_some(Task::Read),
         }
     }
 
     /// Whether the last report shows that an acquisition would be refused.
     pub(super) fn is_held_by_other_process(&self) -> bool {
-        let holder = self.last_report.as_ref().and_then(|it| it.state.holder.as_ref());
-        holder
-            .zip(self.acquire.as_ref())
-            .is_some_and(|((it, _), own)| it.process != own.session.process)
-    }
-
-    pub(super) fn has_reported_vacancy(&self, revision: Revision) -> bool {
-        self.last_report
-            .as_ref()
-            .is_some_and(|it| it.state.holder.is_none() && it.state.revision == revision)
-    }
-
-    fn is_led_by_other(&self, session: SessionId) -> bool {
-        let holder =
-            self.last_report.as_ref().and_then(|last_report| last_report.state.holder.as_ref());
-        holder.is_some_and(|(holder, _)| *holder != session)
+        let sessions = self.reports.last_holder().zip(self.candidacy.acquire.as_ref());
+        sessions.is_some_and(|(holder, own)| holder.process != own.session.process)
     }
 
     /// Ends the deferral if a whole tenure has passed between two polls. Its leader may have reserved
     /// the election for this process, which must then not wait for another poll.
     pub(super) fn end_deferral_after_unseen_tenure(&mut self, state: &ElectionState) {
-        let last_report = self.last_report.as_ref().filter(|_| !self.is_report_outdated);
+        let last = self.reports.current().map(|report| &report.state);
         if state.holder.is_none()
-            && last_report
-                .is_some_and(|it| it.state.holder.is_none() && it.state.revision < state.revision)
+            && last.is_some_and(|last| last.holder.is_none() && last.revision < state.revision)
         {
-            self.is_dirty |= self.deferred_until.take().is_some();
+            self.is_dirty |= self.candidacy.deferred_until.take().is_some();
         }
     }
 
     /// Records the state reported by the store. Returns whether it changed.
     pub(super) fn record_state(&mut self, state: ElectionState, now: Moment) -> bool {
-        // Ignore a response that arrived out of order.
-        if !core::mem::take(&mut self.accepts_older_report) && state.revision < self.min_revision {
-            self.behind_since.get_or_insert(now);
-            return false;
-        }
-        self.behind_since = None;
-        self.min_revision = state.revision;
         let is_kept_for_others = state.holder.is_none() && self.queue.is_behind_others();
-        let changed = core::mem::take(&mut self.is_report_outdated)
-            || self.reported_unknown
-            || self.last_report.as_ref().is_none_or(|last_report| {
-                last_report.state.holder != state.holder
-                    || last_report.state.revision != state.revision
-                    || last_report.is_kept_for_others != is_kept_for_others
-            });
+        let changed = self.reports.record(state, is_kept_for_others, now);
         if changed {
             self.queue.changed_at = now;
         }
-        self.reported_unknown = false;
-        self.last_report = Some(LastReport { state, is_kept_for_others, received_at: now });
         changed
-    }
-
-    /// Whether the store has been behind for a whole lease, so that it will not catch up.
-    pub(super) fn is_rolled_back(&self, ttl: Duration, now: Moment) -> bool {
-        self.behind_since.is_some_and(|since| since + ttl <= now)
-    }
-
-    /// Accepts the store's next report, whatever its revision.
-    pub(super) fn forget_reports(&mut self) {
-        self.accepts_older_report = true;
-        self.behind_since = None;
-        self.is_report_outdated = true;
     }
 
     /// Records that a renewal including this tenure was acknowledged.
     pub(super) fn on_renewed(&mut self, operation_id: u64, now: Moment) {
-        if let Some((_, confirmed_by)) = &mut self.held_tenure {
+        if let Some((_, confirmed_by)) = &mut self.candidacy.held_tenure {
             *confirmed_by = operation_id.max(*confirmed_by);
         }
-        // A renewal confirms the last report only if that names this tenure. Otherwise the contender
-        // may not know of the tenure, and polls must go on until they reveal it or end the session.
-        if self.behind_since.is_none()
-            && let Some(last_report) = &mut self.last_report
-        {
-            last_report.received_at = now;
-        }
+        self.reports.on_renewed(now);
     }
 
     /// Records that the current session lost the election. The new holder is unknown.
@@ -262,51 +175,34 @@ impl ElectionEntry {
         token: Token,
         now: Moment,
     ) -> ElectionUpdate {
-        self.held_tenure = None;
-        self.acquire = None;
-        self.min_revision = self.min_revision.max(Revision::new(token.get()));
-        self.last_report = None;
-        self.reported_unknown = true;
-        let mut update = self.unknown_update(election, "this session no longer holds it", now);
-        let seen = HolderStatus {
-            revision: self.min_revision,
-            holder: None,
-            handover: false,
-            revoked: false,
-        };
-        update.seen = Some(seen);
-        update
-    }
-
-    /// When the store last reported the election's state.
-    pub(super) fn reported_at(&self) -> Option<Moment> {
-        self.last_report.as_ref().map(|last_report| last_report.received_at)
+        self.candidacy.held_tenure = None;
+        self.candidacy.acquire = None;
+        self.reports.on_lost(token);
+        let update = self.unknown_update(election, "this session no longer holds it", now);
+        let seen = Some(self.holder_status(self.reports.revision_with(token), None));
+        ElectionUpdate { seen, ..update }
     }
 
     /// When the state must be reported as unknown.
     pub(super) fn stale_at(&self, ttl: Duration) -> Option<Moment> {
-        let followed_at = self.followed_since.filter(|_| !self.reported_unknown)?;
+        let followed_at = self.followed_since.filter(|_| !self.reports.is_unknown)?;
         // Also applies if the store has never responded.
-        Some(
-            self.last_report.as_ref().map_or(followed_at, |last_report| last_report.received_at)
-                + ttl,
-        )
+        Some(self.reports.received_at().unwrap_or(followed_at) + ttl)
     }
 
     /// A held election needs no polling while renewals succeed: renewals confirm it, and hints
     /// report its loss.
     pub(super) fn no_poll_until(&self, ttl: Duration) -> Option<Moment> {
         let can_skip_poll = self.active_tenure().is_some()
-            && self.behind_since.is_none()
+            && self.reports.behind_since().is_none()
             && !self.is_dirty
             && !self.is_in_flight;
-        let last_report = self.last_report.as_ref().filter(|_| can_skip_poll)?;
-        Some(last_report.received_at + ttl)
+        Some(self.reports.received_at().filter(|_| can_skip_poll)? + ttl)
     }
 
     /// The delay until the next poll of the store.
     pub(super) fn next_poll_delay(&self, poll_interval: Duration) -> Duration {
-        let hint = self.last_report.as_ref().and_then(|last_report| last_report.state.again);
+        let hint = self.reports.last_state().and_then(|state| state.again);
         hint.map_or(poll_interval, |hint| hint.max(Duration::from_millis(1)).min(poll_interval))
     }
 
@@ -320,21 +216,12 @@ impl ElectionEntry {
         session: Option<SessionId>,
         now: Moment,
     ) -> Option<ElectionUpdate> {
-        let LastReport { state, is_kept_for_others, received_at } =
-            self.last_report.as_ref().filter(|_| !self.is_report_outdated)?;
-        let holder = state.holder.as_ref();
-        let view = holder.map_or(View::Vacant, |(_, leader)| View::Led(leader.clone()));
-        let observation = Observation {
-            view,
-            revision: state.revision,
-            age: now.since(*received_at),
-            reason: is_kept_for_others.then(|| String::from(Observation::KEPT_FOR_OTHERS)),
-        };
-        let holder = holder.map(|(session, leader)| (*session, leader.token));
+        let report = self.reports.current()?;
+        let holder = report.state.holder.as_ref().map(|(session, leader)| (*session, leader.token));
         let own_tenure = holder.filter(|(holder, _)| Some(*holder) == session);
         let is_confirmed = own_tenure.is_none_or(|(_, token)| self.held_token() == Some(token));
-        let seen = is_confirmed.then(|| self.holder_status(state.revision, holder));
-        Some(ElectionUpdate { election: election.clone(), sighting: observation, seen })
+        let seen = is_confirmed.then(|| self.holder_status(report.state.revision, holder));
+        Some(ElectionUpdate { election: election.clone(), sighting: report.observation(now), seen })
     }
 
     fn holder_status(
@@ -351,20 +238,20 @@ impl ElectionEntry {
         }
     }
 
-    /// The update that carries a request for the held tenure. It reaches the contender whatever the
-    /// store last reported, because renewals are acknowledged without an evicted tenure.
+    /// The update that carries an operator's request for the held tenure. Renewals leave an evicted tenure
+    /// out and still succeed, so the contender must get this update whatever the store last reported.
     pub(super) fn request_update(
         &self,
         election: &ElectionName,
         now: Moment,
     ) -> Option<ElectionUpdate> {
         let token = self.held_token().filter(|token| self.request_for(*token).is_some())?;
-        let session = self.acquire.as_ref()?.session;
+        let session = self.candidacy.acquire.as_ref()?.session;
         let update = self.to_update(election, Some(session), now);
         let update = update.unwrap_or_else(|| {
             self.unknown_update(election, "the store has not reported this tenure", now)
         });
-        let revision = self.min_revision.max(Revision::new(token.get()));
+        let revision = self.reports.revision_with(token);
         let seen = Some(self.holder_status(revision, Some((session, token))));
         Some(ElectionUpdate { seen, ..update })
     }
@@ -376,19 +263,13 @@ impl ElectionEntry {
         reason: &str,
         now: Moment,
     ) -> ElectionUpdate {
-        let received_at = self.last_report.as_ref().map(|last_report| last_report.received_at);
-        let observation = Observation {
-            view: View::Unknown,
-            revision: self.min_revision,
-            age: received_at.map_or(Duration::ZERO, |received_at| now.since(received_at)),
-            reason: Some(String::from(reason)),
-        };
+        let observation = self.reports.unknown_observation(reason, now);
         ElectionUpdate { election: election.clone(), sighting: observation, seen: None }
     }
 
     /// The release operation, if the contender has given up this tenure.
     pub(super) fn pending_release(&self) -> Option<StoreOperation> {
-        let Some(PendingEnd::Release { hold, successor, .. }) = &self.pending_end else {
+        let Some(PendingEnd::Release { hold, successor, .. }) = &self.candidacy.pending_end else {
             return None;
         };
         Some(StoreOperation::Release { hold: hold.clone(), successor: successor.clone() })
@@ -396,12 +277,12 @@ impl ElectionEntry {
 
     /// The queue position last reported by the store.
     pub(super) fn position(&self) -> u32 {
-        self.last_report.as_ref().map_or(1, |last_report| last_report.state.position.max(1))
+        self.reports.last_state().map_or(1, |state| state.position.max(1))
     }
 
     /// The held tenure to include in a renewal.
     pub(super) fn tenure_to_renew(&self, election: &ElectionName, ttl: Ttl) -> Option<HeldLease> {
-        let (acquire, (token, _)) = self.acquire.as_ref().zip(self.active_tenure())?;
+        let (acquire, (token, _)) = self.candidacy.acquire.as_ref().zip(self.active_tenure())?;
         Some(HeldLease { session: acquire.session, election: election.clone(), token, ttl })
     }
 }

@@ -57,8 +57,9 @@ impl QueueState {
         self.mode == Queueing::Join && self.position.is_some()
     }
 
-    /// The longer a lock has been held, the longer its holders are likely to take. A quarter of that time for
-    /// each of them leaves a released lock unused for a small share of a turn.
+    /// Frequent polls load the store, and rare ones leave a released lock unused. So the delay follows the
+    /// length of a turn: if the lock has been held for 400 ms, the first waiter polls after 100 ms, and the
+    /// third after 300 ms.
     pub(super) fn poll_delay(&self, now: Moment) -> Duration {
         (now.since(self.changed_at) / 4).max(MIN_TURN).saturating_mul(self.position.unwrap_or(1))
     }
@@ -75,10 +76,16 @@ impl ElectionEntry {
     /// A read does not show whom a handover names, so any waiter tries if it sees the same vacancy twice.
     fn may_have_turn(&self, state: &ElectionState) -> bool {
         match &state.holder {
-            Some((holder, _)) => {
-                self.acquire.as_ref().is_some_and(|it| it.session.process == holder.process)
-            }
-            None => state.position == 1 || self.has_reported_vacancy(state.revision),
+            Some((holder, _)) => self
+                .candidacy
+                .acquire
+                .as_ref()
+                .is_some_and(|it| it.session.process == holder.process),
+            None if state.position == 1 => true,
+            None => self
+                .reports
+                .last_state()
+                .is_some_and(|last| last.holder.is_none() && last.revision == state.revision),
         }
     }
 }

@@ -18,8 +18,10 @@ mod candidacies;
 mod entry;
 mod lock_queue;
 mod operations;
+mod policy;
 mod reads;
 mod renewals;
+mod reports;
 mod requests;
 mod sessions;
 mod standby;
@@ -37,6 +39,7 @@ use core::time::Duration;
 use entry::{ElectionEntry, Task};
 pub use operations::{AdapterEffect, StoreOperation, StoreResponse};
 use operations::{PendingOperation, unsupported};
+use policy::Policy;
 use reads::ReadQueue;
 use renewals::RenewalTracker;
 use sessions::{CloseRetry, PendingOpen, Session};
@@ -69,10 +72,7 @@ pub struct StoreAdapter {
     acquisitions_in_flight: usize,
     acquire_queue: VecDeque<ElectionName>,
     reads: ReadQueue,
-    /// Whether a handover relies on the old leader letting other candidates go first.
-    defers_after_handover: bool,
-    /// Whether the store has [`Controls`](super::Controls).
-    has_controls: bool,
+    policy: Policy,
     announcements: VecDeque<Announcement>,
     /// The elections in which this process waits for a lock, in the order in which it began to.
     lock_waiters: VecDeque<ElectionName>,
@@ -105,8 +105,7 @@ impl StoreAdapter {
             acquisitions_in_flight: 0,
             acquire_queue: VecDeque::new(),
             reads: ReadQueue::new(),
-            defers_after_handover: false,
-            has_controls: false,
+            policy: Policy::default(),
             announcements: VecDeque::new(),
             lock_waiters: VecDeque::new(),
             is_notified: false,
@@ -122,7 +121,7 @@ impl StoreAdapter {
     /// handover, this process does not contend until another one has led or half a ttl has passed.
     #[must_use]
     pub fn deferring_after_handover(self) -> Self {
-        Self { defers_after_handover: true, ..self }
+        Self { policy: Policy { defers_after_handover: true, ..self.policy }, ..self }
     }
 
     /// Polls each election at least this often from now on.
@@ -147,7 +146,7 @@ impl StoreAdapter {
     #[must_use]
     pub fn has_open_requests(&self) -> bool {
         let is_close = |step: &PendingOperation| matches!(step, PendingOperation::Close { .. });
-        let is_ending = |entry: &ElectionEntry| entry.pending_end.is_some();
+        let is_ending = |entry: &ElectionEntry| entry.candidacy.pending_end.is_some();
         let has_retries = self.close_retries.iter().any(|closing| closing.request.is_some());
         has_retries || self.in_flight.values().any(is_close) || self.entries.values().any(is_ending)
     }
@@ -231,7 +230,7 @@ impl StoreAdapter {
         let session = self.session_id();
         let entry = self.entry(election);
         entry.followed_since = entry.followed_since.or(Some(now));
-        if entry.reported_at().is_some_and(|at| at + max_age <= now) {
+        if entry.reports.received_at().is_some_and(|at| at + max_age <= now) {
             return self.report_unknown(election, now);
         }
         match entry.to_update(election, session, now) {
@@ -256,9 +255,10 @@ impl StoreAdapter {
     /// Reads a followed election now, and reports the result even if nothing has changed.
     pub fn refresh(&mut self, election: &ElectionName, now: Moment) {
         // Without a report, the first read is still under way.
-        if let Some(entry) = self.entries.get_mut(election).filter(|it| it.reported_at().is_some())
+        if let Some(entry) =
+            self.entries.get_mut(election).filter(|it| it.reports.received_at().is_some())
         {
-            entry.is_report_outdated = true;
+            entry.reports.mark_outdated();
             self.process_now(election, now);
         }
     }
@@ -267,7 +267,7 @@ impl StoreAdapter {
     pub fn unfollow(&mut self, election: &ElectionName) {
         if let Some(entry) = self.entries.get_mut(election) {
             entry.followed_since = None;
-            entry.reported_unknown = false;
+            entry.reports.is_unknown = false;
             self.remove_if_idle(election);
         }
     }
@@ -362,7 +362,7 @@ impl StoreAdapter {
                 let is_held = result == Ok(StoreResponse::Lapsed(Vec::new()));
                 let result =
                     result.map(|_| StoreResponse::Stood(Vec::from_iter(is_held.then_some(grant))));
-                // On a slow store, each further extension would hold back a renewal too.
+                // Extend a grant only once. On a slow store, each extension would be late as well.
                 self.on_acquire_result(operation_id, &acquire, result, false, now);
             }
             // The response is no grant, so the acquisition is tried again.
@@ -379,7 +379,7 @@ impl StoreAdapter {
     fn entry(&mut self, election: &ElectionName) -> &mut ElectionEntry {
         self.entries.entry(election.clone()).or_insert_with(|| {
             self.effects.push_back(AdapterEffect::Follow(election.clone()));
-            ElectionEntry::new()
+            ElectionEntry::default()
         })
     }
 
@@ -426,7 +426,8 @@ impl StoreAdapter {
     fn schedule_poll(&mut self, election: &ElectionName, now: Moment) {
         let poll_interval = self.poll_delay(election, now);
         let entry = self.entry(election);
-        let is_urgent = core::mem::take(&mut entry.is_dirty) || entry.pending_end.is_some();
+        let is_urgent =
+            core::mem::take(&mut entry.is_dirty) || entry.candidacy.pending_end.is_some();
         let delay = if is_urgent { Duration::ZERO } else { entry.next_poll_delay(poll_interval) };
         self.timers.set(election, Some(now + delay));
         self.remove_if_idle(election);
@@ -460,7 +461,7 @@ impl StoreAdapter {
         }
         entry.is_in_flight = true;
         entry.is_polling_by_read = may_read;
-        // After a read in place of a refused acquisition, retry the acquisition at once.
+        // If this is a read in place of a refused acquisition, retry the acquisition right after it.
         entry.is_dirty = core::mem::take(&mut entry.needs_read);
         match task {
             Task::Read => self.reads.push(election.clone()),
@@ -479,8 +480,8 @@ impl StoreAdapter {
                 self.start_operation(operation, PendingOperation::EndCandidacy(acquire));
             }
             Task::Release(hold, successor) => {
-                debug_assert!(entry.acquire.is_some(), "only a candidate releases");
-                let Some(acquire) = self.entry(election).acquire.clone() else { return };
+                debug_assert!(entry.candidacy.acquire.is_some(), "only a candidate releases");
+                let Some(acquire) = self.entry(election).candidacy.acquire.clone() else { return };
                 self.start_operation(
                     StoreOperation::Release { hold, successor },
                     PendingOperation::EndCandidacy(acquire),
@@ -505,15 +506,16 @@ impl StoreAdapter {
     /// reason.
     fn report_unknown(&mut self, election: &ElectionName, now: Moment) {
         let Some(entry) = self.entries.get_mut(election) else { return };
-        let reason = match (&self.last_error, entry.behind_since.or(entry.reported_at())) {
+        let behind_since = entry.reports.behind_since();
+        let reason = match (&self.last_error, behind_since.or(entry.reports.received_at())) {
             (Some((at, error)), responded_at) if Some(*at) >= responded_at => error,
-            _ if entry.behind_since.is_some() => {
+            _ if behind_since.is_some() => {
                 "the store reports an older state than before, as after a failover or a restore"
             }
             (_, Some(_)) => "no response from the store within the lease TTL",
             (_, None) => "the store has not responded yet",
         };
-        entry.reported_unknown = true;
+        entry.reports.is_unknown = true;
         let update = entry.unknown_update(election, reason, now);
         self.emit(StoreEvent::Seen(update.into()));
     }

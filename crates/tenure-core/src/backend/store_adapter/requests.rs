@@ -31,7 +31,7 @@ impl StoreAdapter {
         {
             return;
         }
-        entry.request = Some((token, request));
+        entry.candidacy.request = Some((token, request));
         let is_revoked = entry.is_revoked();
         self.emit_request(election, now);
         if is_revoked {

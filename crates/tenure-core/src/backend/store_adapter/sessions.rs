@@ -8,7 +8,7 @@ use alloc::{
 use super::{
     super::{AcquireRequest, HeldLease, StoreError, StoreEvent},
     StoreAdapter, StoreOperation, StoreResponse,
-    entry::{ElectionEntry, PendingEnd},
+    entry::{Candidacy, ElectionEntry, PendingEnd},
     operations::PendingOperation,
     renewals::RenewalTracker,
 };
@@ -208,14 +208,14 @@ impl StoreAdapter {
         let mut pending_requests = Vec::new();
         for (election, entry) in &mut self.entries {
             self.timers.set(election, Some(now));
-            pending_requests.extend(entry.pending_campaign);
-            match entry.pending_end {
+            pending_requests.extend(entry.candidacy.pending_campaign);
+            match entry.candidacy.pending_end {
                 Some(PendingEnd::Withdraw { request } | PendingEnd::Release { request, .. }) => {
                     pending_requests.push(request);
                 }
                 None => {}
             }
-            entry.reset_session_state();
+            entry.candidacy = Candidacy::default();
         }
         for request in pending_requests {
             self.refuse(request, Refusal::NoSession { session });

@@ -40,7 +40,7 @@ impl StoreAdapter {
     #[must_use]
     pub fn with_controls(self) -> Self {
         let poll_interval = self.poll_interval.min(Ttl::MAX.for_intervals(true).get() / 2);
-        Self { has_controls: true, poll_interval, ..self }
+        Self { policy: self.policy.with_controls(), poll_interval, ..self }
     }
 
     /// Returns the next announcement. Send them in order, before the effects, and without retries.
@@ -51,15 +51,15 @@ impl StoreAdapter {
     /// Whether a renewal without tenures can wait for the next poll, which is due within half a
     /// lease. If that poll is late, renewals resume while three eighths of the lease are left.
     pub(super) fn may_skip_renewal(&self, ttl: Ttl) -> bool {
-        let ttl = ttl.for_intervals(self.has_controls);
+        let ttl = ttl.for_intervals(true);
         let intervals = u32::try_from(self.renewals.pending_count() + 2).unwrap_or(u32::MAX);
-        self.has_controls && ttl.renew_interval() * intervals <= ttl.get() * 5 / 8
+        self.policy.has_standbys && ttl.renew_interval() * intervals <= ttl.get() * 5 / 8
     }
 
     /// Whether this standby or observer polls together with the others, because reads that are due together
     /// are one request.
     fn polls_together(&self, entry: &ElectionEntry) -> bool {
-        let is_observer = self.has_controls && entry.acquire.is_none();
+        let is_observer = self.policy.has_standbys && entry.candidacy.acquire.is_none();
         (entry.listing.is_some() || is_observer) && self.entries.len() > MAX_SEPARATE_POLLS
     }
 
@@ -83,8 +83,10 @@ impl StoreAdapter {
         }
     }
 
-    /// A standby still tries to acquire before each announcement, which repairs a lease that a step of
-    /// the store's clock has extended.
+    /// Whether the next poll can be a read, which is cheaper, because an acquisition would be refused.
+    ///
+    /// If the store's clock is set back, a lease lasts too long, and only an acquisition shortens it. So a
+    /// standby still sends one before each announcement.
     pub(super) fn may_poll_by_reading(&self, election: &ElectionName, now: Moment) -> bool {
         let Some(entry) = self.entries.get(election) else { return false };
         let has_place = self.has_place(election);
@@ -94,16 +96,17 @@ impl StoreAdapter {
             self.polls_together(entry) && entry.is_held_by_other_process() && !entry.is_dirty
         };
         expects_refusal
-            && entry.pending_campaign.is_none()
+            && entry.candidacy.pending_campaign.is_none()
             && !entry.is_announcement_due(has_place, now)
     }
 
     /// Lists this process as a standby while it waits, and removes it once it leads or leaves.
     pub(super) fn update_announcement(&mut self, election: &ElectionName, now: Moment) {
         let Some(entry) = self.entries.get_mut(election) else { return };
-        let is_waiting =
-            self.has_controls && entry.held_tenure.is_none() && entry.pending_end.is_none();
-        let waiting = entry.acquire.clone().filter(|_| is_waiting);
+        let is_waiting = self.policy.has_standbys
+            && entry.candidacy.held_tenure.is_none()
+            && entry.candidacy.pending_end.is_none();
+        let waiting = entry.candidacy.acquire.clone().filter(|_| is_waiting);
         if let Some(Listing { request, .. }) =
             entry.listing.take_if(|it| Some(&it.request) != waiting.as_ref())
         {

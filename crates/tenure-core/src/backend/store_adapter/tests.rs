@@ -488,7 +488,7 @@ fn view_goes_back_only_to_a_revision_that_the_store_reports() {
     let election = ElectionName::new("x").expect("a name of letters");
     let (mut adapter, _, holding) = following_adapter(&election, now);
     let entry = adapter.entry(&election);
-    entry.forget_reports();
+    entry.reports.on_restored();
     assert_eq!(entry.unknown_update(&election, "", now).sighting.revision, holding.revision);
     let older = |revision| ElectionState { revision: Revision::new(revision), ..holding.clone() };
     assert!(entry.record_state(older(2), now));

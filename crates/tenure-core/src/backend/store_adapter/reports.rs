@@ -1,0 +1,147 @@
+//! What the store has reported about one election, and how far that can still be trusted.
+
+use alloc::string::String;
+use core::{mem::take, time::Duration};
+
+use super::super::ElectionState;
+use crate::{Moment, Observation, Revision, SessionId, Token, View};
+
+#[derive(Debug)]
+pub(super) struct Report {
+    pub(super) state: ElectionState,
+    /// The lock is free, but other waiters go first.
+    is_kept_for_others: bool,
+    received_at: Moment,
+}
+
+impl Report {
+    pub(super) fn observation(&self, now: Moment) -> Observation {
+        let holder = self.state.holder.as_ref();
+        Observation {
+            view: holder.map_or(View::Vacant, |(_, leader)| View::Led(leader.clone())),
+            revision: self.state.revision,
+            age: now.since(self.received_at),
+            reason: self.is_kept_for_others.then(|| String::from(Observation::KEPT_FOR_OTHERS)),
+        }
+    }
+}
+
+/// How the store's reports compare with the highest revision that is known.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Order {
+    #[default]
+    Current,
+    /// It has reported only older states since then.
+    Behind { since: Moment },
+    /// It was restored, so its next report counts even if it is older.
+    Restored,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ReportTracker {
+    last: Option<Report>,
+    /// `last` must not be passed on, and the next report is, even if it says the same.
+    is_outdated: bool,
+    /// Followers were notified that the state is unknown.
+    pub(super) is_unknown: bool,
+    /// Reports below this revision are ignored.
+    min_revision: Revision,
+    order: Order,
+}
+
+impl ReportTracker {
+    /// Records a state from the store. Returns whether it is news to followers.
+    pub(super) fn record(
+        &mut self,
+        state: ElectionState,
+        is_kept_for_others: bool,
+        now: Moment,
+    ) -> bool {
+        // Ignore a response that arrived out of order.
+        if self.order != Order::Restored && state.revision < self.min_revision {
+            self.order = Order::Behind { since: self.behind_since().unwrap_or(now) };
+            return false;
+        }
+        self.order = Order::Current;
+        self.min_revision = state.revision;
+        let was_unknown = take(&mut self.is_unknown);
+        let changed = take(&mut self.is_outdated)
+            || was_unknown
+            || self.last.as_ref().is_none_or(|last| {
+                last.state.holder != state.holder
+                    || last.state.revision != state.revision
+                    || last.is_kept_for_others != is_kept_for_others
+            });
+        self.last = Some(Report { state, is_kept_for_others, received_at: now });
+        changed
+    }
+
+    /// A renewal confirms the last report only if that names the renewed tenure. If the store is behind,
+    /// the contender may not know of the tenure, and polls must go on until they reveal it or end the session.
+    pub(super) fn on_renewed(&mut self, now: Moment) {
+        let is_behind = self.behind_since().is_some();
+        if let Some(last) = self.last.as_mut().filter(|_| !is_behind) {
+            last.received_at = now;
+        }
+    }
+
+    /// The tenure with this token has ended, and the new holder is unknown.
+    pub(super) fn on_lost(&mut self, token: Token) {
+        self.min_revision = self.revision_with(token);
+        self.last = None;
+        self.is_unknown = true;
+    }
+
+    /// Accepts the store's next report, whatever its revision.
+    pub(super) fn on_restored(&mut self) {
+        self.order = Order::Restored;
+        self.is_outdated = true;
+    }
+
+    pub(super) fn mark_outdated(&mut self) {
+        self.is_outdated = true;
+    }
+
+    /// The last state, even if it is outdated.
+    pub(super) fn last_state(&self) -> Option<&ElectionState> {
+        self.last.as_ref().map(|last| &last.state)
+    }
+
+    pub(super) fn last_holder(&self) -> Option<SessionId> {
+        self.last_state()?.holder.as_ref().map(|(session, _)| *session)
+    }
+
+    /// The last report, unless it is outdated.
+    pub(super) fn current(&self) -> Option<&Report> {
+        self.last.as_ref().filter(|_| !self.is_outdated)
+    }
+
+    pub(super) fn received_at(&self) -> Option<Moment> {
+        self.last.as_ref().map(|last| last.received_at)
+    }
+
+    /// The highest known revision, given that a tenure with this token has existed.
+    pub(super) fn revision_with(&self, token: Token) -> Revision {
+        self.min_revision.max(Revision::new(token.get()))
+    }
+
+    pub(super) fn behind_since(&self) -> Option<Moment> {
+        match self.order {
+            Order::Behind { since } => Some(since),
+            Order::Current | Order::Restored => None,
+        }
+    }
+
+    pub(super) fn is_behind_for(&self, time: Duration, now: Moment) -> bool {
+        self.behind_since().is_some_and(|since| since + time <= now)
+    }
+
+    pub(super) fn unknown_observation(&self, reason: &str, now: Moment) -> Observation {
+        Observation {
+            view: View::Unknown,
+            revision: self.min_revision,
+            age: self.received_at().map_or(Duration::ZERO, |at| now.since(at)),
+            reason: Some(String::from(reason)),
+        }
+    }
+}
