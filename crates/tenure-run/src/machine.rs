@@ -65,6 +65,7 @@ pub(crate) use exit::{
     ALARM, End, FAILED, INELIGIBLE, LEADER_UNKNOWN, LOST, LOST_KILLED, StopCause, TIME_LIMIT,
 };
 use restart::Failures;
+use stop::Stop;
 pub(crate) use stop::workers_delay;
 pub(crate) use types::{Config, Effect, Input, OnExit, Phase};
 
@@ -76,93 +77,96 @@ const SIGINT: i32 = 2;
 /// signal both the process and its group.
 pub(crate) const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(200);
 
+/// What has happened in one tenure, or in the wait for one.
+#[derive(Debug, Clone, Default)]
+struct TenureRun {
+    /// Why it is ending.
+    cause: Option<StopCause>,
+    work_started: bool,
+    /// When the command last started.
+    started_at: Moment,
+    /// How the command last exited.
+    exit_status: Option<End>,
+    /// The command last ran for long enough to count as a successful start.
+    ran_stably: bool,
+    restarts: u32,
+    /// A job has ended by itself. Nothing that happens later changes its result.
+    has_finished: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Work {
+    Command,
+    /// The command is a run of a job, whose exit code must agree with its record.
+    Job {
+        has_attempts_left: bool,
+    },
+}
+
 /// The state of one supervisor, from its start to its exit.
 #[derive(Debug, Clone)]
 pub(crate) struct StateMachine {
     config: Config,
     phase: Phase,
-    wait_started_at: Moment,
+    effects: VecDeque<Effect>,
+
+    // What the inputs have reported.
+    work: Work,
     /// Until when the lease is valid locally.
     deadline: Option<Moment>,
     /// A child or descendant may be alive.
     has_processes: bool,
-    /// When the current processes were last sent a hard kill.
-    last_kill_at: Option<Moment>,
-    /// The number of hard kills in the current stop.
-    kill_count: u32,
-    /// When the current stop also signals the workers, unless it has done so.
-    stop_workers_at: Option<Moment>,
-    /// The command of this tenure did not stop by itself.
-    was_killed: bool,
-    alarm_raised: bool,
     /// Another candidate is known to lead.
     has_other_leader: bool,
     /// A background hook must end before the promote hook starts.
     has_older_hook: bool,
+
+    // The current campaign, tenure and stop.
+    wait_started_at: Moment,
     /// A grant or a restart waits for the result of the eligibility check.
     awaits_check: bool,
-    /// Why the current tenure, or the wait for it, is ending.
-    cause: Option<StopCause>,
+    tenure: TenureRun,
+    stop: Stop,
+    /// The last release kept the queue position.
+    stays_queued: bool,
+    /// The command did not stop by itself. This outlives `tenure`, until the next election: a job learns
+    /// only in its next campaign that its lost slot is not run again, and then exits with 120 or 121.
+    was_killed: bool,
+
+    // These outlive every tenure.
+    failures: Failures,
+    /// The exit code of this instance's last attempt, which failed.
+    failed_attempt_code: Option<u8>,
     /// The user requested an exit, which overrides other causes.
     exit_request: Option<StopCause>,
     /// When the first stop signal arrived.
     first_signal_at: Option<Moment>,
-    /// Work has started in this tenure.
-    work_started: bool,
-    /// The last release kept the queue position.
-    stays_queued: bool,
-    /// How the command of this tenure exited.
-    exit_status: Option<End>,
-    started_at: Moment,
-    /// The command of this tenure last ran for long enough to count as a successful start.
-    ran_stably: bool,
-    /// Restarts in this tenure.
-    restarts: u32,
-    failures: Failures,
-    /// The command is a run of a job, whose exit code must agree with its record.
-    is_job: bool,
-    /// The run has ended by itself. Nothing that happens later changes its result.
-    has_finished: bool,
-    has_attempts_left: bool,
-    /// The exit code of this instance's last attempt, which failed.
-    failed_attempt_code: Option<u8>,
-    effects: VecDeque<Effect>,
+    alarm_raised: bool,
 }
 
 impl StateMachine {
     pub(crate) fn new(config: Config, now: Moment) -> Self {
-        let mut machine = Self {
+        Self {
             config,
             phase: Phase::Preparing,
-            wait_started_at: now,
+            effects: VecDeque::from([Effect::Prepare]),
+            work: Work::Command,
             deadline: None,
             has_processes: false,
-            last_kill_at: None,
-            kill_count: 0,
-            stop_workers_at: None,
-            was_killed: false,
-            alarm_raised: false,
             has_other_leader: false,
             has_older_hook: false,
+            wait_started_at: now,
             awaits_check: false,
-            cause: None,
+            tenure: TenureRun::default(),
+            stop: Stop::default(),
+            stays_queued: false,
+            was_killed: false,
+            failures: Failures::default(),
+            failed_attempt_code: None,
             exit_request: None,
             first_signal_at: None,
-            work_started: false,
-            stays_queued: false,
-            exit_status: None,
-            started_at: now,
-            ran_stably: false,
-            restarts: 0,
-            failures: Failures::default(),
-            is_job: false,
-            has_finished: false,
-            has_attempts_left: false,
-            failed_attempt_code: None,
-            effects: VecDeque::new(),
-        };
-        machine.effects.push_back(Effect::Prepare);
-        machine
+            alarm_raised: false,
+        }
     }
 
     /// Returns the next effect, if any.
@@ -172,23 +176,23 @@ impl StateMachine {
 
     /// Whether a hard kill is under way.
     pub(crate) fn is_killing(&self) -> bool {
-        self.last_kill_at.is_some()
+        self.stop.last_kill_at.is_some()
     }
 
     /// The number of hard kills in the current stop.
     pub(crate) fn kill_count(&self) -> u32 {
-        self.kill_count
+        self.stop.kill_count
     }
 
     /// How the command of this tenure last exited.
     pub(crate) fn exit_status(&self) -> Option<End> {
-        self.exit_status
+        self.tenure.exit_status
     }
 
     /// While waiting to restart: the number of restarts, and the delay.
     pub(crate) fn restart_backoff(&self) -> (u32, Duration) {
         match self.phase {
-            Phase::RestartPending { .. } => (self.restarts, self.restart_delay()),
+            Phase::RestartPending { .. } => (self.tenure.restarts, self.restart_delay()),
             _ => (0, Duration::ZERO),
         }
     }
@@ -215,7 +219,7 @@ impl StateMachine {
 
     /// Why the current tenure ended or is ending.
     pub(crate) fn cause(&self) -> Option<StopCause> {
-        self.cause
+        self.tenure.cause
     }
 
     /// Extends the deadline like [`Input::Renewed`], but does not advance the state. The caller's
@@ -233,10 +237,7 @@ impl StateMachine {
             Input::Prepared if self.phase == Phase::Preparing => self.on_prepared(),
             Input::Eligible(is_eligible) => self.on_eligibility(is_eligible, now),
             Input::Granted if self.phase == Phase::Campaigning => self.on_granted(),
-            Input::AttemptsLeft(has_attempts_left) => {
-                self.is_job = true;
-                self.has_attempts_left = has_attempts_left;
-            }
+            Input::AttemptsLeft(has_attempts_left) => self.work = Work::Job { has_attempts_left },
             Input::Elected(deadline) => self.on_elected(deadline, now),
             Input::Renewed(deadline) => self.extend_deadline(deadline),
             Input::Lost(valid_until) => self.on_lost(valid_until, now),
@@ -276,6 +277,14 @@ impl StateMachine {
         self.effects.push_back(effect);
     }
 
+    fn is_job(&self) -> bool {
+        matches!(self.work, Work::Job { .. })
+    }
+
+    fn has_attempts_left(&self) -> bool {
+        self.work == Work::Job { has_attempts_left: true }
+    }
+
     fn is_waiting(&self) -> bool {
         matches!(self.phase, Phase::Ineligible | Phase::Campaigning)
     }
@@ -299,11 +308,9 @@ impl StateMachine {
             return;
         }
         debug_assert!(self.deadline.is_none(), "the previous tenure was released");
-        (self.deadline, self.cause, self.exit_status, self.was_killed) =
-            (Some(deadline), None, None, false);
-        self.restarts = 0;
-        self.work_started = false;
-        self.ran_stably = false;
+        self.deadline = Some(deadline);
+        self.tenure = TenureRun::default();
+        self.was_killed = false;
         self.phase = Phase::Elected;
         if self.may_start_work(now) {
             self.start_work(now);
@@ -317,7 +324,7 @@ impl StateMachine {
     /// Call only when enough of the lease remains to start and stop the work.
     pub(super) fn start_work(&mut self, now: Moment) {
         debug_assert!(self.has_time_to_stop(now), "work starts only with time left to stop it");
-        self.work_started = true;
+        self.tenure.work_started = true;
         if self.config.has_promote_hook {
             self.has_processes = true;
             self.phase = Phase::Promoting { until: now + self.config.hook_timeout };
@@ -341,9 +348,9 @@ impl StateMachine {
             "the command starts only with time left to stop it"
         );
         self.has_processes = true;
-        self.started_at = now;
+        self.tenure.started_at = now;
         self.phase = Phase::Running;
-        self.exit_status = None;
+        self.tenure.exit_status = None;
         self.emit(Effect::Start);
     }
 
@@ -360,7 +367,7 @@ impl StateMachine {
     }
 
     fn on_child_exited(&mut self, status: End, now: Moment) {
-        self.exit_status = Some(status);
+        self.tenure.exit_status = Some(status);
         self.failures.last_exit = Some(status);
         match self.phase {
             // The supervisor woke after its lease expired, and a safeguard killed the command in
@@ -405,14 +412,14 @@ impl StateMachine {
 
     /// All processes have exited: restart, hold, run the demote hook or release.
     fn on_work_stopped(&mut self, now: Moment) {
-        (self.last_kill_at, self.kill_count, self.stop_workers_at) = (None, 0, None);
-        self.has_finished |= self.is_job && self.cause == Some(StopCause::Exited);
+        self.stop = Stop::default();
+        self.tenure.has_finished |= self.is_job() && self.tenure.cause == Some(StopCause::Exited);
         if let Some(phase) = self.after_work(now) {
             self.phase = phase;
             return;
         }
         let has_time = self.deadline.is_some_and(|at| now < self.config.budget.kill_at(at));
-        if self.config.has_demote_hook && self.work_started && has_time {
+        if self.config.has_demote_hook && self.tenure.work_started && has_time {
             self.has_processes = true;
             self.phase = Phase::Demoting { until: now + self.config.hook_timeout };
             self.emit(Effect::Demote);
@@ -427,13 +434,14 @@ impl StateMachine {
             "an accepted tenure is released only when no process is left"
         );
         self.awaits_check = false;
-        (self.deadline, self.last_kill_at, self.kill_count) = (None, None, 0);
+        self.deadline = None;
+        self.stop = Stop::default();
         self.phase = Phase::Releasing;
         let has_new_priority = self.update_priority();
         let may_contend = !self.config.has_checks
             && !self.config.has_eligible_check
             && !has_new_priority
-            && self.cause != Some(StopCause::AddressLost)
+            && self.tenure.cause != Some(StopCause::AddressLost)
             && !self.steps_aside();
         self.stays_queued = matches!(self.next_step(), NextStep::CampaignAgain) && may_contend;
         self.emit(Effect::Release { stay_queued: self.stays_queued });
@@ -452,38 +460,32 @@ impl StateMachine {
             }
             // The ready check is not asked again: it may fail exactly when the leader has died.
             NextStep::CampaignAgain
-                if self.cause == Some(StopCause::Ineligible) && !self.work_started =>
+                if self.tenure.cause == Some(StopCause::Ineligible)
+                    && !self.tenure.work_started =>
             {
-                self.reset_tenure();
+                self.tenure = TenureRun::default();
                 self.phase = Phase::Ineligible;
             }
             NextStep::CampaignAgain => {
-                if self.work_started {
+                if self.tenure.work_started {
                     self.wait_started_at = now;
                 }
                 if !self.steps_aside() {
                     return self.prepare();
                 }
-                if let (true, NextStep::Exit(code)) =
-                    (self.has_attempts_left, self.next_step_without_retry())
+                if self.has_attempts_left()
+                    && let NextStep::Exit(code) = self.next_step_without_retry()
                 {
                     self.failed_attempt_code = Some(code);
                 }
-                self.reset_tenure();
+                self.tenure = TenureRun::default();
                 self.phase = Phase::BackingOff { until: now + self.step_aside_delay() };
             }
         }
     }
 
-    fn reset_tenure(&mut self) {
-        self.has_finished = false;
-        self.cause = None;
-        self.exit_status = None;
-        self.work_started = false;
-    }
-
     fn prepare(&mut self) {
-        self.reset_tenure();
+        self.tenure = TenureRun::default();
         self.phase = Phase::Preparing;
         self.emit(Effect::Prepare);
     }

@@ -1,9 +1,6 @@
 //! `--eligible-check`: when an instance joins the queue, leaves it, accepts a grant, and
 //! restarts its command.
 
-// An instance whose check fails appears in no queue, responds to `/readyz` with 503, and runs
-// `--on-standby` only once its check passes.
-
 use tenure_core::Moment;
 
 use super::{Effect, Phase, StateMachine, StopCause};
@@ -51,11 +48,11 @@ impl StateMachine {
     }
 
     pub(crate) fn checks_before_restart(&self) -> bool {
-        self.config.has_eligible_check && !self.is_job
+        self.config.has_eligible_check && !self.is_job()
     }
 
-    /// The backoff is over. The crash may have cost the service its data, and a primary that comes
-    /// back empty empties its replicas.
+    /// The backoff is over. The crash may have cost a database its data, and if it came back as an empty
+    /// primary, its replicas would copy that. So the check must pass before the restart.
     pub(super) fn restart_if_eligible(&mut self, now: Moment) {
         if !self.checks_before_restart() {
             self.start(now);
@@ -73,7 +70,7 @@ impl StateMachine {
             // No work has started, so nothing is stopped: a background hook may be what brings
             // this instance back in sync.
             (Phase::Campaigning, false) => {
-                self.cause = Some(StopCause::Ineligible);
+                self.tenure.cause = Some(StopCause::Ineligible);
                 self.release();
             }
             // If the lease is at risk, `advance` stops everything.

@@ -123,8 +123,8 @@ pub(super) enum NextStep {
 impl StateMachine {
     /// The cause that determines the exit code. A user's request takes precedence.
     pub(crate) fn effective_cause(&self) -> Option<StopCause> {
-        let has_exited = self.has_finished && self.config.on_exit == OnExit::Resign;
-        self.exit_request.or(has_exited.then_some(StopCause::Exited)).or(self.cause)
+        let has_exited = self.tenure.has_finished && self.config.on_exit == OnExit::Resign;
+        self.exit_request.or(has_exited.then_some(StopCause::Exited)).or(self.tenure.cause)
     }
 
     pub(super) fn next_step(&self) -> NextStep {
@@ -136,7 +136,7 @@ impl StateMachine {
         if self.alarm_raised {
             return NextStep::Exit(ALARM);
         }
-        let command_code = self.exit_status.map(End::code);
+        let command_code = self.tenure.exit_status.map(End::code);
         // If this instance's own attempt failed, exit with that attempt's code instead of one that
         // means "nothing ran".
         let exit_without_run = |code| NextStep::Exit(self.failed_attempt_code.unwrap_or(code));
@@ -144,12 +144,12 @@ impl StateMachine {
             Some(StopCause::Signal(signal)) => {
                 // No signal has a number above 64.
                 let number = u8::try_from(signal).unwrap_or(0);
-                let is_interrupted_job = self.is_job && !self.has_finished;
+                let is_interrupted_job = self.is_job() && !self.tenure.has_finished;
                 let code = command_code.filter(|code| *code != 0 || !is_interrupted_job);
                 NextStep::Exit(code.unwrap_or(128 | number))
             }
             // Nothing was started, so keep waiting.
-            Some(StopCause::Lost) if !self.work_started => NextStep::CampaignAgain,
+            Some(StopCause::Lost) if !self.tenure.work_started => NextStep::CampaignAgain,
             Some(StopCause::Ineligible) if self.config.is_partition => NextStep::Exit(INELIGIBLE),
             Some(StopCause::Ineligible) => NextStep::CampaignAgain,
             Some(StopCause::SlotDone) => NextStep::Exit(0),
@@ -190,7 +190,7 @@ impl StateMachine {
 
     fn loss_code(&self) -> u8 {
         // A safeguard may have killed the command while this process could not run.
-        let killed = self.was_killed || self.exit_status == Some(End::Signal(9));
+        let killed = self.was_killed || self.tenure.exit_status == Some(End::Signal(9));
         let code = if killed { LOST_KILLED } else { LOST };
         self.config.lost_code.unwrap_or(code)
     }

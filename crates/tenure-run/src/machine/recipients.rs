@@ -6,12 +6,6 @@
 //!
 //! **Invariant:** one stop signals no process twice. Many programs abort at a second signal.
 
-// Edge cases:
-// - A sidecar that an earlier script left in the background gets the stop signal last.
-// - A shell is recognised by its name, such as `sh`, `bash` or `zsh`.
-// - A daemon that has left the command's process group and lost its parent gets no signal while the
-//   command lives.
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::ValueEnum;

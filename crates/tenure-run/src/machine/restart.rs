@@ -44,9 +44,9 @@ pub(crate) struct Failures {
 impl StateMachine {
     /// The command is about to stop, or has exited. A long run clears the earlier failures.
     pub(super) fn record_run_time(&mut self, now: Moment) {
-        let run_time = now.since(self.started_at);
-        self.ran_stably = run_time >= ServiceStatus::STABLE_AFTER;
-        if self.ran_stably {
+        let run_time = now.since(self.tenure.started_at);
+        self.tenure.ran_stably = run_time >= ServiceStatus::STABLE_AFTER;
+        if self.tenure.ran_stably {
             self.failures.consecutive = 0;
         }
         if run_time > self.config.backoff.1 {
@@ -59,14 +59,15 @@ impl StateMachine {
             self.failures.delay.is_zero() && run_time >= self.config.backoff.0;
     }
 
-    /// The next start is no restart. The backoff stays, in case the fault is on this host.
+    /// The service has run well on another instance, so the next start here does not count as a restart.
+    /// The backoff stays, in case the fault is on this host.
     pub(crate) fn on_recovered_elsewhere(&mut self) {
         self.failures.consecutive = 0;
     }
 
     /// Whether the command exited only to be restarted, as a worker with a memory limit does.
     fn has_exited_normally(&self) -> bool {
-        self.ran_stably && self.exit_status == Some(End::Code(0))
+        self.tenure.ran_stably && self.tenure.exit_status == Some(End::Code(0))
     }
 
     /// Nothing runs any more. Returns the next phase if this instance keeps leading.
@@ -74,28 +75,29 @@ impl StateMachine {
         if self.exit_request.is_some() || self.deadline.is_none() {
             return None;
         }
-        debug_assert!(self.cause.is_some(), "every stop has a cause");
-        match (self.cause?, self.config.on_exit) {
+        debug_assert!(self.tenure.cause.is_some(), "every stop has a cause");
+        match (self.tenure.cause?, self.config.on_exit) {
             (StopCause::Exited, OnExit::Hold) => Some(Phase::Holding),
             (StopCause::Exited, OnExit::Restart { max_restarts }) => {
                 self.restart(max_restarts, now)
             }
-            (StopCause::CheckFailed, _) if !self.is_job => {
-                // The command may have hung for most of its run, and the stop signal is not the cause.
-                self.ran_stably = false;
+            (StopCause::CheckFailed, _) if !self.is_job() => {
+                // The command may have hung for most of its run, so that run was not stable. And its exit
+                // status would only show our own stop signal.
+                self.tenure.ran_stably = false;
                 self.failures.last_exit = None;
                 self.report_failure(FailureReason::CheckFailed);
                 self.count_failure();
                 self.failures.consecutive = self.failures.consecutive.max(self.failures.recent);
                 None
             }
-            (StopCause::PromoteFailed, _) if !self.is_job || self.has_service_failed() => {
+            (StopCause::PromoteFailed, _) if !self.is_job() || self.has_service_failed() => {
                 self.report_failure(FailureReason::PromoteFailed);
                 self.count_failure();
                 None
             }
             // A lost run is retried at once.
-            (cause, _) if cause.is_loss() && self.is_job => {
+            (cause, _) if cause.is_loss() && self.is_job() => {
                 self.failures.delay = Duration::ZERO;
                 None
             }
@@ -108,10 +110,10 @@ impl StateMachine {
     }
 
     fn restart(&mut self, max_restarts: Option<u32>, now: Moment) -> Option<Phase> {
-        if self.exit_status != Some(End::Code(0)) {
+        if self.tenure.exit_status != Some(End::Code(0)) {
             self.report_failure(FailureReason::Crashed);
         }
-        if max_restarts.is_some_and(|max| self.restarts >= max) {
+        if max_restarts.is_some_and(|max| self.tenure.restarts >= max) {
             return None;
         }
         self.count_failure();
@@ -120,10 +122,10 @@ impl StateMachine {
         let counts = is_crash_loop || !self.checks_before_restart();
         self.failures.restarts = self.failures.restarts.saturating_add(counts.into());
         if is_crash_loop {
-            self.cause = Some(StopCause::CrashLoop);
+            self.tenure.cause = Some(StopCause::CrashLoop);
             return None;
         }
-        self.restarts += 1;
+        self.tenure.restarts += 1;
         Some(Phase::RestartPending { until: now + self.restart_delay() })
     }
 
@@ -143,7 +145,7 @@ impl StateMachine {
         if !self.has_exited_normally() {
             self.failures.recent = self.failures.recent.saturating_add(1);
         }
-        if !self.ran_stably {
+        if !self.tenure.ran_stably {
             self.failures.consecutive = self.failures.consecutive.saturating_add(1);
         }
     }
@@ -160,10 +162,10 @@ impl StateMachine {
         }
     }
 
-    /// Whether a failed check must pass before the next campaign. A service's check cannot, because
-    /// its command runs only on the leader.
+    /// Whether a failed health check must pass again before the next campaign. A service would wait
+    /// for ever: its check tests the command, which runs only on the leader.
     pub(crate) fn waits_for_failed_check(&self) -> bool {
-        !self.config.has_command || self.is_job
+        !self.config.has_command || self.is_job()
     }
 
     /// Whether `--priority` and `--preempt` apply to the next campaign. With its priority, a broken
@@ -188,10 +190,10 @@ impl StateMachine {
             // another instance.
             _ if self.has_service_failed() => !self.config.is_partition,
             Some(StopCause::Exited) => {
-                self.has_attempts_left && self.exit_status != Some(End::Code(0))
+                self.has_attempts_left() && self.tenure.exit_status != Some(End::Code(0))
             }
             Some(StopCause::TimeLimit | StopCause::Lost | StopCause::AtRisk) => {
-                self.has_attempts_left && self.work_started
+                self.has_attempts_left() && self.tenure.work_started
             }
             _ => false,
         }
@@ -239,9 +241,9 @@ impl StateMachine {
 
     /// How this tenure's run ended, once nothing runs any more.
     pub(crate) fn run_end(&self) -> RunEnd {
-        let failure = self.exit_status.filter(|status| *status != End::Code(0));
+        let failure = self.tenure.exit_status.filter(|status| *status != End::Code(0));
         // A command that exits with 0 when it is told to stop has not finished its work.
-        let status = match self.cause {
+        let status = match self.tenure.cause {
             Some(StopCause::Exited) if failure.is_none() => return RunResult::Succeeded.into(),
             Some(StopCause::Exited) => return RunResult::Failed(failure).into(),
             Some(StopCause::TimeLimit) => return RunResult::TimedOut.into(),

@@ -12,6 +12,15 @@ use crate::machine::recipients::Recipients;
 /// The workers get the stop signal for the last 1/N of the time to stop.
 const WORKERS_SHARE_DIVISOR: u32 = 5;
 
+/// The progress of one stop. It is reset when no process is left.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Stop {
+    /// When the workers are signalled too, unless they have been.
+    pub(super) workers_at: Option<Moment>,
+    pub(super) last_kill_at: Option<Moment>,
+    pub(super) kill_count: u32,
+}
+
 impl StateMachine {
     /// Ends the tenure, or the wait for it.
     pub(super) fn stop(&mut self, cause: StopCause, now: Moment) {
@@ -27,22 +36,22 @@ impl StateMachine {
             Phase::Stopping { .. } | Phase::Demoting { .. } => {
                 // A loss overrides the earlier cause.
                 if cause == StopCause::Lost {
-                    self.cause = Some(cause);
-                    self.stop_workers_at = self.stop_workers_at.map(|_| now);
+                    self.tenure.cause = Some(cause);
+                    self.stop.workers_at = self.stop.workers_at.map(|_| now);
                 }
                 return;
             }
             Phase::Running => self.record_run_time(now),
             _ => {}
         }
-        self.cause = Some(cause);
+        self.tenure.cause = Some(cause);
         if !self.has_processes {
             return self.on_work_stopped(now);
         }
         let budget = &self.config.budget;
         let timeout = if cause.is_orderly() { budget.drain_timeout } else { budget.stop_timeout };
         self.phase = Phase::Stopping { until: now + timeout };
-        self.stop_workers_at =
+        self.stop.workers_at =
             (!cause.is_loss()).then(|| now + workers_delay(timeout, budget.stop_timeout));
         self.effects.extend(soft_stop);
     }
@@ -58,15 +67,16 @@ impl StateMachine {
 
     /// When to signal the workers: shortly before the kill, or as soon as the lease is at risk.
     pub(super) fn stop_workers_at(&self) -> Option<Moment> {
-        let planned_at = self.stop_workers_at.filter(|_| self.is_stopping_softly())?;
+        let planned_at = self.stop.workers_at.filter(|_| self.is_stopping_softly())?;
         let at_risk_at = self.work_deadline().map(|at| self.config.budget.soft_stop_at(at));
         Some(at_risk_at.map_or(planned_at, |at| at.min(planned_at)))
     }
 
     pub(super) fn kill(&mut self, now: Moment) {
-        (self.last_kill_at, self.kill_count) = (Some(now), self.kill_count.saturating_add(1));
+        self.stop.last_kill_at = Some(now);
+        self.stop.kill_count = self.stop.kill_count.saturating_add(1);
         self.was_killed |=
-            matches!(self.phase, Phase::Stopping { .. }) && self.exit_status.is_none();
+            matches!(self.phase, Phase::Stopping { .. }) && self.tenure.exit_status.is_none();
         self.emit(Effect::HardKill);
     }
 

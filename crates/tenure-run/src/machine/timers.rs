@@ -50,16 +50,18 @@ impl StateMachine {
     /// The lease deadline, once work has started under it. An earlier hook may outlive a lease that
     /// expired unused.
     pub(super) fn work_deadline(&self) -> Option<Moment> {
-        self.deadline.filter(|_| self.work_started)
+        self.deadline.filter(|_| self.tenure.work_started)
     }
 
     fn time_limit_at(&self) -> Option<Moment> {
-        self.config.time_limit.map(|limit| self.started_at + limit)
+        self.config.time_limit.map(|limit| self.tenure.started_at + limit)
     }
 
     pub(super) fn next_kill_at(&self) -> Moment {
-        let interval = MIN_KILL_INTERVAL * 2u32.pow(self.kill_count.saturating_sub(1).min(7));
-        self.last_kill_at.map_or_else(|| self.kill_at(), |at| at + interval.min(MAX_KILL_INTERVAL))
+        let interval = MIN_KILL_INTERVAL * 2u32.pow(self.stop.kill_count.saturating_sub(1).min(7));
+        self.stop
+            .last_kill_at
+            .map_or_else(|| self.kill_at(), |at| at + interval.min(MAX_KILL_INTERVAL))
     }
 
     pub(super) fn kill_at(&self) -> Moment {
@@ -118,7 +120,7 @@ impl StateMachine {
                 if now >= self.next_kill_at() {
                     self.kill(now);
                 } else if self.stop_workers_at().is_some_and(|at| now >= at) {
-                    self.stop_workers_at = None;
+                    self.stop.workers_at = None;
                     self.emit(Effect::StopWorkers);
                 }
                 if is_tick && !self.alarm_raised && self.work_deadline().is_some_and(|at| now >= at)

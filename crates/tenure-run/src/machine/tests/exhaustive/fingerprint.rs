@@ -7,7 +7,9 @@ use tenure_core::Moment;
 use tenure_explore::fingerprint_hash;
 
 use super::model::TICK;
-use crate::machine::{End, OnExit, Phase, StateMachine, StopCause, restart::Failures};
+use crate::machine::{
+    End, OnExit, Phase, StateMachine, StopCause, TenureRun, restart::Failures, stop::Stop,
+};
 
 /// Larger numbers of consecutive failures are merged. Must not be below `CRASH_LOOP_THRESHOLD`.
 const MAX_CONSECUTIVE_FAILURES: u32 = 3;
@@ -21,23 +23,25 @@ pub(super) fn fingerprint(machine: &StateMachine, now: Moment) -> u64 {
         wait_started_at,
         deadline,
         has_processes,
-        last_kill_at,
-        kill_count,
-        stop_workers_at,
+        stop: Stop { workers_at, last_kill_at, kill_count },
         was_killed,
         alarm_raised,
         has_other_leader,
         has_older_hook,
         awaits_check,
-        cause,
         exit_request,
         first_signal_at,
-        work_started,
         stays_queued,
-        exit_status,
-        started_at,
-        ran_stably,
-        restarts,
+        tenure:
+            TenureRun {
+                cause,
+                work_started,
+                started_at,
+                exit_status,
+                ran_stably,
+                restarts,
+                has_finished,
+            },
         // The ignored fields are only displayed.
         failures:
             Failures {
@@ -50,9 +54,7 @@ pub(super) fn fingerprint(machine: &StateMachine, now: Moment) -> u64 {
                 restarts: _,
                 last_exit: _,
             },
-        is_job,
-        has_finished,
-        has_attempts_left,
+        work,
         failed_attempt_code,
         effects,
     } = machine;
@@ -87,7 +89,7 @@ pub(super) fn fingerprint(machine: &StateMachine, now: Moment) -> u64 {
     let times = (
         phase_timer,
         deadline.map(remaining),
-        stop_workers_at.filter(|_| machine.is_stopping_softly()).map(remaining),
+        workers_at.filter(|_| machine.is_stopping_softly()).map(remaining),
         age(*wait_started_at, config.wait_timeout.unwrap_or_default()),
         // The interval between kills and the signal debounce are shorter than a tick.
         last_kill_at.map(|at| age(at, TICK)),
@@ -116,10 +118,8 @@ pub(super) fn fingerprint(machine: &StateMachine, now: Moment) -> u64 {
         work_started,
         stays_queued,
         ran_stably,
-        is_job,
         has_finished,
-        has_attempts_left,
     ];
     let outcome = (cause, exit_request, exit_status.map(End::code), failed_attempt_code);
-    fingerprint_hash(&(discriminant(phase), times, counters, flags, outcome))
+    fingerprint_hash(&(discriminant(phase), work, times, counters, flags, outcome))
 }
