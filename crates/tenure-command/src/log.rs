@@ -1,10 +1,5 @@
 //! The log. Every line is a `tracing` event, which is filtered here and formatted in `format`.
 
-// Edge cases:
-// - A misspelt level is reported and ignored.
-// - An operator action that times out in an outage is logged as `unknown`, and again only if a
-//   retry succeeds, fails or comes a minute later.
-
 mod format;
 pub mod outage;
 

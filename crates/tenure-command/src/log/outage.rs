@@ -1,12 +1,8 @@
 //! Logs the start and the end of each outage of the store once, whichever part of a process notices.
 
-// An idle process can miss a short outage: between ticks, `tenure cron` reads the store every five
-// seconds, and logs the second failure in a row. The fence proxy logs each kind of rejection at
-// most once in five seconds; its metrics count all.
-
 use std::{
     convert::Infallible,
-    sync::atomic::{AtomicU8, Ordering::Relaxed},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -17,13 +13,40 @@ use tokio::time::{sleep, timeout};
 /// A shorter outage may be an election of the quorum.
 const MIN_DURATION: Duration = Duration::from_secs(1);
 
-/// 0 while the store is available, 1 during an outage, and 2 once its reason was logged.
-static STATE: AtomicU8 = AtomicU8::new(0);
+/// How much of the current outage has been reported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reported {
+    /// Nothing, or there is no outage.
+    Nothing,
+    /// That the store is unavailable. Its reason is worth a second report once it is known.
+    Outage,
+    /// The outage and its reason.
+    Reason,
+}
+
+impl Reported {
+    /// An outage, with or without its reason.
+    pub fn outage(has_reason: bool) -> Self {
+        if has_reason { Self::Reason } else { Self::Outage }
+    }
+
+    /// Records a report. Returns whether it says more than the earlier ones.
+    pub fn advance_to(&mut self, report: Self) -> bool {
+        let is_new = report > *self;
+        *self = report.max(*self);
+        is_new
+    }
+}
+
+/// What this process has logged.
+fn logged() -> MutexGuard<'static, Reported> {
+    static LOGGED: Mutex<Reported> = Mutex::new(Reported::Nothing);
+    LOGGED.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// Records an outage that the caller logs itself. Returns whether it, or its reason, is new.
 pub fn record(has_reason: bool) -> bool {
-    let state = 1 + u8::from(has_reason);
-    STATE.fetch_max(state, Relaxed) < state
+    logged().advance_to(Reported::outage(has_reason))
 }
 
 /// Call when the store has failed to respond.
@@ -36,19 +59,21 @@ pub fn begin(reason: Option<&str>) {
 /// Call when the store has responded. A queue position or a cached view is no response: it also
 /// changes when a lease expires locally. The line is a warning, so that no filter shows only the start.
 pub fn end() {
-    if STATE.swap(0, Relaxed) > 0 {
+    if std::mem::replace(&mut *logged(), Reported::Nothing) != Reported::Nothing {
         tracing::warn!("store is available again");
     }
 }
 
-/// Runs `check` at this interval, and every second while it fails.
+/// Runs `check` at this interval, and every second while it fails. Only the second failure in a row is
+/// logged, so an idle process can miss a short outage.
 pub async fn poll<F>(interval: Duration, check: impl Fn() -> F) -> Infallible
 where
     F: Future<Output = Result<(), Option<String>>>,
 {
     let mut has_failed = false;
     loop {
-        sleep(if has_failed || STATE.load(Relaxed) > 0 { MIN_DURATION } else { interval }).await;
+        let is_down = has_failed || *logged() != Reported::Nothing;
+        sleep(if is_down { MIN_DURATION } else { interval }).await;
         let result = check().await;
         match &result {
             Ok(()) => end(),

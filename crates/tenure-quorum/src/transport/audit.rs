@@ -31,7 +31,8 @@ type LineKey = (RequestId, String, String, &'static str);
 /// The latest lines of all connections, oldest first.
 static RECENT_LINES: Mutex<VecDeque<(Instant, LineKey)>> = Mutex::new(VecDeque::new());
 
-/// Remembers a line. Returns `false` if it repeats a recent one.
+/// Remembers a line. Returns `false` if it repeats a recent one. So an action that times out in an
+/// outage is logged once as `unknown`, and again only if a retry has an outcome, or comes much later.
 fn is_new_line(key: LineKey) -> bool {
     let mut lines = RECENT_LINES.lock().unwrap_or_else(PoisonError::into_inner);
     // The connection of an earlier try may close after a retry has got the outcome.

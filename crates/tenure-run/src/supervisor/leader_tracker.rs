@@ -5,7 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use tenure_command::error::{Exit, Failure};
+use tenure_command::{
+    error::{Exit, Failure},
+    log::outage::Reported,
+};
 use tenure_core::{CandidateId, Observation, Token, View};
 
 use crate::children::hook_queue::ObservedLeader;
@@ -36,10 +39,9 @@ pub(crate) struct LeaderTracker {
     refusal_reason: Option<String>,
     /// Why the store denies campaigns from here, such as missing permission or a full disk.
     denial_reason: Option<String>,
-    /// The current outage has been reported.
-    outage_reported: bool,
-    /// The reason for the outage has been reported.
-    reason_reported: bool,
+    /// What this campaign has reported of the current outage. Its events count separately from the
+    /// log, which the whole process shares.
+    outage: Reported,
 }
 
 impl LeaderTracker {
@@ -58,14 +60,13 @@ impl LeaderTracker {
             observation: None,
             refusal_reason: None,
             denial_reason: None,
-            outage_reported: false,
-            reason_reported: false,
+            outage: Reported::Nothing,
         }
     }
 
     /// Resets the state for a new campaign.
     pub(crate) fn on_campaign(&mut self) {
-        (self.is_queued, self.refusal_reason, self.outage_reported) = (false, None, false);
+        (self.is_queued, self.refusal_reason, self.outage) = (false, None, Reported::Nothing);
         self.has_duplicate_id = false;
         self.slot_leaders.fill(None);
         self.has_slot_changed = false;
@@ -100,7 +101,9 @@ impl LeaderTracker {
     /// Records the observed state of the election.
     pub(crate) fn on_observation(&mut self, observation: &Observation) {
         // Once the state is known, the next outage is reported again.
-        self.outage_reported &= observation.view == View::Unknown;
+        if observation.view != View::Unknown {
+            self.outage = Reported::Nothing;
+        }
         self.was_kept_for_others &= observation.view == View::Vacant;
         self.was_kept_for_others |= observation.is_kept_for_others();
         self.observation = Some(observation.clone());
@@ -177,22 +180,25 @@ impl LeaderTracker {
             Some(observation) => observation.view == View::Unknown,
             None => !self.is_queued && self.refusal_reason.is_none(),
         };
-        is_unresponsive && !std::mem::replace(&mut self.outage_reported, is_unresponsive)
+        is_unresponsive && self.outage.advance_to(Reported::Outage)
     }
 
     /// Whether the current outage has been reported.
     pub(crate) fn is_outage_reported(&self) -> bool {
-        self.outage_reported
+        self.outage != Reported::Nothing
     }
 
     /// Records whether the outage was reported with a reason.
     pub(crate) fn set_reason_reported(&mut self, with_reason: bool) {
-        self.reason_reported = with_reason;
+        // A slow release emits the same event, but that does not count for the campaign.
+        if self.is_outage_reported() {
+            self.outage = Reported::outage(with_reason);
+        }
     }
 
     /// Whether the reason became known after the outage was reported.
     pub(crate) fn has_unreported_reason(&self) -> bool {
-        self.outage_reported && !self.reason_reported && self.unknown_reason().is_some()
+        self.outage == Reported::Outage && self.unknown_reason().is_some()
     }
 
     /// The store's reason for not knowing the leader, if any.
