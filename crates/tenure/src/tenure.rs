@@ -3,8 +3,10 @@
 //! The lease worker says whether the tenure is still valid ([`TenureStatus`]), and the application
 //! whether its work may still run ([`Ownership`]). Neither follows from the other: work can outlive a loss.
 
+mod stall;
+
 use core::{
-    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 use std::sync::OnceLock;
@@ -15,7 +17,7 @@ use tenure_core::{
 };
 use tokio::sync::watch;
 
-use crate::system;
+use stall::StallDetector;
 
 /// A tenure's status, as set by the lease worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,12 +106,8 @@ pub(crate) struct Tenure {
     /// When the campaign began, or its previous tenure.
     pub(crate) joined_at: WallTime,
     state: watch::Sender<TenureState>,
-    /// The stall timeout, and the time of the last check.
-    stall_detection: Option<(Duration, AtomicU64)>,
-    /// The library runs the work, and so can tell its checks from others.
-    is_work_known: AtomicBool,
-    /// That work has made a check of its own.
-    has_work_checked: AtomicBool,
+    /// Only with `stall_after`.
+    stall_detector: Option<StallDetector>,
     /// The work has seen a reason to stop, so it has not finished, whatever it returns.
     is_stop_observed: AtomicBool,
 }
@@ -130,8 +128,6 @@ impl Tenure {
             is_stop_requested: false,
             has_history: false,
         });
-        let stall_detection =
-            stall_after.map(|timeout| (timeout, AtomicU64::new(system::moment().as_nanos())));
         Self {
             election,
             candidate,
@@ -140,9 +136,7 @@ impl Tenure {
             predecessor: predecessor.map(OnceLock::from).unwrap_or_default(),
             joined_at,
             state,
-            stall_detection,
-            is_work_known: AtomicBool::new(false),
-            has_work_checked: AtomicBool::new(false),
+            stall_detector: stall_after.map(StallDetector::new),
             is_stop_observed: AtomicBool::new(false),
         }
     }
@@ -210,19 +204,13 @@ impl Tenure {
 
     /// When the work counts as stalled, unless it calls `Lead::check` before then.
     pub(crate) fn stalls_at(&self) -> Option<Moment> {
-        let (timeout, last_check) = self.stall_detection.as_ref()?;
-        Some(Moment::from_nanos(last_check.load(Ordering::Relaxed)) + *timeout)
+        self.stall_detector.as_ref().map(StallDetector::stalls_at)
     }
 
-    /// Once the work has made a check, only its own count. Until then, it may have left them to other
-    /// tasks, which look the tenure up by name.
+    /// `is_own` means that the work itself has made the check.
     pub(crate) fn record_check(&self, is_own: bool) {
-        let Some((_, last_check)) = &self.stall_detection else { return };
-        if is_own && self.is_work_known.load(Ordering::Relaxed) {
-            self.has_work_checked.store(true, Ordering::Relaxed);
-        }
-        if is_own || !self.has_work_checked.load(Ordering::Relaxed) {
-            last_check.fetch_max(system::moment().as_nanos(), Ordering::Relaxed);
+        if let Some(detector) = &self.stall_detector {
+            detector.on_check(is_own);
         }
     }
 
@@ -242,11 +230,15 @@ impl Tenure {
         self.state.send_modify(|state| state.is_stop_requested = true);
     }
 
+    /// The library runs the work, and so can tell its checks from others.
     pub(crate) fn mark_work_known(&self) {
-        self.is_work_known.store(true, Ordering::Relaxed);
+        if let Some(detector) = &self.stall_detector {
+            detector.on_work_known();
+        }
     }
 
-    /// Ignored once the tenure is given up: that wakes the helpers of work that may have finished.
+    /// Ignored once the tenure is given up. That wakes the tasks that wait for a stop, even if the work
+    /// has finished, and they must not turn its success into an interruption.
     pub(crate) fn mark_stop_observed(&self) {
         if !self.state().is_given_up() {
             self.is_stop_observed.store(true, Ordering::Relaxed);
