@@ -3,7 +3,6 @@
 mod links;
 mod sources;
 
-use std::error::Error;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -11,9 +10,8 @@ use std::process::Command;
 use xtask::failure::{Failure, Outcome};
 use xtask::install;
 
-use crate::tidy;
-
-type Result<T> = std::result::Result<T, Box<dyn Error>>;
+use self::links::Result;
+use crate::repository;
 
 /// Builds the book in `target/book`, and checks its links.
 pub(crate) fn run() -> Outcome {
@@ -27,14 +25,14 @@ pub(crate) fn run() -> Outcome {
 
 fn build(mdbook: &Path, book: &Path) -> Result<()> {
     let root = install::workspace();
-    let mut files = tidy::tracked(&root)?;
+    let mut files = repository::tracked(&root)?;
     files.retain(|file| root.join(file).is_file());
     let staging = tempfile::tempdir()?;
     let dir = staging.path();
     fs::write(dir.join("book.toml"), include_str!("book/book.toml"))?;
     fs::write(dir.join("book.css"), include_str!("book/book.css"))?;
     let pages = sources::stage(&root, &files, &dir.join("src"))?;
-    tidy::output(Command::new(mdbook).arg("build").arg(dir).arg("--dest-dir").arg(book))?;
+    repository::output(Command::new(mdbook).arg("build").arg(dir).arg("--dest-dir").arg(book))?;
     let broken = links::broken(book, &pages)?;
     if broken.is_empty() { Ok(()) } else { Err(broken.join("\n        ").into()) }
 }

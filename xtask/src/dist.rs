@@ -13,26 +13,25 @@ mod plan;
 mod portable;
 mod program;
 mod sbom;
+mod support;
 mod tree;
 
 use std::{
     collections::BTreeMap,
     fs,
     path::{self, Path, PathBuf},
-    process::{Command, Stdio},
+    process::Command,
     time::Instant,
 };
 
 use clap::Args;
 use rustix::{fs::Mode, process::umask};
-use xtask::{
-    failure::{Failure, Outcome},
-    install,
-};
+use xtask::{failure::Outcome, install};
 
 use self::{
     plan::{Part, Plan, Step},
     program::{Arch, Program},
+    support::{output, output_text, with_path, write},
 };
 
 const CHECKSUMS: &str = "SHA256SUMS";
@@ -149,64 +148,4 @@ fn write_checksums(out: &Path) -> Outcome {
         println!("{}", out.join(file).display());
     }
     Ok(())
-}
-
-/// An empty directory for intermediate files. They stay until the next run, for debugging.
-fn scratch_dir(name: &str) -> Outcome<PathBuf> {
-    let dir = install::target().join("release-scratch").join(name);
-    let _ = fs::remove_dir_all(&dir);
-    with_path(&dir, fs::create_dir_all(&dir))?;
-    Ok(dir)
-}
-
-/// Runs a program that must succeed; returns its stdout.
-fn output(command: &mut Command) -> Outcome<Vec<u8>> {
-    let shown = format!("{command:?}");
-    let failed = |reason: String| Failure::new(format!("{shown} failed"), reason, "see above");
-    let result = command.stdin(Stdio::null()).stderr(Stdio::inherit()).output();
-    let result = result.map_err(|error| failed(error.to_string()))?;
-    if result.status.success() {
-        Ok(result.stdout)
-    } else {
-        let stdout = String::from_utf8_lossy(&result.stdout);
-        Err(failed(format!("it exited with {}\n{stdout}", result.status)))
-    }
-}
-
-/// Runs a program that must succeed; returns its stdout without the final newline.
-fn output_text(command: &mut Command) -> Outcome<String> {
-    Ok(String::from_utf8_lossy(&output(command)?).trim_end().to_owned())
-}
-
-fn run_checked(command: &mut Command) -> Outcome {
-    output(command).map(|_| ())
-}
-
-/// Runs a script of the repository, which prints its own progress.
-fn run_script(script: &str, args: &[&Path]) -> Outcome {
-    let mut command = Command::new(install::workspace().join(script));
-    run_checked(command.args(args).env_remove("TENURE_URL").stdout(Stdio::inherit()))
-}
-
-/// Adds the path to an I/O error.
-fn with_path<T>(path: &Path, result: std::io::Result<T>) -> Outcome<T> {
-    result.map_err(|error| {
-        let next = "check the path, its permissions and the free space";
-        Failure::new(format!("cannot access {}", path.display()), error, next)
-    })
-}
-
-fn read(path: &Path) -> Outcome<Vec<u8>> {
-    with_path(path, fs::read(path))
-}
-
-fn write(path: &Path, text: impl AsRef<[u8]>) -> Outcome {
-    if let Some(dir) = path.parent() {
-        with_path(dir, fs::create_dir_all(dir))?;
-    }
-    with_path(path, fs::write(path, text))
-}
-
-fn version() -> &'static str {
-    env!("CARGO_PKG_VERSION")
 }

@@ -14,7 +14,7 @@ use serde_json::Value;
 use xtask::failure::{Failure, Outcome};
 use xtask::install;
 
-use crate::tidy;
+use crate::repository;
 
 const FUZZER_PACKAGE: &str = "tenure-fuzz";
 /// Coverage instrumentation, as cargo-fuzz sets it up. Without a sanitizer it works on stable Rust,
@@ -92,13 +92,13 @@ pub(crate) fn run(args: &FuzzArgs) -> Outcome {
 
 /// Builds the test programs that may contain targets, with instrumentation.
 fn build() -> Outcome<Vec<PathBuf>> {
-    let metadata = tidy::metadata()
+    let metadata = repository::metadata()
         .map_err(|reason| Failure::new("cannot read the manifests", reason, "fix them"))?;
     let uses_fuzzer = |package: &&Value| {
         let mut dependencies = package["dependencies"].as_array().into_iter().flatten();
         dependencies.any(|dependency| dependency["name"] == FUZZER_PACKAGE)
     };
-    let packages = tidy::packages(&metadata).filter(uses_fuzzer);
+    let packages = repository::packages(&metadata).filter(uses_fuzzer);
     let packages = packages.filter_map(|package| package["name"].as_str());
     let mut cargo = install::cargo();
     cargo.args(["test", "--no-run", "--quiet", "--lib", "--test", "parsers"]);

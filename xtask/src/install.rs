@@ -2,26 +2,29 @@
 
 mod conda;
 mod debian;
+mod host;
 mod kubernetes;
 mod migration_tools;
+mod pip;
 mod release;
 
 use std::env;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::SystemTime;
 
-use self::debian::package;
+pub use self::debian::git;
+use self::debian::{SERVER_TIERS, package, python_venv};
+use self::host::{SERVERS_DIR, modified, succeeds};
+pub use self::host::{find, target, workspace};
+use self::pip::Pip;
+pub use self::pip::pip;
 pub use self::release::{
     client_toolchains, conda_package, debian_program, helm, python_packages, store_servers,
 };
 use crate::failure::{Failure, Outcome};
 use crate::tier::Tier::{Clients, Compat, E2e, Lint, Stores, System, Unit};
 use crate::tier::{Selection, Tier};
-
-/// The tiers whose Rust tests start third-party servers.
-const SERVER_TIERS: &[Tier] = &[E2e, Stores, System, Compat];
 
 /// Keeps the machine's default settings for `tenure` away from everything that xtask runs.
 pub const NO_CLIENT_ENV: (&str, &str) = ("TENURE_CLIENT_ENV", "/dev/null");
@@ -51,20 +54,6 @@ pub fn announce(selection: &Selection) {
     for (_, what) in LOCAL_INSTALLS.iter().filter(|(tiers, _)| selection.includes_any(tiers)) {
         println!("will install below target/, if missing: {what}");
     }
-}
-
-/// The full path of a program on `PATH`.
-pub fn find(program: &str) -> Option<PathBuf> {
-    let path = env::var_os("PATH")?;
-    env::split_paths(&path).map(|dir| dir.join(program)).find(|file| file.is_file())
-}
-
-/// Ensures that `git` is installed.
-pub fn git() -> Outcome {
-    if find("git").is_some() {
-        return Ok(());
-    }
-    package("git", "tidy and the client checks")
 }
 
 /// Ensures that `openssl` is installed.
@@ -249,14 +238,6 @@ pub fn servers_for(selection: &mut Selection) {
     selection.require(&[Clients], python_venv);
 }
 
-/// Ensures that `python3 -m venv` works.
-fn python_venv() -> Outcome {
-    if succeeds(Command::new("python3").args(["-c", "import ensurepip"]).stdin(Stdio::null())) {
-        return Ok(());
-    }
-    package("python3-venv", "the checks of the client packages")
-}
-
 /// Builds the Go etcd client under the target directory, where the tests expect it.
 fn go_program() -> Outcome {
     let source = workspace().join("tests/e2e/clients/etcd_clients.go");
@@ -293,9 +274,6 @@ fn porcupine() -> Outcome {
         "check that Go can download modules, then try again",
     ))
 }
-
-/// The directory where the tests expect the servers that do not come from Debian.
-const SERVERS_DIR: &str = "target/servers";
 
 /// Server versions that Debian lacks, as conda-forge packages.
 const STORE_VERSIONS: [&str; 4] =
@@ -379,17 +357,6 @@ fn node_packages() -> Outcome {
     ))
 }
 
-/// Python packages that Debian lacks in the required version. They are installed under the target
-/// directory, where the tests expect them.
-struct Pip {
-    python: &'static str,
-    dir: &'static str,
-    packages: &'static [&'static str],
-    /// The modules to import as a check of the installation.
-    modules: &'static str,
-    purpose: &'static str,
-}
-
 /// Moto emulates S3. Debian's version ignores conditional writes.
 const MOTO: Pip = Pip {
     python: "python3",
@@ -448,57 +415,6 @@ const RECIPES: Pip = Pip {
     purpose: "the manual's recipes",
 };
 
-impl Pip {
-    fn install(&self) -> Outcome {
-        let Self { python, dir, packages, modules, purpose } = self;
-        let dir = workspace().join(dir);
-        let works = || {
-            let mut python = Command::new(python);
-            python.args(["-c", &format!("import {modules}")]).stdin(Stdio::null());
-            python.env("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", "python");
-            if dir.is_dir() {
-                python.env("PYTHONPATH", &dir);
-            }
-            succeeds(&mut python)
-        };
-        if works() {
-            return Ok(());
-        }
-        let mut pip = pip(python, purpose)?;
-        println!("    installing {} in {}: {purpose}", packages[0], dir.display());
-        pip.arg("--target").arg(&dir).args(*packages);
-        // Overwrite whatever a failed attempt left behind.
-        let status = pip.arg("--upgrade").status();
-        if status.is_ok_and(|status| status.success()) && works() {
-            return Ok(());
-        }
-        Err(Failure::new(
-            format!("cannot install {} ({purpose})", packages[0]),
-            "pip failed; see above",
-            format!(
-                "run `{python} -m pip install --target {} '{}'`",
-                dir.display(),
-                packages.join("' '")
-            ),
-        ))
-    }
-}
-
-/// A `pip install` command. Installs Debian's pip first if necessary.
-pub fn pip(python: &str, purpose: &str) -> Outcome<Command> {
-    let pip = |subcommand: &str| {
-        let mut pip = Command::new(python);
-        pip.args(["-m", "pip", subcommand]).stdin(Stdio::null());
-        pip
-    };
-    if !succeeds(&mut pip("--version")) {
-        package("python3-pip", purpose)?;
-    }
-    let mut install = pip("install");
-    install.arg("--quiet");
-    Ok(install)
-}
-
 /// A cargo command for the same toolchain, with the test tools on `PATH` and without the variables
 /// that the outer cargo set for xtask.
 pub fn cargo() -> Command {
@@ -519,31 +435,6 @@ pub fn cargo() -> Command {
         command.env("PATH", dirs);
     }
     command
-}
-
-fn modified(path: &Path) -> Option<SystemTime> {
-    fs::metadata(path).and_then(|metadata| metadata.modified()).ok()
-}
-
-/// Runs a command without output and returns whether it succeeded.
-fn succeeds(command: &mut Command) -> bool {
-    command
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status()
-        .is_ok_and(|status| status.success())
-}
-
-/// Cargo's target directory.
-pub fn target() -> PathBuf {
-    let root = workspace();
-    env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), |dir| root.join(dir))
-}
-
-/// The root directory of the workspace.
-pub fn workspace() -> PathBuf {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    here.parent().unwrap_or(here).to_path_buf()
 }
 
 #[cfg(test)]

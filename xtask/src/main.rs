@@ -1,6 +1,7 @@
 //! The workspace's task runner: `cargo xtask test`, `cargo xtask tidy`, `cargo xtask bench`.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
+mod basic;
 mod bench;
 mod book;
 mod dist;
@@ -11,6 +12,7 @@ mod msrv;
 mod mutants;
 mod picture;
 mod released;
+mod repository;
 mod sim;
 mod test;
 mod tidy;

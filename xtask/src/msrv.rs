@@ -8,18 +8,18 @@ use serde_json::Value;
 use xtask::failure::{Failure, Outcome};
 use xtask::install;
 
-use crate::tidy;
+use crate::repository;
 
 const LIBRARY: &str = "tenure";
 
 /// Checks every crate that has the library's `rust-version`, with all features, and then the
 /// library with none.
 pub(crate) fn run() -> Outcome {
-    let metadata = tidy::metadata()
+    let metadata = repository::metadata()
         .map_err(|reason| Failure::new("cannot read the manifests", reason, "fix them"))?;
-    let library = tidy::packages(&metadata).find(|package| package["name"] == LIBRARY);
+    let library = repository::packages(&metadata).find(|package| package["name"] == LIBRARY);
     let version = library.and_then(|library| library["rust_version"].as_str()).unwrap_or_default();
-    let packages: Vec<&str> = tidy::packages(&metadata)
+    let packages: Vec<&str> = repository::packages(&metadata)
         .filter(|package| package["rust_version"] == version)
         .filter_map(|package| package.get("name").and_then(Value::as_str))
         .collect();

@@ -4,6 +4,7 @@
 //! Building the old binary from git history doubles the build time, so `cargo xtask test` does it
 //! only with `--full`.
 
+mod commands;
 mod semver;
 
 use std::{
@@ -17,6 +18,8 @@ use xtask::{
     failure::{Failure, Outcome},
     install, violations,
 };
+
+use self::commands::{failure, run_checked, status, unpack};
 
 /// The latest commit that counts as released.
 pub(crate) const LATEST: &str = "435c4a1d";
@@ -107,7 +110,7 @@ enum Profile {
 fn cached_program(commit: &str, profile: Profile, jobs: &str) -> Outcome<PathBuf> {
     let mut git = Command::new("git");
     git.args(["rev-parse", "--verify", "--short=8", &format!("{commit}^{{commit}}")]);
-    let hash = crate::tidy::output(git.current_dir(install::workspace()))
+    let hash = crate::repository::output(git.current_dir(install::workspace()))
         .map_err(|why| failure(&format!("cannot find the commit {commit}: {why}")))?;
     let dir = install::target().join("released").join(match profile {
         Profile::Debug => hash.trim().to_owned(),
@@ -137,35 +140,4 @@ fn build(commit: &str, profile: Profile, dir: &Path, binary: &Path, jobs: &str) 
         fs::remove_dir_all(built).map_err(|error| failure(&error))?;
     }
     Ok(())
-}
-
-/// Replaces `dir` with the files of a commit.
-fn unpack(commit: &str, dir: &Path) -> Outcome {
-    if dir.exists() {
-        fs::remove_dir_all(dir).map_err(|error| failure(&error))?;
-    }
-    fs::create_dir_all(dir).map_err(|error| failure(&error))?;
-    let mut unpack = Command::new("bash");
-    unpack.args(["-o", "pipefail", "-c", "git archive \"$0\" | tar -x -C \"$1\"", commit]);
-    run_checked(unpack.arg(dir).current_dir(install::workspace()))
-}
-
-fn run_checked(command: &mut Command) -> Outcome {
-    status(command).map_err(|why| failure(&why))
-}
-
-fn status(command: &mut Command) -> Result<(), String> {
-    match command.status() {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(format!("{command:?} exited with {status}")),
-        Err(error) => Err(format!("{command:?}: {error}")),
-    }
-}
-
-fn failure(why: &dyn std::fmt::Display) -> Failure {
-    Failure::new(
-        "the comparison with the release failed",
-        why,
-        "see above; a copy of the repository without its history needs --only upgrade and --program",
-    )
 }

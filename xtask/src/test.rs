@@ -3,7 +3,6 @@
 //! Tests spend most of their time waiting, so the lints and the simulator run beside them at idle
 //! priority.
 
-pub(crate) mod basic;
 mod plan;
 mod shell;
 mod step;
@@ -13,37 +12,14 @@ use std::path::Path;
 use std::time::Instant;
 use std::{env, fs, thread};
 
-use clap::Args;
-
 use xtask::failure::{Failure, Outcome};
 use xtask::install;
 use xtask::tier::{Selection, Tier};
 
-use self::basic::BasicTests;
+pub(crate) use self::plan::TestArgs;
 use self::plan::{Plan, Tools};
 use self::step::{FailedStep, Step};
-
-/// Options of `cargo xtask test`.
-#[derive(Args)]
-pub(crate) struct TestArgs {
-    /// Run only this tier [default: all that can be set up; with CI=true, all or fail]
-    tier: Option<Tier>,
-    /// Leave out this tier; may be repeated
-    #[arg(long, value_name = "TIER", conflicts_with = "tier")]
-    skip: Vec<Tier>,
-    /// Run only lint, basic and unit, without rustdoc and the feature checks
-    #[arg(long, conflicts_with = "tier")]
-    quick: bool,
-    /// Also test the rolling upgrade, and repeat checks on other versions, stores and packages
-    #[arg(long, conflicts_with = "quick")]
-    full: bool,
-    /// Run the remaining steps after one has failed
-    #[arg(long)]
-    keep_going: bool,
-    /// Number of parallel build jobs
-    #[arg(long, default_value_t = 2)]
-    jobs: u16,
-}
+use crate::basic::BasicTests;
 
 /// Runs the steps. Without `--keep-going`, no new step starts after a failure.
 pub(crate) fn run(args: &TestArgs) -> Outcome {
@@ -56,7 +32,7 @@ pub(crate) fn run(args: &TestArgs) -> Outcome {
         None => Selection::new(Tier::all()),
     };
     selection.ready.retain(|tier| !args.skip.contains(tier));
-    let metadata = crate::tidy::metadata().map_err(|why| {
+    let metadata = crate::repository::metadata().map_err(|why| {
         Failure::new("cannot read the manifests", why, "fix that, then try again")
     })?;
     let basic = BasicTests::new(&metadata);

@@ -11,8 +11,7 @@ mod shared_build;
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 
 use clap::Args;
 use serde_json::Value;
@@ -20,7 +19,8 @@ use serde_json::Value;
 use xtask::failure::{Failure, Outcome};
 use xtask::install;
 
-use crate::test::basic::BasicTests;
+use crate::basic::BasicTests;
+use crate::repository::{metadata, output, packages, targets, tracked};
 
 /// Maximum length of a source file.
 const MAX_FILE_LINES: usize = 600;
@@ -134,16 +134,6 @@ fn violations() -> Result<Vec<String>, String> {
     Ok(found)
 }
 
-/// Tracked files and new ones that are not ignored.
-pub(crate) fn tracked(root: &Path) -> Result<Vec<PathBuf>, String> {
-    let listed = output(
-        Command::new("git")
-            .args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"])
-            .current_dir(root),
-    )?;
-    Ok(listed.split('\0').filter(|name| !name.is_empty()).map(PathBuf::from).collect())
-}
-
 /// The rules a single file can break.
 fn file_rules(file: &Path, text: &str) -> Vec<String> {
     let name = file.display();
@@ -245,14 +235,6 @@ fn loose_requirements(metadata: &Value) -> Vec<String> {
         .collect()
 }
 
-pub(crate) fn packages(metadata: &Value) -> impl Iterator<Item = &Value> {
-    metadata["packages"].as_array().into_iter().flatten()
-}
-
-pub(crate) fn targets(package: &Value) -> impl Iterator<Item = &Value> {
-    package["targets"].as_array().into_iter().flatten()
-}
-
 /// One line per dependency of one workspace crate on another, sorted.
 fn edges(metadata: &Value) -> String {
     let members: BTreeSet<&str> =
@@ -289,16 +271,6 @@ fn edge_rules(present: &str, recorded: Option<&str>) -> Vec<String> {
     found
 }
 
-/// The workspace's own packages, without their dependencies.
-pub(crate) fn metadata() -> Result<Value, String> {
-    let text = output(
-        install::cargo()
-            .args(["metadata", "--format-version=1", "--no-deps"])
-            .current_dir(install::workspace()),
-    )?;
-    serde_json::from_str(&text).map_err(|error| format!("cargo metadata: {error}"))
-}
-
 /// Names in the tree of a package's normal dependencies, with these options of `cargo tree`.
 fn dependencies(root: &Path, package: &str, options: &[&str]) -> Result<String, String> {
     let mut tree = install::cargo();
@@ -316,17 +288,6 @@ fn purity(package: &str, tree: &str) -> Vec<String> {
         .filter(|name| reached.contains(*name))
         .map(|name| format!("{package}: depends on {name}, but is meant to be pure"))
         .collect()
-}
-
-pub(crate) fn output(command: &mut Command) -> Result<String, String> {
-    let result = command.output().map_err(|error| error.to_string()).and_then(|output| {
-        if output.status.success() {
-            String::from_utf8(output.stdout).map_err(|error| error.to_string())
-        } else {
-            Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
-        }
-    });
-    result.map_err(|why| format!("{} failed: {why}", command.get_program().to_string_lossy()))
 }
 
 #[cfg(test)]

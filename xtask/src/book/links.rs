@@ -1,11 +1,13 @@
 //! Checks the links of the built book. Tidy checks the Markdown, but mdBook has its own anchors.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::Result;
 use crate::tidy::pages::resolved;
+
+pub(super) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// Splits a link in `page` into its file and anchor, unless it leads to another site.
 pub(super) fn target<'a>(page: &Path, link: &'a str) -> Option<(PathBuf, &'a str)> {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use pulldown_cmark::{Event, LinkType, Options, Parser, Tag};
 
-use super::{Result, links};
+use super::links::{self, Result};
 
 const MANUAL: &str = "docs";
 const SUMMARY: &str = "docs/SUMMARY.md";

@@ -12,7 +12,9 @@ use xtask::{
     install,
 };
 
-use super::{output, run_checked, run_script, scratch_dir, tree::SETTINGS, with_path, write};
+use super::support::{
+    SETTINGS, output, run_checked, run_script, scratch_dir, version, with_path, write,
+};
 
 /// The maximum exposure score of `systemd-analyze security`, times ten.
 const EXPOSURE: &str = "--threshold=25";
@@ -46,7 +48,7 @@ pub(super) fn empty_root(program: &Path) -> Outcome {
     }
     with_path(&root, fs::remove_dir_all(&root))?;
     let stdout = String::from_utf8_lossy(&stdout).into_owned();
-    if stdout.contains(super::version()) {
+    if stdout.contains(version()) {
         Ok(())
     } else {
         Err(Failure::new("the binary has the wrong version", stdout, "build it again"))

@@ -9,7 +9,8 @@ use xtask::{
     install,
 };
 
-use super::{output, output_text, program::Program, read, run_checked, scratch_dir, version};
+use super::program::Program;
+use super::support::{output, output_text, read, run_checked, scratch_dir, version};
 
 pub(super) fn archive(package: &Path, program: &Program) -> Outcome {
     expect_program(package, &tar_member(package, "usr/bin/tenure")?, program)

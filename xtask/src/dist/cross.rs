@@ -9,7 +9,7 @@ use std::{
 
 use xtask::{failure::Outcome, install};
 
-use super::{output_text, write};
+use super::support::{output_text, write};
 
 const ZIG_PACKAGES: [&str; 2] = ["ziglang==0.17.1", "cargo-zigbuild==0.24.1"];
 

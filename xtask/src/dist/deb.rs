@@ -9,7 +9,8 @@ use std::{
 
 use xtask::{failure::Outcome, install};
 
-use super::{output, program::Arch, run_checked, tree::SETTINGS, version, with_path, write};
+use super::program::Arch;
+use super::support::{SETTINGS, output, run_checked, version, with_path, write};
 
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 

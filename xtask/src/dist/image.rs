@@ -11,12 +11,12 @@ use std::{
 use serde_json::{Value, json};
 use xtask::{failure::Outcome, install};
 
+use super::support::{output, output_text, run_checked, scratch_dir, version, with_path, write};
 use super::{
-    check, contents, output, output_text,
+    check, contents,
     program::{Arch, Program},
-    run_checked, sbom, scratch_dir,
+    sbom,
     tree::tar,
-    version, with_path, write,
 };
 
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";

@@ -4,10 +4,8 @@ use std::{path::Path, process::Command};
 
 use xtask::{failure::Outcome, install};
 
-use super::{
-    check, contents, deb, output_text, program::Program, run_checked, run_script, sbom,
-    scratch_dir, tree, version,
-};
+use super::support::{output_text, run_checked, run_script, scratch_dir, version};
+use super::{check, contents, deb, program::Program, sbom, tree};
 
 /// The bare program, the archive and the Debian package.
 pub(super) fn system(program: &Program, out: &Path) -> Outcome {

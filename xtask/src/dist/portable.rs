@@ -13,7 +13,8 @@ use xtask::{
     install,
 };
 
-use super::{cross, run_checked, with_path, write};
+use super::cross;
+use super::support::{run_checked, with_path, write};
 
 const MACOS: &str = "aarch64-apple-darwin";
 const WINDOWS: &str = "x86_64-pc-windows-gnu";

@@ -13,7 +13,8 @@ use xtask::{
     install,
 };
 
-use super::{cross, read, run_checked, with_path, write};
+use super::cross;
+use super::support::{read, run_checked, with_path, write};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Arch {

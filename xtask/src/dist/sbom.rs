@@ -17,7 +17,8 @@ use xtask::{
     install,
 };
 
-use super::{cross, output, output_text, program::Arch, read, write};
+use super::support::{output, output_text, read, version, with_path, write};
+use super::{cross, program::Arch};
 
 /// The installation directory of these files.
 pub(super) const DOC_DIR: &str = "usr/share/doc/tenure";
@@ -36,7 +37,7 @@ pub(super) fn write_all(arch: Arch, dir: &Path) -> Outcome {
         );
     }
     for file in ["LICENSE-MIT", "LICENSE-APACHE"] {
-        let text = super::with_path(&root, fs::read_to_string(root.join(file)))?;
+        let text = with_path(&root, fs::read_to_string(root.join(file)))?;
         let _ = write!(copyright, "\n\n{text}");
     }
     write(&dir.join("copyright"), copyright)?;
@@ -47,7 +48,7 @@ pub(super) fn write_all(arch: Arch, dir: &Path) -> Outcome {
         "specVersion": "1.5",
         "version": 1,
         "metadata": { "component": {
-            "type": "application", "name": "tenure", "version": super::version(),
+            "type": "application", "name": "tenure", "version": version(),
         } },
         "components": components,
     });

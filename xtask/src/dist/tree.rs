@@ -8,14 +8,12 @@ use std::{
 
 use xtask::{failure::Outcome, install};
 
+use super::support::{SETTINGS, output, run_checked, version, with_path, write};
 use super::{
-    check, output,
+    check,
     program::{Arch, Program},
-    run_checked, sbom, version, with_path, write,
+    sbom,
 };
-
-/// The environment file of the node service.
-pub(super) const SETTINGS: &str = "etc/default/tenure-node";
 
 /// Stages the binary and its supporting files.
 pub(super) fn make(program: &Program, stage: &Path) -> Outcome {

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::find;
+use super::host::find;
 use crate::failure::{Failure, Outcome};
 
 /// Creates the environment `prefix`, unless it was already created from the same `specs`: packages

@@ -6,10 +6,13 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{SERVER_TIERS, find, succeeds};
+use super::host::{find, succeeds};
 use crate::failure::{Failure, Outcome};
 use crate::tier::Tier::{Clients, Compat, E2e, Lint, Stores, System, Unit};
 use crate::tier::{Selection, Tier};
+
+/// The tiers whose Rust tests start third-party servers.
+pub(super) const SERVER_TIERS: &[Tier] = &[E2e, Stores, System, Compat];
 
 /// Whether this run has already refreshed the package lists.
 static LISTS_ARE_FRESH: AtomicBool = AtomicBool::new(false);
@@ -131,6 +134,22 @@ impl Drop for NoServices {
 /// Installs one Debian package. Needs root.
 pub(super) fn package(name: &str, purpose: &str) -> Outcome {
     packages(&[(name, purpose)])
+}
+
+/// Ensures that `git` is installed.
+pub fn git() -> Outcome {
+    if find("git").is_some() {
+        return Ok(());
+    }
+    package("git", "tidy and the client checks")
+}
+
+/// Ensures that `python3 -m venv` works.
+pub(super) fn python_venv() -> Outcome {
+    if succeeds(Command::new("python3").args(["-c", "import ensurepip"]).stdin(Stdio::null())) {
+        return Ok(());
+    }
+    package("python3-venv", "the checks of the client packages")
 }
 
 /// Installs several packages, each given as name and purpose.

@@ -4,7 +4,8 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
 
-use super::{SERVERS_DIR, conda, find, modified, workspace};
+use super::conda;
+use super::host::{SERVERS_DIR, find, modified, workspace};
 use crate::failure::{Failure, Outcome};
 
 pub(super) const VERSION: &str = "1.34.3";

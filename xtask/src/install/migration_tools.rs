@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use super::{Pip, workspace};
+use super::{host::workspace, pip::Pip};
 use crate::failure::{Failure, Outcome};
 
 const ALEMBIC: Pip = Pip {

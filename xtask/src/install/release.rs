@@ -4,7 +4,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use super::{SERVERS_DIR, conda, debian, find, kubernetes, pip, target, workspace};
+use super::host::{SERVERS_DIR, find, target, workspace};
+use super::{conda, debian, kubernetes, pip::pip};
 use crate::failure::{Failure, Outcome};
 
 /// Ensures that a program is installed, from the named Debian package if necessary. `program` may
@@ -41,8 +42,8 @@ pub fn helm() -> Outcome<PathBuf> {
 
 /// Ensures that the build tools of the client packages are installed.
 pub fn client_toolchains() -> Outcome {
-    super::git()?;
-    super::python_venv()?;
+    debian::git()?;
+    debian::python_venv()?;
     for (program, package) in
         [("npm", "npm"), ("javac", "default-jdk-headless"), ("mvn", "maven"), ("go", "golang-go")]
     {

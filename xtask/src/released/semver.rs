@@ -11,7 +11,7 @@ use xtask::{
     install,
 };
 
-use super::{failure, run_checked, unpack};
+use super::commands::{failure, run_checked, unpack};
 
 /// The crates without a stable API.
 const PROGRAM_CRATES: [&str; 3] = ["tenure-cli", "tenure-command", "tenure-run"];

@@ -2,13 +2,12 @@
 
 use std::path::PathBuf;
 
+use clap::Args;
 use xtask::install;
 use xtask::tier::Tier;
 
-use super::TestArgs;
-use super::basic::BasicTests;
 use super::step::{Action, Env, Step};
-use crate::{faults::FAULT_TESTS, released::UPGRADE_TESTS};
+use crate::{basic::BasicTests, faults::FAULT_TESTS, released::UPGRADE_TESTS};
 
 /// The only test of the unit tier that runs `openssl`.
 pub(super) const NEEDS_OPENSSL: &str = "unsupported_key_error_names_the_curve";
@@ -31,6 +30,28 @@ const FEATURES: [&str; 9] =
 /// The packages' tests have no retries, so a group must not overload two cores.
 const CLIENTS: [&[&str]; 3] =
     [&["python", "go"], &["typescript", "java", "program"], &["conformance"]];
+
+/// Options of `cargo xtask test`.
+#[derive(Args)]
+pub(crate) struct TestArgs {
+    /// Run only this tier [default: all that can be set up; with CI=true, all or fail]
+    pub(super) tier: Option<Tier>,
+    /// Leave out this tier; may be repeated
+    #[arg(long, value_name = "TIER", conflicts_with = "tier")]
+    pub(super) skip: Vec<Tier>,
+    /// Run only lint, basic and unit, without rustdoc and the feature checks
+    #[arg(long, conflicts_with = "tier")]
+    pub(super) quick: bool,
+    /// Also test the rolling upgrade, and repeat checks on other versions, stores and packages
+    #[arg(long, conflicts_with = "quick")]
+    full: bool,
+    /// Run the remaining steps after one has failed
+    #[arg(long)]
+    pub(super) keep_going: bool,
+    /// Number of parallel build jobs
+    #[arg(long, default_value_t = 2)]
+    jobs: u16,
+}
 
 /// Which of the optional tools are installed.
 #[derive(Clone, Copy)]

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use xtask::install;
 
-use crate::tidy;
+use crate::repository;
 
 /// A ShellCheck command for every shell script.
 pub(super) fn shellcheck() -> Result<Command, String> {
@@ -19,7 +19,7 @@ pub(super) fn shellcheck() -> Result<Command, String> {
             .and_then(|file| BufReader::new(file).read_line(&mut first_line));
         is_script(file, &first_line)
     };
-    command.args(tidy::tracked(&root)?.iter().filter(|file| is_shell_script(file)));
+    command.args(repository::tracked(&root)?.iter().filter(|file| is_shell_script(file)));
     command.current_dir(&root);
     Ok(command)
 }

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, path::Path};
 
 use xtask::install;
 
-use super::output;
+use crate::repository::output;
 
 /// The crates whose features differ between the two commands.
 pub(super) fn rules(root: &Path) -> Result<Vec<String>, String> {

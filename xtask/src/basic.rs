@@ -4,18 +4,18 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::tidy::{packages, targets};
+use crate::repository::{packages, targets};
 
 /// The tests of the workspace's default members.
 #[derive(Default)]
 pub(crate) struct BasicTests {
     /// Nextest's ids of their test binaries.
-    pub(super) binary_ids: Vec<String>,
+    pub(crate) binary_ids: Vec<String>,
     /// Their directories, with which the names of their doctests begin.
     pub(crate) dirs: Vec<String>,
     /// Cargo's arguments that select the other tests. `--workspace` changes the features of some
     /// dependencies, so it would compile the basic ones a second time.
-    pub(super) other_targets: Vec<String>,
+    pub(crate) other_targets: Vec<String>,
 }
 
 impl BasicTests {
@@ -58,7 +58,7 @@ impl BasicTests {
     }
 
     /// A nextest filter for these tests.
-    pub(super) fn filter(&self) -> String {
+    pub(crate) fn filter(&self) -> String {
         let sets: Vec<_> = self.binary_ids.iter().map(|id| format!("binary_id(={id})")).collect();
         format!("({})", sets.join(" | "))
     }
@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn only_tested_targets_of_default_members_are_basic() {
-        let tests = BasicTests::new(&crate::tidy::metadata().unwrap());
+        let tests = BasicTests::new(&crate::repository::metadata().unwrap());
         let is_basic = |id: &str| tests.binary_ids.iter().any(|basic| basic == id);
         assert_eq!(["tenure", "tenure-cli::bin/tenure", "tenure::api"].map(is_basic), [true; 3]);
         assert_eq!(
