@@ -18,7 +18,12 @@ var (
 // renew checks the lease, and moves the tenure when its port fails, until ctx ends or the tenure is
 // over. When ctx ends it leaves the registration open for the release.
 func (c *candidacy) renew(ctx context.Context) {
-	var lastMove, lastWarning, idleSince time.Duration
+	// These are readings of now(), or 0 if unset.
+	var (
+		lastMove    time.Duration // when we last left a port because it did not renew the lease
+		lastWarning time.Duration // limits the warning to one per lease
+		idleSince   time.Duration // since when each failure has found no body and a passed deadline
+	)
 	for reg := c.reg; ; {
 		err := c.checkLoop(ctx, reg, lastMove)
 		if ctx.Err() != nil {
@@ -28,6 +33,7 @@ func (c *candidacy) renew(ctx context.Context) {
 		c.mu.Lock()
 		c.connected = false
 		key := c.resumeKey
+		// A handover does not count: the lease must be kept while the body stops.
 		over := c.ended != nil && c.ended != ErrHandOver
 		idle := c.running == nil && c.deadline < now()
 		c.mu.Unlock()
@@ -63,6 +69,8 @@ func (c *candidacy) renew(ctx context.Context) {
 	}
 }
 
+// resume tries the ports in turn until one takes over the tenure. It returns nil if the tenure or ctx
+// has ended. The lease is running out, so each port gets only a fifth of it until all have been tried.
 func (c *candidacy) resume(ctx context.Context, key string) *registration {
 	for {
 		timeout := min(c.ttl/5, firstStoreTimeout)
@@ -115,19 +123,25 @@ func (c *candidacy) checkLoop(ctx context.Context, reg *registration, lastMove t
 		ended := c.ended != nil && c.ended != ErrHandOver
 		c.mu.Unlock()
 		switch {
-		case ctx.Err() != nil:
+		case ctx.Err() != nil: // The select above returns the cause.
 		case err == nil:
-			// The port responds, but probably has no quorum. Move while there is time, once per lease.
+			// A port that responds but lets half the lease run out has probably lost its quorum. Move
+			// while there is time, but only once per lease: the other ports may be no better.
 			if canMove && !ended && left < reg.ttl/2 && (lastMove == 0 || now()-lastMove > reg.ttl) {
 				return errNotRenewed
 			}
 		case canMove || left <= 0 || c.ports.isFatal(err):
-			// Otherwise this port is all that keeps the tenure, and the next check may get through.
+			// The check failed. Without a resume key, leaving this port would end the tenure, so in
+			// that case we keep checking until the deadline, unless the error is fatal.
 			return err
 		}
 	}
 }
 
+// checkInterval returns the delay before the next check, and corrects the body's stop timer.
+//
+// A standby checks only so that the port does not consider it hung. A leader checks to extend its
+// deadline, and does so more often once less than half the lease is left.
 func (c *candidacy) checkInterval(reg *registration) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -31,7 +31,8 @@ impl QueryError {
         [
             SqlState::T_R_SERIALIZATION_FAILURE.code(),
             SqlState::T_R_DEADLOCK_DETECTED.code(),
-            // Two writers of a new record each renamed an unused row.
+            // `runs.sql` stores a new record by giving its key to an unused row. Two writers may do
+            // that at once, with different rows.
             SqlState::UNIQUE_VIOLATION.code(),
         ]
         .contains(&self.code())
@@ -61,6 +62,8 @@ impl QueryError {
 
     /// Reports a conflict, a lack of resources, a lock or a timeout as `Unavailable`.
     pub(crate) fn into_retryable(self) -> StoreError {
+        // 40: transaction rollback. 53: insufficient resources. 55P03: lock not available.
+        // 57: operator intervention, which includes a statement timeout.
         let is_temporary =
             ["40", "53", "55P03", "57"].iter().any(|class| self.code().starts_with(class));
         match self.error {
@@ -137,6 +140,7 @@ pub(crate) fn is_fatal(error: &Error) -> bool {
     }
 }
 
+/// Class 08 is a connection exception, and 57 an operator intervention such as a shutdown.
 fn is_connection_error(code: &SqlState) -> bool {
     matches!(code.code().get(..2), Some("08" | "57")) && *code != SqlState::QUERY_CANCELED
 }
@@ -272,7 +276,8 @@ fn certificate_hint(message: &str) -> &'static str {
     }
 }
 
-/// Aurora's error when asked for the current WAL position.
+/// Whether the server refused to report its WAL position, as Aurora does. The connection is still
+/// usable, and the statement is retried in a form that does not need the timeline.
 fn hides_timeline(response: &DbError) -> bool {
     response.message().contains("wal_level must be set to")
 }

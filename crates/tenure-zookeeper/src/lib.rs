@@ -66,6 +66,9 @@ async fn open(connect: &Connect, is_dry_run: bool) -> Result<Arc<dyn Backend>, C
     // Slightly below the caller's timeout, so that the caller sees the cause instead of a bare
     // timeout.
     let operation_timeout = connect.timeout.min(ttl.max(limits.min_timeout)) * 9 / 10;
+    // Only the ensemble's leader expires sessions, and a follower reports activity to it every half
+    // tick. A renewal waits for that report, with a margin. So an operation must be allowed more than
+    // a whole tick (4/3 of that wait). A standalone server has no followers to wait for.
     let report_delay = tick * 3 / 4;
     if !connect.only_looks && !limits.standalone && operation_timeout <= report_delay * 4 / 3 {
         return Err(unusable(format!(
@@ -76,6 +79,7 @@ async fn open(connect: &Connect, is_dry_run: bool) -> Result<Arc<dyn Backend>, C
             Span(connect.timeout)
         )));
     }
+    // Spread processes over the servers: each starts at one that depends on its random id.
     let rotation = usize::try_from(connect.process.get() % 1024).unwrap_or(0);
     let mut servers = config.servers.clone();
     servers.rotate_left(rotation % config.servers.len().max(1));
@@ -118,8 +122,11 @@ fn warn_of_ignored_server(config: &ZooKeeperConfig, url: &StoreUrl) {
     }
 }
 
-/// Returns the session limits of the first server that responds. A slow server's probe keeps running
-/// while the next ones are tried.
+/// Returns the session limits of the first server that responds.
+///
+/// A silent server must not use up the whole timeout. So each round of the loop starts one more
+/// probe, and waits for one server's share of the time. Earlier probes keep running meanwhile. The
+/// loop ends at the latest when every probe has failed or timed out.
 async fn probe_limits(
     config: &ZooKeeperConfig,
     timeout: Duration,

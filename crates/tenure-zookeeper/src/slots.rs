@@ -42,11 +42,13 @@ impl ZooKeeper {
         }
     }
 
+    /// Returns `None` if the stored slot is invalid, or if every attempt lost a race.
     async fn try_take_slot(&self, client: &Client, slot: &Slot) -> Result<Option<Slot>, Error> {
         let path = self.paths.slot(&slot.election);
         let acl = self.new_node_acl(client).await?;
         let options = CreateMode::Persistent.with_acls(Acls::new(&acl));
         for _ in 0..MAX_CAS_ATTEMPTS {
+            // A follower may be behind, so let it catch up before the read.
             client.sync(&path).await?;
             let write_result = match client.get_data(&path).await {
                 Ok((bytes, stat)) => {

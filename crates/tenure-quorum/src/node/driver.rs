@@ -1,4 +1,7 @@
 //! The event loop that drives a replica and its [`Voter`].
+//!
+//! Both are pure state machines: the replica runs Raft, and the voter serves clients. Each step feeds
+//! them a batch of events, and then carries out their outputs on the disk and the sockets.
 
 mod cluster_check;
 mod health;
@@ -77,6 +80,9 @@ pub(super) struct Driver {
     inbox: Inbox,
     peers: PeerTable,
     credentials: Option<Credentials>,
+    /// Set while this founder waits for the others to bootstrap the cluster. It may really be a member
+    /// that has lost its data, so it keeps asking its peers. While the cluster may already exist, it
+    /// drops all peer frames (`is_bootstrap_suspended`), so that it cannot bootstrap a second cluster.
     waiting_founder: Option<WaitingFounder>,
     fsync_times: LatencyHistogram,
     /// The term in which this node was elected, until its first entry commits.
@@ -105,11 +111,11 @@ impl Driver {
     ) -> Result<Self, NodeError> {
         let addresses = context.addresses();
         let NodeContext { config, identity, address, credentials, .. } = context;
-        let ReplicaState { storage, restored, initial_ledger: founding, is_founder, known_peers } =
-            state;
+        let ReplicaState { storage, restored, initial_ledger, is_founder, known_peers } = state;
         let Connections { transport, events } = connections;
         let founders = storage::load_founders(&config.data_dir, &identity);
-        let is_waiting = is_founder && founding.is_some() && founders.is_none();
+        // The founders are saved when the bootstrap completes, so without them it is still pending.
+        let is_waiting = is_founder && initial_ledger.is_some() && founders.is_none();
         let survey = Survey::new(&config, credentials.as_ref()).filter(|_| is_waiting);
         let replica_config = Config {
             asks_founders: true,
@@ -127,8 +133,9 @@ impl Driver {
             ..Config::new(identity.node, identity.directory)
         };
         let seed = getrandom::u64().unwrap_or(identity.directory);
-        let mut replica = Replica::start(replica_config, restored, founding, seed, clock::now())
-            .map_err(|source| NodeError::Log { directory: config.data_dir.clone(), source })?;
+        let mut replica =
+            Replica::start(replica_config, restored, initial_ledger, seed, clock::now())
+                .map_err(|source| NodeError::Log { directory: config.data_dir.clone(), source })?;
         let timer = Timer::new().map_err(|source| NodeError::Thread { source })?;
         let metadata_writer = storage.metadata_writer();
         let (disk_tx, disk_events) = unbounded_channel();
@@ -202,7 +209,8 @@ impl Driver {
                 command = control.recv(), if !self.is_stopping => DriverEvent::NodeCommand(command.unwrap_or(NodeCommand::Stop)),
                 Some(event) = self.disk_events.recv() => DriverEvent::Disk(event),
                 Some(event) = self.inbox.next() => DriverEvent::Transport(event),
-                // The timer may take a millisecond, enough to apply a thousand entries.
+                // While entries wait to be applied, tick at once. Even an expired timer may take a
+                // millisecond to fire, in which a thousand entries could be applied.
                 () = tokio::task::yield_now(), if self.replica.has_unapplied_entries() => DriverEvent::Timer,
                 () = self.timer.expired() => DriverEvent::Timer,
                 Some(report) = self.peers.next_report() => DriverEvent::PeerReport(report),
@@ -365,11 +373,14 @@ impl Driver {
             // A write may have failed that all later outputs depend on.
             return self.flush_log_events();
         }
-        // Reads bypass the replica, so tick it here or it would miss its heartbeats.
+        // A steady stream of reads starves the timer and never ticks the replica, which would then
+        // miss its heartbeats. So check its deadline here.
         let is_due = self.replica.next_deadline() <= clock::moment();
         if std::mem::take(&mut self.needs_tick) || is_due {
             self.replica.handle(Input::Tick, clock::now());
         }
+        // Clients use the random founding id to tell apart clusters that have the same peers. Pass it
+        // on once the ledger has it. While the ledger is empty, a client that asks for it must retry.
         if let Some(lineage) = self.replica.ledger().lineage()
             && self.transport.founding().is_none()
         {
@@ -469,6 +480,7 @@ impl Driver {
         for event in events {
             tracing::debug!(revision = event.revision.get(), ?event.kind, "applied");
         }
+        // Installing a snapshot publishes no events, but may have changed the members.
         if events.is_empty() || events.iter().any(|event| event.kind.is_about_members()) {
             self.sync_members();
         }

@@ -1,5 +1,11 @@
 //! Records quorum outages for the history. This is best effort: no decision depends on it.
 //!
+//! Nothing can be logged during an outage, so the quorum leader works it out afterwards:
+//!
+//! 1. Every node notes when it last knew that the quorum worked (`track_availability`).
+//! 2. A node that is elected, or wakes from a stall as leader, measures the gap (`end_outage`).
+//! 3. Once it has applied an entry of its own term, it proposes the outage (`record_outage`).
+//!
 //! **Invariant:** an outage enters the log before the writes that waited for its end, so that the
 //! ledger knows why their tenures ended.
 
@@ -18,9 +24,11 @@ const MIN_OUTAGE: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(super) struct Availability {
     confirmed_at: Option<Moment>,
-    /// The start and the end of a silence that may not be over: a node that was frozen takes the
-    /// frames that waited for it for news.
+    /// The start and end of the latest long gap in contact. A node that was frozen reads old frames
+    /// when it wakes, which advance `confirmed_at` although the quorum may still be down. So the gap
+    /// is kept until contact has lasted for `min_outage`.
     silence: Option<(Moment, Moment)>,
+    /// The value of [`Replica::last_available`] that the previous process saved.
     before_restart: WallTime,
 }
 
@@ -63,6 +71,8 @@ impl Replica {
         let Availability { confirmed_at, silence, .. } = self.availability;
         let elapsed =
             silence.map(|(start, _)| start).or(confirmed_at).map(|at| now.moment.since(at));
+        // `None` means no contact since this process started. The outage then counts from the last
+        // log entry, and `record_outage` may move its start later.
         let is_outage = elapsed.is_none_or(|elapsed| elapsed >= self.min_outage());
         let Some(leader_state) = &mut self.leader_state else { return };
         leader_state.available_since = now.wall;
@@ -79,18 +89,20 @@ impl Replica {
         else {
             return;
         };
+        // Without sessions, the outage has affected no tenure, so discard it.
         leader_state.outage.take_if(|_| self.ledger.sessions().next().is_none());
         // A cluster that went down right after bootstrap has to raise its version first.
         let is_supported = |outage: &mut Outage| {
             Command::RecordOutage(*outage).min_version() <= self.ledger.version()
         };
         if let Some(Outage { since, until }) = leader_state.outage.take_if(is_supported) {
-            // The clock may have been set back.
+            // Ignore a saved time that is after the outage: the clock has been set back.
             let restored = Some(self.availability.before_restart).filter(|at| *at < until);
-            // The quorum may have worked until the next save was due, and leaders work on for most
-            // of a lease. Half of a short outage stays, so that it is recorded at all.
-            let unsaved = |at: WallTime| Self::AVAILABILITY_SAVE_INTERVAL.min(until.since(at) / 2);
-            let since = since.max(restored.map(|at| at.after(unsaved(at))).unwrap_or_default());
+            // The time is only saved periodically, so the quorum may have worked for one more
+            // interval. Start the outage that much later, but take off at most half of it, or a short
+            // one would not be recorded at all.
+            let save_lag = |at: WallTime| Self::AVAILABILITY_SAVE_INTERVAL.min(until.since(at) / 2);
+            let since = since.max(restored.map(|at| at.after(save_lag(at))).unwrap_or_default());
             if since < until {
                 self.propose(None, now.wall, Command::RecordOutage(Outage { since, until }));
             }

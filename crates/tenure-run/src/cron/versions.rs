@@ -1,7 +1,8 @@
 //! What the store knows of other versions of a crontab.
 //!
-//! An edited entry gets another derived name. So after a rollback, the restored name has not run the
-//! latest tick, although its command has.
+//! Unless a job is named explicitly, its name is derived from its entry, so an edit renames it. After a
+//! rollback, the old name seems to have missed the latest tick, although the edited entry ran it. This
+//! module detects that, so that the tick is not run again as a catch-up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,8 @@ use super::names;
 pub(super) struct Versions {
     /// The latest start of any job that is not in this version of the file.
     other_started_at: Option<WallTime>,
-    /// When each job that is in this version last ran.
+    /// When each job that is in this version last ran. `Schedule::NEVER`, which is later than every
+    /// tick, if it is still running.
     active_at: BTreeMap<ElectionName, WallTime>,
 }
 

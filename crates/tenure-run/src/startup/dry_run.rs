@@ -12,6 +12,8 @@ use crate::{budget::Budget, settings::Settings};
 pub(super) fn render(settings: &Settings, as_json: bool) -> String {
     let budget = settings.budget;
     let validity = budget.validity(budget.ttl);
+    // The budget works with moments, but we print offsets from a renewal. Any moment will do for that
+    // renewal, if it is far from both ends of the range.
     let sent_at = Moment::from_nanos(u64::MAX / 2);
     let since_renewal = |at: Moment| at.since(sent_at);
     let deadline = sent_at + validity;

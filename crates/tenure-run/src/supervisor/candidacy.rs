@@ -1,5 +1,9 @@
 //! The supervisor's handle to the store thread: its connection state, its commands, and the events
 //! to report while this instance waits.
+//!
+//! A store outage is often noticed before its reason is known. So it is reported up to twice:
+//! `on_unresponsive` reports it first, and `on_unreachable` or `on_observation` reports it again once
+//! there is a reason. [`LeaderTracker`] remembers what has been reported of the current outage.
 
 use std::sync::mpsc;
 
@@ -47,10 +51,11 @@ pub(super) struct Candidacy {
     commands: CommandSender,
     pub(super) leader_tracker: LeaderTracker,
     connection: ConnectionState,
-    /// False while the store cannot say who leads.
+    /// False only while the latest observation says that the store cannot tell who leads.
     pub(super) knows_leader: bool,
     /// The last tenure that was observed. An outage does not clear it.
     pub(super) last_leader: Option<Token>,
+    /// What the HTTP API reports about this process's tenures and its command.
     leadership_registry: Leads,
     service: watch::Sender<Option<ServiceStatus>>,
     failures: watch::Sender<FailureHistory>,
@@ -73,7 +78,7 @@ impl Candidacy {
     ) -> CliResult<Self> {
         let monitoring = &settings.options.monitoring;
         let (listen, web) = match settings.partition {
-            // The holder's parent serves the ports.
+            // This process holds one partition, and its parent serves the ports.
             Some(_) => (None, &HttpArgs::default()),
             None => (monitoring.listen.as_ref(), &monitoring.web),
         };
@@ -87,6 +92,7 @@ impl Candidacy {
         let (service, status_rx) = watch::channel(None);
         let (failures, failures_rx) = watch::channel(FailureHistory::default());
         let leadership_registry = Leads::default();
+        // The command is not serving yet, so `/leader` must respond with 503.
         leadership_registry.set_work(None, false);
         let shared = Shared {
             lease: lease.clone(),
@@ -101,6 +107,7 @@ impl Candidacy {
                 if let Some(listener) = listener {
                     http::start(listener, status);
                 }
+                // Never cancelled: `on_unresponsive` checks whether the store has responded by then.
                 sender.send_after_timeout(StoreEvent::Unresponsive);
                 store::serve(settings, id, shared, http_server, sender.clone(), shm, command_rx)
                     .await;
@@ -198,7 +205,8 @@ impl Candidacy {
         }
     }
 
-    /// Records a connection failure. If the outage was reported without a reason, reports it again.
+    /// Records a connection failure. The first one gives the reason for an outage that may already
+    /// have been reported without one, so it repeats that report.
     pub(super) fn on_unreachable(&mut self, failure: Failure) -> Option<Event> {
         self.on_attempt_failed();
         let is_first = self.failure.replace(failure).is_none();
@@ -258,13 +266,13 @@ impl Candidacy {
     /// The event that says what this instance is waiting for, and why.
     pub(super) fn outage_event(&mut self) -> Event {
         // For an embedded node, the store's description already says what the quorum needs.
-        let is_member = self.store.voter_count().is_some();
+        let is_embedded = self.store.voter_count().is_some();
         let reason = match &self.failure {
-            _ if is_member => None,
+            _ if is_embedded => None,
             Some(failure) if !self.is_connected() => Some(failure.reason.clone()),
             _ => self.leader_tracker.unknown_reason(),
         };
-        self.leader_tracker.set_reason_reported(is_member || reason.is_some());
+        self.leader_tracker.set_reason_reported(is_embedded || reason.is_some());
         Event::Unanswered { store: self.store.describe_requirements(), reason }
     }
 

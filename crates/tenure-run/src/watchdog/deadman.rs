@@ -58,7 +58,8 @@ impl Deadman {
         let deadman = Self::default();
         let watcher = deadman.clone();
         let spawned = std::thread::Builder::new().name("deadman".into()).spawn(move || {
-            // Real-time priority was just checked, and normal scheduling also meets the deadline.
+            // Ignore a failure to get real-time priority: it was just checked, and the deadline can
+            // be met without it.
             let _ = realtime.map_or(Ok(()), |hook| hook());
             watcher.enforce_deadline(&lease, &shm, budget, cgroup.as_deref());
         });
@@ -94,6 +95,7 @@ impl Deadman {
                     sleep_until(kill_at);
                 }
                 _ if self.is_armed() => {
+                    // `kill_group` needs the deadline only to log a kill that came too late.
                     let front_kill_at = shm.read().ok().flatten();
                     shm.kill_group(front_kill_at.map(|at| budget.deadline_from_front_kill(at)));
                     if let Some(group) = cgroup {

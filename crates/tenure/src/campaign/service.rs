@@ -25,6 +25,9 @@ use crate::{
 /// How long a release waits for the reports of its tenure.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+/// A tenure reports its status at most twice, at its start and at its end. The higher number wins.
+const START_SEQUENCE: u32 = 1;
+const END_SEQUENCE: u32 = 2;
 
 /// How the work of a tenure ended.
 #[doc(hidden)]
@@ -76,6 +79,7 @@ impl Drop for ServiceRecorder {
     }
 }
 
+/// Reports that the work runs, and retries until that succeeds or the work ends. Then reports the end.
 async fn record(store: StoreHandle, lead: Lead, mut end_rx: oneshot::Receiver<ServiceEnd>) {
     let (election, token) = (lead.election(), lead.token());
     let send = async |report| {
@@ -99,9 +103,12 @@ async fn record(store: StoreHandle, lead: Lead, mut end_rx: oneshot::Receiver<Se
         }
     };
     let now = system::wall_time();
-    let mut status = ServiceStatus { sequence: 2, since: now, ..running };
+    let mut status = ServiceStatus { sequence: END_SEQUENCE, since: now, ..running };
     match end {
+        // A status only describes its own tenure, so `Running` stops counting at the release.
         Ok(ServiceEnd::Stopped) | Err(_) => return,
+        // On an external store, the record of finished work would stay in lists forever. Remove it,
+        // and keep the lease worker from recording the end of the tenure in its history.
         Ok(ServiceEnd::Finished) if store.remove_service(election, token).await => {
             return lead.tenure.set_has_history(false);
         }
@@ -110,6 +117,7 @@ async fn record(store: StoreHandle, lead: Lead, mut end_rx: oneshot::Receiver<Se
         }
         Ok(ServiceEnd::Failed) => {
             status.state = ServiceState::Restarting;
+            // Count on from the earlier failures, unless the work has run stably since.
             status.failures = if running.is_restarting(now) { running.failures } else { 0 };
             status.failures = status.failures.saturating_add(1);
             let id = lead.candidate().as_str();
@@ -125,15 +133,25 @@ async fn record(store: StoreHandle, lead: Lead, mut end_rx: oneshot::Receiver<Se
     let _ = send(WorkReport::Service(status)).await;
 }
 
+/// The status at the start of a tenure.
 fn running_status(lead: &Lead, work: &Work) -> ServiceStatus {
     let (token, since) = (lead.token(), system::wall_time());
     // The tenure may have moved here from another port.
     if let Some(status) = work.current_service(Some(token), since) {
         return status.clone();
     }
-    let failed = work.current_service(None, since);
-    let (restarts, failures) =
-        failed.map_or((0, 0), |status| (status.restarts.saturating_add(1), status.failures));
+    // Without a token, this only finds an earlier tenure that has failed recently. Continue its counts.
+    let recent_failure = work.current_service(None, since);
+    let (restarts, failures) = recent_failure
+        .map_or((0, 0), |status| (status.restarts.saturating_add(1), status.failures));
     let state = ServiceState::Running;
-    ServiceStatus { token, sequence: 1, state, since, restarts, failures, last_exit: None }
+    ServiceStatus {
+        token,
+        sequence: START_SEQUENCE,
+        state,
+        since,
+        restarts,
+        failures,
+        last_exit: None,
+    }
 }

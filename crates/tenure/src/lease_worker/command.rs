@@ -26,8 +26,8 @@ use crate::{
 pub(super) struct CommandReceiver(pub(super) UnboundedReceiver<WorkerCommand>);
 
 impl Drop for CommandReceiver {
-    /// Waits for sends in progress. Tokio would keep such a command until the last sender is
-    /// dropped, and its caller would wait for the response forever.
+    /// Tokio keeps a command that is sent during the drop until the last sender is gone, so its caller
+    /// would wait for the response forever. Close the channel and drain it first.
     fn drop(&mut self) {
         self.0.close();
         while system::wait(self.0.recv()).is_some() {}
@@ -79,7 +79,8 @@ pub(crate) enum WorkerCommand {
         election: ElectionName,
         reply: oneshot::Sender<Observation>,
     },
-    /// Asks for the latest leader of an observed election, unless an outage may have ended its tenure.
+    /// Asks for the token of an observed election's last leader, so that its successor can report it
+    /// as failed if it vanished. The reply is `None` if a store outage may have cost it the lease.
     TakePredecessor {
         election: ElectionName,
         reply: oneshot::Sender<Option<Token>>,
@@ -132,7 +133,8 @@ pub(crate) struct SettingWrite {
 /// be 100,000 campaigns.
 #[derive(Debug)]
 pub(crate) enum CampaignUpdate {
-    /// Not a `Leadership`: a channel may keep a message long after its receiver is dropped.
+    /// A `Leadership` releases its tenure when dropped, but a channel may keep an unread message long
+    /// after its receiver is gone. So this carries only the `Tenure`.
     Elected(Arc<Tenure>),
     Notice(Notice),
 }

@@ -1,4 +1,16 @@
 //! Reads and writes the files in an election directory.
+//!
+//! | file | content | written under the lock on | temporary file |
+//! |---|---|---|---|
+//! | `NAME.json` | the leader record: the last holder and its token | `NAME.lock` | `NAME.new` |
+//! | `NAME.slot` | a job's last slot | `NAME.lock` | `NAME.new` |
+//! | `NAME.runs` | a job's run record | `NAME.lock` | `NAME.new` |
+//! | `NAME.svc` | the service record | `NAME.svl` | `NAME.svn` |
+//!
+//! Someone may delete these files while a leader is working. Another process could then lock a new
+//! `NAME.lock` at once. So the leader record names the inode that was locked, and a successor that has
+//! locked a different one waits for a whole lease. A deleted leader record is restored from a cache,
+//! which is the only write that needs no lock.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,7 +51,8 @@ struct LeaderRecord {
     process: u64,
     session: u32,
     pid: u32,
-    /// The inode of the locked file. Missing in older records.
+    /// The inode of the locked file. With `None`, a successor does not wait for this holder's lease:
+    /// the record is from an older release, or [`Directory::on_tenure_ended`] has cleared it.
     #[serde(default)]
     inode: Option<u64>,
 }
@@ -136,7 +149,7 @@ impl Directory {
         holding.holder = None;
         for directory in &self.legacy_dirs {
             if LockState::probe(&file_in(directory, election, "lock"))? == LockState::Held {
-                let record = read_record(&file_in(directory, election, "json"))?;
+                let record = read_leader_record(&file_in(directory, election, "json"))?;
                 holding.holder = record.map(LeaderRecord::holder);
             }
         }
@@ -164,13 +177,16 @@ impl Directory {
     /// Returns the last recorded holder.
     pub(super) fn last_state(&self, election: &ElectionName) -> Result<ElectionState, StoreError> {
         let last_token = self.last_token(election)?;
-        let holder = self.load_record(election)?.map(LeaderRecord::holder);
+        let holder = self.load_leader_record(election)?.map(LeaderRecord::holder);
         Ok(ElectionState { holder, revision: Revision::new(last_token), position: 1, again: None })
     }
 
     /// Reads and caches the record in the current directory.
-    fn load_record(&self, election: &ElectionName) -> Result<Option<LeaderRecord>, StoreError> {
-        let latest = read_record(&self.file_path(election, "json"))?;
+    fn load_leader_record(
+        &self,
+        election: &ElectionName,
+    ) -> Result<Option<LeaderRecord>, StoreError> {
+        let latest = read_leader_record(&self.file_path(election, "json"))?;
         if let Some(record) = &latest {
             self.cache_record(election, record);
         }
@@ -194,14 +210,14 @@ impl Directory {
     /// Reads the record, and restores it from the cache if it was deleted. Only call this if this
     /// process may be leading, or holds the lock and is about to lead.
     fn load_or_restore(&self, election: &ElectionName) -> Result<Option<LeaderRecord>, StoreError> {
-        let on_disk = self.load_record(election)?;
+        let on_disk = self.load_leader_record(election)?;
         let cached = self.cache().get(election).cloned();
         let Some(cached) = cached.filter(|_| on_disk.is_none()) else { return Ok(on_disk) };
         let path = self.file_path(election, "json");
         match cached.to_json().and_then(|text| self.create_if_absent(&path, &text)) {
             Ok(()) => Ok(Some(cached)),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                self.load_record(election)
+                self.load_leader_record(election)
             }
             Err(error) => Err(store_error(&path, &error)),
         }
@@ -235,7 +251,8 @@ impl Directory {
     /// The highest token ever issued, or 0.
     fn last_token(&self, election: &ElectionName) -> Result<u64, StoreError> {
         self.all_file_paths(election, "json").try_fold(0, |last, path| {
-            Ok(read_record(&path)?.map_or(last, |record| last.max(record.leader.token.get())))
+            Ok(read_leader_record(&path)?
+                .map_or(last, |record| last.max(record.leader.token.get())))
         })
     }
 
@@ -404,7 +421,7 @@ impl Directory {
     }
 }
 
-/// An extension has at most four bytes.
+/// A file name is limited to 255 bytes and its stem may take 250, so an extension has at most four.
 fn extension(kind: RecordKind) -> &'static str {
     match kind {
         RecordKind::Runs => "runs",
@@ -444,7 +461,7 @@ fn file_in(directory: &Path, election: &ElectionName, extension: &str) -> PathBu
     directory.join(format!("{}.{extension}", to_file_stem(election.as_str())))
 }
 
-fn read_record(path: &Path) -> Result<Option<LeaderRecord>, StoreError> {
+fn read_leader_record(path: &Path) -> Result<Option<LeaderRecord>, StoreError> {
     let size = match fs::metadata(path) {
         Ok(data) => data.len(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

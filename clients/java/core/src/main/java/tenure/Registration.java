@@ -8,7 +8,14 @@ import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.BiConsumer;
 import java.util.function.Consumer;
 
-/** One {@code PUT} at one port, with its checks and its {@code DELETE}. Confined to the {@link EventLoop}. */
+/**
+ * One {@code PUT} at one port, with its checks and its {@code DELETE}. Confined to the {@link EventLoop}.
+ *
+ * <p>It asks the port for its capabilities, sends the {@code PUT}, and reads the response as a stream of events. Checks
+ * are separate requests. A standby sends one every quarter of the hang timeout, to show that it is alive. A leader
+ * sends one every eighth of the lease to extend its deadline, and every 32nd after a failed check or once less than
+ * half is left. All times are in milliseconds.
+ */
 final class Registration {
     /** Allowed for the first line, on top of the port's own store timeout. */
     private static final long FIRST_LINE_TIMEOUT = 10_000;
@@ -58,16 +65,23 @@ final class Registration {
     private String portId = "";
     private Deadline putSent;
     private long ttl;
+    /** How long the port waits for a check before it considers this client hung. */
     private long hang;
+    /** Null until elected. */
     private Long token;
     /** The resume key of {@link #token}, if the port takes one in a release. */
     private String releaseKey;
 
     private int failedChecks;
+    /** The port has accepted the {@code PUT}. */
     private boolean registered;
+    /** A check is in flight. */
     private boolean checking;
+    /** The release has begun, so the listener gets no more events. */
     private boolean leaving;
+    /** The stream is closed. A release may still be in progress. */
     private boolean closed;
+    /** Completes an accepted release when the stream ends or times out. */
     private Runnable afterEnd;
 
     Registration(Port port, CandidateSpec spec, Listener listener) {
@@ -77,7 +91,12 @@ final class Registration {
         this.ttl = spec.ttl();
     }
 
-    /** Contends, or resumes the tenure of {@code key}. If that is urgent, it leaves time for the other ports. */
+    /**
+     * Contends, or resumes the tenure of {@code key} if that is not null.
+     *
+     * @param urgent the lease is running out, so the timeouts shrink to leave time for the other ports
+     * @param firstPass some ports have not been tried yet
+     */
     void open(long delay, String key, boolean urgent, boolean firstPass) {
         long limit = firstPass ? FIRST_STORE_TIMEOUT : RETRY_STORE_TIMEOUT;
         long storeTimeout = urgent ? Math.min(limit, firstPass ? ttl / 5 : ttl / 2) : limit;
@@ -88,7 +107,7 @@ final class Registration {
                 delay,
                 () -> port.call(Port.Request.get(), millis, info -> put.accept(info.list("can")), cause -> {
                     if (cause.status() == 404) {
-                        put.accept(List.of()); // The first release has no such page.
+                        put.accept(List.of()); // Tenure's first version lists no capabilities.
                     } else {
                         fail(cause);
                     }
@@ -113,6 +132,7 @@ final class Registration {
             }
             // Jitter keeps several clients from moving in step with a round robin.
             long delay = tries < 3 ? 0 : ThreadLocalRandom.current().nextLong(20);
+            // If the retry runs out of time, report wrong_port, which says more than a timeout.
             Consumer<TenureException> keepCause = last -> onFailure.accept(timeout.left() == 0 ? cause : last);
             EventLoop.after(delay, () -> callPinned(request, timeout, tries + 1, onResponse, keepCause));
         });
@@ -233,7 +253,6 @@ final class Registration {
     private void check() {
         checking = true;
         Long tokenAtSend = token;
-        // The validity counts from before the request, so that no delay extends it.
         Deadline timeout = Deadline.in(Math.min(ttl / 4, FIRST_LINE_TIMEOUT));
         callPinned(
                 spec.check(portId),
@@ -255,6 +274,7 @@ final class Registration {
         }
         keepKey(response);
         ttl = millisField(response, "ttl_ms", ttl);
+        // The validity counts from before the request, so that no delay extends it.
         Deadline until = sent.plus(millisField(response, "valid_ms", 0));
         scheduleCheck(until.left() < ttl / 2 ? ttl / 32 : ttl / 8);
         listener.onChecked(tokenAtSend, response, until);
@@ -311,24 +331,28 @@ final class Registration {
         }
         Long namedToken = token;
         boolean isRun = spec.singleAttempt() && capabilities.contains(result == RunResult.UNKNOWN ? "jobs" : "result");
-        // A retry omits the result of a service, which another port would record as a job's.
-        RunResult reported = isRun ? result : null;
-        delete(spec.isService(capabilities) ? result : reported, end, cause -> {
-            // It was elected meanwhile. Only its own lines count: another process may have the same id.
+        // The first DELETE carries the result of a job or a service. A retry carries only a job's, because another
+        // port would record a service's result as a job's.
+        RunResult runResult = isRun ? result : null;
+        delete(spec.isService(capabilities) ? result : runResult, end, cause -> {
+            // We were elected while the DELETE was in flight, so repeat it with the new token. Trust only a token
+            // from our own stream: another process may have the same id.
             if (cause.is("token_changed") && !closed && token != null && !token.equals(namedToken)) {
                 delete(null, end, again -> end.run());
                 return;
             }
+            // Do not retry if we held no tenure, or if the only port that could release it no longer has it.
             if (namedToken == null || retryAt == null || releaseKey == null && isDropped(cause)) {
                 end.run();
                 return;
             }
             close();
             // Without a key, only the port that holds the tenure can release it.
-            var request = spec.delete(releaseKey == null ? portId : "", token, reported, releaseKey);
+            var request = spec.delete(releaseKey == null ? portId : "", token, runResult, releaseKey);
             String text = describeFailure(request, cause) + ". Retrying until its lease expires";
             EventLoop.log(Level.WARNING, text, null);
             retryAt.failed(cause);
+            // The caller continues when the retries end, or after MAX_RETRY_WAIT if that is sooner.
             var done = new CompletableFuture<Void>();
             Future<?> timer = EventLoop.after(MAX_RETRY_WAIT, () -> done.complete(null));
             done.thenRun(() -> timer.cancel(false)).thenRun(() -> EventLoop.run(then));
@@ -360,7 +384,7 @@ final class Registration {
     }
 
     private void delete(RunResult result, Runnable end, Consumer<TenureException> onFailure) {
-        // Only a single attempt waits for the store to confirm.
+        // With the key, the port waits for the store to confirm the release. Only a single attempt needs that.
         var request = spec.delete(portId, token, result, spec.singleAttempt() ? releaseKey : null);
         callPinned(request, Deadline.in(REQUEST_TIMEOUT), 1, (response, sent) -> awaitEnd(end), onFailure);
     }
