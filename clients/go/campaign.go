@@ -19,7 +19,7 @@ const (
 	// How long a port may wait for its store: briefly while other addresses are untried.
 	firstStoreTimeout = 1500 * time.Millisecond
 	retryStoreTimeout = 5 * time.Second
-	// A single attempt tries this often at least, since one address may stand for several ports.
+	// One address may be a load balancer for several ports, so a single attempt makes this many tries.
 	minTries = 3
 )
 
@@ -134,8 +134,11 @@ func (c *campaign) attempt(ctx context.Context, slot string, body Body) error {
 const turnPollInterval = 50 * time.Millisecond
 
 // contend tries the addresses in turn until a port registers the candidate.
+//
+// A PUT whose response was lost may have won. A later refusal may then be caused by that PUT, and not by
+// another process, so nobody would do the work. A single attempt returns an error for it, not ErrSkipped.
 func (c *campaign) contend(ctx context.Context, params url.Values) (*registration, error) {
-	var inDoubt error // of a request that may have won the election or taken the slot
+	var inDoubt error // the error of an earlier PUT whose outcome is unknown
 	giveUp := max(now(), c.waitUntil) + min(c.ttl, retryStoreTimeout)
 	for {
 		timeout := firstStoreTimeout
@@ -159,6 +162,7 @@ func (c *campaign) contend(ctx context.Context, params url.Values) (*registratio
 			}
 			continue
 		case c.single && hasCode(err, "not_elected", "slot_taken", "duplicate", "banned"):
+			// A port responds with no_quorum only if it has taken no slot.
 			mayHaveWon := inDoubt != nil && !hasCode(inDoubt, "no_quorum")
 			if mayHaveWon && c.slot != "" {
 				return nil, fmt.Errorf("tenure: the slot is already claimed, perhaps by a request of this process that failed: %w", inDoubt)
@@ -323,6 +327,7 @@ func (c *campaign) query(reg *registration, required url.Values, storeTimeout ti
 			query.Set("slot_since_ms", millis(max(0, time.Since(c.tickAfter))))
 		}
 	}
+	// An older port cannot check a range of slots. Taking the earliest is refused in the same cases.
 	if slot := query.Get("slot"); c.slotSince != "" && c.slotSince < slot {
 		if reg.supports("slot_since") {
 			query.Set("slot_since", c.slotSince)

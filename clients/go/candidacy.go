@@ -70,6 +70,8 @@ func (c *candidacy) run(ctx context.Context, body Body) (retry bool, err error) 
 	return retry, result
 }
 
+// runBodies runs the body. In Lead, a body that was stopped only because time ran short runs again
+// under the same token, once the lease has been renewed.
 func (c *candidacy) runBodies(ctx context.Context, body Body) (retry bool, err error) {
 	for {
 		if err := c.awaitLease(ctx); err != nil {
@@ -79,7 +81,7 @@ func (c *candidacy) runBodies(ctx context.Context, body Body) (retry bool, err e
 		if l == nil {
 			continue
 		}
-		c.finished = true
+		c.finished = true // Stays set if the body panics, so that the release reports a failure.
 		expired, cause, err := c.runBody(bodyCtx, l, body)
 		noticed := bodyCtx.noticed.Load() || l.checkFailed()
 		// A body that never saw the stop has done all its work. It has finished if the lease held.
@@ -90,6 +92,7 @@ func (c *candidacy) runBodies(ctx context.Context, body Body) (retry bool, err e
 			c.log.Warn("tenure: lock was lost before the work ended; another process may have held it meanwhile", "token", l.Token)
 		}
 		c.finished = cause == nil
+		// An error that only repeats the reason for the stop is no failure.
 		failed := err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, ErrLost) && !errors.Is(err, cause)
 		switch {
 		case cause == nil, failed && ctx.Err() != nil:
@@ -154,7 +157,7 @@ func (b *bodyContext) Err() error {
 	return err
 }
 
-// Value is how context.Cause finds the cause.
+// Value counts as a look at Err, because context.Cause finds the cause through it.
 func (b *bodyContext) Value(key any) any {
 	defer b.Err()
 	return b.Context.Value(key)

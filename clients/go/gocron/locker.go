@@ -117,6 +117,8 @@ func slot(period time.Time) string { return period.UTC().Format("2006-01-02T15:0
 // Lock returns an error that wraps [tenure.ErrSkipped] if another scheduler runs the job, or has run
 // this tick. gocron drops errors, so they are also logged to [slog.Default].
 func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
+	// A tenure lasts for one call of a body, but gocron locks and unlocks in two calls. So a goroutine
+	// runs a body that only waits for Unlock.
 	locked := make(chan struct{})
 	unlocked := make(chan struct{})
 	released := make(chan struct{})

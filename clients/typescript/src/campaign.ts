@@ -104,7 +104,7 @@ class Campaign<T> {
     return `${this.#selector.names}\n${this.#request.election}`;
   }
 
-  /** Only the signal shows that a call belongs to a body: any other may come from another request. */
+  /** A call counts as nested only if it was passed the body's signal. Any other may belong to an unrelated request. */
   #warnIfNested(): void {
     const { election, isSingleAttempt, options } = this.#request;
     if (!this.#signal || this.#signal.aborted || heldLocks.get(this.#signal) !== this.#lockKey) return;
@@ -162,6 +162,10 @@ class Campaign<T> {
     return undefined;
   }
 
+  /**
+   * Decides whether a failed `PUT` is retried, is a skip, or is an error. A refusal counts as a skip only if it cannot
+   * have been caused by an earlier `PUT` of this campaign whose response was lost.
+   */
   async #onRejected(error: unknown): Promise<Outcome<T> | undefined> {
     const { election, ttlMs, waitUntil, isSingleAttempt, options } = this.#request;
     const subject = options.slot === undefined ? election : `${election} for slot ${options.slot}`;
@@ -262,7 +266,7 @@ class Campaign<T> {
     return undefined;
   }
 
-  /** If the body blocked the event loop beyond the deadline, only a renewal of the same token can tell. */
+  /** A body that blocks the event loop may outlast its deadline, yet keep its tenure. Only a renewal shows that. */
   async #isTenureUnbroken(candidacy: Candidacy): Promise<boolean> {
     const isValid = () => now() < candidacy.deadline;
     const isOver = () => candidacy.end === 'lost' || candidacy.end === 'disconnected' || !!this.#signal?.aborted;

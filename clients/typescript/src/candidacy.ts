@@ -56,7 +56,9 @@ export class Candidacy {
   /** After a loss, the port may elect this candidate again while the body is still stopping. */
   #latestToken: bigint | undefined;
   #isMoving = false;
+  /** When we last left a port that did not renew. That happens at most once per lease. */
   #movedAt = Number.NEGATIVE_INFINITY;
+  /** Since when ports have accepted the tenure, but no check has granted time for a body. */
   #unconfirmedSince = Number.POSITIVE_INFINITY;
 
   constructor(request: CandidateRequest, selector: PortSelector, onLease: () => void) {
@@ -102,7 +104,7 @@ export class Candidacy {
       ...(resume && { resume, slot: this.#request.options.slot, ...this.#request.jobQuery }),
     };
     const release = (token: bigint | undefined) => {
-      // Only a single attempt waits for the store to confirm.
+      // The resume key makes the port wait for the store, which only a single attempt needs.
       const own = this.#request.isSingleAttempt ? ownQuery : features.includes('service') && serviceResult;
       const query = { token, port: portId, ...(token !== undefined && token === this.token && own) };
       return this.#send(this.#requestTimeoutMs, undefined, (signal) => port.release(this.#request, query, signal));
@@ -111,7 +113,7 @@ export class Candidacy {
     try {
       // Without a token or a connection, the candidate with this id may be another process.
       if (token !== undefined || !controller.signal.aborted) await release(token);
-      // Or the next PUT, at another port, may meet its own id.
+      // The stream ends once the store has the release. Before that, our next PUT could find our own id in use.
       if (portId) await sleep(this.#requestTimeoutMs, controller.signal);
     } catch (error) {
       // The port has ended that tenure meanwhile, or begun one in which nothing has run.
@@ -160,12 +162,14 @@ export class Candidacy {
     let storeTimeoutMs = isFirstRound ? SHORT_STORE_TIMEOUT_MS : STORE_TIMEOUT_MS;
     let timeoutMs = PUT_TIMEOUT_MS + waitMs;
     if (isResume) {
+      // The lease is running out, so leave time for the other ports.
       storeTimeoutMs = Math.min(storeTimeoutMs, this.ttlMs / (isFirstRound ? 5 : 2));
       timeoutMs = features.includes('timeout_ms') ? storeTimeoutMs + 500 : Math.max(this.ttlMs / 2, 1000);
     }
     const query = this.#request.query(port, features, this.#resumeKey, storeTimeoutMs);
     const controller = new AbortController();
-    // The response may be about to carry a grant, which only a DELETE ends early.
+    // If we abort just as the port grants the election, it stays held for a lease. So wait briefly for the response,
+    // which lets us release it.
     const graceMs = isResume || waitMs > 0 ? 0 : 1000;
     const cancels = [abortAfter(timeoutMs, controller)];
     const abort = () => controller.abort();
@@ -307,6 +311,7 @@ export class Candidacy {
     return true;
   }
 
+  /** A standby checks to show that it is alive. A leader extends its deadline, more often once that is near. */
   #checkIntervalMs(failures: number): number {
     if (this.token === undefined && failures === 0) return this.#hangMs / 4;
     const isShort = this.deadline - now() < this.ttlMs / 2;
@@ -316,7 +321,7 @@ export class Candidacy {
   /** Counts from before the request was sent, so that no delay extends the deadline. */
   #renew({ leads, token, valid_ms, ttl_ms, resume }: PortMessage, sent: number): void {
     if (this.end === 'lost' || leads !== true || token !== this.token || !isDuration(valid_ms)) return;
-    // A leadership that lapsed unnoticed must see that first, and stay lapsed.
+    // Notify before the deadline moves. A leadership that has lapsed unnoticed then sees that, and stays lapsed.
     this.changes.notify();
     if (isDuration(ttl_ms)) this.ttlMs = ttl_ms;
     if (typeof resume === 'string') this.#resumeKey = this.#releaseKey = resume;

@@ -34,6 +34,7 @@ function parse<T>(text: string): T {
     // The parser's own message would quote the text, which may contain a resume key.
   }
   if (typeof plain !== 'object' || plain === null) throw new Error('the response is not a JSON object');
+  // Put the digits of each `"token": 123` in quotes. Matching every string whole skips such text inside a value.
   const quoted = text.replace(/("[^"\\]*(?:\\.[^"\\]*)*")(?:\s*:\s*(\d+)(?![\d.eE]))?/g, (all, name, digits) =>
     name === '"token"' && digits ? `"token":"${digits}"` : all,
   );

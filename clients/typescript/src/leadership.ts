@@ -60,6 +60,7 @@ export class LeadershipMonitor {
   #next: LeadershipMonitor | undefined;
   #hasExpired = false;
   #hasEnded = false;
+  /** The body has taken its signal, so it may be listening, and counts as having seen any stop. */
   #hasSignal = false;
 
   constructor(candidacy: Candidacy, token: bigint, application: AbortSignal | undefined) {
@@ -138,7 +139,7 @@ export class LeadershipMonitor {
     this.#hasExpired ||= left <= 0;
     if (this.reason || !(end || left <= stopMs)) return this.#hasExpired ? 0 : left;
     this.#stop(end ?? 'time_short');
-    // The signal's listeners have taken time.
+    // `#stop` has run the signal's listeners, which may have been slow, so read the clock again.
     return this.#refresh();
   }
 

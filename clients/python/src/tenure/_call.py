@@ -20,6 +20,8 @@ class Call:
         self.task: asyncio.Task[None] | None = None
         self.error: BaseException | None = None
         self.finished = False
+        #: If the body returns after its deadline, only a renewal can show that the tenure was
+        #: unbroken. A single attempt waits this long for one, and `lead` without limit.
         self.decision_timeout = 2 * runner.config.ttl if runner.config.single_attempt else None
         self._runner = runner
         self._leadership = leadership

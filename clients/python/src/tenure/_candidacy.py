@@ -97,7 +97,9 @@ class Candidacy:
         self._resume_key: str | None = None
         # After a loss the port contends again, and may win a token that this candidacy never uses.
         self._latest_token: int | None = None
+        # Since when ports have accepted the tenure, but no check has granted time for a body.
         self._unconfirmed_since = math.inf
+        # When we last left a port that did not renew. That happens at most once per lease.
         self._moved_at = -math.inf
         self._notifier = Notifier()
         self._task = asyncio.ensure_future(self._run())
@@ -134,7 +136,8 @@ class Candidacy:
             if self._port and (self._connected or self._latest_token is not None):
                 with timeout_after(min(self._request_timeout, 2.0), self._port):
                     await self._delete(self._port, result)
-                # Or the next PUT, at another port, may meet its own id.
+                # The stream ends once the store has the release. Without that wait, our next PUT at
+                # another port could find our own id still in use.
                 if self._port_id:
                     await asyncio.wait([self._task], timeout=min(self._request_timeout, 5.0))
         except Error as error:
@@ -179,7 +182,7 @@ class Candidacy:
     async def _delete(self, port: Port, result: dict[str, str]) -> None:
         token = self._latest_token
         try:
-            # Only a single attempt waits for the store to confirm.
+            # The resume key makes the port wait for the store, which only a single attempt needs.
             is_own = token is not None and token == self.token
             fields = self._release_query(result) if is_own and self._config.single_attempt else {}
             if is_own and self._config.is_service and "service" in self._features:
@@ -284,6 +287,7 @@ class Candidacy:
         store_timeout = SHORT_STORE_TIMEOUT if first_round else STORE_TIMEOUT
         timeout = STORE_TIMEOUT + PUT_TIMEOUT_SLACK
         if self._resume_key:
+            # The lease is running out, so leave time for the other ports.
             query["resume"] = self._resume_key
             store_timeout = min(store_timeout, self.ttl / (5 if first_round else 2))
             timeout = store_timeout + 0.5 if "timeout_ms" in features else 2 * self._request_timeout
@@ -411,6 +415,7 @@ class Candidacy:
         return not self._resume_key and clock() < self.deadline  # This tenure cannot move.
 
     def _check_interval(self) -> float:
+        """A standby checks to show that it is alive, and a leader to extend its deadline."""
         if self._latest_token is None:
             return self._hang / 4
         return self.ttl / (32 if self._is_short() else 8)

@@ -20,7 +20,8 @@ class Lease:
         self.notifier = notifier
         #: Why the body must stop for good. Running short of time is temporary, and not stored.
         self.reason: StopReason | None = None
-        #: How many renewals arrived after the stop time, and after the deadline.
+        #: How many renewals arrived after the stop time, and after the deadline. A `Leadership`
+        #: compares these with their values at its start, to notice a lapse that it slept through.
         self.late_renewals = self.expirations = 0
         self.renewable = True
         self.taken = self.stop_seen = self.stepped_down = self.returned = False

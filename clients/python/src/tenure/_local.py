@@ -102,7 +102,8 @@ class LocalNode(Ports):
             if is_running and not started:
                 self._started.set_result(url)
             elif not is_running:
-                # Other processes may still use the recorded address.
+                # Other processes may still use the recorded address, so try that for the first half
+                # of SHARE_TIMEOUT. If it cannot be bound by then, take any port.
                 reuse = url and http == ANY_PORT and clock() < give_up - SHARE_TIMEOUT / 2
                 address = self._started.result() if started else url if reuse else http
                 error = self._run_node(address.removeprefix("http://"))

@@ -33,8 +33,8 @@ MAX_UNCONTESTED_WAIT = 0.5
 NESTED = (
     "this %s is waiting for a lock that it already holds; locks are not reentrant (election %s)"
 )
-# A pool's thread may have taken the lock for another request, which will release it. So a thread
-# that waits for its own lock gets no error, and a warning only after this many seconds.
+# A thread that waits for a lock which it holds looks like a deadlock. But a pool's thread may have
+# taken that lock for another request, which will release it. So it only gets a warning, this late.
 NESTING_WARNING_DELAY = 1.0
 
 
@@ -71,8 +71,11 @@ class Runner:
         self._candidacy: Candidacy | None = None
         self._timer: KillTimer | None = None
         self._error: BaseException | None = None
+        # `_contested`: a port has accepted an earlier PUT, so no later offer counts as uncontested.
         self._started = self._ended = self._contested = False
-        # Whether an earlier PUT of this runner may still be registered, or may have taken the slot.
+        # A PUT whose response was lost may have succeeded, and a later refusal may then be our own
+        # doing. It may have taken the slot, which stays in doubt for good. And it may hold our id,
+        # until two leases after the last failure, or until another caller here has led.
         self._may_have_slot = False
         self._failed_at = self._registered_until = -math.inf
         # With the process id, so that a forked child inherits no queue and no holder.
@@ -253,6 +256,7 @@ class Runner:
             log.warning("%s Giving up the tenure", failure)
             await self.notifier.wait_async(lambda: self.stopped, candidacy.ttl)
         elif failure is None and candidacy.deadline:
+            # We have led, and the tenure ended without an error. Contend again without a backoff.
             self._selector.rewind()
             return True
         failure = failure or Unavailable(f"{self._selector.port} granted no time to act")
@@ -270,6 +274,7 @@ class Runner:
             if expected:
                 cause = "an earlier request failed, and may still hold this id; retry in a lease"
             raise Unavailable(f"cannot determine the leader of {config.election}: {cause}")
+        # A rejected PUT has changed nothing, but after any other failure its outcome is unknown.
         if code not in REJECTED and not is_access_error(failure):
             self._may_have_slot |= candidacy.put_sent and code != "no_quorum"
             # A store may not expire leases while it is down, so count from the last failure.
@@ -336,6 +341,7 @@ class Runner:
                 return
 
     async def _wait_for_body(self, offer: Leadership, ttl: float) -> None:
+        """Waits until the body has returned. Steps down if the application does not start it."""
         lease = offer._lease
         election = self.config.election
         wait = self.notifier.wait_async

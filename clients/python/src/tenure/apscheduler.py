@@ -69,6 +69,7 @@ class _Tenure:
         self.leadership = leadership
         self.since = datetime.now(timezone.utc)
         self.submissions: set[_Submission] = set()
+        #: `prepared`: the runs from before this tenure were skipped. `ending`: it is not resumed.
         self.prepared = self.ending = False
         #: The scheduler has stopped, so nothing can be returned to a job store any more.
         self.detached = False
@@ -78,7 +79,11 @@ class _Tenure:
         return self.leadership.remaining() > self.leadership.stop_time
 
     def admits(self, shared: bool) -> bool:
-        """A shutdown or hand-over drains the jobs in memory, which no successor could run."""
+        """Whether a queued run may still start.
+
+        After a shutdown or hand-over, a run from a shared store is left to the successor. No
+        successor knows a run from a store in memory, so that starts while the lease lasts.
+        """
         reason = self.leadership.reason
         return reason is None or (reason != "time_short" and not shared and self.is_exclusive())
 
@@ -96,6 +101,8 @@ class _Submission:
         self.shared = not isinstance(scheduler._jobstores[self.store], MemoryJobStore)
         self.is_final = job.trigger.get_next_fire_time(times[-1], times[-1]) is None
         self.pending = collections.deque(times)
+        #: `rejected`: the executor starts no more of `pending`. `unsaved`: the job store failed to
+        #: record these runs.
         self.running = self.rejected = self.unsaved = False
         self.task: asyncio.Task[Any] | None = None
         #: Set once the job store has recorded these runs. Until then a crash would repeat them.
@@ -231,8 +238,9 @@ class _Scheduler(base.BaseScheduler):  # type: ignore[misc]
         self._failing_since: float | None = None
         self._retry_at = 0.0
         self._returning_runs = False
-        # Jobs in memory: when those that are not yet aligned changed, and which were due by then.
+        # The jobs in memory that `_prepare_changed_jobs` has yet to see, and when they changed.
         self._changed_jobs: dict[tuple[str, str], float] = {}
+        # Jobs that were added to run at once. They still do if this process is elected uncontested.
         self._immediate_jobs: set[str] = set()
         self.add_listener(self._on_job_change, events.EVENT_JOB_ADDED | events.EVENT_JOB_MODIFIED)
         # The job and duration of each run, until the event with its outcome.
@@ -305,7 +313,8 @@ class _Scheduler(base.BaseScheduler):  # type: ignore[misc]
             time.sleep(DRAIN_POLL_INTERVAL)
 
     def _is_busy(self, tenure: _Tenure) -> bool:
-        # In this order: runs leave their submission before they are back in their store.
+        # A run that is being returned has left its submission, and is not yet back in its store. So
+        # read `_returning_runs` last.
         return not all(map(_Submission.is_done, tenure.submissions.copy())) or self._returning_runs
 
     def _detach(self) -> None:

@@ -40,6 +40,8 @@ class _Guard(beat.Scheduler):  # type: ignore[misc]
     leadership: Leadership
     #: Whether other beats read what this scheduler stores.
     shared = False
+    #: Celery marks an entry as run before it sends the task. Saving in between would lose the task
+    #: if we then lose the lease, so while one is `unsent`, `sync` is only requested.
     unsent = sync_requested = False
 
     def is_due(self, entry: Any) -> Any:
@@ -90,7 +92,8 @@ class _Guard(beat.Scheduler):  # type: ignore[misc]
 
     def _record(self) -> None:
         self.unsent = False
-        if self.shared or self.sync_requested:  # Or a successor repeats all since the last sync.
+        # Save after each task, because a successor would repeat all tasks since the last save.
+        if self.shared or self.sync_requested:
             self.sync()
 
     def sync(self) -> None:
@@ -206,7 +209,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
                 with _deferred_signals():
                     self._next_tick = (self._inner.tick() or 0) + time.monotonic()
             except _Abort as abort:
-                if abort.__cause__:
+                if abort.__cause__:  # The broker is down: let another beat try.
                     self._withdraw()
 
     def _open_inner(self, leadership: Leadership) -> None:

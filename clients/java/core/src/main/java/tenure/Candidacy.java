@@ -11,7 +11,7 @@ import java.util.concurrent.Future;
  * {@link EventLoop}; every event updates the state and ends in {@link #reconcile}.
  */
 final class Candidacy implements Registration.Listener {
-    /** A single attempt tries this often at least, since one address may stand for several ports. */
+    /** One address may be a load balancer for several ports, so a single attempt makes this many tries. */
     private static final int MIN_TRIES = 3;
 
     /** The tenure that was granted to this candidate. */
@@ -41,7 +41,9 @@ final class Candidacy implements Registration.Listener {
     private final Ports ports;
     private final FailedPut failedPut;
     private Ports.Picker picker;
+    /** A single attempt stops waiting for its turn at {@code waitUntil}, and retrying failed ports at this time. */
     private Deadline giveUp;
+
     private Deadline waitUntil;
     private boolean hasWaitedForId;
     private Registration registration;
@@ -56,11 +58,14 @@ final class Candidacy implements Registration.Listener {
     /** An earlier request may have won the election, although its response never arrived. */
     private boolean mayHaveWon;
 
+    // The earliest times for leaving a port that does not renew, for warning of a switch, and for the next PUT.
     private Deadline nextMove = Deadline.past();
     private Deadline nextWarning = Deadline.past();
     private Deadline holdOff = Deadline.past();
     private RunResult result;
+    /** How many ports in a row have lacked a capability that this attempt needs. */
     private int unsupported;
+
     private String lastLoggedError = "";
     /** Set once the candidacy should end. */
     private Outcome outcome;
@@ -120,6 +125,7 @@ final class Candidacy implements Registration.Listener {
         }
     }
 
+    /** Does what the state calls for: releases, opens a registration, starts the body, or tells it to stop. */
     private void reconcile() {
         stopTimer.cancel(false);
         if (releasing || end.isDone()) {
@@ -128,11 +134,12 @@ final class Candidacy implements Registration.Listener {
         boolean leaving = outcome != null || grant != null && grant.ending;
         boolean resumable = grant != null && grant.key != null;
         boolean held = grant != null && registration != null && registration.holds(grant.token);
+        // Only a port that holds the tenure can release it, so a tenure that is moving gets one pass to arrive.
         if (running == null && leaving && (held || !resumable || picker.triedAll())) {
             release();
             return;
         }
-        // Also while a body stops, so that a slow one keeps others out.
+        // Resume even while the body is stopping, so that no other candidate leads before it has returned.
         if (registration == null && (grant == null || resumable)) {
             var current = hasWaitedForId ? spec.withWait(waitUntil.left()) : spec;
             registration = new Registration(picker.port(), current, this);
@@ -192,6 +199,7 @@ final class Candidacy implements Registration.Listener {
         reconcile();
     }
 
+    /** Releases the current registration, and also the one that last held the tenure, if that is another. */
     private void release() {
         releasing = true;
         Registration last = registration;
@@ -384,6 +392,10 @@ final class Candidacy implements Registration.Listener {
         }
     }
 
+    /**
+     * Decides whether a single attempt retries, is skipped, or fails. A refusal counts as a skip only if it cannot have
+     * been caused by an earlier request of this attempt whose response was lost.
+     */
     private void onAttemptFailed(TenureException cause) {
         if (outcome != null) {
             return;

@@ -94,8 +94,8 @@ final class HttpPort implements Port {
         if (request.method().equals("POST")) {
             built.header("Content-Type", "application/json");
         }
-        // A check goes without its `{}`: that would follow the head in a packet of its own, and a port that has
-        // answered by then closes the connection.
+        // A check is sent without its body, `{}`. The JDK would send that in a second packet, and a port that has
+        // already responded by then closes the connection.
         return built.method(request.method(), BodyPublishers.noBody()).build();
     }
 

@@ -13,7 +13,9 @@ public final class Leadership {
 
     private Thread thread;
     private boolean stopped;
+    /** The body has learned of the stop, from a check or from its interrupt. */
     private boolean stopSeen;
+
     private boolean handsOver;
     private volatile RunResult reported;
 

@@ -66,7 +66,9 @@ final class Ports {
 
         private boolean hasConnected;
         private int index;
+        /** Failures since {@link #resetBackoff}. */
         private int failures;
+        /** Failures since a port last responded without a server error. They decide when an outage is logged. */
         private int consecutiveErrors;
 
         private Picker(int index) {
