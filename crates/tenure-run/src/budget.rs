@@ -7,6 +7,10 @@
 //! <--------------------- ttl x (1 - drift) ----------------->
 //! <----------------------------- ttl x (1 + drift), counted from receipt -->
 //! ```
+//!
+//! The margin leaves time for three fallbacks, in case the supervisor's loop does not kill the command. With
+//! the default margin, the loop kills 250 ms before the deadline, the deadman thread 188 ms before it, the
+//! front process 125 ms, and the kernel's kill timer 63 ms.
 
 pub(crate) mod cpu_quota;
 
@@ -90,7 +94,8 @@ pub(crate) struct Defaults {
     /// How far `ttl` may be raised to fit the other flags. Beyond it, failover after losing a host
     /// would take surprisingly long.
     max_ttl: Duration,
-    /// How far a CPU quota may raise `ttl`. The recovery of a lost cluster waits for 15 s.
+    /// How far a CPU quota may raise `ttl`. The recovery of a lost cluster waits 15 s for old leases to
+    /// expire, so a default lease must not be longer.
     max_ttl_under_quota: Ttl,
     /// `ttl` is raised in steps of this size.
     ttl_step: Duration,
@@ -228,13 +233,16 @@ impl Budget {
         if timing.kill_margin.is_some() {
             return self;
         }
-        // The quota delays renewals as much as the kill, so both get the same extra time.
+        // A quota delays renewals as much as the kill, so the lease must cover the delay twice. It grows by
+        // 2.5 times the missing margin, in whole steps.
         if timing.ttl.is_none() {
             let extra = quota.kill_margin().saturating_sub(self.kill_margin) * 5 / 2;
             let steps = u32::try_from(extra.as_millis().div_ceil(defaults.ttl_step.as_millis()));
             let ttl = Ttl::new(self.ttl.get() + defaults.ttl_step * steps.unwrap_or(0));
             self.ttl = ttl.unwrap_or(self.ttl).min(defaults.max_ttl_under_quota).max(self.ttl);
         }
+        // The margin may take half of the spare time; the other half is for late renewals. Start there, and
+        // narrow the margin until `accept` passes.
         let room = self.stop_window(self.ttl).saturating_sub(self.at_risk_stop_timeout) / 2;
         let widest = whole_millis(room).min(quota.kill_margin());
         std::iter::successors(Some(widest), |margin| margin.checked_sub(DEFAULT_TTL_STEP))
@@ -245,7 +253,7 @@ impl Budget {
     }
 
     /// Widens the default kill margin for commands whose leases expire together. The time comes out of
-    /// the default stop timeout, so the ttl and the tolerated outage stay the same.
+    /// `at_risk_stop_timeout`, which keeps at least a third, so the ttl and the tolerated outage stay the same.
     pub(crate) fn for_commands_per_core(mut self, commands: u32, timing: &TimingArgs) -> Self {
         if timing.kill_margin.is_none() && timing.stop_timeout.is_none() {
             let missing = (CPU_TIME_PER_KILL * commands).saturating_sub(self.kill_margin);
@@ -256,7 +264,7 @@ impl Budget {
         self
     }
 
-    /// Names the quota and the times, and warns if the margin is too short for it.
+    /// A log line with the quota and the resulting times. `Err` is a warning that the margin is too short.
     pub(crate) fn quota_notice(&self, quota: CpuQuota) -> Result<String, String> {
         let Self { ttl, kill_margin, .. } = self;
         let notice =
@@ -283,8 +291,8 @@ impl Budget {
         ))
     }
 
-    /// Advice if an explicit `--ttl` tolerates a shorter outage than the default. A slightly longer
-    /// one does, because it reserves more time for stopping the command.
+    /// Advice if an explicit `--ttl` tolerates a shorter outage than the default. Even a slightly
+    /// longer lease can do that, because `--ttl` also raises the time reserved for stopping the command.
     pub(crate) fn ttl_advice(&self, timing: &TimingArgs, defaults: &Defaults) -> Option<String> {
         timing.ttl?;
         let (_, default) =
@@ -320,9 +328,10 @@ impl Budget {
         ))
     }
 
-    /// The budget for this TTL. Without `--stop-timeout`, the command gets less time to stop when
-    /// the lease is about to expire, if `--ttl` is not set either, or is too short for the default
-    /// stop timeout.
+    /// The budget for this TTL. The flags decide its `at_risk_stop_timeout`:
+    /// - with `--stop-timeout`, that value;
+    /// - with only `--ttl`, the default stop timeout, or at most a quarter of the TTL if that does not fit;
+    /// - with neither, the value in `defaults`.
     fn for_ttl(ttl: Ttl, timing: &TimingArgs, defaults: &Defaults) -> Self {
         let drift = timing.drift;
         let kill_margin = timing.kill_margin.unwrap_or(DEFAULT_KILL_MARGIN);
@@ -405,6 +414,7 @@ impl Budget {
         find_min_ttl(|ttl| self.fits(ttl))
     }
 
+    /// How much of the lease is left just before the next renewal is acknowledged. A stop must fit into it.
     fn stop_window(&self, ttl: Ttl) -> Duration {
         self.validity(ttl).saturating_sub(self.max_renewal_gap(ttl))
     }

@@ -39,12 +39,14 @@ pub(crate) enum CheckOutcome {
     Failures(u32),
 }
 
-/// Whether the ready check that allowed a partition's campaign still counts.
+/// Whether the ready check that allowed a partition's campaign still counts. After a long pause of the
+/// election, that result is too old, so the check is repeated before the grant is accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ReadyAnswer {
     Current,
     /// The store has elected nobody since this time.
     Blocked(Moment),
+    /// It was blocked for at least `MAX_HANDOVER_GAP`.
     Outdated,
     /// A grant waits for a new answer.
     Requested,
@@ -67,7 +69,7 @@ pub(crate) struct Health {
     /// This instance is waiting for the link of an `--address` device.
     pub(crate) link_down: bool,
     start_period: Duration,
-    /// The end of the start period, until a check succeeds.
+    /// Failures are ignored until this time (`--check-start-period`). The first success clears it.
     starting_until: Option<Moment>,
 }
 

@@ -115,7 +115,7 @@ pub(crate) struct Children {
     command_group: Option<Pid>,
     /// `None` also for a partition or a tick, whose parent keeps the terminal.
     terminal: Option<Terminal>,
-    /// The command gets the terminal only when it is suspended for using it.
+    /// Other processes may be using the terminal, so the command gets it only once it tries to use it.
     is_terminal_shared: bool,
     /// The last command was given the terminal.
     has_terminal: bool,
@@ -331,9 +331,11 @@ impl Children {
             .then(|| tree::unkillable(std::process::id()))
     }
 
-    /// Kills all descendants. If all known ones are in the command's group, the first call does not
-    /// search for others: hundreds of supervisors may share one kill margin. The kill is repeated within
-    /// milliseconds, unless `ECHILD` confirms it.
+    /// Kills all descendants.
+    ///
+    /// Searching `/proc` is slow, and in an outage hundreds of supervisors on a host may do it at once. So if
+    /// all known descendants are in the command's group, the first call only kills that group. If any child
+    /// is left, the state machine calls again within milliseconds, and that call searches.
     pub(crate) fn hard_kill(&mut self) -> KillOutcome {
         let killed_by_cgroup =
             self.cgroup.as_ref().is_some_and(|group| cgroup::kill(group).is_ok());

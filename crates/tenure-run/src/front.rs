@@ -90,8 +90,8 @@ struct Front {
     /// The signal that requested shutdown.
     stop_signal: Option<i32>,
     ctrl_c: CtrlC,
-    /// SIGTSTP has arrived, and the job has not been resumed since. A slow supervisor may handle
-    /// that signal only after `fg`, when the command has already exited.
+    /// SIGTSTP has arrived, and no SIGCONT since. Only then is `NothingToSuspend` obeyed: a slow supervisor
+    /// may send it after the user has already typed `fg`.
     is_suspend_pending: bool,
     /// Delay before the process table is scanned again.
     kill_interval: Duration,
@@ -337,7 +337,7 @@ impl Front {
         let _ = self.helpers.ipc.send(&message, None);
     }
 
-    /// Messages may be stale or lost if this process was stopped for a while.
+    /// Takes the deadline from shared memory, because messages are stale or lost if this process was stopped.
     fn read_shared_deadline(&mut self) {
         match self.shm.read() {
             Ok(None) => self.helpers.armed = None,
@@ -361,6 +361,7 @@ impl Front {
             helpers.backstop.as_ref().map(Backstop::pid),
             helpers.sigint.as_ref().map(SigintWatcher::pid),
         );
+        // PID 0 matches no process, and stands for a helper that is not running.
         let excluded = [helpers.supervisor, helper_pids.0.unwrap_or(0), helper_pids.1.unwrap_or(0)];
         let now = clock::moment();
         let Some(armed) = self.helpers.armed.as_mut().filter(|armed| now >= armed.kill_at) else {
@@ -539,8 +540,8 @@ impl Front {
         is_late
     }
 
-    /// Delays the restart of a supervisor that died soon after starting. Returns the stop signal,
-    /// if one arrives meanwhile.
+    /// Waits for `standby_delay` if the supervisor lived for less than ten times that delay; otherwise it is
+    /// restarted at once. Returns the stop signal, if one arrives meanwhile.
     fn back_off(&mut self) -> Option<i32> {
         let delay = self.standby_delay.unwrap_or_default();
         let restart_at = self.helpers.started_at + delay * 10;

@@ -129,8 +129,8 @@ pub(crate) struct StateMachine {
     stop: Stop,
     /// The last release kept the queue position.
     stays_queued: bool,
-    /// The command did not stop by itself. This outlives `tenure`, until the next election: a job learns
-    /// only in its next campaign that its lost slot is not run again, and then exits with 120 or 121.
+    /// The command had to be killed, so a loss exits with 121 instead of 120. This is kept until the next
+    /// election, because a job learns only in its next campaign that it will not retry its lost slot.
     was_killed: bool,
 
     // These outlive every tenure.
@@ -458,7 +458,8 @@ impl StateMachine {
                 self.phase = Phase::Done;
                 self.emit(Effect::Exit(code));
             }
-            // The ready check is not asked again: it may fail exactly when the leader has died.
+            // Skip `Preparing`, which would repeat the ready check. That check may depend on a live leader,
+            // and would then keep this instance from replacing a dead one.
             NextStep::CampaignAgain
                 if self.tenure.cause == Some(StopCause::Ineligible)
                     && !self.tenure.work_started =>

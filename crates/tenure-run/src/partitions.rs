@@ -103,7 +103,7 @@ pub(crate) fn predecessor() -> Option<Token> {
 enum HolderEvent {
     /// The store shows the holder as the leader.
     Elected,
-    /// Afterwards, it shows another instance.
+    /// The holder was elected, but the store now shows another instance as the leader.
     Replaced,
     Exited(io::Result<std::process::ExitStatus>),
 }
@@ -259,7 +259,7 @@ impl Coordinator {
             manager.keep_alive();
             let usage = self.usage(&ready_check);
             self.shares.set_ready_for(|partition| ready_check.passes(partition, &usage));
-            // Running work must not move to make room for a guess.
+            // While a partition is only assumed to be ready, do not hand over running ones to make room for it.
             self.shares.hold_handovers(ready_check.is_guessing(&usage));
             let watchdog = manager.time_to_ping();
             tokio::select! {

@@ -296,6 +296,7 @@ struct CommonFields<'a> {
     /// The PID of the supervisor.
     #[serde(rename = "warden")]
     supervisor: u32,
+    /// How many events were dropped just before this one.
     #[serde(skip_serializing_if = "is_zero")]
     dropped: u64,
 }

@@ -76,7 +76,7 @@ pub(crate) struct Settings {
     pub(crate) warnings: Vec<String>,
     /// Set if `--ttl` tolerates a shorter outage of the store than the default does.
     pub(crate) ttl_advice: Option<String>,
-    /// The CPU quota and the resulting times, if it affects them.
+    /// A log line about the CPU quota, if that affects the times. `Err` is a warning.
     pub(crate) quota_notice: Option<Result<String, String>>,
 }
 
@@ -91,7 +91,7 @@ pub(crate) enum WorkKind {
     Service,
 }
 
-/// An instance may come to lead all partitions, up to its maximum.
+/// How many commands each core may have to kill at once, if this instance leads all the partitions it may.
 fn partitions_per_core(Options { candidate, .. }: &Options) -> u32 {
     let Some(partitions) = candidate.partitions else { return 0 };
     let cores = std::thread::available_parallelism().ok().and_then(|it| it.get().try_into().ok());
@@ -173,7 +173,8 @@ impl Settings {
         let hooks = hooks::find(&options).map_err(to_start_error);
         let store = target::find(&options.member, global).map_err(to_start_error)?;
         let ttl_check = store.check_ttl(timing.ttl).map_err(to_start_error);
-        // The failed start is recorded under a lease that the store grants.
+        // If `--ttl` is too long for the store, the start fails. Recording that failure needs a lease too,
+        // so use the store's maximum.
         let ttl_range = max_ttl.filter(|_| ttl_check.is_err()).map_or(ttl_range, TtlRange::from);
         if let (Some(_), StoreTarget::Files(url)) = (&job.slot, &store) {
             files::refuse_ephemeral(url.expose()).map_err(to_start_error)?;
@@ -261,7 +262,8 @@ impl Settings {
         let first_restart_delay = if is_on_terminal { SIGNAL_DEBOUNCE } else { Duration::ZERO };
         Config {
             budget: self.budget,
-            // Only a fallback: a store that knows the leader responds sooner.
+            // `--no-wait` gives up as soon as the store names another leader. This timeout is for a store
+            // that does not, and is a little longer than that of a request.
             wait_timeout: if timing.no_wait {
                 Some(self.request_timeout * 5 / 4 + self.store.grace_period(self.budget.ttl))
             } else {

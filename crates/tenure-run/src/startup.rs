@@ -122,8 +122,9 @@ pub(crate) fn run_with_options(
     }
 }
 
-/// A lock or a job inside somebody else's unit says nothing about that unit. A service that a wrapper
-/// script starts is what the unit waits for.
+/// Whether to notify systemd. If a unit's main process is another program, a lock or job that it runs is only
+/// one of its steps, and must not report the unit as ready. A service does report that, because the main
+/// process is then taken for its wrapper script.
 fn notify_mode(settings: &Settings) -> Notify {
     let is_step = settings.work_kind() != WorkKind::Service
         && systemd::has_other_main_process(std::process::id());

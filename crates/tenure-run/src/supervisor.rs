@@ -192,7 +192,7 @@ impl Supervisor {
         deadlines.extend(self.waits_for_link().then(|| now + LINK_POLL_INTERVAL));
         let deadline = self.workload.lease.deadline();
         if self.workload.safeguards.is_armed() || deadline.is_some() {
-            // Poll the lease deadline: renewals do not send an event.
+            // Renewals send no event, so poll the lease deadline several times in each renewal interval.
             deadlines.push(now + self.settings.budget.interval_ttl().get() / 16);
             deadlines
                 .extend(deadline.and_then(|at| self.workload.addresses.next_deadline(at, now)));

@@ -80,15 +80,17 @@ fn arp_frame(mac: [u8; 6], ip: Ipv4Addr) -> Vec<u8> {
 }
 
 fn advertisement_frame(mac: [u8; 6], ip: Ipv6Addr) -> Vec<u8> {
-    // Type, code, checksum, the Override flag; then the target and its link-layer address.
+    // Type 136 (neighbour advertisement), code, checksum and the Override flag; then the target.
     let mut message = vec![136, 0, 0, 0, 0x20, 0, 0, 0];
     message.extend(ip.octets());
+    // Option 2 is the target's link-layer address. Its length is 1, in units of 8 bytes.
     message.extend([2, 1]);
     message.extend(mac);
     let sum = checksum(ip, ALL_NODES, &message);
     message[2..4].copy_from_slice(&sum.to_be_bytes());
     let mut frame = [[0x33, 0x33, 0, 0, 0, 1], mac].concat();
     frame.extend(ETH_P_IPV6);
+    // The IPv6 header: version 6, a payload of 32 bytes, and the hop limit of 255 that RFC 4861 requires.
     frame.extend([0x60, 0, 0, 0, 0, 32, IPPROTO_ICMPV6, 255]);
     frame.extend(ip.octets());
     frame.extend(ALL_NODES.octets());

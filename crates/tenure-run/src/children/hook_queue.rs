@@ -16,6 +16,7 @@ use crate::machine::{Phase, StateMachine};
 #[derive(Debug)]
 struct QueuedHook {
     context: HookContext,
+    /// It was interrupted by a stop of the command, and runs again.
     is_repeat: bool,
 }
 
@@ -28,7 +29,8 @@ pub(crate) struct ObservedLeader {
     pub(crate) may_be_self: bool,
 }
 
-/// In the queue, the token of a call of `--on-change` is that of the leader which it announces.
+/// The background hooks that wait or run. A queued `--on-change` holds the token of the leader that it
+/// announces; when it starts, it gets this instance's own token and role instead.
 #[derive(Debug, Default)]
 pub(crate) struct HookQueue {
     queue: VecDeque<QueuedHook>,
@@ -74,12 +76,14 @@ impl HookQueue {
             return None;
         }
         let (is_leader, is_exiting) = (machine.has_tenure(), machine.is_exiting());
-        // A grant or a loss may come before or after its observation. `--on-change` waits for both.
+        // This instance learns of a grant or a loss twice, in either order: from its campaign, and from
+        // watching the election. `--on-change` waits until the two agree.
         let is_role_observed = match &observed {
             Some(leader) if is_leader => Some(leader.token) == token,
             Some(leader) => !leader.may_be_self,
             None => !is_leader,
         };
+        // Drop the hooks that no longer describe this instance's role.
         self.queue.retain(|QueuedHook { context, is_repeat }| match context.event {
             FAILURE_EVENT => true,
             // Do not repeat a hook during an exit, which it would delay.
@@ -108,8 +112,8 @@ impl HookQueue {
         Some(context)
     }
 
-    /// Records the end of the running hook. The end of the command stops every hook, so one that fails
-    /// then is repeated.
+    /// Records the end of the running hook. Stopping the command also stops the hook, so one that fails
+    /// during a stop is queued again.
     pub(crate) fn on_ended(&mut self, succeeded: bool, phase: Phase) {
         let Some((context, _)) = self.running.take() else { return };
         if !succeeded && matches!(phase, Phase::Stopping { .. }) {
@@ -117,7 +121,8 @@ impl HookQueue {
         }
     }
 
-    /// The role can change without another observation, as when a leader loses its lease in an outage.
+    /// Queues `--on-change` if the role differs from that in its last call. No observation has queued it if,
+    /// for example, a leader lost its lease during an outage.
     fn queue_missed_change(&mut self, is_leader: bool, observed: Option<ObservedLeader>) {
         if !self.contains(CHANGE_EVENT)
             && let Some(last) = self.last_change.take_if(|last| last.is_leader != is_leader)

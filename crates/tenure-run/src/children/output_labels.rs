@@ -23,9 +23,10 @@ use crate::ipc;
 /// A longer line is split, and all parts but the last have `partial=true`. With its fields, a log line then
 /// stays within `PIPE_BUF`, so that the kernel does not mix it with those of other jobs.
 const MAX_ESCAPED_LEN: usize = 3000;
-/// How long an exit waits for the next line, if it cannot wait forever.
+/// An exit gives up on the remaining output if no line has been logged for this long. See `flush`.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same for all lines. Behind a slow reader, the processes of a frequent job would pile up.
+/// After this long, logging a line no longer extends that wait. Otherwise the processes of a frequent job
+/// would pile up behind a slow reader.
 const TOTAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -35,7 +36,7 @@ struct Pipe {
     reader: io::PipeReader,
     /// Lines that have been read, but not logged.
     backlog: AtomicI64,
-    /// `tenure cron` outlives this process, and reports its dropped lines.
+    /// `tenure cron` started this process, and will report the lines that it drops.
     is_scheduled: bool,
 }
 
@@ -78,6 +79,8 @@ pub(crate) fn flush() {
         let pipes = OPEN_PIPES.lock();
         let mut finished = pipes.iter().filter(|pipe| !pipe.has_writers());
         let backlog: i64 = finished.clone().map(|pipe| pipe.backlog.load(Relaxed)).sum();
+        // Outside `tenure cron`, wait for a stalled reader until a stop is requested: restart the timeout
+        // whenever half of it has passed.
         let keeps_waiting = progress_at.elapsed() > FLUSH_TIMEOUT / 2
             && finished.any(|pipe| !pipe.is_scheduled)
             && !ipc::is_stop_requested();
@@ -117,7 +120,7 @@ fn start_reader(
 fn split_lines(input: impl Read, mut emit: impl FnMut(&str, bool)) {
     let (mut line, mut escaped_len) = (Vec::new(), 0);
     for byte in BufReader::new(input).bytes().map_while(Result::ok) {
-        // Keep a character's bytes together, and CRLF.
+        // Do not split CRLF or a UTF-8 character. Its up to three further bytes count as 3 each, hence 9.
         let slack = if byte == b'\r' || byte & 0xC0 == 0x80 { 9 } else { 0 };
         let is_partial = byte != b'\n';
         if !is_partial || escaped_len >= MAX_ESCAPED_LEN + slack {
@@ -136,6 +139,8 @@ fn split_lines(input: impl Read, mut emit: impl FnMut(&str, bool)) {
     }
 }
 
+/// The most bytes that this byte takes in a JSON string: `\"` is 2, U+FFFD for invalid UTF-8 is 3, and
+/// `\u001b` is 6.
 fn max_escaped_len(byte: u8) -> usize {
     match byte {
         b'"' | b'\\' => 2,

@@ -118,7 +118,7 @@ impl Children {
             self.stop(Recipients::Delivered, signal, deadline);
         }
         let names = self.stop(recipients, signal, deadline);
-        // A master would wait for its suspended workers.
+        // Resume suspended workers, or their master process would wait for them until it is killed.
         self.signal_command_group(Signal::CONT.as_raw());
         names
     }
@@ -139,7 +139,8 @@ impl Children {
         let mut processes = tree::list_descendants(deadline);
         if let Some(pid) = command {
             match processes.iter_mut().find(|process| process.pid == pid) {
-                // It must have the same identity whether it is found or not.
+                // A process is identified by PID and start time. Use 0 in both arms, so that the command is
+                // not signalled twice if only some listings show it.
                 Some(process) => process.start_time = 0,
                 // With `hidepid`, `/proc` does not show a program that has capabilities.
                 None => processes.insert(0, Process { pid, group, ..Process::default() }),

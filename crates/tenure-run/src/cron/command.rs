@@ -32,7 +32,7 @@ pub(super) fn leading_path(command: &str) -> Option<PathBuf> {
 
 /// The script or program, behind any preparations and assignments. It is never another argument.
 ///
-/// Derived names contain it, so its results must never change.
+/// The name of an unnamed job contains the result, so a change here would rename existing jobs.
 pub(super) fn program(command: &str) -> Option<&str> {
     let words: Vec<_> = command.trim_start_matches('(').split_whitespace().collect();
     // After any of these characters, the next word may be part of a value.
@@ -78,6 +78,7 @@ pub(super) fn missing_program(command: &str, is_command: impl Fn(&str) -> bool) 
 pub(super) fn ends_in_background(command: &str, shell: &str) -> bool {
     command.match_indices('&').any(|(index, _)| {
         let (before, after) = (&command[..index], &command[index + 1..]);
+        // Skip a closing parenthesis, and the descriptor number in `& 2>file`.
         let rest = after.trim_start_matches(|c: char| c.is_whitespace() || ")12".contains(c));
         let is_redirection = after.starts_with('>') && ["bash", "zsh"].contains(&base_name(shell));
         !before.ends_with(['&', '\\', '>', '<'])

@@ -68,7 +68,7 @@ const FINAL_READ_TIMEOUT: Duration = Duration::from_secs(1);
 struct Child {
     id: u64,
     tick: (ElectionName, WallTime),
-    /// `None` once it has been told to stop.
+    /// How long it may run on during a shutdown. `None` once it has been sent SIGTERM.
     drain_timeout: Option<Duration>,
 }
 
@@ -81,12 +81,12 @@ struct Daemon<'a> {
     /// The task that lists the store's jobs after a load, until it has ended.
     listing: JoinSet<Vec<(ElectionName, Job)>>,
     versions: Versions,
-    /// The starts that catch up on a tick, and wait for that task.
+    /// Catch-up starts that wait for `listing`, which shows whether another version of the file ran the tick.
     deferred: Vec<Effect>,
     /// The latest tick of each job that this replica could not start.
     failed_starts: BTreeMap<ElectionName, WallTime>,
     reconciler: Reconciler,
-    /// Its tasks for the present file.
+    /// The reconciler's tasks for the current file. A reload cancels them.
     reconciliations: JoinSet<()>,
     boot: BootProcesses,
     signals: &'a SignalReader,
@@ -236,6 +236,8 @@ impl Daemon<'_> {
         self.file_watch = self.file_watch.take().map(|_| FileWatch::new(content));
     }
 
+    /// Switches to this crontab: schedules its new and changed jobs, drops the removed ones, and starts to list
+    /// the store's jobs for `on_listed`.
     fn install(&mut self, crontab: Crontab, now: WallTime) {
         let previous = std::mem::replace(&mut self.crontab, crontab);
         let mut removed: BTreeMap<_, _> =
@@ -270,6 +272,8 @@ impl Daemon<'_> {
         self.listing.spawn(self.reader.clone().jobs());
     }
 
+    /// Compares the store's jobs with the file. Declares those that are in both, creates those that are only in
+    /// the file, and retires this application's jobs that are only in the store. Then runs the deferred starts.
     fn on_listed(&mut self, jobs: Vec<(ElectionName, Job)>) {
         let entries: BTreeMap<_, _> =
             self.crontab.entries.iter().map(|it| (it.job.name.clone(), it)).collect();

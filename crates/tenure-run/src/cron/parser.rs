@@ -257,7 +257,7 @@ impl<'a> Parser<'a> {
             REBOOT => return Err("@reboot has no ticks, so it takes no name or flags".into()),
             text => Some(columns::parse_schedule(text, self.zone.as_deref())?),
         };
-        // Some people disable an entry with a date such as February 31.
+        // `None` is `@reboot`. `Some(None)` never fires: some people disable an entry with February 31.
         if schedule == Some(None) {
             self.warn("the schedule never fires, so the entry is skipped");
             return Ok(());

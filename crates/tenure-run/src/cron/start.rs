@@ -162,8 +162,10 @@ pub(super) fn self_command(title: &str, variable: &str, task: &impl Serialize) -
     command
 }
 
-/// A job with `--attempts` waits until the next tick cancels it, so that it can retry a long run that is lost
-/// elsewhere. The job machine still begins no first attempt after the deadline.
+/// Makes the job wait for leadership only until `deadline`, the latest start of its tick.
+///
+/// A job with `--attempts` instead waits until the next tick cancels it, so that it can retry a long run that
+/// another replica loses. The job machine still begins no first attempt after the deadline.
 fn limit_wait(options: &mut Options, deadline: WallTime) {
     let remaining = deadline.since(clock::wall_time()).max(Duration::from_secs(1));
     let timing = &mut options.timing;

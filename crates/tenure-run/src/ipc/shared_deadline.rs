@@ -4,6 +4,8 @@
 //! The socket between the front process and the supervisor has a bounded buffer. A front process
 //! that was stopped for minutes (Ctrl-Z) would read a stale deadline from it and kill a healthy
 //! command. This memory is always current, and survives the supervisor's death.
+//!
+//! Each field is a `u64`, in which 0 means none.
 
 use std::{
     fs::File,
@@ -23,8 +25,9 @@ use tenure_quorum::clock;
 const SLOT_OFFSET: u64 = 8;
 /// Offset of the last token that finished its slot's work.
 const DONE_OFFSET: u64 = 16;
-/// Offset of the command's process group, and of the last one that was killed.
+/// Offset of the command's process group.
 const GROUP_OFFSET: u64 = 24;
+/// Offset of the last group that was killed, so that a late kill is logged only once.
 const KILLED_GROUP_OFFSET: u64 = 32;
 /// Offset of a flag: Tenure has begun to kill the current command.
 const WAS_KILLED_OFFSET: u64 = 40;

@@ -63,8 +63,8 @@ pub(crate) struct ProcessTree {
 }
 
 impl ProcessTree {
-    /// The processes that `recipients` names, among those that `is_open` accepts. The children of
-    /// any other process are not main processes.
+    /// The processes that `recipients` names, among those that the filter `is_open` accepts. If it rejects
+    /// a process, that process's children do not count as main processes either.
     pub(crate) fn select(
         &self,
         recipients: Recipients,
@@ -122,7 +122,7 @@ pub(crate) fn bypasses_trap(selected: &[Process], signal: i32) -> bool {
 pub(crate) struct Signalled {
     stop_signal: i32,
     processes: BTreeSet<(u32, u64)>,
-    /// What ran beside the command when the stop began. It outlives the program behind a shell, too.
+    /// What ran beside the command when the stop began. Like `processes`, it holds PIDs with start times.
     sidecars: BTreeSet<(u32, u64)>,
 }
 
@@ -149,6 +149,8 @@ impl Signalled {
         }
         let is_new = |process: &Process| !self.processes.contains(&id(process));
         let mut selected = tree.select(recipients, is_new);
+        // Sidecars go last, because they may still serve the command. Leave them out while there is another
+        // process to signal, or a signalled one is still alive.
         if matches!(recipients, Recipients::Main(SignalScope::Main | SignalScope::Command)) {
             let others =
                 tree.select(recipients, |it| is_new(it) && !self.sidecars.contains(&id(it)));

@@ -21,11 +21,15 @@ const CRASH_LOOP_THRESHOLD: u32 = 3;
 const MIN_STEP_ASIDE_DELAY: Duration = Duration::from_secs(1);
 
 /// The failures of this instance's work. They outlive a tenure.
+///
+/// The longer a run lasts, the more it resets: `delay` after the maximum backoff, `consecutive` after
+/// `STABLE_AFTER` (a minute), and `recent` after `recovered_after` (ten minutes). So a command that crashes
+/// every two minutes has no consecutive failures, but still steps aside after its third crash.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Failures {
-    /// Consecutive starts that failed, or ended early.
+    /// Consecutive starts that failed, or ended early. The service's status reports this count.
     pub(crate) consecutive: u32,
-    /// Failures and short runs since the last recovery.
+    /// Failures and short runs since the last recovery. This count decides on a crash loop.
     pub(crate) recent: u32,
     /// The service has stepped aside, and has not recovered since.
     pub(crate) has_stepped_aside: bool,
@@ -118,7 +122,7 @@ impl StateMachine {
         }
         self.count_failure();
         let is_crash_loop = max_restarts.is_none() && self.failures.recent >= CRASH_LOOP_THRESHOLD;
-        // A restart that the check may refuse counts only once it has passed.
+        // If `--eligible-check` must allow this restart, it is counted later, when that check passes.
         let counts = is_crash_loop || !self.checks_before_restart();
         self.failures.restarts = self.failures.restarts.saturating_add(counts.into());
         if is_crash_loop {

@@ -15,7 +15,7 @@ const WORKERS_SHARE_DIVISOR: u32 = 5;
 /// The progress of one stop. It is reset when no process is left.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Stop {
-    /// When the workers are signalled too, unless they have been.
+    /// When to signal the workers, the processes other than the main ones. `None` once they are signalled.
     pub(super) workers_at: Option<Moment>,
     pub(super) last_kill_at: Option<Moment>,
     pub(super) kill_count: u32,
@@ -24,7 +24,7 @@ pub(super) struct Stop {
 impl StateMachine {
     /// Ends the tenure, or the wait for it.
     pub(super) fn stop(&mut self, cause: StopCause, now: Moment) {
-        // After a loss, a master has no time to let its workers finish.
+        // After a loss, there is no time for the main process to stop its workers, so signal them all.
         let to = if cause.is_loss() { Recipients::All } else { self.main_processes() };
         self.stop_with(Some(Effect::SoftStop { to, signal: self.config.stop_signal }), cause, now);
     }

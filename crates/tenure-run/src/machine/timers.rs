@@ -47,8 +47,8 @@ impl StateMachine {
         self.work_deadline().filter(|_| self.has_processes || self.config.holds_address)
     }
 
-    /// The lease deadline, once work has started under it. An earlier hook may outlive a lease that
-    /// expired unused.
+    /// The lease deadline, once work has started under it. Before that, only background hooks can be running,
+    /// and it is harmless if they outlive the lease.
     pub(super) fn work_deadline(&self) -> Option<Moment> {
         self.deadline.filter(|_| self.tenure.work_started)
     }

@@ -83,8 +83,8 @@ pub(crate) fn list_descendants(deadline: Option<Moment>) -> Vec<Process> {
 fn walk(root: u32, deadline: Option<Moment>, limit: usize) -> Option<Vec<Process>> {
     fs::metadata(format!("/proc/{root}/task/{root}/children")).ok()?;
     let has_time = || deadline.is_none_or(|deadline| clock::moment() < deadline);
-    // If a parent dies during the walk, as a shell does of a signal to its group, its children move
-    // to the root's list. So that list is read again, also for a shell within that shell.
+    // If a parent dies during the walk, its children move to the root's list, which was already read. So
+    // the root is visited three times: at the start, for a shell that has died, and for a shell within it.
     let mut parents = vec![root; 3];
     let (mut processes, mut seen) = (Vec::new(), BTreeSet::new());
     while let Some(parent) = parents.pop() {

@@ -124,7 +124,7 @@ impl Event {
             Self::LeftBehind { processes, .. } => {
                 warn!(processes = processes.join(", "), "{LEFT_BEHIND}");
             }
-            // Report quick restarts at exponentially growing intervals.
+            // With a delay under 10 s, log only restarts 1, 2, 4, 8 and so on. Always log an immediate one.
             Self::Restarts { restarts, pause_ms, code, needs_check, .. }
                 if restarts.is_power_of_two() || !(1..10_000).contains(pause_ms) =>
             {

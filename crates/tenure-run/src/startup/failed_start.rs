@@ -27,7 +27,8 @@ use crate::{
     store::connection,
 };
 
-/// Hosts that can run the job go first: with `--no-wait`, they would give up while this one leads.
+/// How long to wait before contending, so that a host that can run the job wins. With `--no-wait`, that host
+/// would give up if it found this one leading.
 const START_DELAY: Duration = Duration::from_secs(2);
 const HOOK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 

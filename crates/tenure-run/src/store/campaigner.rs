@@ -1,4 +1,13 @@
 //! Runs campaigns on the supervisor's command: waits, holds one tenure, and releases it.
+//!
+//! `contend` drives these steps:
+//! 1. `start_campaigns` joins the queue of the election, or one queue for each of `--slots`.
+//! 2. `wait` returns at a grant, a refusal or a command, or when another instance has run the job's slot.
+//! 3. `on_elected` checks whether the grant can be used. If not, it is given up, and step 1 follows later.
+//! 4. `hold_tenure` reports a loss or a handover request, until the supervisor says that the work has stopped.
+//! 5. `release` ends the tenure.
+//!
+//! *Slot* has two meanings here: one of the numbered elections of `--slots`, or the period for which a job runs.
 
 use std::{
     future::poll_fn,
@@ -75,12 +84,14 @@ pub(super) struct Campaigner {
 
 /// How the wait for leadership ended.
 enum WaitOutcome {
+    /// With the index of the campaign that won.
     Elected(usize, Leadership),
     Refused(Error),
     /// The slot has already been run.
     Done(Skip),
     /// A command from the supervisor cancelled the wait.
     Cancelled,
+    /// The supervisor has closed the command channel.
     Closed,
 }
 
@@ -240,7 +251,8 @@ impl Campaigner {
         Ok(())
     }
 
-    /// With `--slots`, a waiter would need a place for each slot, and hold up those that it does not take.
+    /// Only a plain lock takes turns with other waiters. With `--slots`, a waiter would need a place in line
+    /// for each slot, and would block the slots that it does not take.
     fn queueing(&self) -> Queueing {
         let Options { candidate, timing, .. } = &self.settings.options;
         match self.job.kind {
@@ -256,9 +268,11 @@ impl Campaigner {
         let queued = Notify::new();
         // After each change of leader, check whether the slot has been run.
         let slot_finished = async {
-            // An immediate grant would cancel this read, which can cost the store's connection.
+            // Do not read before this instance is queued. An immediate grant would cancel the read, and
+            // cancelling a request can close the connection to the store.
             let _ = tokio::time::timeout(READ_TIMEOUT, queued.notified()).await;
-            // A new leader takes its slot a moment later. Read that too, because a failover may lose it.
+            // A new leader records its slot a moment after its grant, so a tick reads once more. It then
+            // knows of that record even if a failover of the store loses it.
             let is_tick = self.settings.options.tick.is_some();
             let mut should_reread = is_tick;
             loop {
@@ -399,7 +413,7 @@ impl Campaigner {
             return None;
         }
         if is_lost {
-            // After a loss the campaign contends again by itself.
+            // After a loss, a campaign would contend again by itself, so end it.
             for campaign in self.campaigns.drain(..) {
                 abandon_campaign(campaign, RETRY_DELAY).await;
             }

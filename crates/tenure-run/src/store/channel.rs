@@ -29,7 +29,8 @@ pub(crate) enum StoreEvent {
     Connected,
     /// The store is slow to respond to a campaign, or to the first connection.
     Unresponsive,
-    /// This tenure was observed so long ago that this process would know if it were its own.
+    /// This tenure was first observed a second ago. If it has our id but was not granted to us by now,
+    /// another process uses that id.
     GrantOverdue(Token),
     /// The store is slow to acknowledge a release or withdrawal.
     ReleaseUnacknowledged,
@@ -41,11 +42,11 @@ pub(crate) enum StoreEvent {
     Granted(Token, oneshot::Sender<()>),
     /// This process leads. Includes the file lock, if any, which can outlive this process.
     Elected(ElectionName, Token, Option<OwnedFd>),
-    /// This process has begun to take the slot as the leader, or has to wait and contend again.
+    /// True when this leader begins to claim the job's slot; false if it must wait and contend again.
     Claiming(bool),
     /// The coming tenure is this run of a job.
     RunStarting(Start, RetryPolicy),
-    /// That run ends the wait for a retry of this one, which is of an earlier slot.
+    /// This failed run of an earlier slot will not be retried, because a run of a newer slot is starting.
     RunAbandoned(Run),
     /// This earlier run has no result. [`StoreEvent::LostRunChecked`] follows.
     RunLost(Run),

@@ -79,7 +79,8 @@ pub(crate) async fn lock_election(election: &ElectionName) -> Result<Option<Sock
     ))
 }
 
-/// Makes a service or a bare address visible to the other kind, until the socket is dropped.
+/// Binds a socket name that says whether this candidate is a service or an address without a command.
+/// `report_clash` in other processes looks for it.
 pub(crate) fn advertise(settings: &Settings) -> Option<UnixDatagram> {
     let socket = UnixDatagram::bind_addr(&role_addresses(settings)?.0).ok();
     report_clash(settings);

@@ -30,7 +30,7 @@ const LOST_RUN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct JobRunner {
     pub(super) driver: JobDriver,
     pub(super) kind: WorkKind,
-    /// The flags make no job, and it is not known yet whether the name is one.
+    /// No job flag was given, and the store has not yet said whether it has a job of this name.
     needs_lookup: bool,
     has_failure_hook: bool,
     elector: Elector,
@@ -70,7 +70,7 @@ impl JobRunner {
         }
     }
 
-    /// Once a name is a job, its runs without a job's flags are recorded, too.
+    /// If the store has a job of this name, treats the command as a run of it, even without job flags.
     pub(super) async fn look_up_kind(&mut self, elector: &Elector, settings: &Settings) {
         if !self.needs_lookup {
             return;

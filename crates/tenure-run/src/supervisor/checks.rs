@@ -65,8 +65,8 @@ impl Supervisor {
         }
     }
 
-    /// Whether a partition's check may start now. Its instance may be running the same one, and after a grace
-    /// period all partitions are granted at once.
+    /// Whether a partition's check may start now. It waits while the parent process runs the same check. After
+    /// a grant it also needs a permit, because the end of a grace period grants all partitions at once.
     fn take_turn(&mut self, phase: Phase) -> bool {
         if Instance::of(&self.settings).is_some_and(|instance| instance.is_checking()) {
             return false;
@@ -87,7 +87,7 @@ impl Supervisor {
             && !succeeded
             && let Some(instance) = Instance::of(&self.settings)
         {
-            // The next failure repeats a lost report.
+            // If this report is lost, the next failed check sends another.
             let _ = instance.report_failure();
         }
         let phase = self.machine.phase();

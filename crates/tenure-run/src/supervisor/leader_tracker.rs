@@ -21,7 +21,8 @@ pub(crate) struct LeaderTracker {
     last_token: Option<Token>,
     /// Another process uses the same candidate id.
     has_duplicate_id: bool,
-    /// A tenure that has lasted long enough for this process to have learned of its own grant.
+    /// A tenure that was first observed over a second ago. If it has our id but is not `last_token`, another
+    /// process uses that id.
     overdue_token: Option<Token>,
     /// This process campaigns for several elections (`--slots`).
     pub(crate) has_slots: bool,
@@ -134,7 +135,8 @@ impl LeaderTracker {
 
     /// Whether another candidate is known to lead, or to be next.
     pub(crate) fn has_other_leader(&self) -> bool {
-        // If one id keeps several slots until the timeout, several holders share that id.
+        // With `--slots`, every slot must have a leader. One id may hold several, because processes can share
+        // an id. But if slots have changed hands, that is more likely a winner about to release the others.
         if self.slot_leaders.contains(&None) || (self.has_slot_changed && !self.are_slots_settled())
         {
             return false;

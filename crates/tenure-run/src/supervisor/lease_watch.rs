@@ -90,7 +90,8 @@ struct Renewals {
 }
 
 impl Renewals {
-    /// Compares the lease deadline with the previous one.
+    /// Compares the lease deadline with the previous one. It counts as renewed if it has advanced by more
+    /// than a quarter of the renewal interval.
     fn poll(&mut self, deadline: Option<Moment>, ttl: Ttl, now: Moment) -> Option<Renewal> {
         let interval = self.mode.interval(ttl);
         match (self.deadline, deadline) {
@@ -102,7 +103,8 @@ impl Renewals {
                 Some(Renewal::Acknowledged)
             }
             (Some(_), Some(_)) => {
-                // Polls are a sixteenth of the TTL apart, a quarter of the renewal interval.
+                // A renewal is due after one interval and a round trip. Allow half an interval more, because
+                // renewals are noticed only by polling.
                 let timeout = interval + interval / 2 + Budget::round_trip(ttl);
                 let overdue = !self.overdue_reported && now >= self.extended_at + timeout;
                 self.overdue_reported |= overdue;

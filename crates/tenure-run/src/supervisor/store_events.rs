@@ -206,7 +206,7 @@ impl Supervisor {
             self.candidacy.leader_tracker.is_paused = true;
             let reason = format!("the election is paused; run tenure resume {election}");
             self.event_log.emit(&Event::Refused { reason });
-        // The slots are elections of their own, which may be free.
+        // With `--slots`, do not give up: each slot is a separate election, which may not be paused.
         } else if !self.candidacy.leader_tracker.has_slots {
             let failure = Failure::new(
                 Exit::Unavailable,

@@ -93,8 +93,8 @@ impl TenureState {
         self.delayed_result.is_some() || self.is_release_delayed
     }
 
-    /// How the run ended. An instance that gives up waiting may have just been elected without
-    /// knowing it.
+    /// How the run ended. Without a token it is `NOT_STARTED`: the store thread may have begun a run just as
+    /// this instance gave up waiting.
     pub(super) fn run_end(&self, machine: &StateMachine) -> RunEnd {
         let end = machine.run_end();
         match self.token {

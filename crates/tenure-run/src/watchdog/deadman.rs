@@ -104,6 +104,7 @@ impl Deadman {
                     let _ = tree::kill_all(std::process::id(), &[]);
                     sleep_until(now + backoff.next_delay());
                 }
+                // It was disarmed since the wait above.
                 _ => {}
             }
         }

@@ -110,7 +110,8 @@ fn refuse_mistyped_period(text: &str, length: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// A duration, or the night as a period. As a time limit, `midnight` would not mean 24 hours.
+/// A duration, or `night` or `midnight` for one day. Other flags do not accept those two words, because
+/// `--time-limit midnight` would not mean 24 hours.
 fn parse_period(text: &str) -> Option<Duration> {
     let is_night = matches!(args::normalize_duration(text).as_str(), "night" | "midnight");
     args::duration(if is_night { "1d" } else { text }).ok()
