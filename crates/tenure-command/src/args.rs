@@ -53,7 +53,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     if has_digit_group(spelling) {
         return Err(refuse("is ambiguous: omit the comma, or write a fraction with a point"));
     }
-    // After hours, or the `T` of ISO 8601, it can only mean minutes.
+    // A final `M` could be minutes or months, unless it follows hours or the `T` of ISO 8601.
     if text.ends_with('M') && !spelling.contains(['h', 't']) {
         return Err(refuse("is ambiguous: M could be minutes or months; write m for minutes"));
     }
@@ -161,7 +161,7 @@ pub fn ttl_bounds(lease: TtlRange) -> RangeInclusive<Duration> {
     lease.min_ttl().get()..=lease.max_ttl().get()
 }
 
-/// Bound on the error of clock rates, for example `1%`, `0.05%` or `500ppm_per_unit`.
+/// Bound on the error of clock rates, for example `1%`, `0.05%` or `500ppm`.
 pub fn drift(text: &str) -> Result<Drift, String> {
     let text = text.trim();
     let (number, ppm_per_unit) = if let Some(number) = text.strip_suffix("ppm") {

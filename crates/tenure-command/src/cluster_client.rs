@@ -102,9 +102,12 @@ impl ClusterClient {
         if let Ok(observation) = self.probe_quorum().await
             && observation.view == View::Unknown
         {
+            // An age of `Duration::MAX` means that the node has never had a quorum, so it may just be starting.
             let is_lost =
                 observation.age > QUORUM_LOSS_THRESHOLD && observation.age != Duration::MAX;
             let started_at = Instant::now();
+            // `set_late` makes the client try another node. Unless the quorum is lost, this goes on until
+            // the caller drops this future.
             while self.can_fail_over && !(is_lost && started_at.elapsed() > FAILOVER_TIMEOUT) {
                 self.client.set_late(true);
                 tokio::time::sleep(FAILOVER_INTERVAL).await;

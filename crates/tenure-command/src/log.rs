@@ -128,8 +128,8 @@ pub fn set_context(fields: &[(&str, &str)]) {
     CONTEXT.get_or_init(|| fields.iter().map(|&(key, text)| (key.into(), text.into())).collect());
 }
 
-/// Whether errors and hints are log lines too. In text, a terminal and a command that has not
-/// begun its work get the plain form.
+/// Whether errors and hints are printed as log lines. With JSON logs they always are. With text logs, they are
+/// only once the command has begun its work, and only if stderr is not a terminal.
 pub fn takes_all_output() -> bool {
     let has_begun = CONTEXT.get().is_some() || queue::is_enabled();
     CONFIG.get().is_some_and(|config| config.is_json || (has_begun && !io::stderr().is_terminal()))
@@ -146,7 +146,8 @@ pub(crate) fn failure(Failure { message, reason: why, advice: next, .. }: &Failu
     tracing::error!(target: FAILURE_TARGET, "{message} ({})", parts.join("; ").replace('\n', "; "));
 }
 
-/// This log's settings, as an argument for a helper process. Its environment is the user's command's.
+/// This log's settings, as an argument for a helper process. A variable would leak into the user's command,
+/// which inherits the helper's environment.
 pub fn export() -> String {
     json::text(&(CONFIG.get(), CONTEXT.get()))
 }

@@ -209,7 +209,7 @@ pub fn sanitize_target(
         |name: &str| subcommand.try_get_raw(name).ok().and_then(|_| subcommand.value_source(name));
     if let Some(url) = &global.url {
         let text = clean_value("--url (or TENURE_URL)", url.expose())?;
-        // Parsing it again would hide this error.
+        // Check now: the URL is rebuilt from its text below, which would hide the error.
         if url.scheme() == "file" {
             url.check().map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, error))?;
         }

@@ -26,8 +26,8 @@ pub fn is_kubernetes(url: &StoreUrl) -> bool {
     StoreProfile::of(url) == StoreProfile::KUBERNETES
 }
 
-/// How long the store may elect no leader although nobody leads. Unless it has a maximum ttl, that
-/// depends on the leases of other processes, which are assumed to be like `ttl` or a job's.
+/// How long the store may refuse to elect anyone while it waits for forgotten leases to expire. That is its
+/// maximum ttl. If it has none, the longest lease is assumed to be `ttl` or a job's default, whichever is longer.
 pub fn grace_period(url: &StoreUrl, ttl: Ttl) -> Duration {
     let profile = StoreProfile::of(url);
     let longest_lease = profile.max_ttl.unwrap_or(ttl.max(Ttl::OF_JOBS).get());
@@ -77,8 +77,8 @@ pub async fn list(
     listing.map_err(|error| to_failure(&error))
 }
 
-/// Reads an election's state. With `wait`, waits for a leader, up to the inner timeout if there is
-/// one.
+/// Reads an election's state. `wait` is `None` to read it once, `Some(None)` to wait for a leader without a
+/// limit, and `Some(Some(timeout))` to wait for that long.
 pub async fn read_election(
     url: &StoreUrl,
     election: &ElectionName,

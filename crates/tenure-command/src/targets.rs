@@ -157,8 +157,8 @@ pub fn local_cluster_flag(global: &GlobalArgs) -> Option<String> {
     }
 }
 
-/// Tells work that elects in files how to use the cluster beside it. This is no warning, because
-/// files may be what the user wants.
+/// If a cluster runs on this machine but the election uses files, logs the flag that selects the cluster. It
+/// is not a warning, because files may be what the user wants.
 pub fn log_local_cluster_hint(global: &GlobalArgs) {
     if !global.quiet
         && !global.json
@@ -205,6 +205,7 @@ pub fn for_campaign(global: &GlobalArgs) -> CliResult<Target> {
     if let Some(target) = explicit_target(global)? {
         return Ok(target);
     }
+    // Pin the choice of node, so that it does not change later. An empty path means `tenure dev`.
     let socket = single_node_socket(global).unwrap_or_default();
     let socket = socket.to_str().map_or(socket.clone(), |path| pins::pin("node", path).into());
     let cluster = local_cluster(Some(socket).filter(|path| path != Path::new("")), global)?;
