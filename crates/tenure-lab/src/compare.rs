@@ -97,6 +97,7 @@ impl Fault {
                 ]
             }
             Self::Cut => {
+                // The largest minority, less one place for the leader.
                 let others = (0..nodes.saturating_sub(1) / 2).skip(1).map(NodeSelector::Node);
                 let isolated = others.chain([leader]).collect();
                 vec![TimedAction::new(start_ms, Action::Cut(isolated)), heal]

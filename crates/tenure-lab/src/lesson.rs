@@ -23,6 +23,7 @@ pub struct Lesson {
     pub nodes: usize,
     /// The initial seed.
     pub seed: u64,
+    /// Takes the trace and the algorithm's name.
     #[serde(skip)]
     done: fn(&Trace, &str) -> bool,
 }

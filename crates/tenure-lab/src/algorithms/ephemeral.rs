@@ -16,11 +16,13 @@ use tenure_core::Moment;
 use crate::port::{Context, Machine, NodeView};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
+/// A third of the session timeout.
 const PING_INTERVAL: Duration = Duration::from_millis(667);
 /// A client considers itself disconnected after this long without a response.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(1333);
 
-/// Messages between clients and the ensemble.
+/// Messages between clients and the ensemble. The first number in each is the session id. A *node* here is
+/// a ZooKeeper node (znode), which is identified by its sequence number.
 #[derive(Debug, Clone)]
 pub(crate) enum Message {
     /// Opens a session, or resumes the given one.
@@ -77,9 +79,11 @@ pub(crate) struct Client {
 /// The ensemble.
 #[derive(Debug, Default)]
 pub(crate) struct Ensemble {
+    /// The client and the expiry of each session.
     sessions: BTreeMap<u64, (usize, Moment)>,
     next_session: u64,
     next_sequence: u64,
+    /// The client that owns each sequence number.
     nodes: Arc<BTreeMap<u64, usize>>,
     node_by_session: BTreeMap<u64, u64>,
     watches: BTreeMap<u64, Vec<usize>>,
@@ -153,6 +157,7 @@ impl Client {
             Message::Pong(session) if self.session == Some(session) => {}
             _ => return,
         }
+        // Every message that was accepted above counts as contact, including those with an empty arm.
         (self.last_contact, self.disconnected) = (ctx.now, false);
     }
 

@@ -65,7 +65,8 @@ pub(crate) struct Ring {
     me: usize,
     /// The nodes in ring order, and each node's position in the ring.
     order: Arc<(Vec<usize>, Vec<usize>)>,
-    /// The distance to the current neighbour. More than one if nodes are being skipped.
+    /// The distance to the current neighbour. More than one if nodes are being skipped, and the size of the
+    /// ring if all are: this node is then its own neighbour.
     distance: usize,
     round: u32,
     /// The highest id that this node sent in this round.
@@ -73,9 +74,10 @@ pub(crate) struct Ring {
     leader: Option<usize>,
     /// The round in which this node last forwarded the leader announcement.
     announced_round: u32,
-    /// Unacknowledged messages, oldest first.
+    /// Unacknowledged messages, oldest first: sequence number, round and payload.
     unacked: VecDeque<(u64, u32, Payload)>,
     last_seq: u64,
+    /// Consecutive timeouts of the current neighbour.
     attempts: u32,
     /// The deadline for the neighbour's response.
     response_deadline: Option<Moment>,

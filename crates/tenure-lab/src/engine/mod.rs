@@ -1,4 +1,10 @@
 //! The discrete-event simulation engine.
+//!
+//! `World::run` takes events from a schedule in time order, and passes each to a node's `Machine`. `step` then
+//! sends that machine's messages, records whether it leads, and sets its timer. Every leader writes to a shared
+//! resource, which shows the damage that a second leader does.
+//!
+//! Times are in nanoseconds here, in milliseconds in `RunConfig`, and in microseconds in the `Trace`.
 
 mod actions;
 mod monitor;
@@ -83,12 +89,14 @@ struct Node<M: Machine> {
     /// Incremented on each start and stop, so that events for an earlier process are ignored.
     incarnation: u32,
     clock: Clock,
+    /// When its timer fires; `u64::MAX` if none is set. A timer event for any other time is stale.
     timer_at: u64,
     /// Messages that arrived while the node was paused.
     inbox: VecDeque<(usize, M::Message)>,
     /// What the node was about to write when it was paused.
     pending_write: Option<PendingWrite>,
     view: NodeView,
+    /// The value of `World::tenure_count` when this node last became the leader.
     tenure: u64,
 }
 
