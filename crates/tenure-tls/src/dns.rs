@@ -35,7 +35,8 @@ struct Entry {
 }
 
 impl Entry {
-    /// Returns whether the caller must run a lookup. A result is reused for as long as it took.
+    /// Returns whether the caller must run a lookup. The slower the name server, the longer a result is
+    /// cached: a lookup that took 5 s is reused for 5 s.
     fn begin_lookup(&mut self) -> bool {
         let is_due = self.pending_since.is_none()
             && self.finished_at.is_none_or(|at| at.elapsed() >= self.duration);
@@ -105,6 +106,7 @@ async fn resolve_with(
             entry.send_modify(|entry| drop(entry.finish_lookup(Err(error))));
         }
     }
+    // With old addresses to fall back on, wait only until the lookup counts as slow. `None` waits for its end.
     let max_wait = match &*entry.borrow() {
         Entry { pending_since: Some(since), addresses, .. } if !addresses.is_empty() => {
             Some(SLOW_LOOKUP.saturating_sub(since.elapsed()))
