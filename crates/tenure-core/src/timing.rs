@@ -166,8 +166,8 @@ impl Drift {
         Self(if ppm > 200_000 { 200_000 } else { ppm })
     }
 
-    /// The holder's margin if the store does not pad the ttl: the drift of both clocks, plus a
-    /// little for their product.
+    /// The holder's margin if the store does not pad the ttl: 2.1 times the drift. That covers the drift of
+    /// both clocks, plus a little for their product.
     #[must_use]
     pub const fn of_both_sides(self) -> Self {
         Self::from_ppm_uncapped(self.0 * 21 / 10)

@@ -87,8 +87,9 @@ impl Capabilities {
         grantor_deadline(Moment::default(), ttl, drift).since(Moment::default()) + self.expiry_delay
     }
 
-    /// How long a release reserves the election for a named successor: `usual`, or else until a
-    /// successor that is not notified has polled.
+    /// How long a release reserves the election for a named successor. That is `usual`, unless the store
+    /// sends no notifications. The successor then finds out at its next poll, up to half a ttl later, so the
+    /// reservation lasts a little longer than that.
     #[doc(hidden)]
     #[must_use]
     pub fn reservation(&self, ttl: Ttl, usual: Duration) -> Duration {

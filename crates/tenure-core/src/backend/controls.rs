@@ -18,8 +18,8 @@ use crate::{
 /// Maximum number of standbys that a store lists for one election. Further ones write nothing.
 /// When a listed one leaves, another takes its place within half a minute.
 pub const MAX_STANDBYS: usize = 16;
-/// The same limit for a waiter that takes a place in the queue for a lock. Each poll counts the places, so
-/// their number is limited too.
+/// Maximum number of places in the queue for one lock. Every poll counts the places, so their number must be
+/// limited too.
 pub const MAX_QUEUE_LEN: usize = 64;
 
 /// How a candidate treats the queue of waiters for a lock.
@@ -129,7 +129,8 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    /// With two poll intervals added, an announcement outlasts the loss of the next one.
+    /// The lifetime of a standby's entry, to which the adapter adds two poll intervals. A standby repeats its
+    /// announcement about every 25 s, so the entry survives one lost announcement.
     pub const USUAL_LIFETIME: Duration = Duration::from_secs(55);
     /// The lifetime that marks a place in the queue for a lock. A dead waiter holds up the others for this
     /// long. Release 0.1.10 gives it to its own waiters too, so it cannot change.
@@ -179,7 +180,8 @@ pub enum MarkWrite {
 }
 
 impl Marks {
-    /// The waiting candidates. A new leader is announced for a moment longer, and does not count.
+    /// The waiting candidates. This leaves out the leader, whose entry stays listed for a moment after its
+    /// grant.
     pub fn standbys(&self) -> impl Iterator<Item = (&CandidateId, &Value)> {
         let holder = self.holder.map(|(session, _)| session.process);
         let others = self.announced.iter().filter(move |(it, ..)| Some(it.process) != holder);

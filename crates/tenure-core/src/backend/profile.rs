@@ -144,8 +144,8 @@ impl StoreProfile {
         ..Self::OTHER
     };
 
-    /// An ensemble confirms each renewal three quarters of a tick late, which counts twice: for the
-    /// renewal that an outage interrupts, and for the first one after it.
+    /// Several ZooKeeper servers. They confirm each renewal three quarters of a ZooKeeper tick late. An
+    /// outage costs that delay twice: for the renewal that it interrupts, and for the first one after it.
     const ZOOKEEPER_ENSEMBLE: Self = Self {
         default_ttl: Duration::from_secs(8),
         recovery_time: Some(Duration::from_millis(3500)),

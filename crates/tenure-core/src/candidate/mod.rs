@@ -85,7 +85,8 @@ pub struct Contender {
     next_request: u64,
     keep_expired_session: bool,
     is_closing: bool,
-    /// A contest may have an outdated notification, so the next renewal checks them all.
+    /// Set if the store may have forgotten a change of leader. The next renewal then checks all contests: see
+    /// `rollback.rs`.
     suspects_rollback: bool,
     actions: VecDeque<Action>,
 }
@@ -458,7 +459,7 @@ impl Contender {
         match transition {
             Transition::Wait => {}
             Transition::RenewNow => self.session_state.limit_grace_period(GracePeriod::OneRenewal),
-            // Otherwise a session is being opened, and every contest joins once it is open.
+            // If no session is open yet, the contest joins with all others once one is.
             Transition::Rejoin => {
                 if let Some(session) = self.session_state.open_session_id() {
                     self.join(session, election);

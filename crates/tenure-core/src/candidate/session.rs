@@ -1,4 +1,9 @@
 //! A contender's session: opening, renewal and expiry.
+//!
+//! A session goes from `Closed` through `Opening` to `Open`, and each acknowledged renewal then moves its
+//! deadline. If the deadline passes, the contender abandons the session and opens another, after a `Backoff`
+//! if that keeps happening. The exception is a process that leads nothing: it may keep renewing the expired
+//! session (`LocalExpiry`) for a `GracePeriod`, and so keep its queue positions.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -54,7 +59,8 @@ struct LocalExpiry {
     abandon_at: Option<Moment>,
 }
 
-/// How long renewals continue after local expiry.
+/// How long renewals continue after local expiry, from longest to shortest. It only gets shorter, until an
+/// acknowledged renewal resets it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum GracePeriod {
     /// Until the store reports that the session has ended.
@@ -182,8 +188,9 @@ impl SessionState {
             // a shorter lease would never start.
             self.estimator.record_expiry(now.since(first_sent_at));
         }
-        // The request waited for the store to come up. A tenure that started on the rest of this
-        // lease could expire before the first renewal is acknowledged.
+        // If the request had to wait for the store, a tenure that starts on the rest of this lease could
+        // expire before the first renewal is acknowledged. So replace such a session, but only once: the
+        // store may always be this slow.
         let is_mostly_spent = now.since(first_sent_at) > self.ttl().get() / 2;
         is_in_time && (!is_mostly_spent || self.unrenewed_sessions > 1)
     }
@@ -217,10 +224,11 @@ impl SessionState {
     /// first renewal, schedules it with backoff instead, so that a thousand processes do not all
     /// retry at once against an overloaded store.
     pub(super) fn try_begin(&mut self, process: Incarnation, now: Moment) -> bool {
+        // Back off from the third such session in a row, for at most 2, 4, 8 and then 16 renewal intervals.
         let Some(doublings) = self.unrenewed_sessions.checked_sub(3) else { return true };
         let max_backoff =
             self.schedule.interval(self.ttl()) * (2 << doublings.min(MAX_BACKOFF_DOUBLINGS));
-        // Jitter: each process picks a different point in the second half of the interval.
+        // Jitter: each process picks one of 1024 points in the second half of `max_backoff`.
         let jitter = process.get().rotate_left(self.session_count) % 1024;
         let backoff = max_backoff / 2 + max_backoff / 2048 * u32::try_from(jitter).unwrap_or(0);
         self.state = State::Backoff { retry_at: now + backoff };
@@ -453,6 +461,7 @@ impl SessionState {
                 deadline, next_renewal_at, local_expiry, renew_now, ..
             }) => Some(match local_expiry {
                 None => deadline.min(next_renewal_at),
+                // This deadline has passed, so the caller ticks at once.
                 Some(_) if renew_now => deadline,
                 Some(LocalExpiry { abandon_at }) => {
                     abandon_at.map_or(next_renewal_at, |abandon_at| abandon_at.min(next_renewal_at))

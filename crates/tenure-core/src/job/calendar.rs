@@ -35,7 +35,8 @@ impl Calendar {
             || seconds <= HOUR
             || (!seconds.is_multiple_of(DAY) && !DAY.is_multiple_of(seconds))
         {
-            // The hour that DST repeats counts as two periods.
+            // These periods count elapsed time from the epoch, so the hour that DST repeats is two periods.
+            // The others, below, follow the local date and time.
             let utc_offset = if seconds <= HOUR { self.tz.to_offset(now).seconds() } else { 0 };
             let utc_offset = i64::from(utc_offset) * 1_000_000;
             let length = micros(length).max(1);
@@ -67,7 +68,7 @@ impl Calendar {
         if is_later(end.as_micros()) && !is_later(end.as_micros() - 1) {
             return end;
         }
-        // The clocks change during this period.
+        // The clocks change during this period, so find its end by binary search.
         let mut earlier = at.as_micros();
         let mut later = at.after(length).after(Duration::from_secs(DAY)).as_micros();
         while later - earlier > 1 {

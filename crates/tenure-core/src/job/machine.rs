@@ -1,4 +1,15 @@
-//! The steps of a run: read both records, take the slot, record the start, record the result.
+//! The steps of a run. A job has two records in the store: the *slot record* names the newest slot that was
+//! taken, and the *run record* lists the latest runs.
+//!
+//! Each tenure goes through these phases, with one request in each:
+//!
+//! 1. `ReadingRuns` and `ReadingSlot` read the records. `plan.rs` then decides whether a run is due.
+//! 2. `TakingSlot` writes the slot record. After a conflict, the machine goes back to step 1.
+//! 3. `RecordingGap` records the ticks that were missed, if there are any.
+//! 4. `RecordingStart` adds the run to the run record.
+//!
+//! The caller then does the work, and calls `finish` to record the result. A job without slots needs only
+//! step 4.
 
 use alloc::{borrow::ToOwned, boxed::Box, string::String, vec::Vec};
 use core::{mem, time::Duration};
@@ -18,7 +29,8 @@ use crate::{
     work::{Deadline, Gap, Job, JobUpdate, Run, RunReason, RunResult, WorkReport},
 };
 
-/// A leader that just lost the election may still change the slot record, but not indefinitely.
+/// How often taking the slot may conflict. A former leader may still change the slot record, but not
+/// indefinitely.
 const MAX_CONFLICTS: u8 = 8;
 /// How long a late result is retried while a caller waits for the job.
 const MAX_RESULT_DELAY: Duration = Duration::from_secs(30);
@@ -151,8 +163,9 @@ impl JobMachine {
             .then_some(skip)
     }
 
-    /// Handles the slot record, as read while this instance waits. If it shows a tick's only attempt,
-    /// that becomes the [`RunOptions::final_attempt`].
+    /// Handles the slot record, as read while this instance waits. If the tick has only one attempt and
+    /// another tenure has started it, remembers that as the [`RunOptions::final_attempt`]. The tick is then
+    /// not repeated even if the store loses the record.
     pub fn on_slot_read(&mut self, slot: &Slot, now: WallTime) {
         let taker = last_taker(slot);
         if let Some(request) = self.spec.slot.as_ref().filter(|it| it.as_tick().is_some())
@@ -354,6 +367,8 @@ impl JobMachine {
 
     fn decide(&mut self, slot: &Slot, job: Result<Option<&Job>, StoreError>, now: Now) -> Phase {
         let Some(request) = &self.spec.slot else { return Phase::Elected };
+        // This instance saw the slot's last attempt start, but the slot record is older than that: the store
+        // has lost writes. Do not run the slot again, and put the lost run back into the records.
         if let Some(token) = self.options.final_attempt.filter(|seen| last_taker(slot) < *seen) {
             let holder =
                 SlotHolder { slot: request.name().to_owned(), token, owner: String::new() };
@@ -508,8 +523,8 @@ impl JobMachine {
         self.send(Request::ReadRuns, Phase::ReadingRuns)
     }
 
-    /// Only this instance knows that the work has not started, so it takes the slot over in its next
-    /// tenure.
+    /// The lease was lost before the work started. The slot may already be recorded as taken, and only this
+    /// instance knows that nothing ran. So it remembers the attempt, and makes it again in its next tenure.
     fn on_lost(&mut self) {
         if let Phase::TakingSlot(start) | Phase::RecordingGap(start) | Phase::RecordingStart(start) =
             &self.tenure.phase

@@ -1,4 +1,8 @@
-//! Decides from the two records whether a job runs, for which slot, and as which attempt.
+//! Decides from the slot record and the run record whether a job runs, for which slot, and as which attempt.
+//!
+//! The requested slot is compared with the newest recorded one. For a scheduled start, a newer slot is taken,
+//! the same slot is retried if it has failed, and an older slot is skipped. A start by a person (see `Mode`)
+//! may also repeat a slot that has succeeded, or run an older one.
 
 use alloc::{borrow::ToOwned, string::String, vec::Vec};
 use core::time::Duration;
@@ -37,7 +41,8 @@ impl Memory {
 
 #[derive(Debug)]
 pub(super) enum Plan {
-    /// Take a new slot: its name for versions without markers, and its recorded name.
+    /// Take a new slot. The pair is the name that old releases compare (`legacy` in `record.rs`), and the
+    /// name that this release records.
     New(Start, (String, String)),
     /// Take the recorded slot again, after this delay.
     Retry(Start, Duration),
@@ -193,7 +198,8 @@ impl<'a> Planner<'a> {
 
     fn plan_by_position(&self, now: WallTime) -> Plan {
         let mode = self.spec.mode;
-        // A retry belongs to its slot, even if the interval has passed meanwhile.
+        // With a minimum interval, an instance that has made an attempt only retries that slot. It takes no
+        // new one, even if the interval has passed meanwhile.
         if let Some(slot) = self.memory.attempted.as_ref().filter(|_| self.request.counts_starts())
         {
             return match self.has_failed() {

@@ -27,7 +27,7 @@ pub struct Recorder {
 #[derive(Debug, Clone, Copy)]
 enum LateStep {
     Sleep,
-    /// A late result must not bring back a job that was forgotten.
+    /// Check that the run record still exists. A late result must not bring back a job that was forgotten.
     Read,
     Report,
 }

@@ -75,7 +75,7 @@ pub trait Machine {
 /// Requests that are retried in turns, so that one that keeps failing does not block the others.
 #[derive(Debug, Clone)]
 pub(super) struct Requests {
-    /// Each with its last error.
+    /// The requests to send, each with its last error. `None` means that it has not failed yet.
     pending: VecDeque<(Request, Option<StoreError>)>,
     completed: Vec<(Request, Result<Response, StoreError>)>,
     ttl: Duration,
@@ -84,6 +84,7 @@ pub(super) struct Requests {
     timeout: Duration,
     sent_at: Moment,
     backoff: Backoff,
+    /// Set after a temporary error: how long to sleep before the next request.
     delay: Option<Duration>,
 }
 
@@ -112,6 +113,8 @@ impl Requests {
         let deadline = *self.started_at.get_or_insert(now.moment) + self.ttl.max(MIN_TIMEOUT);
         let remaining = deadline.since(now.moment);
         loop {
+            // A first attempt gets the full timeout, and a retry only the time left until `deadline`. Zero
+            // means that the request is given up.
             let timeout = match self.pending.front()? {
                 (_, None) if now.is_leader => self.timeout,
                 _ if now.is_leader => self.timeout.min(remaining),

@@ -72,7 +72,8 @@ impl Schedule {
     }
 
     fn new(rule: Rule, text: &str, zone: Calendar) -> Self {
-        // A day in January and one in July of 2026.
+        // The fingerprint includes the zone's winter and summer offsets, taken on a day in January and one in
+        // July of 2026.
         let offsets = [1_768_000_000, 1_784_000_000]
             .map(|seconds| zone.format(WallTime::from_micros(seconds * 1_000_000), "%z"));
         let hash = fnv1a(text.bytes().chain(offsets.concat().bytes()));

@@ -16,8 +16,8 @@ const MAX_ELECTION_DELAY: Duration = Duration::from_secs(1);
 /// Maximum time by which cron is early or late. An instance that starts this shortly before a slot
 /// belongs to that slot.
 pub(super) const MAX_CRON_SKEW: Duration = Duration::from_secs(2);
-/// After a long store outage, waiting instances run in slot order. Each yields this long for every
-/// slot that may precede its own.
+/// After a long store outage, the instances of several periods may be waiting, and should run in slot order.
+/// So each one waits this long for every slot between the recorded one and its own.
 const YIELD_PER_SLOT: Duration = Duration::from_secs(1);
 /// Time for all instances to reconnect first: after hours of waiting, they retry only every 8 s.
 const RECONNECT_GRACE: Duration = Duration::from_secs(10);
@@ -205,12 +205,13 @@ impl SlotRequest {
         run_started_at.is_none_or(|at| start.since(at) > MAX_CRON_SKEW).then_some(length)
     }
 
-    /// Whether a start counts as done, whatever its result.
+    /// Whether the slot is a minimum interval, for which a start counts as done whatever its result.
     pub(super) fn counts_starts(&self) -> bool {
         matches!(self.cadence, Cadence::MinInterval(_))
     }
 
-    /// What versions without markers would record for this slot, and what this version records.
+    /// Two names for this slot: the one that old releases would record (`legacy` in `record.rs`), and the one
+    /// that this release records.
     pub(super) fn recorded_names(&self, now: WallTime) -> (String, String) {
         match &self.cadence {
             Cadence::Named => (self.name.clone(), self.name.clone()),
@@ -310,6 +311,7 @@ impl SlotRequest {
         if now.since(self.started_at) < MAX_ELECTION_DELAY + MAX_CRON_SKEW {
             return Duration::ZERO;
         }
+        // Rounded to the nearest whole period.
         let slots_between = |from: WallTime, to: WallTime| {
             let count = (to.since(from) + *length / 2).as_micros() / length.as_micros().max(1);
             u32::try_from(count).unwrap_or(u32::MAX)

@@ -101,7 +101,8 @@ pub struct Election {
 }
 
 impl Election {
-    /// The revision at which the leader was queued, if a cluster of this version goes by that.
+    /// The revision at which the leader was queued. `None` below the cluster version that uses this to tell a
+    /// deploy from a crash loop: see `FailureHistory::record_vanished`.
     pub(super) fn leader_joined(&self, version: u16) -> Option<u64> {
         let tenure =
             self.tenure.as_ref().filter(|_| version >= super::Versions::VANISHED_SERIES)?;
@@ -161,8 +162,8 @@ impl Election {
         self.expects_leader().then(|| last.ended.since(last.started))
     }
 
-    /// Whether a vacancy after the latest tenure is a problem. It is none after a job, a lock, or
-    /// an etcd client, whose locks are free most of the time.
+    /// Whether a vacancy after the latest tenure is a problem. A vacancy is normal after a job, a lock, or an
+    /// etcd client, whose locks are free most of the time.
     #[must_use]
     pub fn expects_leader(&self) -> bool {
         // Older clients claim slots without recording runs.

@@ -150,6 +150,8 @@ impl Ledger {
         let outcome = applier.run(command);
         let mut events = applier.into_events();
         self.records.apply_events(&events);
+        // etcd clients campaign by writing keys, so changed records can change elections, and those can
+        // change records again. Repeat until both agree.
         while let Some((election, sessions)) = self.records.pop_dirty_election() {
             let mut applier = apply::Applier::new(self);
             applier.reconcile_campaign_keys(&election, sessions, new_after);

@@ -40,7 +40,8 @@ impl Versions {
     /// From this version on, a job can exist before its first run, a lost run can be marked as
     /// reported, and a service's leader that vanishes counts as a failure. Only a run of the same slot is a retry.
     pub const DECLARED_JOBS: u16 = 9;
-    /// From this version on, leaders that vanish count only once a replacement has vanished too.
+    /// From this version on, a service's leader that vanishes counts as a failure only once a candidate that
+    /// joined after it has vanished too. So a deploy does not look like a crash loop.
     pub(super) const VANISHED_SERIES: u16 = 10;
     /// From this version on, stopped services are dropped last, like jobs.
     pub(super) const KEEPS_SERVICES: u16 = 10;

@@ -86,6 +86,7 @@ pub(super) fn plan(
         leaders,
     };
     matching.assign(&ids);
+    // Even out the shares with vacant partitions first. Moving a led one interrupts its work.
     matching.rebalance(false);
     matching.rebalance(true);
     let mut planned = vec![None; matching.leaders.len()];
@@ -108,8 +109,9 @@ struct Matching {
 }
 
 impl Matching {
-    /// The cost of a participant's `count`th partition: the Sainte-Laguë quotient, which makes the
-    /// shares proportional to the weights.
+    /// The cost of a participant's `count`th partition: the Sainte-Laguë quotient `(2 * count - 1) / weight`,
+    /// which makes the shares proportional to the weights. It is a fixed-point number with 32 fractional
+    /// bits.
     fn cost(&self, participant: usize, count: usize) -> u64 {
         let Capacity { weight, max } = self.capacities[participant];
         if max.is_some_and(|max| count > max as usize) {

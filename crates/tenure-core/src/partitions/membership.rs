@@ -22,6 +22,9 @@ pub enum Claim {
     Seat(u32, Value),
 }
 
+/// This participant's part in the count election. To publish a new count, it goes through `Draining`,
+/// `Drained` and `Campaigning`: it first waits until every partition was seen vacant. If its count is already
+/// in effect, it campaigns at once.
 #[derive(Debug, Clone, Copy)]
 enum CountPhase {
     Idle,

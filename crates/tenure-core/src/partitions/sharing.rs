@@ -16,8 +16,9 @@ use super::{
 };
 use crate::{CandidateId, Moment, Value};
 
-/// When a vacant partition becomes ready here, the others get this long to find that out too. Until then
-/// the plan gives this participant too much, and would move its healthy work.
+/// When the ready check of a vacant partition passes again here, this participant hands nothing over for this
+/// long. The others' checks may be about to pass too. Until they do, the plan gives this participant too many
+/// partitions, and would move its healthy work away.
 const PEER_RECOVERY_TIME: Duration = Duration::from_secs(8);
 
 /// An action that the caller must perform.

@@ -149,7 +149,8 @@ impl Peaks {
         }
     }
 
-    /// The ttl that survives these peaks, with `stop_reserve` left to stop the work.
+    /// The ttl that survives these peaks, with `stop_reserve` left to stop the work. The module's
+    /// documentation derives the factors.
     fn required_ttl(self, stop_reserve: Duration) -> Duration {
         let delay = self.rtt.saturating_add(self.wake_delay);
         let padded_delay = delay.saturating_add(delay / 2);

@@ -116,7 +116,8 @@ impl Downtime {
 }
 
 impl Work {
-    /// Notes when a crash loop begins. Call it before the status is merged.
+    /// Notes when a crash loop begins: at the tenure's first restart, or at a restart after the command ran
+    /// for `MIN_RUN`. Call it before the status is merged.
     pub(crate) fn track_restarts(&mut self, status: &ServiceStatus, now: WallTime) {
         let known = self.service.as_ref();
         let is_new = known.is_none_or(|known| status.is_newer_than(known));

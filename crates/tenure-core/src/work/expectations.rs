@@ -86,8 +86,8 @@ pub(super) struct Expectations {
     /// run has one with token 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     follow_up: Option<(Token, FollowUp)>,
-    /// The latest run that was followed by something other than a promised retry. Unless it succeeded,
-    /// its alarm lasts through the attempts of later slots.
+    /// The latest run whose result is final: the run after it was not its promised retry. If it failed, the
+    /// alarm stays on while later slots are attempted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) last_final: Option<Token>,
     /// A moved deadline, as `(from, to)`. It applies only while the last success still implies `from`.
@@ -238,7 +238,7 @@ impl Job {
         }
     }
 
-    /// The latest run, if `next` is new and is not its retry.
+    /// The token of the latest run, if `next` makes its result final: `next` is a new run, and not its retry.
     fn final_before(&self, next: &Run, rules: MergeRules) -> Option<Token> {
         let last = self.last_regular_run().filter(|last| last.token < next.token)?;
         // An older version has not said whether it retries.

@@ -41,8 +41,9 @@ pub struct ServiceFailure {
     pub reason: FailureReason,
     /// How the command exited, if it crashed.
     pub exit: Option<ExitStatus>,
-    /// Set while a deploy may explain this end: when the first leader of the series vanished. It is
-    /// a revision in the ledger, and microseconds of wall time on an external store.
+    /// Set while a deploy may explain why this leader vanished, so that it does not count as a failure yet.
+    /// It says when the first of these leaders vanished: as a revision in the ledger, and in microseconds of
+    /// wall time on an external store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) series_start: Option<u64>,
 }
@@ -95,7 +96,8 @@ impl FailureHistory {
     /// replacements. So vanished leaders count as failures only once a *replacement* has vanished too: a
     /// candidate that joined after the first of them had ended.
     ///
-    /// `joined` and `ended` must have the same unit. A leader without `joined` counts as a replacement.
+    /// `joined` is when this leader became a candidate, and `ended` when its tenure ended, in the same unit.
+    /// A leader without `joined` counts as a replacement.
     pub(crate) fn record_vanished(
         &mut self,
         mut failure: ServiceFailure,
@@ -107,6 +109,8 @@ impl FailureHistory {
                 && known.token < failure.token
                 && failure.at.since(known.at) < Self::RECOVERED_AFTER
         });
+        // This leader starts a series, or continues the previous one's. If it joined after the series began,
+        // it is a replacement: clear `series_start` throughout the series, so that all of it counts.
         let start = previous.map_or(Some(ended), |previous| previous.series_start);
         failure.series_start = start.filter(|start| joined.is_some_and(|it| it <= *start));
         for known in self.0.iter_mut().filter(|known| known.series_start == start) {

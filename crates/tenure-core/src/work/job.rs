@@ -123,7 +123,8 @@ impl Deadline {
         Self::Every(interval + Self::slack(interval, duration).saturating_sub(duration))
     }
 
-    /// The time from a tick to its deadline.
+    /// The time from a tick to its deadline: twice the run's duration, plus half the interval for a late
+    /// start (at least a minute, and at most two hours).
     pub(crate) fn slack(interval: Duration, duration: Duration) -> Duration {
         2 * duration + (interval / 2).clamp(Duration::from_secs(60), Duration::from_secs(2 * 3600))
     }
@@ -223,7 +224,8 @@ impl Run {
         end.map(|end| end.since(self.started))
     }
 
-    /// Whether the run has a slot whose name was not cut.
+    /// Whether the run has a slot whose name was certainly not cut. A name is cut at a character boundary, so
+    /// one that ends within a character of the limit may have been.
     pub(crate) fn has_whole_slot(&self) -> bool {
         (1..=Self::MAX_TEXT_LEN - size_of::<char>()).contains(&self.slot.as_str().len())
     }
@@ -447,7 +449,7 @@ impl Job {
         }
     }
 
-    /// Returns false if the record knew as much about this run.
+    /// Adds a run, or updates its result. Returns false if the recorded result is at least as certain.
     pub(super) fn merge_run(&mut self, mut run: Run, deadline: Deadline) -> bool {
         // Share the host's text between runs, to save memory.
         if let Some(earlier) = self.runs.iter().find(|earlier| earlier.host == run.host) {

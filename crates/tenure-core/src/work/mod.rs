@@ -253,7 +253,8 @@ impl Work {
             || self.job.as_ref().is_some_and(|job| !self.has_service_after(last_token(job)))
     }
 
-    /// Whether this tenure's service meant to go on. In a deploy it is stopping, and a crash has been counted.
+    /// Whether this tenure's service was last reported as starting or running, so that its end is unexpected.
+    /// In a deploy it reports that it is stopping, and a crash has already been counted as a failure.
     pub(crate) fn was_serving(&self, token: Token) -> bool {
         self.service.as_ref().is_some_and(|status| {
             status.token == token

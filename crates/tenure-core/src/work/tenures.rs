@@ -42,7 +42,8 @@ pub(crate) struct TenureRecord {
 impl TenureRecord {
     fn record_if_vanished(&self, failures: &mut FailureHistory) {
         let Some(at) = self.replaced_at.filter(|_| self.reason.is_none()) else { return };
-        // Its replacement may have started while the successor waited for the lease.
+        // The leader vanished up to a lease before its successor took over. Assume the earliest time, so that
+        // a process that was restarted during that wait counts as its replacement.
         let ended = at.before(MAX_HANDOVER_GAP).max(self.started);
         let failure = ServiceFailure::vanished(self.token, self.id.as_str(), at);
         failures.record_vanished(
@@ -85,7 +86,8 @@ impl Work {
         let vanished = own.has_vanished(token).then_some(EndCause::Vanished);
         let earlier = known.cause.filter(|_| own.service.is_none());
         known.cause = own.failure_at_end(token).or(earlier).or(vanished);
-        // A series of vanished leaders can be longer than this list.
+        // Before an old entry is dropped, record its failure: a series of vanished leaders can be longer than
+        // this list.
         for dropped in self.tenures.drain(..self.tenures.len().saturating_sub(MAX_PAST_TENURES + 1))
         {
             dropped.record_if_vanished(&mut self.failures);
@@ -152,7 +154,8 @@ impl Work {
                 self.downtime.record_end(token, cause);
             }
             let next_gap = ended.zip(next_starts.next()).map(|(ended, next)| next.since(ended));
-            // A quorum ends a tenure in the same step in which it elects a waiting successor.
+            // A quorum ends a tenure in the same step in which it elects a waiting successor. To match that,
+            // move the end up to the successor's start if the gap is short.
             let handover_gap = next_gap.filter(|gap| *gap <= MAX_HANDOVER_GAP).unwrap_or_default();
             let ended = ended.map_or(started, |ended| ended.after(handover_gap));
             history.push(PastTenure { candidate: id, token, started, ended, reason, gap });

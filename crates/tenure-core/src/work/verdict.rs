@@ -123,7 +123,8 @@ impl Job {
             || self.is_needless_retry(token)
     }
 
-    /// Whether this run repeated a success whose result was late. A rerun by hand is a first attempt.
+    /// Whether this run retried a slot that had already succeeded, because that result was recorded late.
+    /// Repeating a successful slot by hand does not match, because that run is attempt 1.
     fn is_needless_retry(&self, token: Token) -> bool {
         let run = self.runs().iter().find(|run| run.token == token);
         run.zip(self.last_success()).is_some_and(|(run, success)| {

@@ -32,6 +32,10 @@ pub use crate::compat::backend_expiry_tracker::*;
 pub const LEASE_PADDING: Duration = Duration::from_secs(1);
 
 /// Tracks the observed versions of one lease and decides when it has expired.
+///
+/// A grant waits for two times. `held_until` protects the current holder: it restarts with each observed
+/// renewal, and a release ends it. `blocked_until` protects the holder of a lease that was deleted or
+/// overwritten, which may still be working. Nothing shortens it.
 #[derive(Debug, Clone)]
 pub struct ExpiryTracker<T> {
     /// This process's ttl.
@@ -56,7 +60,9 @@ pub struct ExpiryTracker<T> {
     foreign_holder: Option<(CandidateId, Duration, Moment)>,
     /// The token that this process renewed last, and when that renewal was sent.
     last_renewal: Option<(Token, Moment)>,
+    /// The highest token that was observed, even in a lease that is gone.
     max_token: Token,
+    /// The revision that observers see. It never decreases, and is never below `max_token`.
     revision: u64,
 }
 
@@ -209,13 +215,14 @@ impl<T> ExpiryTracker<T> {
                     || earliest_grant_at >= self.held_until),
             "a grant waits for every lease that was not released"
         );
-        // At most the version that the write will get, so the next token is higher even if the
-        // lease's content is lost.
+        // The token is at most the version that this write will get. Versions keep rising across a deletion,
+        // so the next token is higher even if the lease's content is lost.
         let token = Token::new(lease.version.max(self.revision).saturating_add(1));
         Ok((earliest_grant_at <= now).then_some(token))
     }
 
-    /// When any candidate may acquire the lease.
+    /// When any candidate may acquire the lease. A release that names a successor reserves the lease for that
+    /// candidate for a quarter of a ttl.
     fn available_at(&self) -> Moment {
         let reserved_until = match self.lease().map(|lease| &lease.holder) {
             Some(Holder::Nobody(Some(_))) => self.stamp_seen_at + self.ttl.get() / 4,

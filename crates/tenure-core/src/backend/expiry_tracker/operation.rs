@@ -26,6 +26,9 @@ pub enum LeaseRequest {
 }
 
 /// A lease request in progress, executed with compare-and-swap.
+///
+/// If the tracker's cached version is recent, the operation writes without reading first. If that write
+/// conflicts, or there seems to be nothing to write, it reads the lease and decides again.
 #[derive(Debug, Clone)]
 pub struct CasOperation {
     request: LeaseRequest,

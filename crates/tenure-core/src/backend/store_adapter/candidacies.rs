@@ -20,7 +20,6 @@ impl StoreAdapter {
         let election = acquire.election.clone();
         let entry = self.entry(&election);
         if let Some(superseded) = entry.candidacy.pending_campaign.replace(request) {
-            // The newer campaign supersedes the older one.
             self.refuse(superseded, Refusal::NotCandidate { election: election.clone() });
         }
         let entry = self.entry(&election);
@@ -129,9 +128,10 @@ impl StoreAdapter {
 
     /// Whether a grant must be renewed before it counts.
     ///
-    /// Renewals that were sent while the acquisition was in flight did not include it. Once the grant counts,
-    /// they cannot be acknowledged, and the session loses the time that they would have added. That is
-    /// too much if it is half a lease, or if other tenures depend on a short lease.
+    /// Renewals that were sent while the acquisition was in flight did not include this tenure. Once the
+    /// contender knows of the grant, they cannot be acknowledged, so the session loses the time that they
+    /// would have added. Renewing the grant first avoids that. It is done if the loss would be half a lease,
+    /// or if the process holds other tenures and its ttl is at most `Ttl::OF_JOBS`.
     pub(super) fn should_extend_grant(&self, operation_id: u64) -> bool {
         let Some(session) = self.session.filter(|_| self.policy.confirms_grants) else {
             return false;
@@ -146,7 +146,8 @@ impl StoreAdapter {
         self.entries.values().any(|entry| entry.active_tenure().is_some())
     }
 
-    /// With `should_extend`, a grant counts only once it has been renewed.
+    /// Handles the response to an acquisition. A grant is reported to the contender at once, unless it has to
+    /// be extended first: for safety (`must_extend`), or to save lease time (`should_extend`).
     pub(super) fn on_acquire_result(
         &mut self,
         operation_id: u64,
@@ -173,7 +174,7 @@ impl StoreAdapter {
             && entry.followed_since.is_some()
             && entry.reports.received_at().is_none_or(|at| at + poll_interval <= now);
         if matches!(result, Err(StoreError::Refused { .. })) {
-            // Its place lapses, and a free lock no longer counts as busy.
+            // Stop renewing this waiter's place. A free lock is then no longer reported as kept for others.
             self.set_position(election, None, now);
         }
         let Ok(StoreResponse::Stood(mut states)) = result else {
@@ -205,7 +206,8 @@ impl StoreAdapter {
             .candidacy
             .pending_end
             .take_if(|ending| token.is_some() && matches!(ending, PendingEnd::Withdraw { .. }));
-        // This comes first, so that a grant starts with the lease that its own request got.
+        // This acquisition stands in for the renewals that were skipped before it was sent. Acknowledge them
+        // before reporting the outcome, so that a new tenure starts with the later deadline.
         if self.renewals.has_skipped_before(operation_id) {
             self.acknowledge_renewals(acquire.session, operation_id);
         }
@@ -222,8 +224,9 @@ impl StoreAdapter {
         self.schedule_poll(election, now);
     }
 
-    /// Makes a grant last as long as the last acknowledged renewal promises. Where renewals overtake
-    /// other requests, a second acquisition could be too late again.
+    /// Extends a grant, so that it lasts as long as the last acknowledged renewal promises. Usually a second
+    /// acquisition does that. If the store's requests can overtake each other, that one could be too late
+    /// again, so the grant is renewed instead.
     fn extend_grant(
         &mut self,
         acquire: AcquireRequest,
@@ -250,8 +253,9 @@ impl StoreAdapter {
         now: Moment,
     ) {
         let election = &acquire.election;
-        // After a handover, the successor may learn of the release only from its next poll. That can be
-        // half a lease away (up to 0.1.8, however long the lease is), and its response takes time too.
+        // After a handover, stay out of the election until the successor has polled. That can take half a
+        // lease, plus the time for the response. Releases up to 0.1.8 poll that rarely however long the lease
+        // is.
         let margin = if self.policy.has_standbys { self.retry_delay } else { Duration::ZERO };
         let deferred_until = now + self.ttl / 2 + margin;
         let defers_to_successor = self.policy.defers_after_handover;
@@ -324,8 +328,8 @@ impl StoreAdapter {
         self.schedule_poll(election, now);
     }
 
-    /// Follows a store that was restored from a backup. The contender remembers revisions and
-    /// tokens until its session ends, so the session ends too.
+    /// Accepts the lower revisions of a store that was restored from a backup. The contender remembers
+    /// revisions and tokens until its session ends, so this ends the session.
     fn recover_from_rollback(
         &mut self,
         election: &ElectionName,

@@ -48,8 +48,10 @@ pub(super) struct Candidacy {
 
 #[derive(Debug, Default)]
 pub(super) struct ElectionEntry {
+    /// `None` while this election is not followed.
     pub(super) followed_since: Option<Moment>,
     pub(super) candidacy: Candidacy,
+    /// Set while this process is announced as a standby.
     pub(super) listing: Option<Listing>,
     pub(super) queue: QueueState,
     pub(super) reports: ReportTracker,
@@ -139,8 +141,9 @@ impl ElectionEntry {
         sessions.is_some_and(|(holder, own)| holder.process != own.session.process)
     }
 
-    /// Ends the deferral if a whole tenure has passed between two polls. Its leader may have reserved
-    /// the election for this process, which must then not wait for another poll.
+    /// After a handover, this process defers until another one has led. That tenure may begin and end between
+    /// two polls, which then both show a vacancy, the second with a higher revision. End the deferral at once
+    /// in that case: the election may now be reserved for this process.
     pub(super) fn end_deferral_after_unseen_tenure(&mut self, state: &ElectionState) {
         let last = self.reports.current().map(|report| &report.state);
         if state.holder.is_none()

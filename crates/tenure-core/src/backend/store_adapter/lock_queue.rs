@@ -21,7 +21,8 @@ use super::{
 };
 use crate::{ElectionName, Incarnation, Moment};
 
-/// A place outlasts the loss of one renewal. This is also the longest time between two polls.
+/// A third of a place's lifetime, so that the place survives one lost renewal. This is also the longest time
+/// between two polls.
 pub(super) const PLACE_RENEW_INTERVAL: Duration =
     Announcement::PLACE_LIFETIME.checked_div(3).unwrap();
 /// The least time that a holder needs for its turn: about two requests to a nearby store.
@@ -122,7 +123,8 @@ impl StoreAdapter {
         self.session_id().map(|session| session.process).filter(|_| is_in_turn)
     }
 
-    /// The waiters of this process that came first have places. The others move up as those leave.
+    /// Whether this waiter has a place in its lock's queue. Only the oldest `max_places` waiters of this
+    /// process do. The others get one as those leave.
     pub(super) fn has_place(&self, election: &ElectionName) -> bool {
         self.lock_waiters.iter().take(self.max_places()).any(|waiter| waiter == election)
     }

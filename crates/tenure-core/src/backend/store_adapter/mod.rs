@@ -68,7 +68,6 @@ pub struct StoreAdapter {
     in_flight: BTreeMap<u64, PendingOperation>,
     next_operation_id: u64,
     renewals: RenewalTracker,
-    /// The number of acquisitions in flight.
     acquisitions_in_flight: usize,
     acquire_queue: VecDeque<ElectionName>,
     reads: ReadQueue,
@@ -76,7 +75,7 @@ pub struct StoreAdapter {
     announcements: VecDeque<Announcement>,
     /// The elections in which this process waits for a lock, in the order in which it began to.
     lock_waiters: VecDeque<ElectionName>,
-    /// The store reports a release by itself.
+    /// The store sends a notification when a lease is released.
     is_notified: bool,
     poll_interval: Duration,
     ttl: Duration,
@@ -365,7 +364,8 @@ impl StoreAdapter {
                 // Extend a grant only once. On a slow store, each extension would be late as well.
                 self.on_acquire_result(operation_id, &acquire, result, false, now);
             }
-            // The response is no grant, so the acquisition is tried again.
+            // This was a withdrawal, whose response has no election state. So the handler retries the
+            // acquisition.
             PendingOperation::Discard(acquire) => {
                 self.on_acquire_result(operation_id, &acquire, result, false, now);
             }
@@ -436,6 +436,7 @@ impl StoreAdapter {
         }
     }
 
+    /// Starts the election's next task, if it has one and no operation is in flight.
     fn advance(&mut self, election: &ElectionName, now: Moment) {
         let is_open = self.session.is_some() && self.pending_open.is_none();
         let may_read = self.may_poll_by_reading(election, now);

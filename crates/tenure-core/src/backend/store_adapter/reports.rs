@@ -31,16 +31,16 @@ impl Report {
 enum Order {
     #[default]
     Current,
-    /// It has reported only older states since then.
+    /// All reports since this moment were below that revision.
     Behind { since: Moment },
-    /// It was restored, so its next report counts even if it is older.
+    /// The store was restored from a backup, so its next report counts even with a lower revision.
     Restored,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct ReportTracker {
     last: Option<Report>,
-    /// `last` must not be passed on, and the next report is, even if it says the same.
+    /// Followers must not be given `last`. They get the next report instead, even if it is the same.
     is_outdated: bool,
     /// Followers were notified that the state is unknown.
     pub(super) is_unknown: bool,

@@ -1,5 +1,6 @@
-//! A waiting candidate on a store with [`Controls`](super::super::Controls): it announces itself,
-//! polls, and sends no renewals that renew nothing. `lock_queue.rs` adds the rules for a lock.
+//! A waiting candidate on a store with [`Controls`](super::super::Controls). It announces itself and polls.
+//! While the process holds no lease, its polls stand in for renewals. `lock_queue.rs` adds the rules for a
+//! lock.
 
 use core::time::Duration;
 
@@ -48,10 +49,12 @@ impl StoreAdapter {
         self.announcements.pop_front()
     }
 
-    /// Whether a renewal without tenures can wait for the next poll, which is due within half a
-    /// lease. If that poll is late, renewals resume while three eighths of the lease are left.
+    /// Whether a renewal without tenures can be skipped, because the next poll stands in for it. That poll is
+    /// due within half a lease. In case it is late, a real renewal must go out by five eighths of the lease.
     pub(super) fn may_skip_renewal(&self, ttl: Ttl) -> bool {
         let ttl = ttl.for_intervals(true);
+        // The age of the lease at the next renewal: one interval for each pending renewal, one for this one,
+        // and one until the next.
         let intervals = u32::try_from(self.renewals.pending_count() + 2).unwrap_or(u32::MAX);
         self.policy.has_standbys && ttl.renew_interval() * intervals <= ttl.get() * 5 / 8
     }

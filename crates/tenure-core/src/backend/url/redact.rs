@@ -124,6 +124,7 @@ impl Redaction {
         }
     }
 
+    /// Hides the suspicious ends of the settings' values, and the names that may be part of a password.
     fn cut_settings(&mut self, query: &str) {
         let mut follows_password = false;
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {

@@ -73,10 +73,11 @@ impl Expression {
         Ok((Self { cron, has_seconds, has_years: fields[6] != "*" }, fields[range].join(" ")))
     }
 
-    /// The library searches until the year 5000. The calendar repeats within 28 years, so a search
-    /// that begins shortly before finds the same days.
+    /// Whether the expression has any tick. To find none, the library would search until the year 5000. The
+    /// calendar repeats within 28 years, so unless the expression names years, start the search in 4960.
     pub(super) fn ever_fires(&self) -> bool {
         let years = if self.has_years { 0 } else { 4960 - 1970 };
+        // The average year has 31 556 952 seconds.
         let from = WallTime::from_micros(years * 31_556_952 * 1_000_000);
         self.next(&Calendar::UTC, from).is_some()
     }
@@ -93,11 +94,12 @@ impl Expression {
 }
 
 fn parse_fields(fields: [&str; 7], has_seconds: bool) -> Result<Cron, CronError> {
-    // Either day field may match. Cron needs both if one of them begins with `*`, but the programs
-    // that read seven fields do not.
+    // Normally a day matches if its day of the month or its weekday does. Classic cron requires both if one
+    // of these fields begins with `*`. The programs that read seven fields do not.
     let needs_both_days =
         !has_seconds && (fields[3].starts_with('*') || fields[5].starts_with('*'));
-    // The same test decides whether a time is fixed, and so runs once when the clocks change.
+    // A time is fixed unless its second, minute or hour begins with `*`. A fixed time runs once when the
+    // clocks change.
     let is_fixed = !fields[..3].iter().any(|field| field.starts_with('*'));
     let rule = if is_fixed { FixedTimeRule::All } else { FixedTimeRule::NoWildcard };
     let parser = CronParser::builder().dom_and_dow(needs_both_days).fixed_time_rule(rule);

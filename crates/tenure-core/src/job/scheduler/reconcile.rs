@@ -70,7 +70,8 @@ impl JobView {
         let (schedule, next) = (entry.schedule.fingerprint, entry.schedule.next(now));
         let slack = Deadline::slack(next.since(entry.schedule.latest(now)), job.usual_duration());
         let deadline = (next != Schedule::NEVER).then(|| next.after(slack));
-        // In these cases no run is owed before the next tick.
+        // No run is owed before the next tick if the job comes back after a removal, has a new schedule and
+        // is not overdue yet, or is paused. Its deadline is then postponed.
         let is_excused = job.removed_at().is_some()
             || (job.schedule().is_some_and(|known| known != schedule) && !job.is_overdue(now))
             || (self.is_paused && job.overdue_at().is_some_and(|at| Some(at) < deadline));
@@ -95,6 +96,8 @@ impl JobView {
         // A job that has failed may be overdue long before its next tick.
         let alarm_at = job.overdue_at().filter(|at| Some(*at) > next_tick);
         let limits = unused_at.into_iter().chain(alarm_at.map(|at| at.before(DEADLINE_MARGIN)));
+        // Wait for the earlier of these limits, but at least until just after the next tick. If a replica
+        // runs that tick, it still has the job.
         let remaining = limits
             .min()
             .max(next_tick.map(|at| at.after(MIN_START_DELAY)))

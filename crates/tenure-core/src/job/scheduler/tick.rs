@@ -31,7 +31,9 @@ const MAX_YIELD: Duration = Duration::from_secs(20);
 pub(super) enum State {
     /// It waits until this time, and then until the scheduler has room for another start.
     Waiting(Moment),
+    /// The records are being read, for the start with this id.
     Reading(u64),
+    /// A process exists, for the start with this id.
     Started(u64),
     Done,
 }
@@ -48,11 +50,14 @@ pub(super) struct Seen {
 #[derive(Debug, Clone)]
 pub(super) struct TickState {
     pub(super) job: CronJob,
+    /// The time of this tick.
     pub(super) at: WallTime,
+    /// The time of the job's next tick.
     pub(super) next: WallTime,
     pub(super) is_catch_up: bool,
     pub(super) state: State,
     pub(super) cause: Cause,
+    /// Some replica is known to have taken the tick's slot.
     is_taken: bool,
     pub(super) seen: Seen,
     /// When the latest read began.
@@ -100,8 +105,9 @@ impl TickState {
         self.next.min(self.at.after(self.job.max_delay))
     }
 
-    /// When the tick should have started. Ticks are ranked by this and not by their deadlines, or a daily
-    /// job would wait behind frequent ones until it is too late.
+    /// When the tick should have started: after a third of the time until its start deadline, or `MAX_YIELD`
+    /// if that is sooner. Ticks are ranked by this and not by their deadlines, or a daily job would wait
+    /// behind frequent ones until it is too late.
     fn target(&self) -> WallTime {
         self.at.after(MAX_YIELD.min(self.start_deadline().since(self.at) / 3))
     }
@@ -115,7 +121,7 @@ impl TickState {
         self.owed_since = None;
     }
 
-    /// An earlier tick of the job turned out to have run.
+    /// Drops the rank that was inherited from an earlier tick, because that tick has run after all.
     pub(super) fn reset_rank(&mut self) {
         self.owed_since = self.owed_since.map(|_| self.target());
     }
@@ -212,6 +218,7 @@ impl TickState {
         let machine = JobMachine::new(spec.clone(), None);
         let is_late = wall >= self.start_deadline();
         self.state = State::Done;
+        // The tick stays `Done` unless one of the cases below makes it wait or starts a process.
         if machine.settled_by_runs(job).is_some() {
             return (!is_late).then_some(Action::GiveUp(Cause::NewSchedule));
         }
@@ -255,7 +262,7 @@ impl TickState {
         (is_new && !self.is_taken).then_some(Action::Delay(cause))
     }
 
-    /// Why this expired tick has not run, unless it has.
+    /// Why this expired tick has not run. `None` if it was taken, or was already reported.
     pub(super) fn cause_of_miss(
         &self,
         view: Result<JobView, StoreError>,

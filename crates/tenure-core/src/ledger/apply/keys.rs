@@ -54,9 +54,9 @@ impl Applier<'_> {
         }
     }
 
-    /// Handles keys that only became candidates with a version upgrade. Their clients may already
-    /// be leading: they did not see a leader without a record, or one elected after they arrived.
-    /// Only the ledger's own leader can be stopped, so it is evicted.
+    /// Handles keys that only became candidates with a version upgrade. Their clients may already consider
+    /// themselves the leader, if the ledger's leader had no record or was elected after the key was written.
+    /// The ledger cannot stop such a client, so it evicts its own leader.
     fn evict_invisible_leader(&mut self, name: &ElectionName) {
         let Some(election) = self.ledger.elections.get(name) else { return };
         debug_assert!(election.tenure.is_some(), "the caller found a leader");

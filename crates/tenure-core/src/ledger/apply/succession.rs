@@ -13,8 +13,9 @@ use crate::{
     work::{EndCause, MergeRules, ServiceFailure},
 };
 
-/// A grant that is given back this soon was not used, and leaves a lock a lock. A semaphore's
-/// caller gives back all slots but one, and cannot report on grants that it never sees.
+/// A lock that is granted and given back this soon still counts as a lock, although that tenure did not
+/// report it as one. A semaphore's caller gives back all slots but one, and cannot report on grants that it
+/// never sees.
 const MAX_UNUSED_TENURE: Duration = Duration::from_secs(2);
 
 /// Mutable access to one election and the related state, with a single lookup: a closing session
@@ -23,6 +24,7 @@ pub(super) struct ElectionMut<'a> {
     name: &'a ElectionName,
     election: &'a mut Election,
     sessions: &'a mut BTreeMap<SessionId, CopyOnWrite<Session>>,
+    /// The ledger's `idle` and `kept` sets, in that order.
     idle_sets: [&'a mut BTreeSet<(Revision, ElectionName)>; 2],
     revision: &'a mut Revision,
     now: WallTime,
@@ -178,7 +180,8 @@ impl ElectionMut<'_> {
         let mut cause = work.and_then(|work| work.failure_at_end(past.token));
         let worked_until = cause.and_then(|_| work?.downtime.worked_until(past.token));
         let mut led_until = worked_until.unwrap_or(last_alive_at);
-        // A quorum may come back only for a moment.
+        // The quorum may have come back only for a moment between two outages. So go back through all outages
+        // that explain this end, and count the gap from the earliest.
         for outage in outages.iter().rev() {
             if !outage.has_ended(past, led_until) {
                 break;
@@ -191,7 +194,8 @@ impl ElectionMut<'_> {
         led_until
     }
 
-    /// Whether a service ends against its will with this tenure, and nobody can follow.
+    /// Whether this end leaves a service without a leader that it meant to keep, and no eligible candidate
+    /// can take over.
     fn lacks_standby(&self, past: &PastTenure) -> bool {
         let election = &*self.election;
         let service_token = election.work().and_then(|work| Some(work.service.as_ref()?.token));
@@ -266,6 +270,8 @@ impl ElectionMut<'_> {
         if let Some((cause, gap)) = downtime {
             self.election.work.get_or_insert_default().downtime.record_vacancy(cause, gap);
         }
+        // A new tenure must report again that it is a lock. `was_lock` lets `end_tenure` restore the flag if
+        // this grant is not used.
         if self.rules != MergeRules::Version4
             && let Some(work) = self.election.work.as_mut().filter(|work| work.is_lock)
         {

@@ -110,7 +110,6 @@ impl ChangeLog {
         }
     }
 
-    /// The revision of the last change.
     pub(super) fn latest_revision(&self) -> Revision {
         self.list.back().map_or(self.forgotten_until, |change| change.revision)
     }

@@ -24,7 +24,7 @@ const MAX_ROUND: Duration = Duration::from_secs(8);
 type Participants = BTreeMap<CandidateId, Capacity>;
 type Plan = [Option<CandidateId>];
 
-/// Why a participant wants a partition. At its maximum, an earlier reason wins.
+/// Why a participant wants a partition. If it wants more than its maximum, the earlier variants win.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Reason {
     /// It leads the partition, which is assigned to it or to a quarantined peer.
@@ -92,7 +92,8 @@ impl PartitionBalancer {
         for (load, (reason, number)) in wanted.into_iter().enumerate() {
             let taken_from = &mut self.partitions[number as usize].taken_from;
             if let Reason::Turn(at) = reason {
-                // While all work fails, the partitions must not pile up on one participant.
+                // While no work is stable here, wait one more round before exceeding the fair share.
+                // Otherwise partitions that fail everywhere would pile up on one participant.
                 let due_at = if is_working || load < share { at } else { at + MAX_ROUND };
                 if due_at > self.now {
                     self.next_takeover_at = Some(due_at);
