@@ -35,7 +35,6 @@ pub(crate) struct AdaptiveTimeout {
     heartbeat: Duration,
     /// `None` if the timeout is fixed.
     estimator: Option<TtlEstimator>,
-    /// The current timeout.
     current: Duration,
     /// The timeout from which this node derives its heartbeat interval as leader.
     heartbeat_basis: Duration,
@@ -142,8 +141,8 @@ impl AdaptiveTimeout {
         }
     }
 
-    /// Keeps the timeout long enough for a majority at this distance. Otherwise a new leader would
-    /// step down before its first response.
+    /// Raises the timeout to four times this round trip to a majority, as the estimator would for a sample.
+    /// Otherwise a new leader would step down before its first response.
     pub(crate) fn allow_for(&mut self, round_trip: Duration) {
         if let Some(estimator) = &mut self.estimator {
             estimator.begin_with(round_trip * 4);
@@ -155,9 +154,9 @@ impl AdaptiveTimeout {
         self.record_sample(rtt, self.heartbeat(), now);
     }
 
-    /// Feeds the worst sample to the estimator once per `sample_interval`, or immediately if it
-    /// requires a longer timeout. Ignores samples above the maximum timeout, such as after a
-    /// process was stopped.
+    /// Feeds the worst sample to the estimator once per `sample_interval`, or immediately if it requires a
+    /// longer timeout: the estimator asks for four times the sample. Ignores samples above the maximum
+    /// timeout, such as after a process was stopped.
     fn record_sample(&mut self, rtt: Duration, sample_interval: Duration, now: Moment) {
         let Some(estimator) = self.estimator.as_mut().filter(|_| rtt < self.max_timeout) else {
             return;

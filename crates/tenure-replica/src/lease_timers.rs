@@ -117,8 +117,9 @@ impl LeaseTimers {
     ) {
         let Some(ttl) = ledger.session(session).map(|session| session.ttl()) else { return };
         if let Some(timer) = self.sessions.get_mut(&session).filter(|_| session.is_lease()) {
-            // Only its expiry ends this tenure. If the lease outlived the tenure, a new quorum leader
-            // would renew it, and its holder would go on acting.
+            // The holder of an etcd lease only sees renewal responses. So refuse its renewals, and let the
+            // lease's expiry end the tenure. If the lease outlived the tenure, a new quorum leader would
+            // renew it, and its holder would go on acting.
             timer.is_evicted = true;
             return;
         }

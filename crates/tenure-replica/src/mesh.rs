@@ -242,7 +242,8 @@ impl Mesh {
         Duration::from_millis(self.fresh_row(node, now).map_or(0, |row| row.disk_latency_ms.into()))
     }
 
-    /// The round trip to the majority that would remain without the nearest voter.
+    /// The round trip to the majority that would remain without the nearest voter. With five voters, this
+    /// node needs two peers, so that is the round trip to the third nearest.
     pub(crate) fn fallback_round_trip(&self, now: Moment) -> Duration {
         let live = self.peers.iter().filter(|peer| !self.is_link_down(peer, now));
         let mut round_trips: Vec<_> = live.map(|peer| peer.round_trip).collect();
@@ -490,8 +491,9 @@ impl Peer {
         self.round_trip = sample.min(self.round_trip + ROUND_TRIP_STEP);
     }
 
-    /// Whether a ping can be skipped: the link has traffic in both directions and the last ping is
-    /// recent.
+    /// Whether a ping can be skipped: the link has had traffic in both directions within 1.5 ping intervals,
+    /// and the last ping is recent. With a `BUSY_PING_RATIO` of 3, recent means 2.5 intervals, so two pings
+    /// are skipped and the third is sent.
     fn is_busy(&self, ping_interval: Duration, now: Moment) -> bool {
         let within = |at: Option<Moment>, limit| at.is_some_and(|at| now.since(at) < limit);
         within(self.last_sent_at, ping_interval * 3 / 2)

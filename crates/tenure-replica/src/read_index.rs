@@ -72,7 +72,6 @@ impl ReadIndex {
         self.in_flight.insert(round, (now, std::mem::take(&mut self.waiting)));
     }
 
-    /// When an in-flight round started.
     pub(crate) fn started_at(&self, round: u64) -> Option<Moment> {
         self.in_flight.get(&round).map(|(at, _)| *at)
     }
@@ -142,7 +141,6 @@ impl PendingReads {
         Self::starting_after(number >> 1)
     }
 
-    /// The first request gets the number `last_number + 1`.
     fn starting_after(last_number: u64) -> Self {
         let reads = Vec::new();
         let renewals = Vec::new();

@@ -1,4 +1,5 @@
-//! The replica state machine.
+//! The replica state machine. `Replica::handle` runs the timers, handles one input, and then calls
+//! `process_pending`, which applies committed entries and queues the outputs for `Replica::poll`.
 
 mod apply;
 mod bootstrap;
@@ -569,7 +570,7 @@ impl Replica {
         }
     }
 
-    /// Sends to the quorum leader, which may be this node.
+    /// Sends to the quorum leader, which may be this node. Drops the message if no leader is known.
     fn send_to_leader(&mut self, body: PeerBody, now: Now) {
         match self.leader() {
             Some(leader) if leader == self.config.id => {

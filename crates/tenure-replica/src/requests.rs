@@ -59,7 +59,6 @@ impl PendingWrites {
         now: Moment,
     ) -> bool {
         if let Some(pending) = self.pending.get_mut(&request) {
-            // A retry of a pending request.
             pending.waiters.push(waiter);
             return true;
         }

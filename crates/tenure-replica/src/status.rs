@@ -32,14 +32,15 @@ pub const REJOIN_ADVICE: &str = "If the other nodes have a quorum, move this nod
     aside and start it again with its --peers or --join. If not, keep the directory and see \
     docs/recovery.md";
 
-/// Ends an advice to start a node with `--join`. A node that took its address from `--peers` loses it with
-/// that flag. But `--listen` of `tenure run` is the address of its probes, so there it must not be added.
+/// Appended to advice to start a node with `--join`. A node that took its address from `--peers` loses that
+/// address with `--join`, so `tenure node` also needs `--listen`. `tenure run` must not get `--listen`, which
+/// there is the address of its probes.
 #[doc(hidden)]
 pub const KEEP_ADDRESS_ADVICE: &str = "Give `tenure node` its own address as --listen, or it moves \
     to port 7400. To a `tenure run --peers` line, only add --join, without an address";
 
-/// How advice names the command that brings a node back. `tenure run` substitutes its own in what it
-/// reports, but also shows the node's log, so this has to be right for both.
+/// The command that brings a node back, as messages quote it. `tenure run` replaces this text in the errors
+/// that it reports, but also shows the node's log unchanged. So the text must be right for both commands.
 #[doc(hidden)]
 pub const JOIN_COMMAND: &str = "`tenure node --join`, with `--listen` to keep this host's address \
     (`tenure run` needs only `--join` added)";

@@ -38,9 +38,11 @@ const PRE_VOTE_RETRY_DELAY: Duration = Duration::from_millis(2);
 #[derive(Debug)]
 struct ActiveTakeover {
     lost_leader: NodeId,
+    /// This node's turn among the remaining voters. Rank 0 campaigns first.
     rank: usize,
     started_at: Moment,
     next_attempt_at: Moment,
+    /// The time for every voter to have its turn, which is the usual minimum between two attempts.
     round_duration: Duration,
     attempts: u32,
     /// The next attempt skips the pre-vote.
@@ -155,8 +157,9 @@ impl Takeover {
         if now < active.next_attempt_at {
             return None;
         }
-        // On a busy host all voters wake up late and together, when all their turns have passed.
-        // They have not read each other's messages yet either.
+        // On a busy host, all voters may wake up together after their turns have passed, without having read
+        // each other's messages. Campaigning at once would split the vote, so a late node waits for its turn
+        // once more.
         let is_late = active.rank > 0 && now.since(active.next_attempt_at) >= STAGGER / 2;
         if is_late && !std::mem::replace(&mut active.woke_late, true) {
             active.next_attempt_at = now + stagger(active.rank);
@@ -189,7 +192,7 @@ impl Takeover {
     }
 }
 
-/// The delay that corresponds to a number of ranks.
+/// The delay that corresponds to a number of ranks, up to eight.
 fn stagger(ranks: usize) -> Duration {
     STAGGER * u32::try_from(ranks).unwrap_or(8).min(8)
 }

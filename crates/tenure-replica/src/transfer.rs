@@ -157,7 +157,8 @@ impl Transfers {
                 "`on_ack` keeps both offsets within the snapshot"
             );
             let end = (transfer.acked_bytes + MAX_CHUNKS_IN_FLIGHT * size).min(transfer.data.len());
-            // Probe a follower that has acknowledged everything, in case it has lost the data.
+            // Fill the window. A retry always sends at least one chunk, which is empty if the follower has
+            // acknowledged everything: its response shows whether it has lost the data.
             while transfer.sent_bytes < end
                 || (is_retry && due.last().is_none_or(|(last, _)| last != to))
             {
@@ -198,7 +199,6 @@ impl Transfers {
         self.outgoing.retain(|to, transfer| !is_done(*to, transfer.id.0));
     }
 
-    /// Cancels all outgoing transfers.
     pub(crate) fn stop_sending(&mut self) {
         self.outgoing.clear();
     }

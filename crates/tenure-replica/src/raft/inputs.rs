@@ -31,7 +31,6 @@ pub(crate) enum ProposeError {
 }
 
 impl Consensus {
-    /// One tick of the clock.
     pub(crate) fn tick(&mut self) {
         let raft = &self.node.raft;
         let timer_expires = raft.election_elapsed + 1 >= raft.randomized_election_timeout();

@@ -238,7 +238,6 @@ impl Consensus {
         raft.set_randomized_election_timeout(timeout);
     }
 
-    /// Role, leader and term.
     pub(crate) fn state(&self) -> RaftState {
         let raft = &self.node.raft;
         let role = match raft.state {
@@ -261,7 +260,6 @@ impl Consensus {
         self.node.raft.raft_log.committed
     }
 
-    /// The last index reported as applied.
     pub(crate) fn applied(&self) -> u64 {
         self.applied_index
     }

@@ -68,6 +68,8 @@ impl Consensus {
         }
     }
 
+    /// Builds one round of output: takes the library's `Ready` if it has one, issues at most one write batch,
+    /// and releases the messages that need not wait for the disk.
     fn collect(&mut self, has_ready: bool) -> Ready {
         let mut out = Ready::default();
         let mut write = Persist::default();

@@ -125,9 +125,9 @@ impl LogStore {
         self.snapshot_requested.set(false);
     }
 
-    /// Returns the index up to which the log can be compacted, keeping a tail that ends at `index`.
-    /// The tail has `entries` entries, or more while their total size is within `bytes`. It has
-    /// fewer if they exceed the size cap.
+    /// Returns the index up to which the log can be compacted, keeping a tail that ends at `index`. The tail
+    /// has `entries` entries, or more while their total size is within `bytes`. It has fewer if they would
+    /// exceed both `bytes` and `MAX_TAIL_BYTES`.
     pub(super) fn compaction_index(&self, index: u64, entries: u64, bytes: usize) -> u64 {
         let max_bytes = bytes.max(MAX_TAIL_BYTES);
         let mut compact_to = index;

@@ -38,7 +38,9 @@ pub(super) struct PendingWrites {
     last_blocking: u64,
     /// The last batch with entries or a snapshot.
     last_log_batch: u64,
+    /// The last batch that is durable. Batches are numbered from 1, and complete in order.
     completed_number: u64,
+    /// Messages that wait for the disk, each with the batch that must complete first.
     held_messages: VecDeque<(u64, RaftMessage)>,
     released_messages: Vec<RaftMessage>,
     /// The hard state as of the last issued batch.

@@ -1,7 +1,12 @@
 //! A node that cannot keep up gets out of the way.
 //!
-//! A node responds only from entries that are on its own disk. With a slow disk it still sends
-//! heartbeats, so Raft alone would never replace it.
+//! A node responds only from entries that are on its own disk. With a slow disk it still sends heartbeats, so
+//! Raft alone would never replace it. `check_lag` therefore looks for three conditions:
+//!
+//! - *Lagging*: its disk keeps it behind a majority of faster voters. It hands over quorum leadership, and
+//!   the clients in its process move to another node.
+//! - *Stale*: its state is older than a request's timeout. It forwards no renewals.
+//! - *Left out*: it stays stale although it hears a majority. Its clients move, as if it were lagging.
 
 use core::time::Duration;
 use tenure_core::{Moment, NodeId};
@@ -32,7 +37,7 @@ pub(super) struct LagState {
     pub(super) write_expired_at: Option<Moment>,
     /// Since when the node has been stale although it hears a majority.
     left_out_since: Option<Moment>,
-    /// That has lasted longer than an election: the quorum leader has no route to this node.
+    /// `left_out_since` is longer ago than an election takes, so the quorum leader has no route to this node.
     is_left_out: bool,
     /// Since when another voter would commit faster than this leader.
     bypass_since: Option<Moment>,
@@ -80,7 +85,8 @@ impl Replica {
         }
     }
 
-    /// A lease lasts at least three election timeouts, so it survives this lag and a handover.
+    /// The lag that is tolerated: half an election timeout. A lease lasts at least three election timeouts,
+    /// so it survives this lag and a handover.
     fn lag_limit(&self) -> Duration {
         (self.config.election_timeout / 2).max(MIN_LAG_LIMIT)
     }
@@ -103,7 +109,8 @@ impl Replica {
             self.lag.last_slow_at.take_if(|at| now.since(*at) >= RECOVERY_TIME);
             return;
         }
-        // The client retries its write, which times out again within this time.
+        // A lagging follower is also stale while writes time out. The client retries such a write, so if the
+        // problem lasts, the next timeout comes within twice the write timeout.
         let is_recent = |at| now.since(at) < 2 * self.config.write_timeout();
         self.lag.is_stale |= self.is_lagging()
             && self.leader_state.is_none()
@@ -122,8 +129,8 @@ impl Replica {
         }
     }
 
-    /// Behind broken links, this leader may need a slow disk, its own or a follower's, although
-    /// another voter would not. That voter then takes over.
+    /// Hands over if broken links leave this leader with a majority that includes a slow disk, its own or a
+    /// follower's, while another voter hears a majority of faster disks.
     fn bypass_slow_disk(&mut self, now: Moment) {
         let since = self.lag.bypass_since.take().unwrap_or(now);
         let is_slow = |id: &NodeId| self.disk_latency_of(*id, now) > self.lag_limit();
@@ -145,7 +152,8 @@ impl Replica {
             && let Some(successor) = self.choose_successor(hears_faster_majority, now)
         {
             self.lag.bypass_since = Some(since);
-            // A fast voter that returns may reach another voter a moment before it reaches this one.
+            // If only a follower's disk is slow, wait before handing over: a fast voter that returns may
+            // reach another voter a moment before it reaches this one.
             if own_latency.is_some() || now.since(since) > 2 * self.config.election_timeout {
                 self.transfer_unless_recent(successor, now);
             }
@@ -167,7 +175,7 @@ impl Replica {
             return false;
         }
         let latency = self.majority_disk_latency(now);
-        // The vote may wait behind one other write.
+        // Allow twice the latency, because the vote may wait behind one other write.
         latency > MIN_LAG_LIMIT
             && self.consensus.votes_counted() < self.heard_voters(now).count()
             && now.since(self.lag.term_started_at) < (2 * latency).min(self.config.write_timeout())

@@ -48,7 +48,7 @@ pub(super) struct LeaderState {
     revocations: Revocations,
     pub(super) voter_state: VoterState,
     pub(super) peer_versions: PeerVersions,
-    /// The outage that this term has ended, until it is proposed.
+    /// The quorum outage that ended when this node was elected or woke up. It is kept until it is proposed.
     pub(super) outage: Option<Outage>,
     /// Writes are not stamped earlier than this, however long they have waited for a quorum.
     pub(super) available_since: WallTime,
@@ -259,6 +259,7 @@ impl Replica {
                 let proposal = Proposal { request: Some(request), at, command };
                 let committed = self.consensus.committed();
                 match proposal.command.check_version(self.ledger.version()) {
+                    // A retry of a write that is already in the log: see `UncommittedWrites`.
                     Ok(()) if leader_state.uncommitted.contains(request, committed) => {}
                     Ok(()) => {
                         leader_state.revocations.on_queued(&proposal.command);
@@ -366,6 +367,8 @@ impl Replica {
         if log_members.count() < target_count { Role::Learner } else { Role::Relay }
     }
 
+    /// Translates one request into a membership change and checks it. The change is then proposed or
+    /// declined, or the request is queued again if it is too early to tell.
     fn change_member(&mut self, request: QueuedMemberRequest, now: Now) {
         debug_assert!(self.leader_state.is_some(), "only the quorum leader queues these requests");
         let QueuedMemberRequest {
@@ -397,8 +400,9 @@ impl Replica {
                     Some((known_id, member)) if member.directory == Some(directory) => {
                         Ok(MemberChange::Seen { id: known_id, directory })
                     }
-                    // A refusal must change nothing, so every check precedes the removal of the
-                    // previous member, and none is repeated while that is under way.
+                    // The name belongs to a member with another data directory, which must be removed first.
+                    // A refusal must change nothing, so every check precedes that removal, and none is
+                    // repeated while it is under way. A `permission` of `None` means: ask again later.
                     Some((previous, _)) => {
                         let is_recent = |at| now.moment.since(at) < self.config.election_timeout;
                         let permission = match version_check {

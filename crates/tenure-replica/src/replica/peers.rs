@@ -48,6 +48,7 @@ impl Replica {
 
     pub(super) fn on_message(&mut self, from: NodeId, body: PeerBody, now: Now) {
         match body {
+            // Drop a Raft message that names another sender, or arrives before bootstrap is complete.
             PeerBody::Raft(message) if message.from() != from || self.founders.is_waiting() => {}
             PeerBody::Raft(message) => {
                 if message.is_from_leader() {
@@ -166,7 +167,8 @@ impl Replica {
             return;
         }
         let is_candidate = self.consensus.state().role == RaftRole::Candidate;
-        // The lost leader will not vote. With two voters its vote is required, so wait for it.
+        // The vote is split if everybody but the lost leader has voted and this node has not won. With two
+        // voters, the lost leader's vote is required, so wait for it.
         let voter_count = self.voters.len();
         if is_candidate && voter_count > 2 && self.consensus.votes_counted() + 1 >= voter_count {
             self.takeover.on_split_vote(now.moment);

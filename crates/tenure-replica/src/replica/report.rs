@@ -156,7 +156,7 @@ impl Replica {
         self.leader_state.is_some() && self.consensus.committed_in_term()
     }
 
-    /// When a quorum last confirmed this node as leader.
+    /// When a quorum last confirmed this node as leader. `None` unless it leads the quorum now.
     pub(super) fn last_quorum_contact(&self, now: Moment) -> Option<Moment> {
         let is_leader = self.leads_quorum();
         is_leader.then(|| self.contact.leader_contact(self.config.id, &self.voters, now))?

@@ -64,7 +64,6 @@ impl SnapshotPolicy {
         self.entries_since_snapshot += 1;
     }
 
-    /// Whether the log has grown enough.
     fn is_due(&self, log_bytes: usize, entry_threshold: u64, me: NodeId) -> bool {
         let is_log_large_enough =
             self.bytes < LARGE_STATE_BYTES || log_bytes >= self.log_size_threshold(me);
@@ -72,8 +71,9 @@ impl SnapshotPolicy {
             && (log_bytes >= SNAPSHOT_LOG_BYTES || self.entries_since_snapshot >= entry_threshold)
     }
 
-    /// All nodes apply the same entries, so stagger the threshold by node ID. Otherwise all voters
-    /// would write a large snapshot at once, and commits would stall.
+    /// The log size from which a large state is snapshotted. All nodes apply the same entries, so each adds
+    /// between zero and four eighths, depending on its ID. Otherwise all voters would write a large snapshot
+    /// at once, and commits would stall.
     fn log_size_threshold(&self, me: NodeId) -> usize {
         let base_threshold = (self.bytes * LOG_TO_STATE_RATIO).min(MAX_LOG_BYTES).max(self.bytes);
         base_threshold + base_threshold / 8 * usize::try_from(me.get() % 5).unwrap_or(0)

@@ -57,7 +57,8 @@ impl Replica {
         else {
             return;
         };
-        // The node has passed the version check, and must not be refused after the removal.
+        // A joining node has passed the version check, and its predecessor is being removed. Raising the
+        // version now could get the node refused after that removal.
         if leader_state.is_replacing_member() {
             return;
         }

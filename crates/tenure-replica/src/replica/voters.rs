@@ -37,7 +37,6 @@ pub(super) struct VoterState {
     too_few_since: Option<Moment>,
     /// Since when the spread across zones could be improved.
     unbalanced_since: Option<Moment>,
-    /// Rebalancing moves so far.
     rebalance_moves: u32,
     /// When this node last tried to transfer leadership.
     last_transfer_at: Option<Moment>,
@@ -161,6 +160,7 @@ impl Replica {
             return Some(MemberChange::Demote { id });
         }
         let voter_state = &mut self.leader_state.as_mut()?.voter_state;
+        // A dead voter's replacement is promoted first, so one voter more than the target is needed.
         if voters >= target + usize::from(dead_voter.is_some()) {
             voter_state.too_few_since = None;
             return None;
