@@ -83,6 +83,7 @@ impl Campaign {
                 CampaignUpdate::Elected(tenure) => {
                     let shared = Arc::clone(self.elector.shared());
                     let lead = Lead { tenure, shared, role: Role::Holder };
+                    // The claim fails if the lease worker has already released this grant.
                     let Some(leadership) = Leadership::claim(lead) else { continue };
                     self.elector.shared().register(Arc::clone(&leadership.tenure));
                     return Ok(leadership);
@@ -94,6 +95,8 @@ impl Campaign {
                     return Err(Error::Refused(refusal));
                 }
                 CampaignUpdate::Notice(Notice::Left { .. }) => return Err(Error::Left),
+                // After a loss, a campaign normally contends again. One that has a ticket is for a single
+                // tenure (see `Lead::ticket`), so the loss is its result.
                 CampaignUpdate::Notice(Notice::Lost { election, token, loss })
                     if self.elector.shared().is_ticket_issued() =>
                 {

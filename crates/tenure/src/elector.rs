@@ -57,7 +57,6 @@ pub struct Elector {
     runtime: Handle,
     /// The upper bound of the TTL, as originally configured.
     max_ttl: Duration,
-    /// Source of unique campaign ids.
     campaign_counter: Arc<AtomicU64>,
     /// The callers of [`Candidate::lock`](crate::Candidate::lock).
     pub(crate) lock_queues: Arc<LockQueues>,

@@ -115,6 +115,8 @@ impl Lead {
             if !remaining.is_zero() {
                 return Some(remaining);
             }
+            // The deadline has passed. Make that final, so that a late renewal cannot revive the lease. If
+            // one has just moved the deadline, read it again.
             if state.is_lost() || self.shared.lease.expire(deadline) {
                 return None;
             }
@@ -368,6 +370,7 @@ impl Leadership {
 
     /// Resigns. The work must have stopped. Same as dropping the value.
     pub fn resign(self) {
+        // Dropping `self` does the release. While a ticket is issued, that would not reach the store.
         self.shared.set_ticket_issued(false);
     }
 
@@ -411,6 +414,7 @@ impl Deref for Leadership {
 
 impl Drop for Leadership {
     fn drop(&mut self) {
+        // If blocking work still runs, the tenure is released when its thread ends.
         if self.tenure.give_up() == Ownership::Released {
             self.lead.shared.release(&self.lead.tenure, self.successor.take());
         }

@@ -2,6 +2,10 @@
 //!
 //! All input from the store arrives on one ordered stream, so a renewal is never processed before
 //! an update that the node sent ahead of it, such as an eviction.
+//!
+//! Each turn of `LeaseWorker::run` passes one event to the contender: an input from the store, a command of
+//! the application, or a timer. `process_actions` then sends the contender's requests to the store, passes
+//! its notices to the campaigns, and publishes the lease's deadline for `Lead::check`.
 
 mod campaigns;
 mod command;
@@ -151,8 +155,9 @@ impl LeaseWorker {
         }
         while let Some(action) = self.contender.poll() {
             if !matches!(action, Action::Tell(_)) {
-                // Not before the first request: a program that only reads has no lease to lose, and
-                // might exit before its log is written.
+                // From the first request on, logging must not block this thread, so another thread writes the
+                // log. A program that only reads keeps logging directly: it has no lease to lose, and might
+                // exit before that thread has written its lines.
                 self.shared.events.defer_thread_logs();
             }
             match action {
@@ -162,7 +167,8 @@ impl LeaseWorker {
                 }
                 Action::Renew { session, renewal } => {
                     if self.connection.renew(session, renewal) {
-                        // A standby that has skipped renewals still reports an outage in time.
+                        // On an external store, a standby may have skipped renewals, and have little of its
+                        // lease left. Report an outage by the end of that lease.
                         let lease =
                             self.contender.validity().filter(|_| !self.connection.is_quorum());
                         self.watchdog.on_request(
@@ -332,11 +338,12 @@ impl LeaseWorker {
         self.contender.resume(ticket, (election, candidate), (value, standing), seed, now);
     }
 
-    /// Abandons the current campaign for an election. A leader keeps leading until its `Leadership`
-    /// is dropped, and a handover in progress completes before the campaign leaves. Without a
-    /// session there is nothing to withdraw from a quorum, PostgreSQL or Redis, where the previous
-    /// session expires. The file store keeps the previous session's state until the next session opens, so
-    /// the campaign leaves only then.
+    /// Abandons the current campaign for an election. A leader keeps leading until its `Leadership` is
+    /// dropped, and a handover in progress completes before the campaign leaves.
+    ///
+    /// A campaign without a session (`Phase::Observing`) leaves at once on a quorum, PostgreSQL and Redis:
+    /// there is nothing to withdraw, because the previous session expires. On other stores it leaves only
+    /// when the next session has opened, since the file store keeps the previous session's state until then.
     fn abandon(&mut self, election: &ElectionName) {
         self.campaigns.abandon(election);
         let should_resign = match self.contender.phase(election) {
@@ -348,7 +355,8 @@ impl LeaseWorker {
         };
         if should_resign {
             self.contender.resign(election, None);
-            // Otherwise abandoned campaigns would pile up while the store refuses to write.
+            // The contender withdraws a campaign only after the store has responded to it. So make up a
+            // response, or abandoned campaigns would pile up while the store refuses to write.
             let store = self.connection.with_controls();
             if let Some(request) = store.and_then(|it| it.take_pending_campaign(election)) {
                 let outcome = Outcome::Waiting { position: 1 };
@@ -453,6 +461,7 @@ impl LeaseWorker {
     }
 
     fn on_notice(&mut self, notice: Notice) {
+        // `has_ended` is about the campaign, and not about one of its tenures.
         let (election, has_ended) = match &notice {
             Notice::Elected { election, token } => return self.grant(election, *token),
             Notice::Left { election } | Notice::Refused { election, .. } => {

@@ -12,7 +12,6 @@ use tenure_quorum::{
 
 use crate::{Elector, Error, storage::StoreHandle};
 
-/// Delay before retrying a failed request.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The state of a setting.
@@ -120,6 +119,7 @@ impl SettingObserver {
                     revision: change.revision,
                 }))
             }
+            // The node no longer has the changes since the cursor, so read the setting again.
             _ => {
                 self.cursor = None;
                 Ok(None)

@@ -21,7 +21,7 @@ use crate::{
 use work::{WorkResult, run_async, run_blocking};
 
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Work that has run for this long starts again with the minimum.
+/// Also the time for which work must have run before its next failure starts the backoff over.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// A [service](Candidate::spawn) or a [scheduled job](crate::job::JobBuilder::spawn) in the
@@ -65,7 +65,7 @@ impl Task {
     }
 }
 
-/// Unlike a channel, it is not raised when a handle is dropped.
+/// A request to stop, shared by its clones. Unlike a channel, it is not raised when a handle is dropped.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StopSignal {
     is_raised: watch::Sender<bool>,
@@ -226,7 +226,8 @@ async fn retry_campaigns<W: Future<Output = WorkResult>>(
         let has_stalled = || {
             lock(&latest_start).as_ref().is_some_and(|(lead, _)| lead.tenure.state().is_stalled())
         };
-        // Any other loss is not this instance's fault, and the work's error is already logged.
+        // A stall counts as a failure of the work, so it ends this campaign and causes a backoff. Any other
+        // loss is not this instance's fault, and the work's error is already logged.
         let on_lost = |_, _| if has_stalled() { Err(Failure::Work) } else { Ok(()) };
         let result = candidate.clone().on_lost(on_lost).lead_until(stop.raised(), |lead| {
             *lock(&latest_start) = Some((lead.clone(), Instant::now()));
@@ -234,12 +235,14 @@ async fn retry_campaigns<W: Future<Output = WorkResult>>(
             let future = work(lead.clone());
             async move {
                 let result = future.await;
-                // This counts as seeing a stop, so work that has missed one starts again too.
+                // Work that returns `Ok` after a request to stop must run again, even if it never looked at
+                // that request. This call marks the request as seen.
                 _ = lead.is_stop_asked();
                 result.map_err(|_| Failure::Work)
             }
         });
         match result.await {
+            // `stop` was raised while the work was not running, or before it finished.
             Ok(Err(())) => return,
             Ok(Ok(())) if stop.is_raised() => return,
             Ok(Ok(())) => return tracing::warn!(election, "work finished, no longer contending"),
@@ -248,6 +251,7 @@ async fn retry_campaigns<W: Future<Output = WorkResult>>(
             }
             Err(Failure::Campaign(error)) => tracing::error!(election, %error, "cannot contend"),
             Err(Failure::Work) => {
+                // The time for which stalled work was hanging does not count as running.
                 let hang_time = candidate.stall_after.filter(|_| has_stalled()).unwrap_or_default();
                 let run_time = lock(&latest_start).take().map(|(_, at)| at.elapsed());
                 if run_time >= Some(hang_time + MAX_RETRY_DELAY) {

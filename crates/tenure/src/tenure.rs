@@ -30,6 +30,9 @@ pub(crate) enum TenureStatus {
 }
 
 /// Who keeps the tenure from being released.
+///
+/// It normally goes from `Unclaimed` to `Leadership` to `Released`. While blocking work runs it is `Both`,
+/// and the tenure is released only when the `Leadership` and the thread are both gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ownership {
     /// The grant is on its way to the application.
@@ -50,7 +53,6 @@ enum Stall {
     Recorded,
 }
 
-/// The state of a tenure.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TenureState {
     pub(crate) status: TenureStatus,
@@ -85,7 +87,8 @@ impl TenureState {
         match self.status {
             TenureStatus::Leading if !has_successor => Some(EndReason::Resigned),
             TenureStatus::Leading | TenureStatus::HandoverRequested => Some(EndReason::Transferred),
-            // Without an end, the stall would count as a second failure: a vanished leader.
+            // The stall is already recorded as a failure. If the history had no end for this tenure, its
+            // leader would seem to have vanished, which counts as a second failure.
             TenureStatus::Lost(..) if self.stall == Some(Stall::Recorded) => {
                 Some(EndReason::Resigned)
             }
@@ -103,7 +106,7 @@ pub(crate) struct Tenure {
     pub(crate) session: SessionId,
     /// On an external store: the tenure before this one, if it was seen to end without an outage.
     pub(crate) predecessor: OnceLock<Token>,
-    /// When the campaign began, or its previous tenure.
+    /// When the campaign began or, if it has led before, when its previous tenure began.
     pub(crate) joined_at: WallTime,
     state: watch::Sender<TenureState>,
     /// Only with `stall_after`.

@@ -56,8 +56,10 @@ pub struct Candidate<C = Elector> {
     value: String,
     /// The candidate's sort key in the order of succession.
     standing: Precedence,
+    /// `None` means zero, or `DEFAULT_BLOCKING_GRACE` for blocking work.
     grace: Option<Duration>,
     pub(crate) stall_after: Option<Duration>,
+    /// `None` leaves the default to the method that starts the campaign.
     pub(crate) is_service: Option<bool>,
     queueing: Queueing,
 }

@@ -208,7 +208,8 @@ impl Candidate {
         }
     }
 
-    /// The caller may not look at the result of a service until it shuts down.
+    /// Returns a function that logs the error which ends a service. The caller may not look at the result
+    /// until it shuts down, so the error would go unnoticed.
     fn warn_of_error<E>(&self) -> impl FnOnce(&E) + use<E> {
         let service = (self.is_service == Some(true)).then(|| self.election.clone());
         move |_| {
@@ -280,7 +281,14 @@ impl<H> Runner<H> {
         Ok(self.lead_until(stop, work).await.inspect_err(warn)?.ok())
     }
 
-    /// Returns the work's value, or the output of `stop`.
+    /// Contends and leads in a loop. Returns `Ok(Ok(_))` with the work's value, or `Ok(Err(_))` with the
+    /// output of `stop`. Each round is one tenure:
+    ///
+    /// 1. Wait to be elected.
+    /// 2. Run the work until it returns, the lease is lost, or the grace period after a handover request or
+    ///    `stop` is over.
+    /// 3. Record how a service ended, release the tenure, and wait for the thread of blocking work.
+    /// 4. Return if `final_result` has a result or `stop` has completed. Otherwise contend again.
     pub(crate) async fn lead_until<T, S, E, F, W>(
         self,
         stop: impl Future<Output = S>,
@@ -388,7 +396,8 @@ impl<H> Runner<H> {
     }
 }
 
-/// `work_result` is `None` if the work was dropped.
+/// How a service's tenure is recorded. An error counts as a failure only while leading, because a loss may
+/// have caused it. `work_result` is `None` if the work was dropped.
 fn service_end<T, E>(lead: &Lead, work_result: Option<&Result<T, E>>, is_lost: bool) -> ServiceEnd {
     match work_result {
         _ if lead.tenure.state().is_stop_requested => ServiceEnd::Stopped,
@@ -416,12 +425,15 @@ fn final_result<T, E>(
     is_shutting_down: bool,
     on_lost: Option<&mut impl FnMut(Lost, Option<E>) -> Result<(), E>>,
 ) -> Option<Result<T, E>> {
+    // Work that returns `Ok` because it was told to stop has not finished, and must run again in the next
+    // tenure. At a shutdown there is no next tenure, so its value is returned.
     let is_interrupted = lead.tenure.is_stop_observed() && !is_shutting_down;
     let error = match work_result {
         Some(Ok(value)) if !is_interrupted => return Some(Ok(value)),
         Some(Err(error)) if lost.is_none() => return Some(Err(error)),
         work_result => work_result.and_then(Result::err),
     };
+    // The work was interrupted or dropped, or has failed after a loss. Only the hook can still end the run.
     let lost = lost?;
     if let Some(on_lost) = on_lost {
         return on_lost(lost, error).err().map(Err);

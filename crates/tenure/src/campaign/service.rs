@@ -1,8 +1,8 @@
-//! Records a program's work as a service, for [`Candidate::run`](crate::Candidate::run) and for the
-//! clients of the HTTP port. A report that fails never affects the tenure.
+//! Records a program's work as a service, for [`Candidate::run`](crate::Candidate::run) and for the clients
+//! of the HTTP port. A report that fails never affects the tenure.
 //!
-//! A failure ends the tenure, and often the process. So each tenure takes its counts from the
-//! stored record: otherwise a crash loop would look healthy after every start.
+//! A failure ends the tenure, and often the process. So each tenure continues the counts of restarts and
+//! failures in the stored record: otherwise a crash loop would look healthy after every start.
 
 use core::time::Duration;
 use std::sync::{Arc, Once};
@@ -46,6 +46,7 @@ pub enum ServiceEnd {
 #[derive(Debug)]
 pub struct ServiceRecorder {
     lead: Lead,
+    /// `None` if nothing is recorded, or once `finish` has been called.
     task: Option<(oneshot::Sender<ServiceEnd>, JoinHandle<()>)>,
 }
 
@@ -53,7 +54,7 @@ impl ServiceRecorder {
     /// Records in the background that the work runs, if it is a service.
     #[must_use]
     pub fn start(elector: &Elector, lead: Lead, is_service: bool) -> Self {
-        // No view can read `mem://`.
+        // Monitoring such as `tenure check` runs in other processes, which cannot read a `mem://` store.
         let task = (is_service && elector.shared().mem_store.get().is_none()).then(|| {
             let (end_tx, end_rx) = oneshot::channel();
             (end_tx, elector.spawn_on_worker(record(elector.store().clone(), lead.clone(), end_rx)))
@@ -105,7 +106,7 @@ async fn record(store: StoreHandle, lead: Lead, mut end_rx: oneshot::Receiver<Se
     let now = system::wall_time();
     let mut status = ServiceStatus { sequence: END_SEQUENCE, since: now, ..running };
     match end {
-        // A status only describes its own tenure, so `Running` stops counting at the release.
+        // Nothing to report: readers ignore a `Running` status once its tenure has been released.
         Ok(ServiceEnd::Stopped) | Err(_) => return,
         // On an external store, the record of finished work would stay in lists forever. Remove it,
         // and keep the lease worker from recording the end of the tenure in its history.

@@ -406,7 +406,6 @@ impl ElectorBuilder {
         self.start(target, ttl_range).await
     }
 
-    /// The configured TTL range, or the default.
     #[cfg(has = "client")]
     fn ttl_range(&self) -> Result<TtlRange, Error> {
         self.ttl.as_ref().map_or(Ok(TtlRange::DEFAULT), parse_ttl_range)

@@ -34,6 +34,10 @@ const DETAILS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ElectorBuilder {
     /// Connects to the cluster that was at these endpoints before, or to one that has replaced it.
+    ///
+    /// This first connects to any cluster, and compares that with the remembered one. If it is the wrong one,
+    /// a stray node may just have responded first. So this connects once more, and accepts only the
+    /// remembered cluster.
     pub(super) async fn connect_known_cluster(
         self,
         endpoints: Vec<Endpoint>,
@@ -62,11 +66,11 @@ impl ElectorBuilder {
                 }
                 ClusterRecord { founding_id, ..cached }
             }
+            // Another cluster has responded, and the caller has not asked for it by its id.
             Some(cached) if self.cluster.is_none() => {
                 let view = client.cluster().await?;
                 if !cached.is_replaced_by(&view) {
                     elector.close();
-                    // A stray node may just have responded first.
                     let expected = cached.founding_id.unwrap_or(cached.cluster);
                     let retry = self.cluster(expected).connect_any_cluster(endpoints).await;
                     let addresses = cache.addresses;
@@ -79,6 +83,7 @@ impl ElectorBuilder {
                 }
                 ClusterRecord::new(cluster, founding_id, Some(&view))
             }
+            // This is the first connection, or the caller has named a new cluster. Remember it.
             _ if cache.file.is_some() => {
                 let view = client.with_timeout(DETAILS_TIMEOUT).cluster().await;
                 ClusterRecord::new(cluster, founding_id, view.ok().as_ref())
@@ -247,7 +252,6 @@ fn process_cache() -> MutexGuard<'static, BTreeMap<String, ClusterRecord>> {
     RECORDS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Replaces a file atomically.
 fn write_atomically(file: &Path, text: &str) -> io::Result<()> {
     let temp_path = file.with_file_name(format!(".{:x}", system::random_incarnation()?.get()));
     file.parent().map_or(Ok(()), fs::create_dir_all)?;

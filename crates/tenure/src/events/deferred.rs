@@ -50,8 +50,9 @@ impl Record {
         for (slot, (field, value)) in values.iter_mut().zip(&self.values) {
             *slot = (field, Some(&**value));
         }
-        // Per-layer filters keep their decision in the thread, so ask again. A record of the `log`
-        // crate was already filtered by its real target.
+        // Per-layer filters keep their decision in a thread-local, and this is not the thread that asked
+        // them. So ask again, except for a record of the `log` crate: that was already filtered by its real
+        // target, and here has only the target `log`.
         let is_enabled = dispatcher::get_default(|dispatch| dispatch.enabled(self.metadata));
         if is_enabled || self.metadata.target() == "log" {
             Event::dispatch(self.metadata, &self.metadata.fields().value_set(&values));
@@ -92,7 +93,8 @@ impl Subscriber for DeferringSubscriber {
         let _ = LOG.try_with(|cell| cell.get().map(|(enqueue, _)| enqueue(record)));
     }
 
-    /// `tracing` uses the most verbose hint of all subscribers, so the application's applies.
+    /// `tracing` uses the most verbose hint of all subscribers, so `OFF` leaves the level to the
+    /// application's.
     fn max_level_hint(&self) -> Option<LevelFilter> {
         Some(LevelFilter::OFF)
     }

@@ -184,6 +184,10 @@ impl FileMark {
 
     /// Raises the mark, and returns the newest token, which may be a pending one. If that is
     /// `token`, it is durable and `pass` holds the shared lock.
+    ///
+    /// A token above the mark takes at least two rounds. One writes it under the exclusive lock, and the next
+    /// goes back to the shared lock and finds it stored. While other passes keep the exclusive lock from it,
+    /// it announces itself as the pending token and retries.
     fn enter(&self, pass: &FilePass<'_>, token: Token) -> io::Result<Token> {
         let Some(file) = &pass.file else { return Err(self.error(&"it is closed")) };
         let started_at = Instant::now();
@@ -191,7 +195,8 @@ impl FileMark {
             self.check_usable()?;
             let pending = read_pending_token(file)?;
             if pending > token {
-                // Without the lock, or a stream of rejected callers could keep the successor out.
+                // Read without the lock: a steady stream of rejected callers that each took it could keep the
+                // successor from ever getting the exclusive lock.
                 return Ok(pending.max(self.read_newest_token(file)?));
             }
             self.lock(file, libc::F_RDLCK)?;
@@ -205,7 +210,8 @@ impl FileMark {
                 self.write(file, token)?;
                 continue;
             }
-            // A file of this length without a stored token would look damaged.
+            // The pending entry lies after the other two. Writing it while both are empty would lengthen the
+            // file, and `read_entries` would take that for damage.
             if pending < token && stored > Token::default() {
                 file.write_all_at(format_entry(token).as_bytes(), PENDING_OFFSET)
                     .map_err(|error| self.error(&error))?;

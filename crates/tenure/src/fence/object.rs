@@ -265,6 +265,7 @@ impl<S: ObjectStore> ObjectGate<S> {
         for _ in 0..MAX_ATTEMPTS {
             let current = self.store.read(key).await.map_err(store_error)?;
             let stored = current.as_ref().and_then(|object| Sealed::parse(&object.body));
+            // The last attempt got a conflict, but may have been written all the same. The ids tell.
             if let (Some(stored), Some((base_id, body))) = (stored, last_attempt.take()) {
                 let lists = |id: &str| {
                     stored
@@ -276,9 +277,12 @@ impl<S: ObjectStore> ObjectGate<S> {
                 if stored.write.starts_with(&write_id) {
                     return Ok(stored.content.to_vec());
                 }
+                // It was written, and another write has replaced it since.
                 if lists(&write_id) {
                     return Ok(strip_header(Some(body)));
                 }
+                // So many writes have followed that the ids no longer reach back to the attempt. It may have
+                // been written, so a retry could apply `edit` twice.
                 if stored.token == token && !lists(&base_id) && !is_idempotent {
                     break;
                 }
@@ -307,7 +311,6 @@ fn strip_header(body: Option<Vec<u8>>) -> Vec<u8> {
     Sealed::parse(&body).map(|sealed| sealed.content.to_vec()).unwrap_or_default()
 }
 
-/// Generates a unique write id.
 fn new_write_id() -> Result<String, String> {
     let random = getrandom::u64().map_err(|error| error.to_string())?;
     Ok(format!("{random:016x}"))

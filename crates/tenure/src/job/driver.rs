@@ -17,7 +17,7 @@ use crate::{
     system,
 };
 
-/// How often a yielding instance reads the slot record.
+/// How often an instance reads the slot record while it lets others go first (`Wait::Yield`).
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Limits the rate of reads while a watch fails, or disagrees with them.
 const MIN_WATCH_TIME: Duration = Duration::from_millis(250);
@@ -31,7 +31,7 @@ pub struct JobDriver {
 }
 
 impl JobDriver {
-    /// Sends no request.
+    /// Creates a driver, without contacting the store.
     #[must_use]
     pub fn new(elector: Elector, election: ElectionName, machine: JobMachine) -> Self {
         Self { elector, election, machine }
@@ -140,7 +140,8 @@ pub async fn read_view(elector: &Elector, election: ElectionName) -> Result<JobV
     try_read_view(elector, election).await.map_err(to_store_error)
 }
 
-/// Returns once the tenure with this token may have ended. Without an elector, that is soon.
+/// Returns once the tenure with this token may have ended. If it cannot be watched, as without an elector,
+/// this returns after `MIN_WATCH_TIME`.
 pub async fn tenure_end(elector: Option<&Elector>, election: &ElectionName, token: Token) {
     let end = async {
         let mut observer = elector?.observe(election.as_str()).await.ok()?;
@@ -213,7 +214,8 @@ async fn send(elector: &Elector, lead: &Lead, request: Request) -> Result<Respon
             SlotOutcome::Before(slot) => slot,
         }),
         Request::ReadRuns => Response::Runs(read_runs(elector, &election).await?),
-        // A released tenure reports nothing new, but its result stays true.
+        // `Lead::report` fails once the tenure is released. But the result of a run is still true then, so
+        // send it to the store directly.
         Request::Report(WorkReport::JobRun { run, deadline })
             if run.ended.is_some() && lead.tenure.state().is_given_up() =>
         {

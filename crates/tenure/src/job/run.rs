@@ -117,7 +117,7 @@ impl JobBuilder {
             // A thread goes on after a loss, and may yet finish the job.
             if self.is_blocking { Ok(lead.wait_for_thread(work).await) } else { Err(lost) }
         });
-        // The work is polled before the timer, and may block.
+        // Take the time now: the work is polled before the timer starts, and may block in that poll.
         let started_at = Instant::now();
         let time_limit = async {
             match self.time_limit {
@@ -138,8 +138,9 @@ impl JobBuilder {
             () = lead.tenure.wait_for(TenureState::should_stop) => JobOutcome::Interrupted,
             () = time_limit => JobOutcome::TimedOut,
         };
-        // A run that has not seen a shutdown may still succeed. For a handover that is unknown, since a
-        // subtask can learn of it through `lead_of`.
+        // The grace period begins. At a shutdown, work that returns `Ok` without having seen the request to
+        // stop has really finished, and counts as a success. After a handover request we cannot tell, because
+        // a subtask may have learned of it through `lead_of`.
         let is_shutdown = lead.tenure.state().is_stop_requested;
         lead.tenure.request_stop();
         tokio::select! {

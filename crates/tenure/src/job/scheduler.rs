@@ -19,7 +19,7 @@ use crate::{
     task::StopSignal,
 };
 
-/// A stop that takes longer logs why.
+/// If a shutdown has to wait for a run for longer than this, it says so in the log.
 const QUIET_STOP_TIME: Duration = Duration::from_secs(1);
 
 /// What the job's subtasks tell the scheduler. The numbers are the ids of its actions.
@@ -113,7 +113,8 @@ impl SchedulerDriver {
     }
 
     fn start(&mut self, id: u64, tick: WallTime, is_catch_up: bool) {
-        // An elector has one campaign per election, so the scheduler must try again.
+        // The previous attempt is still running, and a second campaign would replace its own. Report this
+        // start as over, so that the scheduler tries again.
         if self.latest_attempt.as_ref().is_some_and(|attempt| !attempt.task.is_finished()) {
             return self.scheduler.on_exit(id, false, moment());
         }

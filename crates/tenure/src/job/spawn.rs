@@ -110,7 +110,8 @@ impl<C: Clone + Send + Into<BackgroundElector> + 'static> JobBuilder<C> {
         };
         let seed = system::random_incarnation().map_err(Error::Thread)?.get();
         let mut scheduler = Scheduler::new(seed);
-        // A tick that comes while the elector is connecting is late, and not older than the job.
+        // Insert the job now, before the elector has connected. A tick that comes meanwhile then runs late,
+        // instead of being skipped as older than the job.
         scheduler.insert(entry.clone(), wall_time());
         Ok(Task::spawn(self.candidate.elector.clone().into(), move |elector, stop| {
             let job = ScheduledJob::new(self.with_elector(elector), entry, work);

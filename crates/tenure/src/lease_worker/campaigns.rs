@@ -23,7 +23,8 @@ struct CampaignState {
     id: u64,
     candidate: CandidateId,
     stall_after: Option<Duration>,
-    /// Each grant resets it, so that a process which is cut off again and again counts as failing.
+    /// When the campaign began, or was last granted. Each grant resets it, so that a process which loses one
+    /// tenure after another counts as failing, although it has never restarted.
     joined_at: WallTime,
     updates: UnboundedSender<Box<CampaignUpdate>>,
     tenure: Option<Arc<Tenure>>,
@@ -88,7 +89,6 @@ impl CampaignTable {
         self.by_election.insert(election, campaign);
     }
 
-    /// Whether this is the election's current campaign.
     pub(super) fn is_current(&self, election: &ElectionName, id: u64) -> bool {
         self.by_election.get(election).is_some_and(|campaign| campaign.id == id)
     }
@@ -97,7 +97,6 @@ impl CampaignTable {
         self.by_election.contains_key(election)
     }
 
-    /// Whether this elector leads any election.
     pub(super) fn leads_any(&self) -> bool {
         self.by_election.values().any(|campaign| campaign.tenure.is_some())
     }
@@ -170,6 +169,9 @@ impl CampaignTable {
     /// Returns a stalled tenure that can be released although its work has not stopped:
     /// `Lead::check` has failed since the tenure stalled, and the last deadline that the work could
     /// have seen has passed.
+    ///
+    /// So a stall takes two checks. The first marks the tenure as stalled, and schedules the second for the
+    /// lease's deadline. The second returns the tenure.
     pub(super) fn next_stalled(&mut self, now: Moment) -> Option<(ElectionName, Token)> {
         while self.next_deadline()? <= now {
             let (_, election) = self.stall_checks.pop_first()?;
@@ -233,6 +235,7 @@ impl CampaignTable {
                 .set_status(*token, TenureStatus::HandoverRequested)
                 .then_some(EventKind::HandoverAsked),
             Notice::Lost { token, loss, .. } => {
+                // When a successor may start. `Moment::default()` is in the past, and so means at once.
                 let stop_deadline = match loss {
                     // The successor waits out the renewals that preceded the eviction. The
                     // published deadline reflects exactly those renewals.

@@ -104,7 +104,6 @@ impl MemWorker for WeakUnboundedSender<WorkerCommand> {
     }
 }
 
-/// A request to start a campaign.
 #[derive(Debug)]
 pub(crate) struct CampaignRequest {
     /// Unique among the campaigns of one elector.

@@ -35,7 +35,8 @@ impl Connection {
         !matches!(self, Self::Store(_))
     }
 
-    /// The connection to an external store that keeps an operator's marks.
+    /// The connection, if the store is PostgreSQL or Redis. Those have `Controls`, which keep pauses,
+    /// handover requests and standbys beside each lease.
     pub(super) fn with_controls(&mut self) -> Option<&mut StoreConnection> {
         match self {
             Self::Store(connection) if connection.has_controls() => Some(connection),
@@ -114,7 +115,9 @@ impl Connection {
         }
     }
 
-    /// The duration of the last operation, if it may have stood in for an earlier renewal.
+    /// The duration of the last operation, if that was an acquisition. A standby's poll can acknowledge a
+    /// renewal that it skipped earlier. The contender's own measurement would then include the wait for that
+    /// poll.
     pub(super) fn round_trip(&self) -> Option<Duration> {
         match self {
             #[cfg(has = "client")]
@@ -191,7 +194,8 @@ impl Connection {
         dispatch!(self, connection => connection.unfollow(election));
     }
 
-    /// Processes timers. A late renewal is handled immediately if this elector leads any election.
+    /// Processes timers. If a quorum's response is late, a leader looks for another node at once, while
+    /// standbys stagger their attempts.
     #[cfg_attr(not(has = "client"), allow(unused_variables))]
     pub(super) fn tick(&mut self, now: Moment, is_leader: impl FnOnce() -> bool) {
         match self {

@@ -38,8 +38,10 @@ use crate::{
 
 /// Maximum number of acquisitions, reads and withdrawals in flight.
 const MAX_IN_FLIGHT: usize = 16;
-/// Releases wait only for each other, because successors wait for them.
+/// Releases have a limit of their own. A successor waits for each, so they must not queue behind other
+/// requests.
 const MAX_RELEASES_IN_FLIGHT: usize = 32;
+/// An announcement adds this process to an election's list of standbys, or removes it.
 const MAX_ANNOUNCEMENTS_IN_FLIGHT: usize = 8;
 /// How long a release waits for its entry in the history. A slower write goes on in the background.
 const RECORD_END_WAIT: Duration = Duration::from_millis(500);
@@ -246,7 +248,8 @@ impl StoreConnection {
         while let Some(effect) = self.adapter.poll() {
             match effect {
                 AdapterEffect::Run { number, step: operation } => match operation {
-                    // These wait for no disk, so they need not hold up acquisitions. The adapter limits them.
+                    // On PostgreSQL and Redis a read waits for no disk, so it bypasses the queue and leaves
+                    // that to acquisitions. The adapter has its own limit on reads.
                     StoreOperation::Look(_) if self.has_controls() => {
                         self.spawn_operation(number, operation);
                     }
@@ -281,7 +284,8 @@ impl StoreConnection {
         }
     }
 
-    /// Keeps the announcements for an election in order.
+    /// An election always gets the same one of a few locks. That keeps its announcements in order, and limits
+    /// how many are in flight.
     fn announcement_lock(&self, election: &ElectionName) -> Arc<Mutex<()>> {
         let hash: usize = election.as_str().bytes().map(usize::from).sum();
         Arc::clone(&self.announcement_locks[hash % MAX_ANNOUNCEMENTS_IN_FLIGHT])
@@ -291,7 +295,8 @@ impl StoreConnection {
         let backend = Arc::clone(&self.backend);
         let (kind, waiter) = (OperationKind::of(&operation), self.adapter.waiter_of(&operation));
         let timeout = if kind == OperationKind::Read { self.timeout } else { self.write_timeout };
-        // A process may exit as soon as it has withdrawn or released, so these come before that result.
+        // A process may exit as soon as it has the result of a withdrawal or a release. So a withdrawal's
+        // result waits for pending announcements, and a release's for the entry in the service's history.
         let announcements = match &operation {
             StoreOperation::Withdraw { election, .. } => Some(self.announcement_lock(election)),
             _ => None,
@@ -448,6 +453,7 @@ impl StoreConnection {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Moment> {
+        // Queued events are due at once, which a deadline in the past expresses.
         if self.events.is_empty() { self.adapter.next_deadline() } else { Some(Moment::default()) }
     }
 

@@ -120,8 +120,8 @@ impl ElectorState {
 /// clock read and one comparison.
 #[derive(Debug)]
 pub(crate) struct SessionLease {
+    /// A `Moment` in nanoseconds. 0 means that there is no valid lease: no session, or one that has expired.
     deadline: AtomicU64,
-    /// The current lease TTL.
     ttl: watch::Sender<Duration>,
     /// The latency of the last renewal.
     renewals: watch::Receiver<Duration>,

@@ -52,7 +52,6 @@ pub(crate) enum ConnectTarget {
     },
 }
 
-/// The lease worker's configuration.
 #[derive(Debug)]
 pub(crate) struct WorkerConfig {
     pub(crate) target: ConnectTarget,
@@ -210,6 +209,7 @@ async fn connect_store(
                 given: ttl.get(),
                 shortest,
             })?;
+            // Unless the store allows for the drift of its own clock, the holder must allow for both clocks.
             let drift = if capabilities.pads_leases { drift } else { drift.of_both_sides() };
             if let Some((memory, commands)) = memory.clone().zip(shared.command_sender()) {
                 shared.mem_store.get_or_init(|| memory).register_worker(commands.downgrade());

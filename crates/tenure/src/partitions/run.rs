@@ -83,7 +83,7 @@ impl Participant {
     }
 }
 
-/// The result of a partition's task.
+/// The result of a partition's task. Each `u64` is the id of the campaign.
 enum TaskResult<E> {
     Granted(u64, Campaign, Leadership),
     /// The work has ended, or was cancelled if there is no result. The release was confirmed or at
@@ -94,7 +94,6 @@ enum TaskResult<E> {
     Ineligible(u64),
 }
 
-/// The state of a running participant.
 struct PartitionRunner<E, F> {
     shares: Shares,
     work: F,
@@ -105,9 +104,9 @@ struct PartitionRunner<E, F> {
     campaign_counter: u64,
 }
 
-/// The state of one partition.
 enum PartitionState {
     Contending(u64, AbortHandle),
+    /// The sender asks the work to stop, and may name a successor. It is `None` once it has been used.
     Leading(Option<oneshot::Sender<Option<CandidateId>>>),
 }
 

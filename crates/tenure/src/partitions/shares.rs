@@ -46,7 +46,8 @@ pub struct Shares {
     /// The largest count seen so far.
     max_known_count: u32,
     updates: mpsc::UnboundedReceiver<FamilyUpdate>,
-    /// Weak, so that the channel closes with the elector.
+    /// Only the tasks that follow elections hold strong senders. They end when the elector closes, and so
+    /// `updates` closes too.
     updates_tx: mpsc::WeakUnboundedSender<FamilyUpdate>,
     /// One task for each followed election.
     watch_tasks: JoinSet<()>,

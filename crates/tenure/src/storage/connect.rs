@@ -52,7 +52,8 @@ impl StoreOpener {
         match (StoreProfile::of(url).kind?, mode) {
             #[cfg(has = "postgres")]
             (StoreKind::Postgres, ConnectMode::Shared) => opener!(tenure_postgres::connect_shared),
-            // Only the probe can satisfy `require=push`.
+            // These two modes skip the test of whether notifications arrive, which `require=push` needs. So a
+            // URL with requirements connects in the normal way.
             #[cfg(has = "postgres")]
             (StoreKind::Postgres, ConnectMode::OneShot) if url.without("require").1.is_empty() => {
                 opener!(tenure_postgres::connect_one_shot)

@@ -233,7 +233,8 @@ impl MemStore {
         applied.outcome
     }
 
-    /// Extends the session to a full TTL from now.
+    /// Extends the session to a full TTL from now. `ttl` is given only to open a session. Without it, the
+    /// session keeps its TTL, and must not have expired.
     fn extend(&self, session: SessionId, ttl: Option<Ttl>) -> Result<(), StoreError> {
         let mut state = self.state();
         let now = system::moment();
@@ -331,6 +332,7 @@ impl Backend for MemBackend {
 
     fn release(&self, hold: HeldLease, successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
         let HeldLease { session, election, token, .. } = hold;
+        // First try the transfer, if there is a successor.
         let outcome = match successor {
             Some(to) => {
                 let election = election.clone();
@@ -338,8 +340,8 @@ impl Backend for MemBackend {
             }
             None => Outcome::Done,
         };
-        // A transfer leaves the former leader in the queue. Remove it, because it will campaign
-        // again explicitly.
+        // If there was none or it was refused, resign. A transfer that succeeds leaves the former leader in
+        // the queue. Remove it, because it will campaign again explicitly.
         let outcome = match outcome {
             Outcome::Refused(Refusal::NotLeader { .. }) => return ready(Ok(false)),
             Outcome::Refused(_) => self.store.apply(Command::Resign { session, election, token }),

@@ -52,7 +52,8 @@ pub(crate) async fn write(
         for _ in 0..MAX_ATTEMPTS {
             let stored = backend.run_record(election.clone()).await?;
             if needs_job && stored.is_some() == is_declaration {
-                // The job was forgotten meanwhile, or needs no declaration any more.
+                // A declaration only creates a record, while a gap or any other update only changes one. So
+                // there is nothing to write if the job is declared already, or has been forgotten meanwhile.
                 return Ok(());
             }
             let record = document::merge(&election, stored.as_deref(), report.clone())?;
@@ -91,6 +92,7 @@ fn running_token(job: &Job) -> Option<Token> {
     job.runs().iter().rfind(|run| run.result == RunResult::Running).map(|run| run.token)
 }
 
+/// A state that is older than the token's grant does not show that tenure yet, and so proves nothing.
 fn has_ended(token: Token, election_state: &ElectionState) -> bool {
     token.get() <= election_state.revision.get()
         && election_state.holder.as_ref().is_none_or(|(_, leader)| leader.token != token)

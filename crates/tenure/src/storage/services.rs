@@ -116,6 +116,7 @@ pub(crate) async fn list(
     Ok(services)
 }
 
+/// Whether a job has run under this name since the service did. The latest use decides what a name is.
 async fn has_later_run(
     backend: &dyn Backend,
     election: &ElectionName,

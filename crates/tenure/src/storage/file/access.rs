@@ -106,6 +106,8 @@ fn share_permissions(file: &File, path: &Path) -> io::Result<()> {
         return Ok(());
     }
     let may_write = |bits: u32| directory.mode() & bits == bits;
+    // Creating a file takes write and search permission on the directory: 0o003 for others, and 0o030 for the
+    // group. They get read and write permission on the file.
     let shared_bits = if may_write(0o003) {
         0o066
     } else if may_write(0o030)

@@ -145,6 +145,7 @@ impl Directory {
         if state == LockState::Held {
             return Ok(holding);
         }
+        // The record is that of a former leader. If the next one is about to write its own, read again soon.
         holding.again = Some(GRANT_POLL_INTERVAL).filter(|_| state == LockState::Acquiring);
         holding.holder = None;
         for directory in &self.legacy_dirs {

@@ -18,9 +18,10 @@ use tenure_core::{Moment, Token, backend::StoreError};
 
 use super::access::store_error;
 
-/// A process first locks the bytes before this offset, and the rest once its grant is recorded. In
-/// between, this keeps observers from attributing the previous leader's record to the new leader.
-/// Older versions lock the whole file at once, and are correctly seen as holders.
+/// A new leader takes the lock before it writes its record. An observer that looked in between would take the
+/// previous leader's record for the current one. So a process first locks only this many bytes, which means
+/// `Acquiring`, and the whole file once its grant is recorded. Older versions lock the whole file at once,
+/// and are correctly seen as holders.
 const ACQUIRE_RANGE_LEN: libc::off_t = libc::off_t::MAX / 2;
 
 /// The state of a lock, as seen by other processes.

@@ -122,7 +122,6 @@ impl CallerGuard {
 }
 
 impl OpenFiles {
-    /// Returns an election's entry, creating it if necessary.
     fn get_or_insert(&self, election: &ElectionName) -> Arc<LockEntry> {
         Arc::clone(lock(&self.entries).entry(election.clone()).or_default())
     }
@@ -377,6 +376,9 @@ impl Backend for FileStore {
         })
     }
 
+    /// Tries the lock once. Taking it records a grant, unless this session has one already, or the lock file
+    /// was replaced and the previous holder's lease must run out first. Without a grant, `again` in the
+    /// result says when to retry, if no notification can be relied on.
     fn acquire(&self, request: AcquireRequest) -> StoreFuture<'_, ElectionState> {
         let was_recently_closed = self.watcher.closed_recently();
         self.run_cancellable(
