@@ -58,6 +58,7 @@ impl Assessment {
             None => Kind::Election,
         };
         let leadership = leadership(&summary, work, record_error.is_some());
+        // Conditions are ordered by severity, so this is the worse of the two.
         let condition = leadership.max(work_condition(&summary, work, now));
         Self { summary, record_error, kind, condition, service: None, is_listed: true }
     }
@@ -199,7 +200,8 @@ fn leadership(
     }
 }
 
-/// What the reports say. A failed job stays a problem after a service has taken its name.
+/// The condition according to the leaders' reports of their work. A failed job stays a problem even after a
+/// service has taken its name.
 fn work_condition(
     summary: &ElectionSummary,
     work: Option<WorkView<'_>>,

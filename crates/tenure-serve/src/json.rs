@@ -74,6 +74,7 @@ pub fn view_after(push: &Push, index: usize, previous_view: Option<&View>) -> Vi
         }
         (change, _) => change.or_else(|| later_changes.next()),
     };
+    // `change` decides the view. If it is the last change in the push, that is the push's own view.
     let Some((change, next)) = change.zip(later_changes.next()) else {
         return push.sighting.view.clone();
     };

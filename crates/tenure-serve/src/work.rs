@@ -41,7 +41,8 @@ impl<'a> WorkView<'a> {
         }
         let is_stopped =
             leader.is_none() && work.service.as_ref().is_some_and(|it| !it.is_finished());
-        // A crash loop must not look healthy between each grant and its first report.
+        // A new leader has not reported yet. Show a recent failure of an earlier tenure meanwhile, or a crash
+        // loop would look healthy after each grant.
         let is_new = view.leader().is_some_and(|it| now.since(it.since) < FIRST_REPORT_TIMEOUT);
         work.current_service(leader, now)
             .or_else(|| work.current_service(None, now).filter(|_| is_new))
@@ -133,7 +134,8 @@ pub fn sort_jobs(jobs: &mut [JobEntry], now: WallTime) {
     jobs.sort_by_cached_key(|(name, job)| (job_rank(job.as_ref().ok(), now), name.clone()));
 }
 
-/// The position in a list of jobs. A healthy job keeps it while it runs.
+/// The sort key in a list of jobs: unreadable records first, then problems. Running and succeeded jobs rank
+/// the same, so that a healthy job does not move each time it runs.
 pub fn job_rank(job: Option<&Job>, now: WallTime) -> Option<JobHealth> {
     job.map(|job| job.health(now).min(JobHealth::Running))
 }

@@ -1,5 +1,8 @@
 //! Fallback for elections and locks whose name or value is not valid in a native election. These
 //! are implemented on plain keys, like etcd's client libraries do.
+//!
+//! Each candidate writes the key `NAME/LEASE`, attached to its lease, and the oldest key leads. A waiting
+//! candidate watches only the key that was created just before its own.
 
 use core::time::Duration;
 

@@ -31,9 +31,9 @@ struct Channel(Mutex<ChannelState>);
 
 #[derive(Debug, Default)]
 struct ChannelState {
-    /// Frames waiting to be sent.
     frames: VecDeque<Frame<Bytes>>,
-    /// Bytes queued.
+    /// Bytes queued since the connection last found the queue empty. Taking a frame does not lower it, so a
+    /// blocked call resumes only when the whole queue has been sent.
     queued_bytes: usize,
     /// The call is blocked on a full queue.
     is_full: bool,
@@ -100,7 +100,6 @@ impl ResponseStream {
         self.send_encoded(self.encoding.encode(message)).await;
     }
 
-    /// Sends an already encoded message.
     pub(super) async fn send_encoded(&self, encoded: Bytes) {
         self.send_frame(Frame::data(encoded)).await;
     }
@@ -125,7 +124,6 @@ impl ResponseStream {
         poll_fn(|_| self.channel.poll_send(&mut frame)).await;
     }
 
-    /// Waits until the queue has capacity.
     pub(super) async fn wait_for_capacity(&self) {
         poll_fn(|_| self.channel.poll_send(&mut None)).await;
     }

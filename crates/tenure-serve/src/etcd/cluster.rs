@@ -93,6 +93,7 @@ impl Port {
         let value = Some(Blob::from(&random[..]));
         let put = Operation::Put(Put { key, value, session: SessionBinding::Nothing, tell: false });
         let read = Operation::Read(Query::of(keys.clone()));
+        // A create revision of 0 means that the key does not exist.
         let property = Property::Created(Revision::default());
         let relation = Relation::Equal;
         let transaction = Transaction {
@@ -177,7 +178,6 @@ impl Port {
         self.request_records(RecordsRequest::Find { query, present: linearizable }).await
     }
 
-    /// Renders the Prometheus metrics.
     pub(super) async fn render_metrics(&self) -> Result<String, Status> {
         let (view, usage) = tokio::try_join!(self.cluster_view(), self.storage_usage())?;
         Ok(self.metrics.render(&view, usage))

@@ -55,7 +55,8 @@ impl Port {
         Ok(LockResponse { header: Some(self.current_header()), key: leader.key })
     }
 
-    /// Waits until the lease is elected. The campaign is rolled back if the caller disconnects.
+    /// Waits until the lease is elected. The campaign is rolled back if the caller disconnects. A `lease` of
+    /// 0 means that the caller has none, and the port grants it an *implicit* one.
     async fn campaign_until_elected(
         &self,
         caller: Caller,
@@ -137,9 +138,9 @@ impl Port {
                 View::Led(leader) if leader.id == *candidate && push.holder == Some(session) => {
                     return Ok(());
                 }
-                // If this lease were still queued, it would lead now. An earlier call with the same
-                // lease may have been cancelled late on another node, and its cleanup may have
-                // withdrawn the campaign.
+                // The election is vacant, so this lease is no longer queued. An earlier call with the same
+                // lease may have been cancelled late on another node, and its cleanup may have withdrawn this
+                // campaign. Send it again.
                 View::Vacant => {
                     if matches!(self.retry_campaign(campaign).await?, Outcome::Leading { .. }) {
                         return Ok(());

@@ -1,12 +1,17 @@
 //! Follows record changes with a single request to the node, and fans them out to all watches.
 //!
-//! A change wakes the watches on its key. Periodically all watches are woken, so that an idle watch
-//! never falls behind the backlog. A thousand watches may wait for the same change, so a change
-//! that arrives on its own is written directly to the clients of all up-to-date watches, without
-//! waking them.
+//! The hub keeps the latest changes in a *backlog*, from which each watch reads at its own position. A
+//! position is a revision, or the *sequence number* of a change: one revision can have several changes. A
+//! watch learns of new changes in three ways:
 //!
-//! **Invariant:** a slow watch does not affect others. It keeps its own position, and fetches
-//! changes that have left the backlog from the node, which may report them as compacted.
+//! - A change wakes the watches on its key.
+//! - A watch that is up to date is *parked*. A thousand may wait for the same change, so a change that
+//!   arrives on its own is written directly to their clients, without waking them.
+//! - Whenever a quarter of the backlog is new, all watches are woken, so that an idle one never falls behind
+//!   the backlog. That is a *wake round*.
+//!
+//! **Invariant:** a slow watch does not affect others. It keeps its own position, and fetches changes that
+//! have left the backlog from the node, which may report them as compacted.
 
 mod subscriptions;
 
@@ -55,9 +60,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The ledger's position, as last reported to this port.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Progress {
-    /// The latest revision.
+    /// All record changes up to this revision have been received.
     pub(super) revision: Revision,
-    /// The Raft term.
     pub(super) term: u64,
     /// The sequence number of the next record change.
     pub(super) next_sequence: u64,
@@ -140,6 +144,8 @@ impl WatchHub {
         }
     }
 
+    /// Appends the reply's changes to the backlog, trims that, and wakes the watches. Returns the position
+    /// for the next request.
     fn apply_reply(&self, reply: RecordsReply, encode: Encoder<'_>) -> ChangeCursor {
         let RecordsReply { revision, next, term, answer, .. } = reply;
         let mut backlog = self.backlog.lock();
@@ -158,7 +164,8 @@ impl WatchHub {
                 }
                 (batch_end, batch_end == next)
             }
-            // The first reply, or this port has missed changes.
+            // The first reply, or this port has missed changes. Start an empty backlog, and set the counters
+            // to the threshold so that all watches are woken below.
             _ => {
                 backlog.changes.clear();
                 (backlog.bytes, backlog.changes_since_wake_all) = (0, WAKE_ALL_THRESHOLD);
@@ -225,8 +232,8 @@ impl WatchHub {
         }
     }
 
-    /// Reports progress, unless one of these subscriptions has unread changes. The lock ensures
-    /// that later changes are sent after the report.
+    /// Calls `report` and returns its result, or `None` if one of these subscriptions has unread changes. The
+    /// lock ensures that later changes are sent after the report.
     pub(super) fn report_progress<'a>(
         &self,
         mut subscriptions: impl Iterator<Item = &'a Arc<Subscription>>,
@@ -247,6 +254,7 @@ impl WatchHub {
         records: &mut BTreeMap<Blob, Record>,
     ) -> bool {
         let backlog = self.backlog.lock();
+        // Changes that came after the read are not in `records`, and must not be undone.
         let newer_count = backlog.progress.next_sequence.saturating_sub(next_sequence);
         let count = usize::try_from(newer_count)
             .ok()

@@ -24,6 +24,7 @@ use super::{
 
 impl Port {
     pub(super) async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
+        // 0 or less asks for the latest state.
         let past_revision = request.revision;
         let query = parse_query(&request)?;
         let find =
@@ -142,6 +143,8 @@ impl Port {
         if is_stale_read(&request) {
             return self.read_ranges(request.success).await;
         }
+        // As in etcd, a read at a future revision is an error. `Leases` is requested only for the current
+        // revision, which every reply carries.
         let max_revision = max_read_revision(&request);
         if max_revision > 0
             && max_revision
@@ -222,6 +225,7 @@ fn parse_query(request: &RangeRequest) -> Result<Query, Status> {
         4 => SortBy::Value,
         _ => return Err(Status::invalid("etcdserver: invalid sort option")),
     };
+    // etcd's sort orders are 0 for none, 1 for ascending and 2 for descending.
     if !(0..=2).contains(&request.sort_order) {
         return Err(Status::invalid("etcdserver: invalid sort option"));
     }

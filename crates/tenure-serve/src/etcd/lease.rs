@@ -98,9 +98,9 @@ impl Port {
         Ok(HeaderOnlyResponse { header: Some(self.header(revision)) })
     }
 
-    /// Delays a grant while only [`TTL_MARGIN`] appears to keep the lease open. The margin lets a
-    /// holder notice its loss, and must not back a new grant. Refusing at once would be wrong,
-    /// because the lease may have been renewed through another node.
+    /// Keeps a lease from winning an election after it has expired for its client, while only [`TTL_MARGIN`]
+    /// keeps its session open. This port may have missed a renewal through another node, so it cannot refuse
+    /// at once. It waits until the session has ended, has been renewed here, or has outlasted the margin.
     pub(super) async fn wait_out_margin(&self, session: SessionId) -> Result<(), Status> {
         while self.cached_lease(session).is_some_and(is_in_margin) {
             if !self.lease_is_open(session).await? {
@@ -233,8 +233,9 @@ impl Port {
     }
 }
 
-/// Whether, by the renewals through this port, a lease has expired for its client while its session
-/// may still be open.
+/// Whether, by the renewals through this port, a lease has expired for its client while its session may still
+/// be open. A lease of 10 s has a session of 12 s, and is in the margin from 10 s to 13 s after its last
+/// renewal.
 fn is_in_margin(lease: CachedLease) -> bool {
     let margin = lease.ttl.saturating_sub(TTL_MARGIN)..lease.ttl + EXPIRY_DELAY;
     margin.contains(&clock::moment().since(lease.acked_at))

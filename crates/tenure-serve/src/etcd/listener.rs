@@ -126,6 +126,7 @@ async fn serve(
         let permit = permits.clone().try_acquire_owned().ok();
         let Some(permit) = permit.filter(|_| !descriptors::is_reserved(&socket)) else {
             refused += 1;
+            // Log ever more rarely, so that a flood of connections does not flood the log.
             if refused.is_power_of_two() {
                 tracing::warn!(refused, "the etcd port has too many connections; check ulimit -n");
             }
@@ -167,7 +168,6 @@ async fn handle_connection(
     serve_connection(socket, is_http2, port, caller).await
 }
 
-/// Serves one connection until it ends.
 pub(super) async fn serve_connection<S>(
     socket: S,
     is_http2: bool,

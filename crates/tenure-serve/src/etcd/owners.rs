@@ -109,6 +109,7 @@ impl Port {
             let then = vec![Operation::Within(transaction.clone())];
             let guarded = Transaction { conditions, then, otherwise: Vec::new() };
             let (revision, result) = self.transact(guarded).await?;
+            // Without a result, one of the keys has changed since the check. Check again.
             if let Some(OperationResult::Within(result)) = result.steps.into_iter().next() {
                 return Ok((revision, result));
             }

@@ -57,7 +57,6 @@ pub(super) struct Port {
     pub(super) restarts_node: bool,
     pub(super) metrics: EtcdMetrics,
     cluster: ClusterId,
-    /// The host's boot id.
     pub(super) boot_id: String,
     /// The highest revision that this port has reported to any client.
     latest_reported_revision: AtomicU64,
@@ -70,6 +69,7 @@ pub(super) struct Port {
 /// What this port has cached about a lease.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CachedLease {
+    /// The session's TTL, which includes the margin that `lease.rs` adds to the client's.
     pub(super) ttl: Duration,
     /// When this port sent the lease's last successful grant or renewal request.
     pub(super) renewed_at: Moment,

@@ -67,7 +67,7 @@ pub async fn read_all(source: &EtcdSource, prefix: &[u8]) -> Result<Vec<EtcdEntr
     }
     let mut entries = Vec::new();
     let mut start_key = if prefix.is_empty() { vec![0] } else { prefix.to_vec() };
-    // Request an open-ended range, and stop at the first key without the prefix.
+    // A `range_end` of one zero byte means all keys from `key` on. Stop at the first without the prefix.
     loop {
         let request = RangeRequest {
             key: start_key,

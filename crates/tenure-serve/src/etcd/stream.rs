@@ -81,7 +81,6 @@ impl RequestStream {
         }
     }
 
-    /// Refuses the call.
     pub(super) async fn refuse(mut self, status: &Status) -> Response<ResponseBody> {
         self.drain().await;
         error_response(self.encoding, status)
@@ -105,6 +104,7 @@ impl RequestStream {
         let _ = timeout(DRAIN_TIMEOUT, discard).await;
     }
 
+    /// Appends the body's next frame to the buffer. Returns false at the end of the body.
     async fn receive(&mut self) -> Result<bool, Status> {
         if self.has_ended {
             return Ok(false);
@@ -129,6 +129,8 @@ impl RequestStream {
         Ok(!self.has_ended)
     }
 
+    /// Decodes a gRPC message if the buffer has all of it. Its 5-byte prefix is a compression flag and a
+    /// length.
     fn take_framed<T: Message>(&mut self) -> Result<Option<T>, Status> {
         let Some((head, body)) = self.buffer.split_first_chunk::<5>() else { return Ok(None) };
         let [compressed, length @ ..] = *head;
@@ -193,7 +195,6 @@ fn bad_json(error: &serde_json::Error) -> Status {
     Status::invalid(error.to_string())
 }
 
-/// A response body.
 #[derive(Default)]
 pub(super) struct ResponseBody {
     ready_frames: VecDeque<Frame<Bytes>>,
@@ -236,7 +237,6 @@ impl Body for ResponseBody {
     }
 }
 
-/// Serves a unary call.
 pub(super) async fn serve_unary<Q: Message, A: Message, F: Future<Output = Result<A, Status>>>(
     mut requests: RequestStream,
     call: impl FnOnce(Q) -> F,
@@ -270,7 +270,6 @@ fn error_response(encoding: Encoding, status: &Status) -> Response<ResponseBody>
     respond(code.as_http(), JSON, ResponseBody::text(to_json(&error)))
 }
 
-/// Serves a streaming call.
 pub(super) fn serve_streaming<F: Future<Output = Result<(), Status>> + Send + 'static>(
     requests: RequestStream,
     call: impl FnOnce(RequestStream, ResponseStream) -> F,

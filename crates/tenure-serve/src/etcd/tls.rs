@@ -28,6 +28,8 @@ pub struct Certificates {
     dir: PathBuf,
     /// Client certificates are optional, because clients can use a password instead.
     is_client_cert_optional: bool,
+    /// When the files were modified as of the last attempt to load them, and the last configuration that
+    /// loaded.
     cached: Mutex<(Option<SystemTime>, Arc<ServerConfig>)>,
 }
 

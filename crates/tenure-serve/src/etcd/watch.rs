@@ -29,7 +29,6 @@ use super::{
     watch_update::WatchUpdate,
 };
 
-/// Maximum number of watches per stream.
 const MAX_WATCHES_PER_STREAM: usize = 10_000;
 /// The watch id in stream-wide progress reports, and in the response to a refused watch.
 const NO_WATCH_ID: i64 = -1;
@@ -37,7 +36,6 @@ const NO_WATCH_ID: i64 = -1;
 /// Interval of the progress reports for watches with `progress_notify`. Same as in etcd.
 const PROGRESS_NOTIFY_INTERVAL: Duration = Duration::from_secs(600);
 
-/// One watch.
 struct Watch {
     subscription: Arc<Subscription>,
     keys: KeyRange,
@@ -180,6 +178,7 @@ impl WatchStream<'_> {
         if self.watches.len() >= MAX_WATCHES_PER_STREAM {
             return self.refuse("tenure: too many watches in one call").await;
         }
+        // 0 asks the server to choose an id.
         let id = match create.watch_id {
             0 => {
                 while self.watches.contains_key(&self.next_id) {
@@ -200,6 +199,7 @@ impl WatchStream<'_> {
             Ok(revision) if revision > 0 => Revision::new(revision),
             _ => Revision::new(latest_revision.get() + 1),
         };
+        // etcd's filters leave events out: 0 is `NOPUT`, and 1 is `NODELETE`.
         let watch = Watch {
             subscription: port.hub.subscribe(&keys, &self.wakeups, id),
             keys,
@@ -231,7 +231,9 @@ impl WatchStream<'_> {
         self.responses.send(&WatchResponse { created: true, canceled: true, ..refused }).await;
     }
 
-    /// Sends the pending changes of these watches.
+    /// Sends the pending changes of these watches. Each reads the backlog until it is up to date, and is then
+    /// parked if it has no filter. One whose position has left the backlog starts a fetch from the node
+    /// instead, and continues in `fetched`.
     async fn deliver(&mut self, ids: &[i64]) {
         for &id in ids {
             // The watch may have been cancelled meanwhile.
@@ -354,8 +356,8 @@ impl Watch {
             is_wanted && change.revision >= self.start_revision
         });
         if changes.is_empty() {
-            // Report progress, or a client that reconnects after a long idle time would request a
-            // compacted revision.
+            // An idle watch reports its progress once in each wake round. Otherwise a client that reconnects
+            // after a long time would request a compacted revision.
             let is_report_due = self.progress_notify && wake_round != self.wake_round && !has_more;
             if is_report_due && matches!(next, ChangeCursor::Number(_)) {
                 self.wake_round = wake_round;

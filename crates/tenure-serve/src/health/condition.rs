@@ -63,7 +63,8 @@ impl Severity {
     }
 }
 
-/// How the work is doing. If several apply, the last one counts.
+/// How the work is doing. The variants are ordered from harmless to worst: if several apply, the later one
+/// counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Condition {
     /// It has no candidates, and no record says that it should.

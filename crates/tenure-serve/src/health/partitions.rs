@@ -69,10 +69,10 @@ pub fn group(list: impl IntoIterator<Item = Assessment>, is_complete: bool) -> V
     all.into_values().collect()
 }
 
-/// If this is the count of a service with partitions: that service, and the published count.
+/// If this election is the `NAME/count` of a service with partitions, returns `NAME` and the published count.
 fn service_of(count: &Assessment, all: &ByName) -> Option<(ElectionName, Option<u32>)> {
     let (service, _) = count.name().as_str().rsplit_once('/')?;
-    // An application's own election may end in `/count`, too.
+    // An application's own election may end in `/count` too, so also require a seat or partition 0.
     let first_seat = seat_name(service, 0).ok().and_then(|first| all.range(first..).next());
     let is_count = count_name(service).as_ref() == Ok(count.name())
         && (first_seat
@@ -85,6 +85,9 @@ fn service_of(count: &Assessment, all: &ByName) -> Option<(ElectionName, Option<
 
 /// Marks the members of the service, and returns its entry. `own` is the election of the name itself,
 /// which exists if the service ever ran without partitions.
+///
+/// `published` is the partition count, or `None` while no instance with partitions runs. `is_in_use` says
+/// that `own` is active, so that the name may be used in both ways at once.
 fn combine(own: Assessment, published: Option<u32>, all: &mut ByName) -> Assessment {
     let is_in_use = !matches!(own.condition, Condition::Idle | Condition::Stopped);
     let mut partitions = Vec::new();
@@ -96,7 +99,8 @@ fn combine(own: Assessment, published: Option<u32>, all: &mut ByName) -> Assessm
             continue;
         }
         entry.service = Some(own.name().clone());
-        // The count has shrunk, or the service now runs without partitions.
+        // A vacant partition is no problem if the count has shrunk below it, or if the service now runs
+        // without partitions.
         let is_retired = *entry.view() == View::Vacant
             && published.map_or(is_in_use, |published| number >= Some(published));
         if number.is_none() || is_retired {
@@ -110,6 +114,8 @@ fn combine(own: Assessment, published: Option<u32>, all: &mut ByName) -> Assessm
         }
         partitions.push(&*entry);
     }
+    // If no instance with partitions runs, the name's own election may have more to say than they do. It is
+    // then returned as it is.
     let worst = partitions.iter().map(|partition| partition.condition).max();
     let worst = worst.unwrap_or(Condition::Idle);
     if published.is_none()
@@ -129,7 +135,8 @@ fn combine(own: Assessment, published: Option<u32>, all: &mut ByName) -> Assessm
     let condition = match own.view() {
         View::Led(_) if coverage.led > 0 => worst.max(own.condition).max(Condition::RunsTwice),
         _ if is_in_use => worst.max(own.condition),
-        // An instance that was stopped during a backoff has left its last report behind.
+        // No instance runs, so the service is at worst stopped. A partition may still show `Restarting`, if
+        // its instance was stopped during a backoff.
         _ if published.is_none() && coverage.led == 0 => worst.min(Condition::Stopped),
         _ => worst,
     };

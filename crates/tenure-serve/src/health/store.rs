@@ -15,9 +15,12 @@ use tenure_quorum::{
 
 use super::{Assessment, lease_only_summary, vacancy, with_job};
 
-/// In a longer list, vacant elections without a record are mostly old locks, and their marks are not read.
+/// *Marks* are what PostgreSQL and Redis keep beside a lease: a pause, an operator's request and the
+/// standbys. Up to this many elections, they are read for all. A longer list skips vacant elections without a
+/// record, which are mostly old locks.
 const MAX_FULLY_READ: usize = 2000;
-/// With more names, an [`overview`] omits those elections. `/v1/conditions` never returns more.
+/// With more names than this, an [`overview`] omits vacant elections without a record. `/v1/conditions` never
+/// returns more.
 pub(crate) const MAX_LISTED: usize = 4096;
 /// What to do about a list that takes too long.
 pub const SLOW_LIST_ADVICE: &str = "if the store is running, it may have too many old lock names. On PostgreSQL and \
@@ -62,7 +65,8 @@ pub async fn list(elector: &Elector, prefix: &str) -> Result<Vec<Assessment>, Er
     add_records(elector, prefix, elector.elections(prefix).await?, true).await
 }
 
-/// The views are read first: a leader records its result before it resigns.
+/// Joins the views with the records of jobs and services, and with the marks. The caller has read the views
+/// first: a leader records its result before it resigns, so a tenure that they show as ended has its result.
 async fn add_records(
     elector: &Elector,
     prefix: &str,
@@ -145,8 +149,8 @@ fn detail(mut line: ElectionSummary, marks: &Marks) -> ElectionDetail {
     }
 }
 
-/// A standby stays listed for a minute after it has died. If nothing keeps those of a vacant
-/// election from leading, they are either dead or about to lead, and must raise no alarm.
+/// The standbys, but none for a vacant election that is not paused. A standby stays listed for a minute after
+/// it has died, so those are either dead or about to lead, and must raise no alarm.
 fn waiting(marks: &Marks, view: &View) -> Vec<WaitingCandidate> {
     let standbys = marks.standbys().filter(|_| marks.is_paused || view.leader().is_some());
     // An instance that was restarted, or lost its session, is still listed from before.

@@ -117,7 +117,6 @@ impl Default for FailoverHistogram {
     }
 }
 
-/// The counters of a port.
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
     /// Elections whose counters have their own label.

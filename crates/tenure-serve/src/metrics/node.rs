@@ -17,7 +17,7 @@ use super::{
 #[derive(Debug, Default)]
 pub(super) struct LeaderChanges {
     count: Counter,
-    /// The id of the last known quorum leader.
+    /// The id of the last known quorum leader, or 0 before the first.
     last_leader: AtomicU64,
 }
 
@@ -59,7 +59,6 @@ impl RaftGauges {
     }
 }
 
-/// Adds the metrics of the node.
 pub(super) fn add(scrape: &mut Scrape, snapshot: &ScrapeSnapshot, leader_changes: &LeaderChanges) {
     let view = snapshot.cluster.as_ref();
     let raft = RaftGauges::of(view);

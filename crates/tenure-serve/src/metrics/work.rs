@@ -17,7 +17,8 @@ use crate::{health::Kind, work::WorkView};
 pub(super) fn add_conditions(scrape: &mut Scrape, snapshot: &ScrapeSnapshot) {
     let help = "1 for the kind, condition and severity that tenure check reports";
     let conditions: Gauges = scrape.family("tenure_election_condition", help);
-    // Of a job that is in both lists, the second has the candidates.
+    // A job can be in both lists. Its entry in `elections` also knows the candidates, so it comes second and
+    // replaces the other in the map.
     let all = snapshot.jobs.iter().chain(&snapshot.elections).map(|entry| (entry.name(), entry));
     for (name, entry) in all.collect::<BTreeMap<_, _>>() {
         let (kind, condition) = (entry.kind.as_str(), entry.condition_names(snapshot.now).0);

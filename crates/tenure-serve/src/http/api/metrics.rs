@@ -78,7 +78,8 @@ pub(super) async fn handle(
         (snapshot.omits_elections, snapshot.omits_jobs) = (true, true);
     }
 
-    // The hub's counts may lack the elections of an external store that this scrape has just read.
+    // The counts are those of led, vacant and unknown elections. They come from the event hub, which may not
+    // know the leaders that this scrape has just read from an external store.
     let [led, _, _] = elections::count_views(&snapshot.elections);
     snapshot.view_counts[0] = snapshot.view_counts[0].max(led);
     snapshot.own_service = own_service(state, &snapshot);

@@ -100,6 +100,7 @@ async fn wait_for_time_to_start(
 ) -> Result<(), CandidateError> {
     let (deadline, mut previous) = (Instant::now() + RENEWAL_TIMEOUT, Duration::MAX);
     while let Some(current) = remaining().filter(|_| Instant::now() < deadline) {
+        // The remaining time grows only with a renewal.
         if current >= ttl / 2 || current > previous {
             return Ok(());
         }

@@ -72,10 +72,12 @@ pub(super) async fn run(
     let _ = timeout(FLUSH_TIMEOUT, lines.finish()).await;
 }
 
-/// Like [`run`], for a lock that still waits for its id. Until it has that, its client hears only that it waits.
+/// Like [`run`], for a lock that still waits for its id. Until it has that, its client hears only that it
+/// waits.
 ///
-/// Such a client gives up by closing its connection. A promise that crossed with that would keep the lock unused
-/// for a lease, so it gets none before its first check.
+/// Such a client gives up by closing its connection, and may do so just as it is elected. If the first line
+/// promised it time, the lock would then stay unused for a lease. So it is promised none before its first
+/// check.
 pub(super) async fn run_when_started(
     mut start: impl Future<Output = Result<Started, CandidateError>> + Unpin,
     mut lines: JsonLinesWriter,

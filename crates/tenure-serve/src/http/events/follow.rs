@@ -100,7 +100,8 @@ impl EventHub {
     }
 }
 
-/// This needs no retry, because an observer outlasts an outage.
+/// Passes the election's changes to the subscription until that is dropped. This needs no retry, because an
+/// observer outlasts an outage.
 async fn feed_subscription(
     hub: &EventHub,
     elector: &Elector,

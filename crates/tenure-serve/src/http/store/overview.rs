@@ -58,7 +58,8 @@ struct Latest {
 }
 
 impl OverviewReader {
-    /// Goes by the latest read. The first call makes one, only to learn the number of idle names.
+    /// Whether the latest read omitted more than `MAX_STREAMED` idle names. If there was none yet, this makes
+    /// one.
     pub(super) async fn has_too_many_to_stream(&self, elector: &Elector) -> bool {
         if self.latest.lock().omitted.is_none() {
             let _ = self.read(elector, "").await;
