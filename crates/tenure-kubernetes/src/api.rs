@@ -117,6 +117,9 @@ impl Api {
 
     /// Sends a request. Transient failures, such as timeouts and 5xx, are errors; other responses
     /// are returned.
+    ///
+    /// It retries within the timeout: once with fresh credentials after a 401, and after each 429 when
+    /// `Retry-After` has passed.
     pub(crate) async fn call(
         &self,
         method: Method,
@@ -143,6 +146,7 @@ impl Api {
                 |_| Err(unavailable(&format!("no response within {}", Span(request_timeout))));
             let response =
                 response.unwrap_or_else(timed_out).inspect_err(|_| self.record_failure())?;
+            // A server that was unreachable a moment ago may have restarted: see `STARTUP_GRACE`.
             let is_starting =
                 self.last_failure_at.lock().is_some_and(|at| at.elapsed() < STARTUP_GRACE * 2);
             match response.status {
@@ -184,6 +188,9 @@ impl Api {
         self.idle_connections.lock().clear();
     }
 
+    /// Sends the request on an idle connection, and on a new one if there is none or that fails. If the
+    /// response is slow, this keeps waiting for it, but drops the other idle connections so that the next
+    /// request dials.
     async fn exchange(
         &self,
         method: &Method,

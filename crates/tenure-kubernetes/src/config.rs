@@ -53,6 +53,7 @@ pub(crate) fn pod_variable(name: &str) -> Option<String> {
 /// A certificate, a key or a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Source {
+    /// A file that the kubeconfig names, or one of the pod's service account.
     Kubeconfig(PathBuf),
     /// A value in the kubeconfig itself, and the key that holds it.
     Inline(&'static str, Secret),
@@ -92,7 +93,7 @@ pub(crate) struct Plugin {
 pub(crate) struct ClusterConfig {
     /// Where this was found, for messages.
     pub(crate) origin: String,
-    /// None in a pod.
+    /// The name of the kubeconfig's context. `None` with a pod's service account.
     pub(crate) context: Option<String>,
     pub(crate) server: Uri,
     pub(crate) namespace: String,
@@ -119,7 +120,8 @@ impl ClusterConfig {
     }
 }
 
-/// The present credentials for the context, server and namespace that this process found first.
+/// Reads the current credentials. The context, server and namespace stay those that this process found first
+/// (they are *pinned*), so that an edited kubeconfig cannot move a running process to other Leases.
 pub(crate) fn find_pinned(
     target: &KubernetesUrl,
     environment: &Environment,

@@ -1,9 +1,16 @@
 //! A label on the leader's pod.
 //!
-//! A leader first marks its pod with a claim, then lists all claims, and then confirms that it still
-//! holds the Lease. Only after that does it remove the other claims with their labels and set its
-//! own label, each on the condition that the pod is unchanged since the list. So a successor sees
-//! the claim of every predecessor that may still write, and removing it makes that write fail.
+//! A former leader may have been paused just before it labels its pod, and must not do so after its successor
+//! has. So a leader takes these steps:
+//!
+//! 1. It marks its pod with a *claim*: a second label, whose value is its token.
+//! 2. It lists all pods that have a claim.
+//! 3. It confirms that it still holds the Lease.
+//! 4. It removes the other pods' claims and labels, and sets its own label. Each write is conditional on the
+//!    pod being unchanged since the list.
+//!
+//! So a successor sees the claim of every predecessor that may still write, and removing it makes that write
+//! fail.
 
 use std::sync::Arc;
 
@@ -63,6 +70,7 @@ impl PodLabel {
     ) -> Result<(), StoreError> {
         let claim = self.claim_key(election);
         let is_own = |pod: &&Json| pod["metadata"]["name"] == self.pod_name;
+        // One more round than `MAX_ATTEMPTS`, because the first normally only makes the claim.
         'retry: for _ in 0..=MAX_ATTEMPTS {
             let list = self.get(&format!("{}?labelSelector={claim}", self.pods_path)).await?;
             let claimants = list["items"].as_array().map_or(&[][..], Vec::as_slice);

@@ -61,8 +61,10 @@ pub(crate) struct Leases {
     pub(crate) ttl: Ttl,
     /// The elections that this process watches, by their names with the prefix.
     followed: Mutex<BTreeMap<String, Arc<LeaseEntry>>>,
+    /// The elections that may have changed, for `Backend::changed`.
     pub(crate) hints: Mutex<Hints>,
-    /// Each acquiring write holds a receiver while it is in flight.
+    /// Counts the writes in flight that acquire a Lease. Each holds a receiver, so `closed` waits for all of
+    /// them.
     pub(crate) acquisitions: watch::Sender<()>,
 }
 
@@ -123,6 +125,11 @@ impl Leases {
         self.ttl.get() / 4
     }
 
+    /// Executes one request: `CasOperation` (compare-and-swap) chooses each read or write, until it has an
+    /// outcome.
+    ///
+    /// Two renewals can be in flight with the same version of the Lease. Once one has succeeded, the other is
+    /// *superseded*: its write can only conflict, so it stops waiting for that and sends nothing more.
     pub(crate) async fn run(
         &self,
         entry: &LeaseEntry,
@@ -283,7 +290,6 @@ impl Leases {
         self.api.to_store_error(response, &permissions)
     }
 
-    /// Handles a watch event.
     pub(crate) fn on_watch_event(&self, object: Json, is_deleted: bool, date: Option<Timestamp>) {
         let Some(entry) = self.followed.lock().get(object::full_name(&object)).cloned() else {
             return;

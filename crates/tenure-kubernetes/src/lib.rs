@@ -127,6 +127,8 @@ async fn probe(api: &Api, timeout: Duration) -> Result<(), ConnectError> {
             Err(StoreError::Unavailable { why: reason }) => (reason, false),
             Err(other) => (other.to_string(), false),
         };
+        // Retry for half of the timeout. Rejected credentials are retried too, but only for as long as the
+        // server may be starting.
         let elapsed_at_retry = started_at.elapsed() + RETRY_DELAY;
         if is_refusal && elapsed_at_retry >= STARTUP_GRACE.min(timeout / 2) {
             return Err(ConnectError::Unusable { store, why: reason });

@@ -30,7 +30,6 @@ const FILE_RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum time between refreshes, however many requests are rejected.
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The credentials for a request.
 #[derive(Debug, Clone)]
 pub(crate) struct Credentials {
     pub(crate) bearer: Option<HeaderValue>,
@@ -67,6 +66,7 @@ impl Login {
         let mut refresher = JoinSet::new();
         let trigger = Arc::clone(&refresh_trigger);
         let shared_credentials = Arc::clone(&credentials);
+        // Refreshes when the credentials are due, or earlier if the server has rejected them.
         refresher.spawn(async move {
             loop {
                 let _ = timeout(refresh_after, trigger.notified()).await;
@@ -166,8 +166,8 @@ fn bearer_header(bytes: &[u8]) -> Result<HeaderValue, String> {
     Ok(header)
 }
 
-/// Three quarters of the remaining lifetime. Credentials without an expiry are used until they are
-/// rejected.
+/// Credentials are refreshed after three quarters of their remaining lifetime. Those without an expiry are
+/// used until they are rejected.
 fn refresh_delay(status: &Json) -> Duration {
     let Some(expires_at) = plugin::expires_at(status) else { return Duration::MAX };
     Duration::try_from(expires_at.duration_since(Timestamp::now()))

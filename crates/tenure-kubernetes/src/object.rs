@@ -34,7 +34,8 @@ pub(crate) const RESIGN: &str = "tenure/resign";
 
 /// The holder of a Lease that was deleted or overwritten. Other electors wait only for a named holder.
 const PLACEHOLDER_HOLDER: &str = "tenure-waits-out-a-deleted-lease";
-/// The clock skew tolerated before a live holder is shown as gone, until its next renewal.
+/// A Lease looks abandoned once its last write is older than its duration plus this margin. With more clock
+/// skew, a live holder is shown as gone until its next renewal.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5);
 
 pub(crate) fn annotation<'a>(object: &'a Json, name: &str) -> Option<&'a str> {
@@ -69,6 +70,9 @@ pub(crate) fn parse_lease(
         return Err(String::from("the Lease's spec or annotations are not a JSON object"));
     }
     let number = |name| annotation(&object, name).and_then(|text| text.parse::<i64>().ok());
+    // Other libraries write no token, but count each of their grants in `leaseTransitions`. Add those, so
+    // that their leaders get higher tokens too. The first grant has the count 0, so a Lease that Tenure has
+    // never held starts from -1.
     let granted_token = number(TOKEN).and_then(|token| u64::try_from(token).ok()).unwrap_or(0);
     let foreign_grants = transitions(&object).saturating_sub(number(TRANSITIONS).unwrap_or(-1));
     let token =
@@ -141,7 +145,8 @@ fn parse_holder(object: &Json, token: Token, is_ours: bool) -> Holder {
     }
 }
 
-/// Unique per process start: client-go resumes at once if it finds its own identity.
+/// The `holderIdentity`. It differs for each start of a process, because client-go takes a Lease at once if
+/// it finds its own identity there.
 fn identity_of(id: &str, session: SessionId) -> String {
     format!("{id}_{:016x}.{}", session.process.get(), session.number)
 }
@@ -171,7 +176,6 @@ pub(crate) fn format_time(time: WallTime) -> String {
     format!("{:.6}", time.unwrap_or_default())
 }
 
-/// Builds a new Lease.
 pub(crate) fn new(prefixed_name: &str, carried_over: &CarriedOver, now: WallTime) -> Json {
     let mut object = json!({
         "apiVersion": "coordination.k8s.io/v1",

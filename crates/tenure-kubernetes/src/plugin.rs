@@ -92,8 +92,8 @@ impl PluginCache {
         self.state.lock().status = None;
     }
 
-    /// A caller that times out takes its runtime with it, so a plugin that is slower than its
-    /// callers would never finish there. Each run has a thread of its own.
+    /// Runs the plugin on a thread of its own. A caller that times out drops its runtime, so a plugin that is
+    /// slower than its callers would never finish there.
     fn start_run(
         self: &Arc<Self>,
         cluster: Arc<ClusterConfig>,
@@ -110,7 +110,8 @@ impl PluginCache {
                 Err(error) => Err(unavailable(&format!("cannot run the exec plugin: {error}"))),
             };
             let mut state = cache.state.lock();
-            // Nobody waits for a refresh, or only a request that reports its own timeout.
+            // Log the first of a series of failed refreshes here, because no caller may report it: a refresh
+            // runs in the background, and a request that waits for it may time out first.
             if let Err(StoreError::Unavailable { why }) = &result
                 && state.status.is_some()
                 && !state.has_last_run_failed

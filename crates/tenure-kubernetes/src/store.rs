@@ -70,6 +70,7 @@ impl Kubernetes {
         request: LeaseRequest,
     ) -> Result<CasOutcome, StoreError> {
         let mut outcome = self.leases.run(&self.leases.entry(election), request).await?;
+        // No watch will report changes of this Lease, so ask the caller to poll.
         if !self.watches.lock().covers(election) {
             let poll_interval = self.leases.poll_interval();
             let poll_after = &mut outcome.holding.again;
@@ -178,7 +179,8 @@ impl Backend for Kubernetes {
         &self.capabilities
     }
 
-    /// A hanging admission webhook delays every write by its timeout, and no read.
+    /// Writes get a whole TTL. An admission webhook that hangs delays every write by its own timeout, while
+    /// reads stay fast.
     fn write_timeout(&self) -> Option<Duration> {
         Some(self.leases.ttl.get())
     }

@@ -83,7 +83,8 @@ impl Watch {
                 let ended = run_watch(&leases, &path, &open_flag).await;
                 tracing::debug!(?ended, "a watch of Leases has ended");
                 open_flag.store(false, Relaxed);
-                // Roles written for client-go often do not allow `watch`.
+                // Roles written for client-go often do not allow `watch`, so back off after a refusal. Reopen
+                // a watch quickly if it has ended for any other reason.
                 backoff = match ended {
                     Err(StoreError::Refused { .. }) => (backoff * 2).min(MAX_BACKOFF),
                     _ => leases.poll_interval().min(Duration::from_millis(500)),
