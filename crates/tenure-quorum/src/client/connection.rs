@@ -116,7 +116,7 @@ impl SocketConnection {
 pub(super) struct NodeConnection {
     incoming: FrameSource,
     pub(super) sender: RequestSender,
-    /// `None` in process, where there is no handshake.
+    /// `None` for the first connection to the in-process node, which has no handshake.
     pub(super) node: Option<Connected>,
     /// The random id that the node's cluster got when it was founded, if the node knew the id when
     /// the connection was made.
@@ -125,7 +125,6 @@ pub(super) struct NodeConnection {
     pub(super) supports_unsubscribe: bool,
     /// The node's client count at connection time.
     pub(super) client_count: u32,
-    /// How far away the node is.
     pub(super) distance: Distance,
     /// When to reconnect because a certificate is about to expire.
     pub(super) cert_refresh_at: Option<RefreshDeadline>,

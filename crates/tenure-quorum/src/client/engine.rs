@@ -1,4 +1,8 @@
 //! The client's background task. It maintains one connection across node failures.
+//!
+//! One loop waits for commands from the `Client` handles, frames from the node, results of the finder, and
+//! a timer. The finder decides when to dial another node, even while one is connected. On each new
+//! connection, the engine subscribes the watches again and resends the pending calls.
 
 use std::{sync::Arc, time::Duration};
 
@@ -39,7 +43,8 @@ pub(super) struct Engine {
     /// `None` if only the in-process node may be used.
     finder: Option<Finder>,
     embedded_node: Option<EmbeddedNode>,
-    /// The finder exists only while the embedded node lags.
+    /// The finder was created only to leave the lagging in-process node, and is dropped when the client
+    /// returns to it.
     is_finder_temporary: bool,
     pending: PendingCalls,
     watches: Watches,
@@ -244,7 +249,8 @@ impl Engine {
         }
     }
 
-    /// A node's view of any election shows whether it has a quorum.
+    /// Asks whether the node has a quorum. The election's name does not matter: a node without a quorum
+    /// reports every election as `Unknown`.
     fn probe_quorum(&self) {
         if let Ok(election) = ElectionName::new("any") {
             self.send(PING_NUMBER, ClientRequest::View { election });
@@ -303,10 +309,11 @@ impl Engine {
 
     /// Handles a refusal by every node. The finder keeps retrying while a handle exists.
     fn on_fatal_error(&mut self, error: ClientError) {
-        // Not final: certificates can be replaced at run time.
+        // A TLS failure is not final, because certificates can be replaced at run time.
         let is_final = !matches!(error, ClientError::Untrusted { .. });
         let reason = error.to_string();
-        // Only a mismatch of protocol versions leaves open whether the cluster admits this client.
+        // Every refusal means that the cluster excludes this client, except a protocol version mismatch,
+        // which says nothing about that.
         let is_excluded =
             !matches!(error, ClientError::Rejected { why: Rejected::Protocol { .. }, .. });
         if let Some(first_connect) = self.first_connect.take() {
@@ -317,7 +324,6 @@ impl Engine {
         }
     }
 
-    /// Ends the connection, if there is one.
     fn disconnect(&mut self, reason: &str) {
         if self.connection.take().is_some() {
             tracing::debug!("disconnected: {reason}");

@@ -25,7 +25,6 @@ use attempt::{Attempt, AttemptResult};
 use failures::DialFailures;
 use probe::{ClusterIds, ClusterMatch, ProbeResult};
 
-/// Where a connection is made.
 pub(super) type Target = policy::Target<Endpoint>;
 
 type Policy = policy::Finder<Endpoint>;
@@ -37,13 +36,11 @@ impl policy::Address for Endpoint {
     }
 }
 
-/// The result of an attempt.
 #[derive(Debug)]
 pub(super) enum FindResult {
     /// A connection that serves the attempt's purpose. [`Finder::connected`] makes it the current
     /// connection.
     Node(Box<NodeConnection>, Target),
-    /// Nothing was found.
     NotFound,
     /// The configured addresses belong to two clusters: the client must disconnect from its node.
     TwoClusters,
@@ -246,6 +243,7 @@ impl Finder {
                 self.failures.remove(&endpoint);
                 self.policy.set_distance(endpoint, distance);
             }
+            // Not a failure of the endpoint: one of its addresses has responded, now or earlier.
             (Err(_), _) if self.cluster_ids.has_responded(&endpoint) => {}
             (Err(error), _) => _ = self.failures.add(endpoint, error),
         }

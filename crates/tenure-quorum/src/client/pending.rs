@@ -86,7 +86,7 @@ impl PendingCalls {
     /// Whether a call should fail over to another node if the current node does not respond.
     fn may_fail_over(&self, request: &ClientRequest) -> bool {
         match request {
-            // A long poll, and a request that is never sent twice.
+            // A long poll is slow by design, and a transfer must never be sent twice.
             ClientRequest::Records(RecordsRequest::Follow { .. })
             | ClientRequest::TransferQuorum { .. } => false,
             ClientRequest::Confirm => self.can_read_from_any_node,
@@ -94,6 +94,8 @@ impl PendingCalls {
         }
     }
 
+    /// When the oldest call that may fail over becomes overdue. A response from a quorum restarts the wait,
+    /// because it shows that the node works.
     fn overdue_at(&self) -> Option<Moment> {
         let (_, oldest) = self.calls.iter().find(|(_, call)| self.may_fail_over(&call.question))?;
         Some(oldest.first_sent()?.max(self.overdue_timer_started_at) + RETRANSMIT_TIMEOUT)

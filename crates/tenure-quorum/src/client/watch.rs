@@ -100,10 +100,12 @@ impl Mailbox {
 }
 
 impl WatchState {
-    /// Stores a push, unless it adds nothing. A node that lags behind the previous one may report
-    /// `Unknown`, but not an older state. If its older push still matches the last known state,
-    /// that state is restored: no newer push may follow, since observers are not notified when
-    /// candidates come and go.
+    /// Stores a push, unless it adds nothing.
+    ///
+    /// After a failover, the new node may lag behind the previous one. Revisions must not decrease, so an
+    /// older push is dropped, with one exception: the election is shown as `Unknown`, and the push has the
+    /// same token as the last known state. That state is then restored. Waiting for a newer push could take
+    /// forever, since observers are not notified when candidates come and go.
     fn put(&mut self, mut push: Arc<Push>) {
         let received_at = clock::moment();
         let Some(last_push) = self.last_pushes.get_mut(&push.election) else {
@@ -153,9 +155,10 @@ impl WatchState {
             LastPush { push, before_unknown: previous, received_at, is_unread: true, ..*last_push };
     }
 
-    /// A prefix can match an unbounded number of elections over time. Well above the cluster's
-    /// limit, this evicts vacant elections, unless they are in `named_elections` or the reader has
-    /// only seen an outdated state of them.
+    /// Bounds the memory of a prefix watch, which can match any number of elections over time. Once it
+    /// knows twice as many as a cluster can hold, this evicts the vacant ones. It keeps those in
+    /// `named_elections`, and those of which the reader has only seen an outdated state. The scan runs only
+    /// at multiples of `MAX_ELECTIONS`, not for every push.
     fn evict_vacant(&mut self, named_elections: &[ElectionName]) {
         if self.last_pushes.len() >= 2 * MAX_ELECTIONS
             && self.last_pushes.len().is_multiple_of(MAX_ELECTIONS)
@@ -264,7 +267,6 @@ impl Subscription {
         (Self { scope, shared }, watch)
     }
 
-    /// Delivers a push to this watch.
     pub(super) fn on_push(&self, push: &Arc<Push>) {
         self.shared.update(|state| {
             state.put(push.clone());
@@ -337,9 +339,10 @@ fn is_same_state(first: &Push, other: &Push) -> bool {
         && flags(first) == flags(other)
 }
 
-/// An `Unknown` push confirms no revision, so it keeps the last one seen. Otherwise a node with a
-/// quorum that has applied less would count as lagging. A push with new events keeps its revision,
-/// so that event watchers see each revision exactly once.
+/// Gives an `Unknown` push the last revision seen, because no quorum has confirmed its own. If a cut-off
+/// node reported `Unknown` at revision 12, a healthy node's push at revision 11 would otherwise be dropped
+/// as outdated. A push with new events keeps its revision, so that event watchers see each revision exactly
+/// once.
 fn clamp_unknown_revision(push: &mut Arc<Push>, last_revision: Revision) {
     let Observation { view, revision, .. } = &push.sighting;
     let has_new_events = !push.events.is_empty() && *revision > last_revision;

@@ -34,7 +34,6 @@ pub(super) struct Watches {
     by_name: ByName<Vec<u64>>,
     /// The watches on each prefix.
     by_prefix: BTreeMap<String, Vec<u64>>,
-    /// The number of watches ever created.
     created_count: u64,
     /// Subscriptions not yet sent to the current node.
     unsent: BTreeSet<u64>,

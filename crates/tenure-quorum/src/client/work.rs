@@ -82,8 +82,9 @@ impl Client {
         }
     }
 
-    /// The cluster's state, if its version is below `required`. An older node closes the connection
-    /// when it cannot decode a request, and the leases of this process depend on that connection.
+    /// Returns the cluster's state if its version is below `required`, and `None` if the version is high
+    /// enough. Check this before sending a newer kind of request: an older node closes the connection when
+    /// it cannot decode one, and the leases of this process depend on that connection.
     async fn cluster_below(&self, required: u16) -> Result<Option<ClusterView>, ClientError> {
         let deadline = Instant::now() + VERSION_UPGRADE_TIMEOUT;
         while self.shared.cluster_version.load(Ordering::Relaxed) < required {
@@ -93,6 +94,7 @@ impl Client {
             if version >= required {
                 break;
             }
+            // Wait only for a cluster at the first version, which may be new and about to raise it.
             if version > Versions::FIRST.most || Instant::now() >= deadline {
                 return Ok(Some(cluster));
             }

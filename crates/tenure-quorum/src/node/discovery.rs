@@ -89,8 +89,9 @@ pub(super) async fn discover(
     }
 }
 
-/// Queries each contact separately, since one may be this node itself or have no log either. An
-/// error means that there is no result yet.
+/// Queries each contact separately, since one may be this node itself or have no log either. The outer
+/// `Err` means that there is no result yet, so the caller retries. `Ok(Err(_))` means that this node must
+/// stop.
 async fn query_all(
     identity: &Identity,
     contacts: &[String],

@@ -93,7 +93,7 @@ impl DiskThreads {
         Ok(Self { received_snapshots, writes: Some(writes), jobs_tx, writer_exit, probe })
     }
 
-    /// At first, the value that the previous run has saved.
+    /// When the quorum last worked. Until the first update, this is the time that the previous run saved.
     pub(super) fn last_available(&self) -> WallTime {
         WallTime::from_micros(self.probe.last_available.load(Ordering::Relaxed))
     }
@@ -174,7 +174,8 @@ impl Probe {
         Self { file, last_available: u64::from_le_bytes(saved).into() }
     }
 
-    /// Measures only the time. Errors are left to the log, whose writes matter.
+    /// Makes one test write. Only its duration matters, so errors are ignored: a broken disk also fails the
+    /// log's writes, which stops the node.
     fn run(&self, events: &UnboundedSender<DiskEvent>) {
         let bytes = self.last_available.load(Ordering::Relaxed).to_le_bytes();
         let write = |file: &File| file.write_all_at(&bytes, 0).and_then(|()| file.sync_data());
@@ -184,7 +185,8 @@ impl Probe {
     }
 }
 
-/// Also probes the disk, here so that no log write waits for a probe.
+/// The snapshot thread's loop. While idle, it also makes the test writes, so that no log write waits behind
+/// one.
 fn run_snapshot_jobs(
     jobs: &Receiver<SnapshotJob>,
     snapshots: &SnapshotWriter,

@@ -67,7 +67,6 @@ enum DriverEvent {
     Timer,
 }
 
-/// The state of the event loop.
 pub(super) struct Driver {
     identity: Identity,
     replica: Replica,
@@ -300,6 +299,7 @@ impl Driver {
                     self.transport.set_peers(addresses);
                 }
             }
+            // Dropped, so that this node cannot bootstrap a second cluster: see `waiting_founder`.
             TransportEvent::PeerFrame { .. } if self.is_bootstrap_suspended() => {}
             TransportEvent::PeerFrame { link, frame, hold: _permit } => {
                 self.replica.handle(Input::Peer { link, frame }, now);
@@ -464,7 +464,6 @@ impl Driver {
         self.flush_log_events();
     }
 
-    /// Sends the queued frames to these nodes.
     fn flush_links(&self, unflushed: impl IntoIterator<Item = NodeId>) {
         let links = unflushed.into_iter().filter_map(|id| self.transport.link(id));
         links.for_each(PeerLink::flush);

@@ -54,8 +54,9 @@ pub(super) fn founding_ledger(directory: &DataDir) -> Option<Ledger> {
     let FoundingPeers { peers, cluster } = FoundingPeers::load(directory.path())?;
     let peers: Vec<_> = peers.into_iter().collect();
     let members = founding_members(&peers);
-    // The list may predate the identity, if a start was interrupted and the node joined later. A
-    // joined node never has the first id.
+    // The stored list may be left over from an interrupted start, after which the node joined a cluster
+    // instead. So check that the list matches the identity. A lone founder's cluster id is random and
+    // cannot be compared, but its node id is enough: a node that joins never gets the first id.
     let is_founder = members.find(&identity.name).is_some_and(|(id, _)| id == identity.node)
         && (peers.len() == 1 || cluster_id(&peers, cluster.as_deref()) == identity.cluster);
     is_founder.then(|| Ledger::new(members))

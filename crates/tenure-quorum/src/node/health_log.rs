@@ -6,7 +6,8 @@ use tenure_core::{Incarnation, Moment, NodeId};
 
 /// A shorter time without a quorum is an ordinary election.
 const MIN_OUTAGE: Duration = Duration::from_secs(2);
-/// A long round trip that passes sooner was a stall.
+/// A round trip must stay too long for this time before it is logged. A shorter episode is a stall, not a
+/// distant voter.
 const MIN_DISTANCE_TIME: Duration = Duration::from_secs(5);
 /// A quorum leader contacts a new node within a heartbeat, or after an election.
 const MAX_FIRST_CONTACT_DELAY: Duration = Duration::from_secs(10);
@@ -17,13 +18,16 @@ pub(super) struct HealthLog {
     last_contact_at: Option<Moment>,
     is_quorum_lost: bool,
     is_disk_slow: bool,
+    /// Since when the round trip has been too long for the election timeout.
     far_since: Option<Moment>,
     has_logged_distance: bool,
     uncontacted_since: Option<Moment>,
     has_logged_no_contact: bool,
     down_peers: BTreeSet<NodeId>,
-    /// Set while this node has other voters, whose heartbeats wake it.
+    /// When `on_voters` last ran. Heartbeats wake this node regularly, so a long gap means that it was
+    /// paused. `None` if there were no other voters, and so no heartbeats.
     checked_at: Option<Moment>,
+    /// When the last such pause ended.
     resumed_at: Moment,
 }
 
@@ -33,7 +37,8 @@ impl HealthLog {
         tracing::warn!(peer, %process, "peer is down: its process exited");
     }
 
-    /// `voters` has the time of each peer's last frame. A node that was stalled itself blames no peer.
+    /// Logs peers that have become unreachable or reachable. `voters` has the time of each peer's last
+    /// frame. If this process was paused, a peer's silence counts only from the end of the pause.
     pub(super) fn on_voters(
         &mut self,
         voters: impl Iterator<Item = (NodeId, Moment)>,

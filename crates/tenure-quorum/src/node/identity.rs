@@ -78,6 +78,13 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Name of the socket file in the data directory.
 const SOCKET_FILE: &str = "node.sock";
 
+/// Does everything that must happen before the node serves:
+///
+/// 1. Locks the data directory, and checks `--peers` against it.
+/// 2. For a founder without data, asks the peers whether the cluster already exists.
+/// 3. Binds the listeners.
+/// 4. Gives a new directory its identity, by founding a cluster or joining one.
+/// 5. Opens the log, unless the node is a relay.
 pub(super) async fn prepare(mut config: NodeConfig) -> Result<StartupState, NodeError> {
     validate(&config)?;
     let credentials = credentials(&config)?;
@@ -143,13 +150,14 @@ pub(super) async fn prepare(mut config: NodeConfig) -> Result<StartupState, Node
         if uses_ephemeral_port { listener.address().to_string() } else { config.listen.clone() };
     directory.save_addresses(&Addresses { listen, address: address.clone() })?;
     let Some(identity) = directory.identity().cloned() else { return Err(NodeError::Died) };
+    // Only a relay stores a list of voters.
     let voters = directory.voters()?;
     let state = match voters {
         Some(_) => None,
         None => {
             let (storage, restored) = Storage::open(&directory)?;
-            // Check this even with contacts: the node may have founded a cluster by mistake
-            // earlier.
+            // A node that is started with `--join` still counts as a founder if it founded a cluster
+            // earlier, perhaps by mistake.
             let is_founder = founding_ledger(&directory).is_some();
             let initial_ledger = initial_ledger.filter(|_| restored == Restored::default());
             Some(ReplicaState { storage, restored, initial_ledger, is_founder, known_peers })

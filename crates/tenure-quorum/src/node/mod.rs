@@ -316,7 +316,6 @@ impl Drop for NodeThread {
     }
 }
 
-/// The main function of the node's thread.
 async fn run_node(
     config: NodeConfig,
     notifier: Notifier,

@@ -55,7 +55,6 @@ enum RelayEvent {
     Timer,
 }
 
-/// The state of the event loop.
 pub(super) struct RelayDriver {
     context: NodeContext,
     connections: Connections,
@@ -72,7 +71,6 @@ pub(super) struct RelayDriver {
     exit: Option<ExitReason>,
 }
 
-/// Why the loop exits.
 enum ExitReason {
     Stopped(Option<String>),
     Promoted,
@@ -92,7 +90,8 @@ impl RelayDriver {
         let identity = &context.identity;
         let options = ClientOptions {
             cluster: Some(identity.cluster),
-            // The idle timeout expires once a keepalive has been late twice.
+            // A relay checks for idleness only when a keepalive is reported late, every half interval. With
+            // a timeout just below one interval, the first report sends a ping, and the second disconnects.
             silence: timeouts.every.max(Duration::from_millis(500)) * 7 / 8,
             local_proof: config.local_proof,
             process: Some(connections.transport.identity().incarnation),
@@ -187,8 +186,10 @@ impl RelayDriver {
 
     fn handle_event(&mut self, input: RelayEvent) {
         match input {
+            // The loop calls `flush` after every event, which does whatever is due.
             RelayEvent::Timer => {}
             RelayEvent::Upstream(Some(event)) => self.on_upstream(event),
+            // The client drops a subscriber that reads too slowly, so subscribe again.
             RelayEvent::Upstream(None) => self.upstream_events = self.upstream.subscribe_raw(),
             RelayEvent::Control(NodeCommand::Attach(node_end)) => {
                 self.connections.transport.attach(node_end);
@@ -334,6 +335,8 @@ impl RelayDriver {
         self.relay.on_frame(response, clock::moment());
     }
 
+    /// Tells the client whether to look for another voter. If no local process leads or is about to, no
+    /// lease is at risk, so the search is staggered (`set_late_in_calm`).
     fn on_late(&mut self, is_late: bool) {
         if is_late && !self.relay.may_lead() {
             self.upstream.set_late_in_calm();

@@ -26,7 +26,6 @@ pub(super) trait Disk: Send + Sync {
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;
     /// Renames a file, atomically replacing the target.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
-    /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Fsyncs the directory entries. File contents need [`DiskFile::sync`].
     fn sync(&self) -> io::Result<()>;
@@ -56,7 +55,6 @@ impl BackgroundJob {
         Self(Some(JobState::Done(result)))
     }
 
-    /// Waits for the job to finish.
     pub(super) fn join(mut self) -> io::Result<()> {
         self.wait()
     }

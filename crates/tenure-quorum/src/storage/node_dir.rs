@@ -15,9 +15,7 @@ use super::{
 pub(super) const IDENTITY_FILE: &str = "identity.json";
 /// Exists only on a relay. Holds the addresses of the nodes that keep the log.
 pub(super) const VOTERS_FILE: &str = "voters.json";
-/// Prefix of log segment names.
 pub(super) const LOG_PREFIX: &str = "log-";
-/// Prefix of snapshot names.
 pub(super) const SNAPSHOT_PREFIX: &str = "snapshot-";
 
 /// The node that owns a data directory.
@@ -34,7 +32,6 @@ pub struct Identity {
     pub directory: u64,
 }
 
-/// The directory of one node.
 #[derive(Clone)]
 pub(super) struct NodeDir {
     pub(super) disk: Arc<dyn Disk>,

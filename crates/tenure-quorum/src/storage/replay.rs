@@ -14,7 +14,7 @@ use super::{
     wal::{ActiveSegment, NextSegment, SealedSegment, Wal, max_entry_index},
 };
 
-/// The result of reading all segments.
+/// The result of reading all segments. `sequence` is the number of the last batch, or 0 if none was read.
 #[derive(Default)]
 pub(super) struct Replay {
     pub(super) log_state: LogState,

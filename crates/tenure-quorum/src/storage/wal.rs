@@ -79,7 +79,6 @@ impl Wal {
         Self { dir, segment_bytes, active, next, sequence, sealed, frame: Vec::new() }
     }
 
-    /// Number of the segment after the active one.
     pub(super) fn next_segment(&self) -> u64 {
         self.active.number + 1
     }
@@ -181,8 +180,8 @@ fn preallocate(disk: &dyn Disk, number: u64, bytes: u64) -> io::Result<()> {
     })
 }
 
-/// Whether a preallocation error from half a segment ago may have cleared since. A failed fsync is
-/// never retried.
+/// Whether a failed preallocation is worth retrying. It ran in the background when the active segment was
+/// half full, so space or memory may have been freed since. A failed fsync is never retried.
 fn is_transient(error: &io::Error) -> bool {
     use io::ErrorKind::{OutOfMemory, QuotaExceeded, StorageFull, WouldBlock};
     matches!(error.kind(), StorageFull | QuotaExceeded | WouldBlock | OutOfMemory)

@@ -36,7 +36,6 @@ const DUPLICATE_GRACE: Duration = Duration::from_millis(200);
 /// Time allowed for the rest of a client's message once its first byte has arrived.
 const CLIENT_READ_TIMEOUT: ReadTimeout = ReadTimeout::Whole(Duration::from_secs(10));
 
-/// An admitted peer.
 enum AdmittedPeer {
     Node(PeerGuard),
     Client(ClientGuard, PeerUser),
@@ -182,8 +181,8 @@ async fn send_greeting(conn: &Arc<Conn>, greeting: &HelloResponse) -> Result<(),
     Ok(write_packet(&mut Stream(conn.clone()), &packet).await?)
 }
 
-/// Reports a node of another cluster that expects this node to be a member, since that node may be
-/// right.
+/// Tells the driver that a node of another cluster expects this node to be a member. That node may be
+/// right: this one may have founded its own cluster by mistake.
 fn report_foreign_node(shared: &TransportShared, conn: &Conn, hello: &Hello, rejection: &Rejected) {
     if let (
         Rejected::Cluster { replaced: false, .. },
@@ -207,9 +206,11 @@ async fn admit(
     if conn.lacks_encryption() {
         return Err(Rejected::Unencrypted);
     }
+    // A client may name its cluster by the founding id, which a starting node does not know yet. Such a
+    // node cannot tell whether the client is wrong, so it must not reject it for good.
     let is_unsure = shared.founding_id().is_none() && shared.is_starting.load(Ordering::Relaxed);
     match shared.identity.check(hello, shared.founding_id()) {
-        // Clients of every release retry after `NoLog`.
+        // `NoLog` stands in for "try again": clients of every release retry after it.
         Err(Rejected::Cluster { replaced: false, .. })
             if is_unsure && hello.dialler == DiallerKind::Client =>
         {
@@ -225,6 +226,7 @@ async fn admit(
         return Err(Rejected::OtherUser);
     }
     let has_pidfd = pidfd.is_some();
+    // Clients must not take the file descriptors that the node reserves for itself.
     let has_room = !is_reserved(&**conn) && !pidfd.is_some_and(is_reserved);
     let (id, name, directory) = match &hello.dialler {
         DiallerKind::Node { id, name, directory, .. } => (id, name, directory),

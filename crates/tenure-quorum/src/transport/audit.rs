@@ -31,8 +31,9 @@ type LineKey = (RequestId, String, String, &'static str);
 /// The latest lines of all connections, oldest first.
 static RECENT_LINES: Mutex<VecDeque<(Instant, LineKey)>> = Mutex::new(VecDeque::new());
 
-/// Remembers a line. Returns `false` if it repeats a recent one. So an action that times out in an
-/// outage is logged once as `unknown`, and again only if a retry has an outcome, or comes much later.
+/// Remembers a line. Returns `false` if a recent line has the same request, action and subject, and the new
+/// one adds nothing: its outcome is the same, or `unknown`. So the retries of an action during an outage
+/// log `unknown` once, and then the real outcome once.
 fn is_new_line(key: LineKey) -> bool {
     let mut lines = RECENT_LINES.lock().unwrap_or_else(PoisonError::into_inner);
     // The connection of an earlier try may close after a retry has got the outcome.
@@ -137,7 +138,8 @@ impl PendingActions {
     }
 }
 
-/// This process's HTTP port logs its own callers, and the writes of its etcd port are not actions.
+/// Requests from this process are not logged here. They come from its HTTP port, which logs the real caller
+/// itself, or from its etcd port, whose writes are not operator actions.
 fn is_own_process(conn: &Conn) -> bool {
     matches!(conn, Conn::Unix(unix) if unix.peer_pid().map(i64::from) == Some(std::process::id().into()))
 }

@@ -94,10 +94,9 @@ pub(super) async fn send_founding_id(shared: &TransportShared, sender: &ClientSe
     std::future::pending::<()>().await;
 }
 
-/// The client at the other end.
 struct ConnectedClient {
     client: u64,
-    /// The connection, unless it comes from a relay.
+    /// Identifies the caller in the audit log. `None` for a relay, which logs its own callers.
     caller: Option<Arc<Conn>>,
     /// The identity in the client's certificate, if that restricts its requests.
     cert_identity: Option<CertIdentity>,

@@ -97,7 +97,6 @@ impl Conn {
         self.peer_certificate()?.bearer.as_ref()
     }
 
-    /// The peer's certificate.
     pub(crate) fn peer_certificate(&self) -> Option<&Certificate> {
         match self {
             Self::Secure(secure) => secure.peer_certificate(),
@@ -202,6 +201,7 @@ impl AsyncRead for Stream {
                 Err(error) if error.kind() != io::ErrorKind::WouldBlock => {
                     return Poll::Ready(Err(error));
                 }
+                // Nothing was read: wait for readiness again.
                 Err(_) if count == 0 => {}
                 _ => return Poll::Ready(Ok(())),
             }

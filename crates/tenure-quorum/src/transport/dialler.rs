@@ -29,9 +29,7 @@ use super::{
 };
 use crate::{tls::TlsError, wire::Hello};
 
-/// Delay after the first failure.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(10);
-/// Maximum delay between attempts.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// A connection that lasts this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_millis(500);
@@ -169,6 +167,7 @@ impl PeerDialler {
         loop {
             // Give the peer time to respond to frames on a new connection.
             sleep(jittered(replace_backoff.next_delay())).await;
+            // Discard any suspicion from before or during that wait.
             self.shared.take_suspect(self.id);
             let healthy_since = Instant::now();
             self.shared.wait_until_suspect(self.id).await;

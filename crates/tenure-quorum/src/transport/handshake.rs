@@ -34,7 +34,6 @@ pub(crate) enum Target<'a> {
     Unix(&'a Path),
 }
 
-/// Options for dialling.
 #[derive(Debug, Clone)]
 pub(crate) struct DialOptions {
     /// Timeout for each step: the lookup, connecting, and the handshake.

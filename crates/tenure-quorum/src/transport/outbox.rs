@@ -30,7 +30,6 @@ pub(crate) struct QueueLimit {
     pub(crate) bytes: usize,
 }
 
-/// The queue is full.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Overflow;
 
@@ -81,7 +80,6 @@ impl Outbox {
         self.lock().conn.is_some()
     }
 
-    /// Whether the queue is backlogged.
     pub(crate) fn is_busy(&self) -> bool {
         let queue = self.lock();
         let QueueLimit { packets, bytes } = self.limit;
@@ -106,8 +104,8 @@ impl Outbox {
         }
         let dropped_before = queue.dropped;
         while !queue.has_capacity(self.limit, &packet) {
-            // Never drop the first packet: with TLS, one of its bytes may have been sent but not
-            // counted yet.
+            // Never drop the first packet, even if `written` is 0: TLS may already have taken its first
+            // byte without reporting it (see `secure.rs`).
             let Some(dropped) = queue.packets.remove(1) else { break };
             queue.bytes -= dropped.wire_len();
             queue.dropped += 1;

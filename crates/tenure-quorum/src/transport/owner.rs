@@ -147,7 +147,8 @@ fn encode_request(peer: SocketAddr, local: SocketAddr) -> Vec<u8> {
     bytes
 }
 
-/// Parses a `nlmsghdr` followed by an `inet_diag_msg`.
+/// Parses a 16-byte `nlmsghdr` followed by an `inet_diag_msg`. The offsets are those of `nlmsg_type` (4),
+/// `idiag_state` (17), `idiag_uid` (80) and `idiag_inode` (84).
 fn parse_response(response: &[u8]) -> Option<SocketInfo> {
     let read_u32 =
         |offset: usize| response.get(offset..offset + 4)?.try_into().ok().map(u32::from_ne_bytes);

@@ -68,7 +68,6 @@ impl TlsConn {
         self.cert_expiry.get().copied()
     }
 
-    /// Whether a TLS session has started.
     pub(super) fn is_encrypted(&self) -> bool {
         self.session.get().is_some()
     }

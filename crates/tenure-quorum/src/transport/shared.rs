@@ -90,7 +90,6 @@ struct PeerState {
     is_proven_dead: bool,
     /// Frames sent to the peer may not be arriving.
     is_suspect: bool,
-    /// Number of frames received from the peer.
     frames_received: Arc<AtomicU64>,
     /// When another process first claimed the peer's identity, and the frame count at that time.
     duplicate_claim: Option<(Instant, u64)>,
@@ -158,7 +157,7 @@ pub(crate) struct TransportShared {
     pub(crate) client_certs: ClientCertificates,
     /// Whether nodes may connect, or only clients.
     pub(crate) accepts_nodes: AtomicBool,
-    /// The node has heard nothing from its cluster yet, which may have a founding id.
+    /// The node has not heard from its cluster yet, so a founding id may exist that it does not know.
     pub(crate) is_starting: AtomicBool,
     pub(crate) registry: Mutex<Registry>,
     /// Wakes the diallers when a new peer connects.
@@ -169,7 +168,6 @@ pub(crate) struct TransportShared {
     pub(crate) linger_permits: Semaphore,
     /// The id of the quorum leader if that is another node, otherwise 0.
     leader: AtomicU64,
-    /// Notified when the leader changes.
     leader_changed: Notify,
     events: UnboundedSender<TransportEvent>,
     key_counter: AtomicU64,
@@ -374,7 +372,8 @@ impl TransportShared {
         Ok(PeerGuard { shared, id, incarnation, key, frames_received })
     }
 
-    /// Registers a client. Fails if there are too many.
+    /// Registers a client. Fails if there are too many, or if `has_room` is false: file descriptors are
+    /// running out, so the current count is the limit.
     pub(crate) fn register_client(
         self: &Arc<Self>,
         has_room: bool,
@@ -401,7 +400,6 @@ pub(crate) struct PeerGuard {
 }
 
 impl PeerGuard {
-    /// Counts a received frame.
     pub(crate) fn record_frame(&self) {
         self.frames_received.fetch_add(1, Ordering::Relaxed);
     }

@@ -26,7 +26,6 @@ const MIN_GRACE_PERIOD: Duration = Duration::from_millis(250);
 /// An endpoint and one of the addresses that it resolves to.
 type ResolvedAddress = (Endpoint, String);
 
-/// The result of probing one address.
 #[derive(Debug)]
 pub(super) struct ProbeResult {
     pub(super) endpoint: Endpoint,
@@ -162,6 +161,7 @@ async fn resolve_all(endpoints: &[Endpoint], resolve_timeout: Duration) -> Vec<R
 pub(super) struct ClusterIds {
     /// The cluster that the caller requires, if any.
     required: Option<ClusterId>,
+    /// `None` for an address that was probed, but has never responded.
     reported: BTreeMap<ResolvedAddress, Option<ClusterId>>,
     /// Whether the cluster is known, or there is nothing to compare.
     is_settled: bool,
@@ -190,8 +190,9 @@ impl ClusterIds {
         }
     }
 
-    /// Whether there is anything to compare. A list with a unix socket was written by the cluster
-    /// itself.
+    /// Whether the endpoints could lead to different clusters: there are several, or one host name that may
+    /// resolve to several nodes. A list with a unix socket needs no check, because the cluster itself wrote
+    /// it.
     fn needs_probing(endpoints: &[Endpoint]) -> bool {
         match endpoints {
             [] => false,

@@ -66,7 +66,6 @@ impl Inbox {
         }
     }
 
-    /// The number of queued events.
     pub(super) fn backlog(&mut self) -> usize {
         self.classify();
         self.peer_events.len() + self.deaths.len() + self.client_backlog()
@@ -148,7 +147,8 @@ fn is_renewal(frame: &ClientFrame) -> bool {
     )
 }
 
-/// The client whose later events must not overtake this event, if any.
+/// The client whose later renewals must wait behind this event. `None` for a campaign, which they may
+/// overtake.
 fn ordered_client(event: &TransportEvent) -> Option<u64> {
     match event {
         TransportEvent::ClientFrame { frame, .. } if is_campaign(frame) => None,

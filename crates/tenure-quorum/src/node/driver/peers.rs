@@ -195,6 +195,8 @@ impl PeerTable {
             .collect()
     }
 
+    /// The address to dial. In order of precedence: the one configured in `dial`, the one that the peer
+    /// advertised, an operator's override, and the one in the log.
     fn address(&self, id: NodeId, name: &NodeName, logged_address: &str) -> String {
         let address_overrides = || {
             let entry = self.address_overrides.get(name)?;
@@ -304,8 +306,9 @@ impl Driver {
     /// once.
     pub(super) fn on_rejected(&mut self, peer: NodeId, reason: &Rejected) {
         let fatal_reason = match reason {
-            // Without a founding id, the transport cannot tell whose word this is. A node that is
-            // really excluded loses its quorum, and stops at the next rejection.
+            // Without a founding id, this node cannot tell whether the rejection comes from its own cluster
+            // or from another with the same peers. So it keeps running while it has a quorum. If it really
+            // is excluded, it loses that quorum, and stops at the next rejection.
             _ if self.transport.founding().is_none() && self.voter.is_fresh() => None,
             Rejected::Directory { .. } => Some(format!("{reason}. {REJOIN_ADVICE}")),
             // Stop, or this node could form a second quorum with other nodes that were down. A node
@@ -334,6 +337,7 @@ impl Driver {
                 Rejected::NoLog { .. } => {
                     tracing::debug!(%peer, %reason, "a peer rejected this node");
                 }
+                // `on_foreign_node` has handled this above.
                 Rejected::Cluster { replaced: false, .. } if self.is_unconfirmed_founder() => {}
                 // Logged when the node stops, or waits to rejoin.
                 _ if fatal_reason.is_some() => {}
