@@ -96,7 +96,7 @@ pub struct ClientConnection {
     subscribe_at: Moment,
     /// When a retried request was last reported as late, if no quorum has responded since.
     stalled_at: Option<Moment>,
-    /// False while the session is one that was resumed from a ticket.
+    /// This process has asked to open a session. False if it has only resumed one from a ticket.
     has_opened_session: bool,
 }
 
@@ -225,8 +225,9 @@ impl ClientConnection {
         if self.subscribe_at <= now && self.subscribe(&mut send_frame).is_err() {
             self.subscribe_at = now + RETRY_DELAY;
         }
-        // A resumed tenure sends no campaign, so only its subscription reports a finished eviction.
-        // A renewal that overtook the subscription would confirm the outdated grant.
+        // A session that was resumed from a ticket sends no campaign, so only its subscription can tell it
+        // that it was evicted meanwhile. Hold its renewal back until the subscriptions are sent, or the
+        // response would confirm a grant that has ended.
         if (self.has_opened_session || self.unsent_subscriptions.is_empty())
             && let Some(outstanding) =
                 self.renewals.outstanding.as_mut().filter(|latest| !latest.is_sent)
@@ -314,9 +315,12 @@ impl ClientConnection {
         self.is_renewal_late(now) || is_stalled
     }
 
-    /// If the quorum responds to other requests through this node, it is only busy, and a thousand
-    /// leaders switching nodes would add to its load. In that case, wait up to 2.5 renewal
-    /// intervals.
+    /// Whether the latest renewal has just become late, which is normally after half an interval.
+    ///
+    /// If the quorum responds to other requests through this node, it is only busy, and a thousand leaders
+    /// switching nodes would add to its load. So the deadline moves to one interval after the last such
+    /// response (`busy_until`), but at most to 2.5 intervals after the last acknowledged renewal was sent
+    /// (`grace_until`).
     fn is_renewal_late(&mut self, now: Moment) -> bool {
         let Renewals {
             outstanding: Some(outstanding),

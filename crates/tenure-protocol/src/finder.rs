@@ -133,7 +133,8 @@ struct Link<A> {
     is_late: bool,
     /// False while the node reports that it does not know who leads.
     has_quorum: bool,
-    /// An attempt has been made since the node reported that it has no quorum.
+    /// An attempt has been made since the node reported that it has no quorum. Only the first one waits for
+    /// the long stagger (`CONNECTED_STAGGER_FACTOR`).
     has_searched: bool,
 }
 
@@ -165,12 +166,13 @@ pub struct Finder<A> {
     last_attempt_id: u64,
     /// When the current round over all addresses began.
     round_started_at: Moment,
-    /// The last response, on any connection, was late or is still overdue.
+    /// A response has been overdue since a quorum last responded. Unlike `Link::is_late`, this survives a
+    /// reconnect.
     was_late: bool,
     /// The client follows state that a node without a quorum cannot keep current.
     is_observing: bool,
-    /// Counts from the start of a failed round. The other two backoffs count from the start of an
-    /// attempt.
+    /// One backoff for each kind of `Need`. This one, for `Cluster` and `Node`, counts from the start of a
+    /// failed round. The other two count from the start of an attempt.
     node_backoff: Backoff,
     quorum_backoff: Backoff,
     better_node_backoff: Backoff,
@@ -296,7 +298,7 @@ impl<A: Address> Finder<A> {
     /// How long this client waits before an attempt. No client starts in the first third of the
     /// window: the quorum may need the CPU to elect its leader, or to grant an election.
     fn stagger(&mut self) -> Duration {
-        // The limit leaves time to renew leases.
+        // The window grows with the number of clients, but is capped to leave time to renew leases.
         let staggered_clients = self.client_count.saturating_sub(MAX_UNSTAGGERED_CLIENTS);
         let mut window = (CONNECTION_COST * staggered_clients).min(self.attempt_timeout / 4);
         if self.link().is_some_and(|link| !link.has_searched) {
@@ -320,7 +322,8 @@ impl<A: Address> Finder<A> {
         Some(search.not_before.max(backoff.wait_until()))
     }
 
-    /// During an outage, an attempt at a dead host must not hold up the next one.
+    /// When to start the next attempt although the current one is still running. During an outage, an
+    /// attempt at a dead host must not hold up the search. At most two run at once.
     fn supersede_deadline(&self) -> Option<Moment> {
         let seeks_quorum =
             self.scheduled.as_ref().is_some_and(|search| search.need == Need::Quorum);
@@ -341,7 +344,8 @@ impl<A: Address> Finder<A> {
     /// Updates the need, and returns the attempt that is due, if any.
     pub fn advance(&mut self, context: FinderContext, now: Moment) -> Option<Attempt<A>> {
         if self.lacks_quorum() {
-            // All clients of this node together may keep another node about half busy.
+            // Retry quickly during an outage. But if each client waits at least twice the time that all
+            // their connections cost, they keep another node at most about half busy.
             self.quorum_backoff
                 .limit(NO_QUORUM_BACKOFF.max(CONNECTION_COST * self.client_count * 2), now);
         }
@@ -443,7 +447,7 @@ impl<A: Address> Finder<A> {
                 Link { target, distance, is_late: false, has_quorum: true, has_searched: false };
             Connection::Socket(link)
         });
-        // The better node is usually the one that was just left.
+        // Wait before looking for a better node, which is usually the one that was just left.
         self.better_node_backoff.start_wait(now, &mut self.jitter);
     }
 
@@ -503,8 +507,8 @@ impl<A: Address> Finder<A> {
         // An observer waits until the node's view is current again.
         link.has_quorum |= !self.is_observing;
         if !was_late && link.has_quorum {
-            // An overloaded quorum does not respond in time. So the next late response is probably
-            // a lost packet, and its lease would not survive a long backoff.
+            // This response came in time, so the quorum is not overloaded. If the next one is late, the
+            // cause is probably a lost packet, and the lease would not survive a long backoff.
             self.quorum_backoff.reset();
             self.address_list.begin_round();
         }
@@ -519,7 +523,7 @@ impl<A: Address> Finder<A> {
         }
         link.has_searched = false;
         if !has_quorum && !link.is_late && self.quorum_backoff.wait_until() <= now {
-            // The quorum may only be electing its leader.
+            // Wait for one short backoff before leaving: the quorum may only be electing its leader.
             self.quorum_backoff.reset();
             self.quorum_backoff.start_wait(now, &mut self.jitter);
         }

@@ -86,11 +86,13 @@ impl EmptyNode {
         // Count nodes, not addresses: two addresses may lead to one node.
         let report_of = |peer: &NodeName| reports.iter().find(|report| report.node == *peer);
         let mut reports: Vec<_> = self.peers.iter().filter_map(report_of).collect();
+        // A peer's cluster has replaced ours, and no peer lists this node as a member.
         if let Some(successor) = reports.iter().find(|peer| peer.replaces.contains(&self.cluster))
             && !reports.iter().any(|peer| peer.founding.is_some() && self.entry_in(peer).is_some())
         {
             return Decision::Replaced(successor.cluster);
         }
+        // Pick the cluster that most peers report, and ignore the other reports.
         let ids: Vec<_> = reports.iter().filter_map(|peer| peer.founding).collect();
         let count = |id: &ClusterId| ids.iter().filter(|other| *other == id).count();
         let Some(founding) = ids.iter().copied().max_by_key(count) else {
@@ -98,6 +100,7 @@ impl EmptyNode {
         };
         reports.retain(|peer| peer.founding == Some(founding));
 
+        // A majority of the whole peer list, which includes this node.
         let is_majority = |count: usize| count * 2 > self.peers.len() + 1;
         let has_quorum =
             |peer: &&PeerReport| peer.status.contact_age.is_some_and(|age| age <= MAX_CONTACT_AGE);

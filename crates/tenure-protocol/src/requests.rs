@@ -70,8 +70,8 @@ impl<T> PendingRequest<T> {
         self.state == SendState::Queued
     }
 
-    /// Index of the request's window. Session commands have none: closing a session must never
-    /// wait.
+    /// Index of the request's window: 0 for campaigns, 1 for releases. Other requests have none: closing a
+    /// session, for example, must never wait.
     fn window(&self) -> Option<usize> {
         match self.command()? {
             Command::Campaign { .. } => Some(0),
@@ -102,7 +102,8 @@ struct Window {
     bounds: (usize, usize),
     /// Fast responses since the window last grew.
     fast_responses: usize,
-    /// Responses still expected from the round that halved the window.
+    /// Responses still expected to the requests that were in flight when the window was halved. They are
+    /// probably late too, and must not halve it again.
     recovery_remaining: usize,
     in_flight: usize,
     /// Numbers of the requests that wait for room; some may have been cancelled since.
@@ -121,6 +122,8 @@ impl Window {
         }
     }
 
+    /// Adjusts the size after a response. Half a window of fast responses adds one, and a response that
+    /// takes a whole `RETRANSMIT_TIMEOUT` halves it. Latencies in between change nothing.
     fn adapt(&mut self, latency: Duration) {
         let (min, max) = self.bounds;
         self.recovery_remaining = self.recovery_remaining.saturating_sub(1);
@@ -273,7 +276,8 @@ impl<T> PendingRequests<T> {
         let request = self.pending.get_mut(&number)?;
         let (first_sent_at, timeout) = match request.send_timing {
             Some((first_sent_at, timeout)) => (first_sent_at, timeout * 2),
-            // Without a session there are no renewals: only this retry reveals a node without a quorum.
+            // Do not lengthen this timeout after slow responses. Until a session is open there are no
+            // renewals, so only this retry can reveal a node without a quorum.
             None if matches!(request.command(), Some(Command::OpenSession { .. })) => {
                 (now, RETRANSMIT_TIMEOUT)
             }

@@ -12,7 +12,7 @@ use tenure_core::{ByName, ElectionName, Moment, ledger::MAX_ELECTIONS};
 use crate::wire::Reply;
 
 const MAX_PUSHES_PER_BATCH: usize = 256;
-/// A client may watch only a few of the elections that are scanned.
+/// Limits a batch that pushes little, because the client watches only a few of the scanned elections.
 const MAX_SCANNED_PER_BATCH: usize = 32 * MAX_PUSHES_PER_BATCH;
 /// The delay after a batch is this multiple of its duration, so watchers get at most a quarter of
 /// the node's thread, however slow the host is.
@@ -38,8 +38,9 @@ struct ClientQueue {
     elections: VecDeque<ElectionName>,
     /// `elections` as a set, for deduplication.
     queued_set: ByName<()>,
-    /// All elections below this index are also queued. They are sent in descending order, because
-    /// removing an election moves the last one into its position.
+    /// Queues a scan of all elections without storing their names: those below this index are still to be
+    /// sent. The scan runs downwards so that it misses none, because removing an election moves the last
+    /// one into its position.
     scan_remaining: usize,
     /// Number of elections dequeued so far.
     dequeued: usize,

@@ -64,7 +64,6 @@ pub(super) trait ElectionViews {
     /// about it.
     fn push(&self, election: &ElectionName) -> Option<Push>;
 
-    /// Number of elections.
     fn count(&self) -> usize;
 
     /// The election at this index. The order changes only when an election is removed.
@@ -333,9 +332,9 @@ impl<O: FrameSink> ClientRegistry<O> {
         }
     }
 
-    /// Notifies all watchers that this node's view has become current or stale. No election has
-    /// changed, so even a relay can wait: a burst could overload a node that has only just
-    /// recovered.
+    /// Notifies all watchers that this node's view has become current or stale. With many elections, this
+    /// goes through the backlog, since a burst could overload a node that has only just recovered. That is
+    /// safe even for a relay, because no election has changed.
     pub(super) fn publish_freshness(&mut self, views: &impl ElectionViews) {
         let by_name = self.subscriptions.watched_by_name();
         if views.count().max(by_name.len()) <= MAX_BURST {

@@ -250,7 +250,7 @@ impl<O: FrameSink> Relay<O> {
             None => Reply::Unavailable { why: String::from(VERSION_UNKNOWN) },
         })?;
         match command {
-            // A lease holder watches its elections explicitly.
+            // An etcd lease needs no implicit subscription: its holder watches explicitly.
             _ if command.session().is_some_and(SessionId::is_lease) => {}
             // The voter sends the election's state before it responds.
             Command::Campaign { session, election, .. } => {

@@ -25,9 +25,10 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// Sentinels for [`Subscriber::contending_session`]: the client does not contend, or this node cannot tell
-/// which of its sessions do.
+/// In `Subscriber::contending_session`: the client does not contend.
 const NO_SESSION: u32 = 0;
+/// The client contends with several sessions, or this node cannot tell with which. The withdrawal of one
+/// session then does not end the subscription.
 const ANY_SESSION: u32 = u32::MAX;
 
 /// A client's subscription to one election by name. Kept small, because there may be very many.

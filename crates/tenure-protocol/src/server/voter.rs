@@ -52,8 +52,8 @@ pub struct Voter<O> {
     max_staleness: Duration,
     /// Whether the view was current at the last flush.
     is_fresh: bool,
-    /// Freshness changed and changed back since the last flush, so watchers may have been sent the
-    /// wrong value.
+    /// Since the last flush, watchers may have been sent a view whose freshness differed from `is_fresh`.
+    /// The next flush must then update them, even if the freshness has changed back.
     freshness_flapped: bool,
     /// Requests pending at the replica, by client and number, with their arrival times.
     pending: BTreeMap<(u64, u64), (RequestKind, Moment)>,
@@ -280,8 +280,8 @@ impl<O: FrameSink> Voter<O> {
         }
     }
 
-    /// Subscribes a client as a contender and queues a notification. A relay may already have the
-    /// state, but the process behind it does not.
+    /// Subscribes a client as a contender and queues a notification, even if it was subscribed already: a
+    /// relay may have the state, but the process behind it does not.
     fn contend(&mut self, reader: LedgerReader<'_>, client: u64, election: &ElectionName) {
         self.registry.subscriptions.subscribe(client, election.clone(), Interest::Contends);
         self.registry.notify(
@@ -522,6 +522,7 @@ impl<O: FrameSink> Voter<O> {
     /// When [`Voter::flush`] must be called at the latest.
     #[must_use]
     pub fn next_deadline(&self, replica: &dyn LocalReplica, now: Moment) -> Option<Moment> {
+        // The view is still current at exactly `max_staleness`, so wake up a nanosecond later.
         let age = replica.contact_age(now).filter(|_| self.is_fresh);
         let stale_at =
             age.map(|age| now + self.max_staleness.saturating_sub(age) + Duration::from_nanos(1));

@@ -72,6 +72,8 @@ impl QuorumHealth<'_> {
         if self.voters.len() > MAX_SEARCHED_VOTERS {
             return (spare - signed(self.broken_links.len())).max(0);
         }
+        // Try every set of failed voters, as a bit set. The result is one less than the size of the
+        // smallest set that prevents a commit.
         let fatal =
             (0..1_u32 << self.voters.len()).filter(|failed| !self.can_commit_without(*failed));
         fatal.map(|failed| i64::from(failed.count_ones()) - 1).fold(spare, i64::min)

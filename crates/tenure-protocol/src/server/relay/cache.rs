@@ -35,8 +35,9 @@ impl ElectionViews for CacheView<'_> {
 pub(super) struct ElectionCache {
     /// Older state is reported as unknown.
     max_staleness: Duration,
-    /// The last known state of each observed election. If its `observation` (the view with its
-    /// revision and age) has a reason, a voter has since reported the election as unknown.
+    /// The last known state of each observed election. An entry whose `sighting.reason` is set is served as
+    /// unknown, because a voter has since reported it so. It keeps its last leader, so that a later push
+    /// with the same token can restore it.
     entries: ByName<Push>,
     /// Elections that were not vacant when the current voter connected, and that it has not pushed
     /// yet.

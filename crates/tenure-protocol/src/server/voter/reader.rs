@@ -119,6 +119,8 @@ impl<'a> LedgerReader<'a> {
         let mut has_more = false;
         if matching.len() > max {
             matching.select_nth_unstable_by(max, |a, b| b.0.cmp(&a.0).then_with(|| a.1.cmp(b.1)));
+            // This is the most important election that is omitted. `Duration::MAX` means that it has
+            // candidates or is paused.
             has_more = matching[max].0 == Duration::MAX;
             matching.truncate(max);
         }
@@ -128,6 +130,8 @@ impl<'a> LedgerReader<'a> {
     }
 
     pub(super) fn jobs(self, query: &JobQuery) -> Reply {
+        // With a limit, jobs that may need an alert sort first, so that the others (`is_optional`) are the
+        // ones left out.
         let all = self.ledger().all_elections().iter().filter(|(name, _)| {
             name.as_str().starts_with(&query.prefix)
                 && query.after.as_ref().is_none_or(|after| *name > after)
@@ -167,6 +171,7 @@ impl<'a> LedgerReader<'a> {
         let mut bytes = 0;
         for (name, election) in matching {
             let summary = self.summary(name, election, project_work);
+            // Estimate `RUN_BYTES` for the work record, for its job, and for each run and gap.
             let job = summary.work.as_ref().map(|work| work.job.as_ref());
             bytes += RUN_BYTES
                 * job.map_or(0, |job| {

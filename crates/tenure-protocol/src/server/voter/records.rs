@@ -67,6 +67,8 @@ impl LongPolls {
         replica: &dyn LocalReplica,
         now: Moment,
     ) -> Vec<(u64, u64, Reply)> {
+        // How many waiting polls to check: all of them after a new term or a change to the records, and
+        // otherwise only those that have timed out.
         let state = (replica.ledger().records().next_change(), replica.position().term);
         let due_count = match std::mem::replace(&mut self.last_checked, state) {
             // Report a new term too: etcd clients check that it does not go backwards.
