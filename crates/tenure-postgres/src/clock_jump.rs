@@ -24,10 +24,15 @@ struct ClockOffset {
     measured_at: Moment,
 }
 
-/// Watches the server's clock.
+/// Watches the server's clock. A forward step starts a *grace period*, in which a lease that looks expired
+/// may still be valid for its holder.
+///
+/// For example, after a step of 10 s, a lease that expired 4 s ago by the server's clock may have 6 s left.
+/// It counts as held for those 6 s, or until the grace period ends if that is sooner.
 #[derive(Debug, Default)]
 pub(crate) struct ClockJumpDetector {
     offset: Option<ClockOffset>,
+    /// The end of the grace period: the last forward step plus the longest TTL, by our clock.
     grace_until: Moment,
     /// A forward jump whose grace period is not known yet, because no response had the longest TTL.
     pending_jump_at: Option<Moment>,
@@ -64,23 +69,28 @@ impl ClockJumpDetector {
         jump
     }
 
-    /// How much longer the holder may rely on a lease that expired at this time of the server.
+    /// How much longer the holder may rely on a lease that expired at this server time. `None` if it had
+    /// already expired before the step.
     pub(crate) fn lease_grace(&self, expires_micros: i64, now: Moment) -> Option<Duration> {
         self.uncertain_for(expires_micros, now).filter(|_| expires_micros > self.trusted_micros)
     }
 
-    /// How much longer this time of the server may have come only because the clock was stepped.
+    /// How much longer it is uncertain whether this server time has really passed, or only seems to have
+    /// because the clock was stepped. `None` if it has certainly passed, or outside a grace period.
     pub(crate) fn uncertain_for(&self, server_micros: i64, now: Moment) -> Option<Duration> {
         let age = self.server_micros.saturating_sub(server_micros);
         let micros = u64::try_from(self.stepped_micros.saturating_sub(age)).ok()?;
         Some(self.grace_remaining(now)?.min(Duration::from_micros(micros)))
     }
 
-    /// The earliest time of the server that may have come only because the clock was stepped.
+    /// The earliest server time that may only seem to have passed, because the clock was stepped.
     pub(crate) fn uncertain_from(&self) -> Option<i64> {
         (self.stepped_micros > 0).then(|| self.server_micros.saturating_sub(self.stepped_micros))
     }
 
+    /// Adds a sample. The server read its clock between `sent_at` and `received_at`, which gives a range
+    /// for the offset. If that range misses the previous one by more than the drift, the clock was stepped.
+    /// Returns the minimum size of that step, which is negative if it went backwards.
     fn update_offset(
         &mut self,
         server_micros: i64,

@@ -61,7 +61,6 @@ pub(crate) enum NotifySupport {
     Unknown,
 }
 
-/// A parameter of a statement.
 pub(crate) type SqlParam<'a> = (&'a (dyn ToSql + Sync), Type);
 
 /// Opens connections.
@@ -86,7 +85,7 @@ pub(crate) struct Dialer {
     pub(crate) runtime: Handle,
     /// Several electors use the connections.
     pub(crate) is_shared: bool,
-    /// The result of the last probe. `None` while the first is due.
+    /// The result of the last probe. `None` means that the next request must probe first.
     pub(crate) notify_support: Mutex<Option<NotifySupport>>,
     /// The pooler has rejected `BEGIN`, so statements must do without a `statement_timeout`.
     pub(crate) is_statement_pool: AtomicBool,
@@ -137,7 +136,6 @@ pub(crate) struct ServerInfo {
 #[derive(Debug)]
 struct ConnectionTask(AbortHandle);
 
-/// An established connection.
 #[derive(Debug)]
 pub(crate) struct PgConnection {
     client: Client,
@@ -424,14 +422,15 @@ impl Dialer {
         Err(ConnectError::Unavailable { store: self.label.clone(), why })
     }
 
-    /// Ends [`NotifySupport::Deferred`]. The hint causes another request, before which the client probes.
+    /// Ends [`NotifySupport::Deferred`], because a candidate now has to wait. Marking all elections as
+    /// changed makes the elector send another request, and the client probes and listens before that one.
     pub(crate) fn start_listening(&self) {
         if self.notify_support.lock().take_if(|it| *it == NotifySupport::Deferred).is_some() {
             self.hints.notify(Hints::mark_all_changed);
         }
     }
 
-    /// Has the heartbeat repair the tables.
+    /// Notes that a table or the lineage row is missing, so that the heartbeat repairs it.
     pub(crate) fn report_damage(&self) {
         self.damaged_at.lock().get_or_insert_with(Instant::now);
     }

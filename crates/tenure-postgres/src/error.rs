@@ -9,7 +9,6 @@ use tokio_postgres::{
     error::{DbError, SqlState},
 };
 
-/// A failed statement.
 #[derive(Debug, Clone)]
 pub(crate) struct QueryError {
     pub(crate) error: StoreError,
@@ -53,8 +52,8 @@ impl QueryError {
         (*response.code() == SqlState::INSUFFICIENT_PRIVILEGE).then(|| response.message())
     }
 
-    /// Functions use the same SQLSTATE and the server's message is localized, so this looks for the
-    /// table's name.
+    /// Whether access to this table was denied. A denied function has the same SQLSTATE, and the server's
+    /// message is localized, so this looks for the table's name in it.
     pub(crate) fn is_denied_on(&self, table: &str) -> bool {
         let name = table.rsplit('.').next().unwrap_or(table);
         self.denial().is_some_and(|message| message.contains(name))
@@ -85,7 +84,8 @@ impl From<QueryError> for StoreError {
     }
 }
 
-/// For a query of statistics or of the catalogue, to which an administrator may have revoked access.
+/// Treats "permission denied" as an empty result. An administrator may have revoked access to the
+/// statistics or the catalogue.
 pub(crate) fn ignore_denial(rows: Result<Vec<Row>, QueryError>) -> Result<Vec<Row>, QueryError> {
     rows.or_else(|error| if error.denial().is_some() { Ok(Vec::new()) } else { Err(error) })
 }

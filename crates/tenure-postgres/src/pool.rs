@@ -16,7 +16,7 @@ use crate::{reconnect::ReconnectingClient, store::StoreState};
 /// Main connections for each URL. A connection commits one statement at a time.
 const POOL_SIZE: usize = 4;
 
-/// How long a connection is kept after its last elector has connected, if none is left.
+/// A connection without electors is closed once it has not been handed out for this long.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(60);
 
 /// Each elector holds a reference to its entry, which counts as load.
@@ -98,6 +98,8 @@ fn is_open(entry: &Entry) -> bool {
     entry.state.lock().as_ref().is_some_and(|(state, _)| state.client.is_connected())
 }
 
+/// Returns the entry's connection, after checking that the server responds, or opens it if the entry has
+/// none.
 async fn check_out(
     entry: Entry,
     connect: Connect,
@@ -141,7 +143,8 @@ async fn close_idle_connections() {
     }
 }
 
-/// The pool has its own thread: an elector's thread ends with it, and the application's may block.
+/// The runtime that drives the shared connections, on a thread of its own. An elector's thread would end
+/// with that elector, and the application's may block.
 fn runtime() -> io::Result<Handle> {
     let mut pools = POOLS.lock();
     if let Some(handle) = &pools.runtime {

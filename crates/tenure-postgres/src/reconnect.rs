@@ -25,7 +25,7 @@ use crate::{
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// A response this recent stands in for a test of the connection.
+/// A connection that has responded this recently needs no liveness check.
 const RECENT: Duration = Duration::from_millis(500);
 
 /// On a direct connection that electors share, a renewal waits for at most this many other statements.
@@ -60,7 +60,8 @@ pub(crate) struct ReconnectingClient {
     /// transactions, and that client then receives the other responses. A session pool does so when
     /// we disconnect.
     statement_lock: Mutex<()>,
-    /// On a shared connection, all statements but renewals, heartbeats and claims queue here first.
+    /// Limits the statements in flight on a shared connection to `MAX_PIPELINED`. Renewals, heartbeats and
+    /// claims need no permit. These places are unrelated to those in a lock's queue.
     places: Semaphore,
     /// The sequence numbers of the last statement that was queued, and of the last that finished.
     /// A cancelled statement still runs on the server, so it counts until a later one finishes.
@@ -68,7 +69,8 @@ pub(crate) struct ReconnectingClient {
     last_finished: AtomicU64,
 }
 
-/// Closes a connection if its statement is cancelled, because the next one would be pipelined.
+/// Closes a pooled connection if its statement is cancelled. That statement still runs on the server, so
+/// the next one would be pipelined behind it, which is unsafe: see `statement_lock`.
 struct CloseOnCancel<'a>(Option<&'a PgConnection>);
 
 impl Drop for CloseOnCancel<'_> {
@@ -232,6 +234,7 @@ impl ReconnectingClient {
         statement: &str,
         params: &[SqlParam<'_>],
     ) -> Result<Vec<Row>, QueryError> {
+        // Renewals do not count as backlog, so they take no sequence number of their own.
         let increment = u64::from(lane != Lane::Renewal);
         let sequence = self.last_queued.fetch_add(increment, Ordering::Relaxed) + increment;
         let needs_place = matches!(lane, Lane::Record | Lane::Ordinary) && self.dialer.is_shared;
@@ -263,7 +266,9 @@ impl ReconnectingClient {
     }
 }
 
-/// A connection that does not listen relies on the probe of the one that does.
+/// Dials, unless `unprobed` is an open connection that only lacks its probe. Then decides whether the
+/// connection is direct, that is, without a pooler. Only a listening connection probes; the spare one uses
+/// the main connection's result.
 async fn connect(
     dialer: &Dialer,
     unprobed: Option<Arc<PgConnection>>,

@@ -119,13 +119,15 @@ impl<'a> Tables<'a> {
 
     async fn create(&self, former_ttl: Option<Duration>) -> Result<(), ConnectError> {
         let Self { dialer, connection, .. } = self;
-        // This reads the lineage, so the connection learns how a script must ask for it.
+        // The result is not needed. Reading the lineage shows whether the server hides its timeline, which
+        // `create_script` must know.
         let rows = connection.query(&dialer.sql.heartbeat_with_lineage, &[], dialer.timeout).await;
         rows.map_err(|error| dialer.to_connect_error(error))?;
         if !dialer.settings.migrate {
             return Err(self.missing_tables_error());
         }
         let has_candidates = self.check_activity().await?;
+        // Any sign of earlier use means that the tables were dropped, so leases may have been lost.
         let is_reset = has_candidates
             || former_ttl.is_some()
             || self.flag("has_leases")

@@ -47,9 +47,10 @@ const CONTEXT_CTE: &str = "SELECT clock_timestamp() AS now, {lineage} AS lineage
                     CASE WHEN current_setting('synchronous_commit') IN ('off', 'local') \
                     THEN set_config('synchronous_commit', 'on', true) END AS durable";
 
-/// True on a standby, and on a former primary that was made read-only. A role's own setting does not
-/// count, and hides the server's. Reads succeed on such a server, so they return this column, for
-/// which the connection checks.
+/// True on a standby, and on a former primary that was made read-only. Reads succeed on such a server, so
+/// each read returns this column, and the connection closes if it is true. If the role or the client sets
+/// `default_transaction_read_only` itself, the server's own setting is not visible, and only recovery
+/// counts.
 const IS_STANDBY: &str = "(pg_is_in_recovery() \
      OR current_setting('transaction_read_only') = 'on' AND NOT EXISTS ( \
         SELECT FROM pg_settings WHERE name = 'default_transaction_read_only' \
@@ -253,7 +254,8 @@ impl Statements {
                 .replace("{page}", "ORDER BY election LIMIT 20000"),
             sweep: substitute(include_str!("../sql/sweep.sql")),
             renew_unlocked: substitute(include_str!("../sql/renew_unlocked.sql")),
-            // Otherwise a plan for a small table reads a whole index, or all rows of the session.
+            // Name the election, so that the plan looks up that one row. A plan that was made while the
+            // table was small would otherwise read a whole index, or all rows of the session.
             renew_one: frequent(
                 &renew.replace("{only_first}", "IS TRUE AND lease.election = $4[1]"),
             ),
@@ -299,7 +301,8 @@ fn with_queue(statement: &str, lock: &str, waiter: &str) -> String {
     statement.replace("{ahead}", &ahead)
 }
 
-/// The form for all others. Counting places would make their requests up to a fifth dearer.
+/// The form for all other callers, which skips the lock's queue. Counting the waiters ahead would make
+/// their requests up to a fifth more expensive.
 fn without_queue(statement: &str) -> String {
     statement.replace("{ahead}", "0")
 }

@@ -56,8 +56,8 @@ pub(crate) struct Postgres {
     state: Arc<StoreState>,
     /// Its pending change notifications.
     hints: Arc<Mutex<Hints>>,
-    /// Requests to acquire, and successful releases. While they are equal, the session has no row left,
-    /// and closing it needs no statement.
+    /// Counts of acquire requests and of successful releases. If they are equal and not zero, everything
+    /// that may have been granted was released, so closing the session needs no statement.
     acquisitions: AtomicU64,
     releases: AtomicU64,
     /// Counts as load in the pool.
@@ -77,7 +77,8 @@ pub(crate) struct StoreState {
     pub(crate) setup_warnings: Vec<(String, String)>,
     /// The value for the server's `lock_timeout` setting.
     pub(crate) lock_timeout: String,
-    /// The lease that this process asks for. `None` if it must not write by itself.
+    /// The lease that this process asks for. `None` for a reader or a dry run, whose heartbeat must neither
+    /// repair the tables nor record a failover.
     pub(crate) writer_ttl: Option<Ttl>,
 
     /// A read-only client does not create the tables; it waits for the first candidate to do so.

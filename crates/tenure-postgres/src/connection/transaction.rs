@@ -21,7 +21,8 @@ use crate::{
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ServerTimeouts {
     pub(crate) statement: Duration,
-    /// Tables are locked before a statement runs, so its own `lock_timeout` covers only rows.
+    /// The longest wait for a table lock. It is set before the statement, because PostgreSQL locks the
+    /// tables first: the `lock_timeout` that a statement sets for itself covers only rows.
     pub(crate) table_lock: Option<Duration>,
 }
 
@@ -33,8 +34,8 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// A single use prepares nothing. A cancelled attempt leaves its statement on the
-    /// server, so the attempts become rarer.
+    /// Prepare at the 2nd, 4th, 8th, ... use, until it succeeds. A statement that is used once is not worth
+    /// preparing, and each cancelled attempt leaves a prepared statement on the server.
     fn should_prepare(&self) -> bool {
         self.count > 1 && self.count.is_power_of_two()
     }
@@ -198,6 +199,7 @@ impl PgConnection {
                         QueryError::new(&error)
                     });
                 }
+                // Another statement got a response meanwhile, so keep waiting.
                 Err(_) if self.last_response_at() > idle_since => {}
                 Err(_) => {
                     self.close();

@@ -53,8 +53,8 @@ impl StoreState {
         }
     }
 
-    /// A lazy start does not count the server's connections. With `should_count_connections`, the first
-    /// successful heartbeat does.
+    /// Starts the heartbeat task. With `should_count_connections`, the first successful heartbeat also
+    /// checks how many connections Tenure uses, which `connect_lazy` skips at startup.
     pub(crate) fn start_heartbeat(self: &Arc<Self>, mut should_count_connections: bool) {
         let state = Arc::downgrade(self);
         tokio::spawn(async move {
@@ -73,6 +73,9 @@ impl StoreState {
         });
     }
 
+    /// Samples the server's clock, and then does whatever upkeep is due: leaves a server that has become a
+    /// logical subscriber, repairs missing tables, records a failover, and checks the synchronous standbys.
+    /// Returns `None` if it stopped early.
     async fn heartbeat(&self) -> Option<()> {
         let row = self.sample_clock().await.ok()??;
         if row.get("may_subscribe") {
@@ -92,7 +95,8 @@ impl StoreState {
         {
             tracing::warn!("cannot repair Tenure's tables yet: {error}");
         }
-        // An idle process starts the grace period too. Otherwise the next job would have to wait for all of it.
+        // A changed lineage means a failover. Record it even if this process is idle, so that the grace
+        // period starts now. Otherwise the next job would start it, and wait for all of it.
         let recorded_lineage = self.lineage.recorded().0.unwrap_or_default();
         if let Some(ttl) = self.writer_ttl
             && row.get::<_, Option<&str>>("lineage")? != recorded_lineage

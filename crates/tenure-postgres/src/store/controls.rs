@@ -18,6 +18,7 @@ fn add_row(all: &mut [Marks], row: &Row) -> Option<()> {
     match suffix {
         "!paused" => marks.is_paused = row.get::<_, &str>("value") == "true",
         _ if !row.get::<_, bool>("is_live") => {}
+        // No suffix: this is the election's own row, with a live lease.
         "" => {
             marks.holder = Some((parse_session(row), Token::new(to_unsigned(row.get("token")))));
             marks.request = row.get::<_, Option<&str>>("request").map(LeaderRequest::from_text);
@@ -102,7 +103,8 @@ impl Controls for StoreState {
                 (&millis(announcement.lifetime), Type::INT8),
                 (&i32::try_from(max_listed).unwrap_or(i32::MAX), Type::INT4),
             ];
-            // Each collision fills a row.
+            // Retry if another standby took the free row first. Each such collision leaves one row fewer,
+            // so `max_listed` attempts are enough.
             for _ in 0..max_listed {
                 let rows = self.client.query(&self.sql.announce, params).await?;
                 if !rows.iter().any(|row| row.get("has_collided")) {

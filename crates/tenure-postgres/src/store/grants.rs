@@ -12,7 +12,8 @@ use super::{
     StoreState, lineage::GRACE_PERIOD, millis, parse_election_state, process_id, to_unsigned,
 };
 
-/// A statement does not see the grace period that it starts. The next one learns its length.
+/// How soon to retry after a request that has started a grace period. A statement cannot see its own
+/// writes, so only the next one learns how long that period lasts.
 const GRACE_POLL_DELAY: Duration = Duration::from_millis(100);
 
 /// Grants that have not been announced to observers yet.
@@ -104,9 +105,9 @@ impl StoreState {
         self.clock_jumps.lock().uncertain_for(micros, tenure_clock::now()).is_some()
     }
 
-    /// The adapter withdraws a place itself, but an acquire request whose response was lost may have won.
-    /// Release that grant by token, so that a delayed request cannot end a later tenure of the same
-    /// session.
+    /// Ends a candidacy. The store adapter removes its entry in a lock's queue, so only one case is left:
+    /// an acquire request whose response was lost may have won. Release that grant by token, so that a
+    /// delayed request cannot end a later tenure of the same session.
     pub(super) async fn withdraw(
         &self,
         session: SessionId,
@@ -118,9 +119,9 @@ impl StoreState {
             state.and_then(|state| state.holder).filter(|(holder, _)| *holder == session);
         let Some((_, Leader { token, ttl, since, .. })) = own_grant else { return Ok(()) };
         if self.may_be_early(since) {
-            // The grant came early because the clock jumped forward. Let it expire: until then it
-            // blocks candidates that cannot know that a former leader's lease may still be valid
-            // locally.
+            // The grant may have come early because the clock jumped forward, so the former leader may
+            // still act. Let it expire instead of releasing it: until then it keeps out candidates that
+            // have not noticed the jump.
             return Ok(());
         }
         self.release(HeldLease { session, election, token, ttl }, None).await.map(drop)

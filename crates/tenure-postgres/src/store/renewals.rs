@@ -57,9 +57,11 @@ impl StoreState {
         let ttl = holds.first().map(|hold| hold.ttl.for_intervals(true));
         let delay = ttl.map_or(Duration::ZERO, |ttl| ttl.renew_interval() / 4);
         let has_backlog = self.client.backlog();
-        // Without a backlog, the server itself is slow, and a second connection would not help. But on
-        // a shared connection, another elector's renewal may be the slow statement. And with a long
-        // timeout, the work may have to stop before a dead connection is replaced.
+        // If the renewal has no response after `delay`, send it on the spare connection too, but only if
+        // other statements are ahead of it. With none, the server itself is slow, and a second connection
+        // would not help. Two cases always hedge: a shared connection, where another elector's renewal may
+        // be the slow statement, and a long timeout, where the work might have to stop before a dead
+        // connection is replaced.
         let always_hedges = self.dialer.is_shared || self.renewer.queue.is_some();
         let should_hedge = || !holds.is_empty() && (always_hedges || has_backlog());
         let renewal =
@@ -68,7 +70,8 @@ impl StoreState {
             Some(queue) => queue.run(&self.client, renewal).await?,
             None => renewal.await?,
         };
-        // The renewal of one new grant says nothing about the session's other rows.
+        // The session is no longer blocked, unless this renewed a single lease: that may be a new grant,
+        // which says nothing about the session's other rows.
         if holds.len() != 1 {
             self.renewer.blocked_since.lock().remove(&session);
         }
@@ -120,7 +123,8 @@ impl StoreState {
         }
         let blocked_for =
             self.renewer.blocked_since.lock().entry(session).or_insert(started_at).elapsed();
-        // If all rows are locked, an earlier renewal probably waits for its commit.
+        // Fail for now if the rows have not been locked for long. Also fail if all of them are locked: an
+        // earlier renewal of ours is then probably waiting for its commit.
         if renewed.is_empty() || holds.iter().any(|hold| blocked_for < hold.ttl.get() / 4) {
             let why = String::from("another transaction holds a lock on a lease's row");
             return Err(StoreError::Unavailable { why }.into());

@@ -24,7 +24,7 @@ pub(crate) struct SlotsTable {
     is_failing: AtomicBool,
     /// Set at the first acquisition. Until then there is no renewal that a statement could hold up.
     is_candidate: AtomicBool,
-    /// Held by the one statement that is in flight, except in [`Lane::Record`].
+    /// Lets only one statement on this table be in flight. Those in [`Lane::Record`] do not take it.
     turn: Mutex<()>,
     /// Statements other than claims queue here before `turn`, so a claim waits for only one of them.
     ordinary_turn: Mutex<()>,

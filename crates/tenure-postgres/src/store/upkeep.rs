@@ -15,7 +15,7 @@ use crate::{
     schema::{grant_statement, quoted},
 };
 
-/// Longer than any name can have been unused, and short enough for an `interval`.
+/// Caps the age in a sweep at about 136 years, so that it fits into an SQL `interval`.
 const MAX_AGE: Duration = Duration::from_secs(1 << 32);
 
 fn parse_names<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<ElectionName> {
