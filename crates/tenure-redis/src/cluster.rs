@@ -69,8 +69,9 @@ impl Cluster {
         matches!(&self.nodes[..], [node] if node.address == *address)
     }
 
-    /// Returns the probable owner's address. The owner's own vote has no address that can be
-    /// compared with the other votes, so only [`Self::confirm`] is exact.
+    /// Returns the probable owner's address. A node that owns the slot itself names no address, so its vote
+    /// (`own_vote`) is counted for whichever address the others name. That may be wrong, so only
+    /// [`Self::confirm`] is exact.
     pub(crate) async fn find_owner(&self) -> Result<Address, Failure> {
         let mut votes_by_owner = BTreeMap::<Address, usize>::new();
         let mut own_vote = 0;
@@ -144,6 +145,7 @@ impl Cluster {
             self.nodes.len(),
             errors.concat()
         );
+        // Retrying can help only if a majority is left without the nodes that are misconfigured.
         let is_transient = self.is_majority(self.nodes.len() - unusable_count);
         Err(if is_transient { Failure::no_response(message) } else { Failure::unusable(message) })
     }

@@ -3,7 +3,6 @@
 use redis::{ErrorKind, RedisError};
 use tenure_core::backend::{ConnectError, StoreError, tls_error_hint};
 
-/// A failed Redis operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Failure {
     pub(crate) kind: FailureKind,
@@ -146,7 +145,6 @@ impl Failure {
         Self { kind: FailureKind::Unusable, message: message.into() }
     }
 
-    /// Converts the failure of an operation.
     pub(crate) fn to_store_error(&self) -> StoreError {
         let why = self.message.clone();
         match self.kind {
@@ -155,7 +153,6 @@ impl Failure {
         }
     }
 
-    /// Converts the failure of a connection attempt.
     pub(crate) fn to_connect_error(&self, store: &str) -> ConnectError {
         let store = store.to_owned();
         let why = self.message.clone();

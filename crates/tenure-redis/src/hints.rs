@@ -92,6 +92,9 @@ struct Subscriber {
 }
 
 impl Subscriber {
+    /// Keeps one subscription to the current primary. Each round subscribes to all followed elections, and
+    /// forwards hints until the connection breaks or is replaced. After a failure, it only tracks what is
+    /// followed until there is a new connection, or `RESUBSCRIBE_DELAY` has passed.
     async fn run(mut self, mut state: watch::Receiver<ConnectionState>) {
         loop {
             let connection = match &*state.borrow_and_update() {

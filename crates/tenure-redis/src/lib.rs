@@ -136,6 +136,7 @@ async fn open(
     tracing::debug!(%store, version = connection.server_info.version(), "connected");
     let probe =
         manager.run_script(&connection, &scripts.probe_pubsub.arg(keys.unused_channel())).await;
+    // A probe that fails counts as support: only an explicit 0 means that pub/sub cannot be used.
     let has_pubsub = probe != Ok(redis::Value::Int(0));
     Ok(Arc::new(RedisStore {
         hints: HintStream::new(Arc::clone(&manager), keys.clone()),

@@ -26,14 +26,14 @@ const RECONNECT_BACKOFF: (Duration, Duration) =
     (Duration::from_millis(20), Duration::from_millis(500));
 /// Maximum backoff while Redis refuses the connection for a reason that an operator must fix.
 const MAX_REFUSED_BACKOFF: Duration = Duration::from_secs(4);
-/// The same for a sentinel's announcements, which only speed up a failover.
+/// Maximum backoff while a sentinel refuses the subscription to its announcements. It can be long, because
+/// they only speed up a failover.
 const MAX_SUBSCRIBE_BACKOFF: Duration = Duration::from_secs(60);
 
 /// `(divisor, minimum)`: a renewal counts as slow after `response_timeout / divisor`, but no sooner
 /// than `minimum`.
 const SLOW_RENEWAL_THRESHOLD: (u32, Duration) = (6, Duration::from_millis(200));
 
-/// Whether there is a connection.
 #[derive(Debug, Clone)]
 pub(crate) enum ConnectionState {
     Connected(Arc<Connection>),
@@ -156,7 +156,6 @@ impl ConnectionManager {
         self.report_broken(conn, Failure::no_response(message))
     }
 
-    /// Runs a script.
     pub(crate) async fn run_script(
         &self,
         conn: &Connection,
@@ -178,6 +177,8 @@ impl ConnectionManager {
     }
 }
 
+/// Publishes the connection's state for as long as the store exists. A slow connection is replaced without
+/// a gap. After a broken one, the state is `Disconnected` until a redial succeeds.
 async fn supervise(
     dialer: Arc<Dialer>,
     state_tx: watch::Sender<ConnectionState>,
@@ -200,7 +201,8 @@ async fn supervise(
         state_tx.send_replace(ConnectionState::Disconnected(failure));
         let mut backoff = RECONNECT_BACKOFF.0;
         let conn = loop {
-            // Sentinels and Cluster nodes may name another server at any moment.
+            // Wait for the old address only if it is the only one possible. Sentinels and Cluster nodes may
+            // name another server at any moment.
             if dialer.is_fixed_address(&address) && !Dialer::wait_reachable(&address).await {
                 continue;
             }

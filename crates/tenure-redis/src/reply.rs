@@ -76,6 +76,8 @@ pub(crate) fn grace_period_cause(value: &Value) -> Option<&'static str> {
     }
 }
 
+/// The first element of the reply is a status word. All but the four below are followed by the server's
+/// time and the election's state.
 pub(crate) fn parse_acquire(value: Value) -> Result<ScriptReply<ElectionReply>, RedisError> {
     let Value::Array(mut parts) = value else { return Err(unexpected_reply("acquire", &value)) };
     let Some(first) = (!parts.is_empty()).then(|| parts.remove(0)) else {

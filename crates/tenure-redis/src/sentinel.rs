@@ -33,7 +33,6 @@ use crate::{
 /// The channel on which a sentinel announces a new primary.
 pub(crate) const SWITCH_MASTER_CHANNEL: &str = "+switch-master";
 
-/// One sentinel.
 #[derive(Debug)]
 struct SentinelNode {
     address: Address,
@@ -63,7 +62,8 @@ struct Membership {
     nodes: BTreeMap<String, Arc<SentinelNode>>,
     /// Majorities are counted over this number, which may exceed that of `nodes`.
     voters: usize,
-    /// The latest discovery. The next one aborts it, so that its older reports replace nothing.
+    /// The task of the latest discovery. A new discovery aborts it, so that its outdated reports cannot
+    /// overwrite newer ones.
     discovery: Option<AbortHandle>,
 }
 
@@ -121,7 +121,8 @@ impl Sentinels {
             self.query_peers(address.clone()).await.is_err().then_some(address)
         });
         let silent = join_all(probes).await.into_iter().flatten();
-        // A silent sentinel of the URL may also be known by the address that its peers use.
+        // One sentinel may appear twice: under its address in the URL, and under the one that its peers
+        // use. To avoid listing it twice, prefer the URL's addresses.
         let (in_url, others): (Vec<_>, _) = silent.partition(|it| self.configured.contains(it));
         if in_url.is_empty() { others } else { in_url }
     }
@@ -254,6 +255,7 @@ impl Sentinels {
                 _ => Ok(address),
             };
         }
+        // If half of the sentinels refuse us, the rest can never form a majority.
         let is_permanent = refusals.len() * 2 >= tally.total;
         let summary = tally.describe_failure(&self.name);
         Err(match refusals.pop() {
@@ -292,8 +294,9 @@ impl Sentinels {
     }
 }
 
-/// The number of sentinels over which majorities are counted. A minority cannot lower it: it
-/// includes all sentinels in the URL, and falls below `previous` only if a majority of those responds.
+/// The number of sentinels over which majorities are counted. A partitioned minority must not be able to
+/// lower it and so become a majority. It therefore includes all sentinels in the URL, and falls below
+/// `previous` only if more than `previous / 2` sentinels have responded.
 fn count_voters(
     previous: usize,
     configured: &[Address],
@@ -343,6 +346,7 @@ fn infer_id(all_peers: &Peers, peers: &Peers, sentinel: &Address) -> Result<Stri
     let missing: BTreeSet<_> = all_peers.keys().filter(|id| !peers.contains_key(*id)).collect();
     let is_at_address = |id: &&&String| all_peers.get(**id) == Some(sentinel);
     match missing.len() {
+        // No report lists this sentinel, so a placeholder serves as its ID.
         0 => Ok(String::from("the one that responded")),
         1 => Ok(missing.into_iter().next().cloned().unwrap_or_default()),
         _ => missing.iter().find(is_at_address).map(|id| (*id).clone()).ok_or_else(|| {

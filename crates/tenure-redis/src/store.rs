@@ -179,10 +179,11 @@ impl RedisStore {
         Ok(reply == redis::Value::Int(1))
     }
 
-    /// The adapter withdraws a place itself, but an acquire request whose response was lost may have won.
-    /// Release that grant by token, not by session as [`RedisStore::release_session`] does: the
-    /// session lives on, so a delayed request could end the session's next tenure while that tenure
-    /// is still valid locally.
+    /// Ends a candidacy. The store adapter removes its entry in a lock's queue, so only one case is left:
+    /// an acquire request whose response was lost may have won.
+    ///
+    /// Release that grant by token, not by session as [`RedisStore::release_session`] does. The session
+    /// lives on, so a delayed request could end its next tenure while that is still valid locally.
     async fn withdraw(&self, session: SessionId, election: ElectionName) -> Result<(), StoreError> {
         let state = self.read_elections(None, vec![election.clone()]).await?.pop();
         if let Some((holder, leader)) = state.and_then(|state| state.holder)
@@ -307,7 +308,7 @@ impl RedisStore {
         }
     }
 
-    /// The states have the positions of the `waiter`, if there is one.
+    /// With a `waiter`, each state also has that process's position in the lock's queue.
     async fn read_elections(
         &self,
         waiter: Option<Incarnation>,
@@ -436,6 +437,7 @@ impl Backend for RedisStore {
         expected: Option<Vec<u8>>,
         record: Option<String>,
     ) -> StoreFuture<'_, bool> {
+        // To the script, an empty record means "remove", and a missing second argument "expect no record".
         let arguments = [record.unwrap_or_default().into_bytes()].into_iter().chain(expected);
         Box::pin(self.call_record_script(kind, election, arguments.collect()))
     }
@@ -443,6 +445,8 @@ impl Backend for RedisStore {
     fn accepts_writes(&self) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             let conn = self.manager.wait_connected().await?;
+            // `XX` writes only to an existing key, so this tests a write without changing anything. A user
+            // who may not write learns nothing from it, and assumes that writes work.
             let mut set = redis::cmd("SET");
             set.arg(self.keys.absent()).arg("").arg("XX");
             let result = match set.exec_async(&mut conn.connection.clone()).await {
