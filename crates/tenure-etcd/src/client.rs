@@ -188,6 +188,11 @@ impl Client {
     }
 
     /// Makes a unary call, retrying until it gets a response or times out.
+    ///
+    /// Each round of the loop starts an attempt at the current member, and waits for any attempt to end, or
+    /// for `attempt_timeout`. If the latest attempt fails or times out, the next goes to the next member,
+    /// with a backoff once all were tried. The first rejected auth token instead causes a new login at the
+    /// same member. Attempts that timed out keep running, and may still win.
     pub(crate) async fn call<Req, Resp>(
         &self,
         path: &'static str,
@@ -200,10 +205,12 @@ impl Client {
         let call_deadline = Instant::now() + self.call_timeout;
         let mut backoff = Backoff::new(INITIAL_BACKOFF, self.attempt_timeout / 2);
         let mut in_flight = FuturesUnordered::new();
+        // Also numbers the attempts: one whose number is lower than this has already timed out.
         let mut failures = 0;
         let mut logged_in = false;
         // The member of the latest attempt, or `None` between attempts.
         let mut awaited_member = None;
+        // During an attempt, its timeout. Between attempts, the end of the backoff.
         let mut wake_at = Instant::now();
         let mut reason = String::new();
         loop {
@@ -240,8 +247,9 @@ impl Client {
                     }
                 };
                 self.fail_over(index);
-                // A token contains a log index. An etcd that was restored from a backup waits for
-                // that index instead of rejecting the token.
+                // A timeout may be caused by the auth token, so log in again. The token contains a log
+                // index, and an etcd that was restored from a backup waits for that index instead of
+                // rejecting the token.
                 if action.is_none()
                     && let Some(login) = &self.login
                     && login.has_token()
@@ -287,7 +295,8 @@ impl Client {
             Ok(_) => {
                 self.was_trusted.store(true, Ordering::Relaxed);
                 *self.latency.lock() = started_at.elapsed();
-                // No other member was faster, so undo the failover.
+                // This attempt timed out, so the client has failed over. But it still won, so return to
+                // this member and its connection.
                 if started_at.elapsed() >= self.attempt_timeout {
                     *member.channel.lock() = channel;
                     self.current.store(index, Ordering::Relaxed);
@@ -367,7 +376,6 @@ fn request<T>(message: T, token: Option<&AuthToken>) -> Request<T> {
     request
 }
 
-/// Why a call failed.
 #[derive(Debug)]
 pub(crate) enum CallError {
     /// No member responded, so the outcome is unknown.
@@ -395,7 +403,6 @@ impl CallError {
         status.code() == Code::NotFound && status.message().contains("lease not found")
     }
 
-    /// Whether the lease exists already.
     pub(crate) fn is_duplicate_lease(&self) -> bool {
         let Self::Rejected(status) = self else { return false };
         status.code() == Code::FailedPrecondition && status.message().contains("lease already")

@@ -26,7 +26,7 @@ use crate::{path, url::Credentials};
 
 /// Ends a login whose connection has no keepalive to detect a vanished member.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Limits the logins that timeouts cause at an etcd that is merely slow.
+/// A call that times out triggers a new login. This limits how often, in case etcd is merely slow.
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(crate) type AuthToken = MetadataValue<Ascii>;
@@ -41,7 +41,7 @@ pub(crate) struct Login {
 
 #[derive(Default)]
 struct State {
-    /// Every member accepts it.
+    /// The current auth token, which is valid at every member.
     token: Option<AuthToken>,
     logged_in_at: Option<Instant>,
     /// By the index of the member.

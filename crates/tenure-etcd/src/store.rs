@@ -293,6 +293,8 @@ impl StoreState {
         own_kv: &KeyValue,
         head: &QueueHead<'_>,
     ) -> ElectionState {
+        // etcd reports only the length of the queue. A new key is last, so all others are ahead of it.
+        // Later, the queue also has candidates behind it, so the position may shrink but never grows.
         let candidates_ahead = u32::try_from(head.count - 1).unwrap_or(u32::MAX).max(1);
         let position = claim
             .confirmed

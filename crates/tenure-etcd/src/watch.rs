@@ -37,7 +37,8 @@ pub(crate) async fn watch(shared: Arc<StoreState>, idle_timeout: Duration) {
 struct Watch {
     shared: Arc<StoreState>,
     idle_timeout: Duration,
-    /// The first revision not yet seen, or 0 if events were missed.
+    /// The first revision not yet seen. 0 at the start and after events were missed: the next stream then
+    /// starts at the current revision, and all elections are read again.
     next_revision: i64,
     backoff: Duration,
 }
@@ -47,7 +48,8 @@ impl Watch {
     async fn run_stream(&mut self) -> (usize, String) {
         let (request_tx, request_rx) = mpsc::channel(4);
         let (key, range_end) = self.shared.keys.full_range();
-        // Since 3.5.22 and 3.6.2, a watch that starts in the future gets no progress responses.
+        // Start at the last revision seen, not the next: since etcd 3.5.22 and 3.6.2, a watch that starts
+        // in the future gets no progress responses. `on_response` skips the repeated events.
         let start_revision = (self.next_revision - 1).max(0);
         let create = WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
         // Cannot fail: the channel is still empty.
@@ -60,6 +62,8 @@ impl Watch {
             Ok(responses) => responses,
             Err(reason) => return (member_index, reason),
         };
+        // The first timeout sends a progress request, and switches to the stream timeout. If that one
+        // expires too, the stream is dead.
         let mut recv_timeout = self.idle_timeout;
         loop {
             match timeout(recv_timeout, responses.message()).await {
