@@ -67,7 +67,8 @@ struct OpenSession {
     client: Client,
     /// When a renewal was last requested.
     last_renewal_at: Instant,
-    /// The session's server is standalone.
+    /// The server is known to be standalone, so a renewal need not wait for a follower's report. False
+    /// until that has been checked, and again during each recheck.
     standalone: bool,
 }
 

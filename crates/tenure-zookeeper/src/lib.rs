@@ -110,7 +110,8 @@ async fn open(connect: &Connect, is_dry_run: bool) -> Result<Arc<dyn Backend>, C
     }
 }
 
-/// Only a warning, because such URLs have always worked, using just the first server.
+/// Warns of a URL like `host1/path,host2/path`, in which the second server is taken for part of the path.
+/// It is not an error, because such URLs have always worked, using just the first server.
 fn warn_of_ignored_server(config: &ZooKeeperConfig, url: &StoreUrl) {
     if let Some(server) = config.ignored_server() {
         tracing::warn!(

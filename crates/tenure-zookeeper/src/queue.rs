@@ -196,6 +196,9 @@ impl ZooKeeper {
         })
     }
 
+    /// Reads one election, given its children. There are three cases: it has a leader, it has no
+    /// candidates, or its node is missing. The helper for each case also sets the watch, and returns `None`
+    /// if the queue has changed meanwhile, in which case the children are listed again.
     async fn read_election(
         &self,
         client: &Client,
@@ -264,6 +267,7 @@ impl ZooKeeper {
         stat: &Stat,
         should_watch: bool,
     ) -> Result<Option<ElectionState>, Error> {
+        // The trailing slash tells this watch from `watch_missing`'s, which is on the same node.
         let watch_key = format!("{parent}/");
         if should_watch && !self.watches.lock().is_watching(election, &watch_key) {
             match client.get_and_watch_children(parent).await {
@@ -296,7 +300,8 @@ impl ZooKeeper {
         Ok(Some(self.vacant_state(election, 0)))
     }
 
-    /// A vacant election. The last change to its children ended the last tenure.
+    /// The state of a vacant election. `zxid` is that of the last change to its children, which ended the
+    /// last tenure, or 0 if the election's node does not exist.
     fn vacant_state(&self, election: &ElectionName, zxid: i64) -> ElectionState {
         let max_zxid = self.watches.lock().observe_zxid(election, zxid);
         // Without a parent node, fall back to the newest known zxid as the end of that tenure.

@@ -108,7 +108,7 @@ impl ZooKeeper {
             Err(Error::NoNode | Error::NoAuth) => Vec::new(),
             result => result?.0,
         };
-        // A client without a login may have created that node.
+        // Do not copy write access for everyone: a client without a login may have created that node.
         acl.retain(|entry| entry.scheme() != "world" || entry.permission() == Permission::READ);
         acl.extend_from_slice(&Acls::creator_all());
         Ok(acl)
