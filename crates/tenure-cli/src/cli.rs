@@ -49,7 +49,8 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// Parses the command line and the environment.
+    /// Parses the command line and the environment, and applies the rules between flags that clap cannot
+    /// express. A command that uses a store then also reads `client.env`.
     pub(crate) fn parse_args() -> Result<Self, clap::Error> {
         let argv = rewrite_help_command(std::env::args_os());
         let try_parse = |command: clap::Command| {
@@ -60,6 +61,7 @@ impl Cli {
         // Help and errors always come from the full tree.
         let job_matches = job_tree(&argv).and_then(|tree| try_parse(tree).ok());
         let matches = job_matches.map_or_else(|| try_parse(tree()), Ok);
+        // Laying out the help is only needed to show it, so parse again with that layout on demand.
         let matches = matches.map_err(|error| match error.kind() {
             ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
                 let mut own_args = argv.iter().take_while(|arg| *arg != "--");
@@ -75,7 +77,7 @@ impl Cli {
             _ => &[],
         };
         sanitize::sanitize_target(&mut cli.global, &matches, unused_flags.is_empty())?;
-        // An explicit --url must not be empty.
+        // An empty --url on the command line is probably an unset shell variable. `main` rejects it.
         cli.global.lacks_url = matches.value_source("url") == Some(ValueSource::CommandLine)
             && cli.global.url.as_ref().is_some_and(StoreUrl::is_empty);
         // Reject only explicit flags: environment variables may be set for other commands.

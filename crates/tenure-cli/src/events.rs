@@ -18,12 +18,9 @@ pub(crate) enum NodeEvent {
     NodeStarted {
         /// The node's id in the cluster.
         id: u64,
-        /// The node's address.
         addr: String,
-        /// The node's unix socket.
         #[serde(default)]
         socket: Option<String>,
-        /// The cluster id.
         cluster: String,
         /// The URL of the node's HTTP server.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -49,36 +46,30 @@ pub(crate) enum NodeEvent {
     },
     /// The node's Raft role changed.
     Role {
-        /// The new role.
         role: RaftRole,
-        /// The term.
         term: u64,
         /// The id of the quorum leader.
         leader: Option<u64>,
     },
     /// The node is the quorum leader, and a quorum has confirmed that.
     QuorumLeader {
-        /// The term.
+        /// The Raft term.
         term: u64,
     },
     /// The node's own view of an election changed.
     View {
-        /// The election.
         election: ElectionName,
-        /// The node's view.
         #[serde(flatten)]
         belief: ElectionView,
     },
     /// The node's own candidate was elected.
     Elected {
-        /// The election.
         election: ElectionName,
-        /// The token.
+        /// The token of the new tenure.
         token: Token,
     },
     /// The node's own candidate lost leadership.
     Lost {
-        /// The election.
         election: ElectionName,
         /// The token of the tenure that ended.
         token: Token,
@@ -87,16 +78,13 @@ pub(crate) enum NodeEvent {
     },
     /// The node's own candidate is handing over on request.
     HandOver {
-        /// The election.
         election: ElectionName,
         /// The token of the tenure that is being handed over.
         token: Token,
     },
     /// The remaining lease of the node's own candidate. Only with `--lease-events`.
     Lease {
-        /// The election.
         election: ElectionName,
-        /// The token.
         token: Token,
         /// Time from `mono_ns` until the lease expires, unless it is renewed.
         remaining_ms: u64,
@@ -193,7 +181,6 @@ impl ViewKind {
 pub(crate) struct LeaderIdentity {
     /// The candidate that leads.
     pub(crate) id: CandidateId,
-    /// The leader's token.
     pub(crate) token: Token,
 }
 
@@ -245,9 +232,7 @@ fn join_names(nodes: &[NodeName]) -> String {
 /// The fields that every node event has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EventHeader {
-    /// The node.
     pub(crate) node: NodeName,
-    /// The node's process id.
     pub(crate) pid: u32,
     /// Wall-clock time, for humans.
     pub(crate) at: String,
@@ -266,10 +251,8 @@ impl EventHeader {
 /// A parsed line of node output.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct NodeRecord {
-    /// The node and timestamp.
     #[serde(flatten)]
     pub(crate) stamp: EventHeader,
-    /// The event.
     #[serde(flatten)]
     pub(crate) event: NodeEvent,
 }

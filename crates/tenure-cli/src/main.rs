@@ -83,7 +83,7 @@ fn set_process_name() {
 fn abort_on_panic() {
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
-        // The default hook blocks while standard error is full.
+        // Printing the panic blocks while standard error is full, so also abort from a timer.
         let _ = std::thread::Builder::new().spawn(|| {
             std::thread::sleep(queue::FLUSH_TIMEOUT);
             std::process::abort();
@@ -120,6 +120,8 @@ fn handle_clap_error(error: &clap::Error) -> u8 {
     exit.code()
 }
 
+/// Prints help as clap formats it. An error is printed in Tenure's own format: as a hint if it is a known
+/// mistake, or else as clap's text, split into a summary and details.
 fn print_clap_error(error: &clap::Error) -> Exit {
     let wants_json = std::env::args_os().any(|argument| argument == "--json");
     if !error.use_stderr() {
@@ -160,6 +162,7 @@ fn print_clap_error(error: &clap::Error) -> Exit {
         ErrorKind::ValueValidation => first_line.split_once("': ").unwrap_or((first_line, "")),
         _ => (first_line, ""),
     };
+    // Put back the closing quote that the split removed.
     let summary = if reason.is_empty() { summary.to_owned() } else { format!("{summary}'") };
     let mut details: Vec<_> =
         [reason].into_iter().filter(|details| !details.is_empty()).chain(lines).collect();

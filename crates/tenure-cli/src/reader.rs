@@ -21,10 +21,11 @@ use tenure_core::{
 use tenure_quorum::{clock, wire::ElectionDetail};
 use tenure_serve::health::{self, Assessment, Condition};
 
-/// A list takes a request for the leases, the jobs, the services and the marks.
+/// Listing an external store takes one request each for leases, jobs, services and marks. Its timeout is
+/// multiplied by this.
 const REQUESTS_PER_LIST: u32 = 4;
 
-/// One connection.
+/// A connection to Tenure's nodes or to another store.
 #[derive(Debug)]
 pub(crate) enum Reader {
     Nodes(ClusterClient),
@@ -134,7 +135,8 @@ impl Reader {
     pub(crate) async fn read(&self, name: &ElectionName) -> CliResult<Named> {
         let (entry, detail) = self.read_own(name).await?;
         let mut named = Named { entry, detail, numbered: Vec::new(), list_failure: None };
-        // A list may scan the whole store, so a job or a plain leader does without.
+        // Listing may scan the whole store. Skip it for a job or an election with a leader, unless the name
+        // also has partitions.
         let is_vacant = *named.entry.view() == View::Vacant && named.entry.job().is_none();
         if !is_vacant && !self.has_partitions(name).await {
             return Ok(named);
@@ -155,6 +157,7 @@ impl Reader {
             }
         }
         named.numbered.sort_by_key(|entry| entry.number_in(name));
+        // A name without any trace has never run, unless this store keeps no trace of vacant elections.
         let forgets =
             matches!(self, Self::Store { profile, .. } if profile.forgets_vacant_elections);
         if !named.entry.is_listed && named.numbered.is_empty() && !forgets {

@@ -118,7 +118,7 @@ fn describe_job(job: &Job, now: WallTime) -> String {
     with_state(job, text + &run_notes(run), now) + &missed_note(job, now)
 }
 
-/// Adds to the last run's result what that does not say about the job.
+/// Adds the job's state to the last run's result, such as a retry, an acknowledgement or its removal.
 pub(crate) fn with_state(job: &Job, result: String, now: WallTime) -> String {
     let retry = job.retry_at().map(|at| {
         if at > now {

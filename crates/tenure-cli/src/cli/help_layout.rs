@@ -102,7 +102,7 @@ fn filter_options(command: Command, path: &str, is_brief: bool) -> Command {
             None => name != "version",
         };
         let option = if is_shown { option } else { option.hide(true) };
-        // A few options need no headings; the command's own come first.
+        // `-h` shows so few options that it needs no headings. It lists the global ones last.
         match is_brief {
             true if option.is_global_set() => {
                 let order = GLOBAL_DISPLAY_ORDER + option.get_display_order();

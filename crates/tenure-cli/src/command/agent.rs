@@ -127,7 +127,8 @@ fn serve(server: BoundServer, target: &Target, drift: Drift) -> CliResult<Shutdo
     Ok(shutdown)
 }
 
-/// An unavailable store may come back, but a refusal needs an operator.
+/// Fails if the store refuses this agent, since an operator has to fix that. An unavailable store is not an
+/// error: it may come back.
 async fn check_access(target: Target, global: &GlobalArgs) -> CliResult<()> {
     match target.connect(store::elector_builder(global).only_looks(true)).await {
         Ok(elector) => elector.close(),

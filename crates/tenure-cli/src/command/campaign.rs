@@ -115,7 +115,6 @@ enum OnLost {
     Exit,
 }
 
-/// An event that the command prints.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 enum Event {
@@ -161,7 +160,6 @@ enum NextStep {
     Exit(Exit),
 }
 
-/// Runs the command.
 pub(crate) async fn run(mut args: CampaignArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let global = &args.service.apply_to(global)?;
     let kubernetes_url = global.url.as_ref().filter(|url| store::is_kubernetes(url));
@@ -227,9 +225,11 @@ async fn connect(target: Target, builder: ElectorBuilder, is_sidecar: bool) -> C
     }
 }
 
-/// Logs outages in any state of the candidate, while [`Event::Unanswered`] is only for one that
-/// waits. [`outage`] logs each once, whichever of the two sees it first. An observer would cost an
-/// external store a connection or a watch, so there only a request that fails shows an outage.
+/// Logs store outages whether the candidate leads or waits; [`Event::Unanswered`] is emitted only while it
+/// waits. Both go through [`outage`], so an outage is logged once.
+///
+/// On a quorum, this observes the election. On an external store that would cost a connection or a watch, so
+/// there it relies on failed requests.
 async fn log_outages(elector: Elector, election: String) -> Option<()> {
     if elector.client().is_some() {
         return outage::observe(elector, election).await;
@@ -263,7 +263,7 @@ struct CampaignRunner {
     ttl: Duration,
     /// The tenures that the HTTP port checks to report whether this process leads.
     held_tenures: Leads,
-    /// The candidate's state, as last printed. The campaign and the health check run concurrently.
+    /// The last event emitted. It is a `RefCell` because the campaign and the health check both emit.
     last_event: RefCell<Event>,
 }
 
@@ -324,6 +324,8 @@ impl CampaignRunner {
         }
     }
 
+    /// Repeats until a signal or a final result: waits until the health check passes, then campaigns until
+    /// the check fails or the campaign ends.
     async fn contend(&self, signals: &mut StopSignals) -> CliResult {
         let value = self.args.value.as_ref().map_or(self.id.as_str(), Value::as_str);
         let candidate = self.elector.candidate(self.args.election.as_str(), self.id.as_str());

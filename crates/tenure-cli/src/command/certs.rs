@@ -134,7 +134,6 @@ fn parse_validity(text: &str) -> Result<Duration, String> {
     validity.ok_or_else(|| format!("{text:?} is not a duration: give one like 365d or 12h"))
 }
 
-/// Runs the command.
 pub(crate) fn run(args: CertsArgs, output: Output) -> CliResult {
     let now = clock::wall_time();
     match args.command {
@@ -197,7 +196,6 @@ fn micros(length: Duration) -> u64 {
     u64::try_from(length.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// A CA with its key.
 struct Authority {
     dir: PathBuf,
     /// The contents of `ca.crt`: this CA and older ones that are still trusted.

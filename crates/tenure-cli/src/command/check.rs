@@ -25,7 +25,8 @@ use tenure_serve::health::Severity;
 use crate::reader::{self, Reader};
 pub(crate) use quorum::fetch_voter_view;
 
-/// How long a vacant partition may be on its way to another instance. Nagios allows a plugin 10 s.
+/// How long to wait for a vacant partition to get a leader, since it may just be moving to another instance.
+/// Nagios allows a plugin 10 s in all.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
 const MOVE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -85,7 +86,7 @@ pub(crate) struct CheckArgs {
 }
 
 impl CheckArgs {
-    /// Waits before another look at a vacant partition. Returns false if its time is over.
+    /// Sleeps before a vacant partition is read again. Returns false once `MOVE_TIMEOUT` has passed.
     async fn wait_for_move(&self) -> bool {
         let has_time = self.started_at.elapsed() < MOVE_TIMEOUT;
         if has_time {
@@ -143,7 +144,7 @@ pub(crate) async fn run(args: CheckArgs, global: &GlobalArgs) -> CliResult<u8> {
             ..finding
         }));
     }
-    // Without --url, this host may have two targets.
+    // One reader per target: without --url, elections may be in local files or in `tenure dev`.
     let mut readers = BTreeMap::new();
     for name in &args.elections {
         let finding = async {

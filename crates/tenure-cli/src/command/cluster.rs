@@ -157,7 +157,6 @@ enum OnlineCommand {
 }
 
 impl OnlineCommand {
-    /// The nodes named on the command line.
     fn nodes(&self) -> Vec<&NodeName> {
         match self {
             Self::Status { .. } | Self::Add { .. } => Vec::new(),
@@ -180,7 +179,6 @@ impl ClusterArgs {
     }
 }
 
-/// Runs the command.
 pub(crate) async fn run(args: ClusterArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let command = match args.command {
         ClusterCommand::Online(command) => command,
@@ -230,6 +228,7 @@ fn print_status(view: &ClusterView, output: Output) -> CliResult {
         ));
         return Ok(Exit::Unavailable);
     }
+    // At revision 0 the cluster has not been founded yet.
     let condition = match view.revision.get() {
         0 => "all initial peers are up",
         _ => "most voters are up; if they are permanently gone: tenure cluster recover --help",

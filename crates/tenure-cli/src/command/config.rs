@@ -212,7 +212,6 @@ struct WatchArgs {
     after: Option<u64>,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: ConfigArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let is_edit = matches!(args.command, ConfigCommand::Edit(_));
     let command = dispatch(args.command, global, output);
@@ -270,7 +269,7 @@ async fn fetch_all(
         let revision = *first_revision.get_or_insert(reply.revision);
         entries.extend(page.records);
         match entries.last() {
-            // Continue after the last key.
+            // Continue after the last key. Appending a zero byte gives the next possible key.
             Some(Entry { key, .. }) if page.more => {
                 keys.first = Blob::from([&key[..], &[0]].concat());
             }
@@ -442,6 +441,7 @@ fn print_value(value: &[u8], is_raw: bool) -> CliResult<()> {
 
 /// Reads a setting's value from stdin.
 async fn read_stdin_value(name: &str) -> CliResult<Vec<u8>> {
+    // A terminal is not read: it is reported below as a missing value.
     let is_terminal = io::stdin().is_terminal();
     // Read on a blocking thread, so that ctrl-C ends the command without writing a partial value.
     let read = tokio::task::spawn_blocking(move || {

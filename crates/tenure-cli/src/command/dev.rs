@@ -72,7 +72,6 @@ impl DevArgs {
     }
 }
 
-/// Runs the command.
 pub(crate) fn run(args: DevArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let dir = dev_dir(global);
     let hint = dir_hint(global);
@@ -138,7 +137,6 @@ fn show(request: &ControlRequest, response: Value, output: Output) -> CliResult<
     Ok(true)
 }
 
-/// Describes an action and its result.
 fn report_text(report: &ActionReport) -> String {
     let mut lines = Vec::new();
     let node = report.node.as_ref().map(|node| format!(" {node}")).unwrap_or_default();

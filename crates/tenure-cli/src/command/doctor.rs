@@ -63,7 +63,6 @@ pub(crate) struct DoctorArgs {
 struct Diagnostic {
     /// A short name for the check.
     name: &'static str,
-    /// What was found.
     finding: String,
     /// If there is a problem: its effect on elections and how to fix it.
     advice: Option<String>,
@@ -97,7 +96,7 @@ impl Diagnostic {
         text
     }
 
-    /// The names in JSON are released.
+    /// The name in text output. `name` itself appears in JSON, so it cannot be changed.
     fn title(&self) -> &'static str {
         match self.name {
             "proof of death" => "exit detection",
@@ -121,7 +120,6 @@ impl Diagnostic {
     }
 }
 
-/// Runs the command.
 pub(crate) async fn run(args: &DoctorArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let on_kubernetes = global.url.as_ref().is_some_and(tenure_command::store::is_kubernetes);
     let ttl = args.ttl.unwrap_or(if on_kubernetes { Ttl::ON_KUBERNETES } else { Ttl::DEFAULT });

@@ -92,7 +92,6 @@ pub(crate) async fn unban(args: UnbanArgs, global: &GlobalArgs, output: Output) 
     Ok(Exit::Success)
 }
 
-/// Runs the command.
 pub(crate) async fn run(args: &EvictArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let election = args.election.clone();
     let mut if_token = args.if_token.map(Token::new);

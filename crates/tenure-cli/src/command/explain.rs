@@ -31,7 +31,6 @@ pub(crate) struct ExplainArgs {
     words: Vec<String>,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: &ExplainArgs, output: Output) -> CliResult {
     let query = args.words.join(" ");
     let entries = if query.is_empty() { explain::all().collect() } else { explain::find(&query) };

@@ -106,7 +106,6 @@ struct SqlArgs {}
 ))]
 struct RedisArgs {}
 
-/// Runs the command.
 pub(crate) fn run(args: FenceArgs, global: &GlobalArgs, output: Output) -> CliResult {
     match args.command {
         FenceCommand::Verify(args) => verify(&args, output),

@@ -123,7 +123,8 @@ impl Connection {
 
     /// The name itself or, if it is a stopped service with partitions, all its elections.
     async fn expand(&self, name: &ElectionName) -> Vec<ElectionName> {
-        // A list needs the quorum, which would slow down every other name.
+        // Listing needs a round trip to the quorum. Skip it if there is no `NAME/count` election, which
+        // every service with partitions has.
         if let (Self::Cluster(client), Ok(count)) = (self, count_name(name.as_str()))
             && client.summary(&count).await.is_err()
         {
@@ -172,7 +173,6 @@ impl Connection {
     }
 }
 
-/// Runs the command.
 pub(crate) async fn run(args: ForgetArgs, global: &GlobalArgs, output: Output) -> CliResult {
     if let Some(age) = args.unused_for {
         return unused::remove(&args.prefix.unwrap_or_default(), age, global, output).await;
@@ -185,7 +185,7 @@ pub(crate) async fn run(args: ForgetArgs, global: &GlobalArgs, output: Output) -
     for name in &args.elections {
         elections.extend(connection.expand(name).await);
     }
-    // The jobs that lose their slots.
+    // On a quorum, forgetting a job also drops its last slot, so it runs again. Find those jobs, to warn.
     let mut jobs = BTreeSet::new();
     for election in &elections {
         // If this read fails, the command below fails too, and says why.

@@ -56,7 +56,6 @@ pub(crate) struct HistoryArgs {
     timing: bool,
 }
 
-/// Runs the command.
 pub(crate) async fn run(args: &HistoryArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let target = reader::resolve(&args.election, global).await?;
     match &target {

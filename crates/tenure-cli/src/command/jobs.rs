@@ -60,7 +60,6 @@ pub(crate) struct JobsArgs {
     acknowledge: bool,
 }
 
-/// Runs the command.
 pub(crate) async fn run(args: &JobsArgs, global: &GlobalArgs, output: Output) -> CliResult {
     match &args.name {
         Some(name) => show_one(name, args.acknowledge, global, output).await?,

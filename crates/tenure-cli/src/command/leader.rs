@@ -24,7 +24,7 @@ use crate::{
     reader::Reader,
 };
 
-/// The check only improves a message.
+/// Time limit for `is_unknown_name`. It is short, because the result only improves a message.
 const NAME_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Print who leads an election
@@ -61,7 +61,6 @@ pub(crate) struct LeaderArgs {
     local: bool,
 }
 
-/// Runs the command.
 pub(crate) async fn run(args: &LeaderArgs, global: &GlobalArgs, output: Output) -> CliResult {
     if (args.all || args.local) && targets::store_url(global).is_some() {
         return Err(Failure::usage(
@@ -106,7 +105,8 @@ async fn read_current(
     Ok((target, observation))
 }
 
-/// Reads the election from one target. With `wait`, first waits for a leader or for the time limit.
+/// Reads the election from one target. With `wait`, first waits for a leader: `Some(None)` waits forever,
+/// and `Some(Some(limit))` at most that long.
 async fn read_from(
     target: &Target,
     election: &ElectionName,
@@ -236,7 +236,8 @@ fn show(
     }
 }
 
-/// Not every store can tell a typo from a vacant election.
+/// The message for a vacant election. `may_exist` is false if the store has no trace of the name, which
+/// suggests a typo. Not every store can tell.
 fn vacancy_note(election: &ElectionName, may_exist: bool) -> String {
     if may_exist {
         return format!("{election} is vacant: it has no leader");

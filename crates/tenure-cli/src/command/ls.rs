@@ -23,7 +23,7 @@ use crate::{reader::Reader, work};
 
 /// Maximum number of unused elections to list by name.
 const MAX_LISTED_NAMES: usize = 8;
-/// External stores have only the first four columns.
+/// Stores without operator commands show only the first four columns.
 const COLUMNS: [&str; 6] = ["election", "leader", "token", "for", "candidates", ""];
 /// With more idle jobs than this, those that succeeded are only counted.
 const MAX_HEALTHY_JOBS: usize = 20;
@@ -51,7 +51,6 @@ pub(crate) struct LsArgs {
     local: bool,
 }
 
-/// Runs the command.
 pub(crate) async fn run(args: &LsArgs, global: &GlobalArgs, output: Output) -> CliResult {
     targets::warn_if_url(&args.prefix, global);
     list_all_targets(&args.prefix, args.all, args.local, global, output).await
@@ -109,6 +108,7 @@ fn show(
         return Ok(());
     }
     list.retain(|entry| show_idle || entry.kind != Kind::Internal);
+    // Without --all, idle elections are hidden. Idle jobs stay in the table, unless there are too many.
     let is_optional = |entry: &Assessment| !show_idle && is_idle(entry);
     let healthy_jobs = list.iter().filter(|it| it.job().is_some() && is_optional(it)).count();
     let hides_jobs = healthy_jobs > MAX_HEALTHY_JOBS;

@@ -29,7 +29,6 @@ pub(crate) struct ManArgs {
     dir: Option<PathBuf>,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: &ManArgs, mut tree: Command, output: Output) -> CliResult {
     tree.build();
     if let Some(dir) = &args.dir {

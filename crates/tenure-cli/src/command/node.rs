@@ -171,7 +171,6 @@ pub(crate) struct NodeArgs {
     web: HttpArgs,
 }
 
-/// Default for `--voters`.
 const DEFAULT_VOTERS: u8 = 5;
 /// Default for `--replace-after`: long enough for a restart.
 const DEFAULT_REPLACE_AFTER: Duration = Duration::from_secs(30);
@@ -209,7 +208,6 @@ impl NodeArgs {
     }
 }
 
-/// Runs the command.
 pub(crate) fn run(args: NodeArgs, global: &GlobalArgs, output: Output) -> CliResult {
     if let Some(parent) = args.die_with_parent {
         exit_with_parent(parent)?;
@@ -222,7 +220,8 @@ pub(crate) fn run(args: NodeArgs, global: &GlobalArgs, output: Output) -> CliRes
     tenure_command::runtime::block_on(serve::run(config, output))
 }
 
-/// A node is itself a store. Two hosts that each start one to reach the same database both lead.
+/// A node holds its own elections and ignores `--url`. If two hosts each start a node in the belief that
+/// they share that database, each elects its own leader.
 fn warn_if_given_a_store(global: &GlobalArgs) {
     let is_external = |url: &&StoreUrl| StoreProfile::of(url).kind.is_some();
     if let Some(store) = global.url.as_ref().filter(is_external) {
@@ -317,6 +316,8 @@ fn build_config(mut args: NodeArgs, certificates: Option<Files>) -> CliResult<Se
     if args.peers.is_empty() && args.join.is_empty() && !data_dir.join("identity.json").exists() {
         refuse_accidental_bootstrap(advertise.as_ref().unwrap_or(&listen), &id)?;
     }
+    // A node that has run before needs neither --peers nor --join: it joins, with no contacts, the cluster
+    // in its data directory.
     let knows_its_cluster = args.cluster.is_none() && data_dir.join("identity.json").exists();
     let is_joining = !args.join.is_empty() || (args.peers.is_empty() && knows_its_cluster);
     // `tenure dev`, which passes --die-with-parent, gives all its nodes the same --voters.

@@ -62,7 +62,6 @@ pub(crate) struct StatusArgs {
     local: bool,
 }
 
-/// Runs the command.
 pub(crate) async fn run(args: &StatusArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let Some(election) = &args.election else {
         return ls::list_all_targets("", false, args.local, global, output).await;
@@ -75,8 +74,9 @@ pub(crate) async fn run(args: &StatusArgs, global: &GlobalArgs, output: Output) 
     }
     let holders = Holders::find(&entry, numbered);
     let standalone = holders.as_ref().filter(|holders| holders.replace_own_election);
-    // Some stores report a store-wide revision for an election of which they know nothing.
-    // PostgreSQL does once names have been removed, but it has a detail for every name that it knows.
+    // A name is unknown if it is vacant, has no records, and is at revision 0. PostgreSQL reports a
+    // store-wide revision for unknown names once any name has been removed, so ignore the revision there. It
+    // has a detail for every name that it knows.
     let is_postgres = matches!(&reader, Reader::Store { profile, .. } if profile.kind == Some(StoreKind::Postgres));
     let is_unknown_name = *entry.view() == View::Vacant
         && (is_postgres || entry.summary.sighting.revision == Revision::default())

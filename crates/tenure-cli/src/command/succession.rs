@@ -21,7 +21,6 @@ use crate::reader::{Reader, operator::Views};
 /// An operator's request to change the leader.
 #[derive(Debug)]
 pub(super) struct SuccessionRequest {
-    /// The election.
     pub(super) election: ElectionName,
     /// The ledger command to send.
     pub(super) command: Command,
@@ -34,7 +33,6 @@ pub(super) struct SuccessionRequest {
 pub(super) struct Succession {
     election: ElectionName,
     old_leader: Option<Leader>,
-    /// The new leader.
     pub(super) new_leader: Option<Leader>,
     elapsed: Duration,
 }
@@ -78,7 +76,9 @@ impl SuccessionRequest {
         }
         let (view, mut views) = reader.watch(&self.election).await?;
         let old_leader = view.leader().cloned();
-        // A quorum elects a waiting successor at once. On another store, it may have to poll.
+        // An eviction is complete as soon as the election is vacant. A quorum elects the successor in the
+        // same step, but on another store it may have to poll first. There, wait up to one lease to report
+        // it.
         let has_successor = !before.waiting.is_empty() && !before.line.paused;
         let successor_timeout = old_leader.as_ref().filter(|_| has_successor);
         let successor_timeout = successor_timeout.map(|leader| leader.ttl.get());
@@ -108,6 +108,8 @@ impl SuccessionRequest {
         Ok(Succession { election: self.election, old_leader, new_leader, elapsed })
     }
 
+    /// Sends the command and waits for the tenure to end. An explicit `timeout` is final. The default one
+    /// starts over for as long as the leader is still stopping its command.
     async fn send_and_wait(
         &self,
         reader: &Reader,
@@ -144,7 +146,8 @@ impl SuccessionRequest {
             .is_some_and(|status| status.token == token && status.state == ServiceState::Stopping)
     }
 
-    /// Returns `None` while the request is incomplete, otherwise the new leader, if any.
+    /// Returns `None` while the request is incomplete, `Some(Some(leader))` for a successor, and
+    /// `Some(None)` if an eviction has left the election vacant.
     fn completion_in(&self, view: &View, token: Token) -> Option<Option<Leader>> {
         match view {
             View::Led(leader) if leader.token > token => Some(Some(leader.clone())),

@@ -16,7 +16,8 @@ use tokio::time::{sleep, timeout};
 use super::succession::{Succession, SuccessionRequest};
 use crate::reader::{Reader, operator::HAND_OVER_ADVICE};
 
-/// Longer than the default time limit of `--eligible-check`.
+/// How long to wait for the new leader to start its service. Longer than the default time limit of
+/// `--eligible-check`.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -48,7 +49,6 @@ pub(crate) struct TransferArgs {
     if_token: Option<u64>,
 }
 
-/// Runs the command.
 pub(crate) async fn run(args: &TransferArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let TransferArgs { election, to, if_token } = args;
     let reader = Reader::open_to_operate(HAND_OVER_ADVICE, global).await?;

@@ -48,7 +48,6 @@ pub(crate) struct WatchArgs {
     prefix: Option<String>,
 }
 
-/// Runs the command.
 pub(crate) async fn run(args: WatchArgs, global: &GlobalArgs, output: Output) -> CliResult {
     if args.elections.is_empty() || args.prefix.is_some() {
         if targets::store_url(global).is_some() {
@@ -195,7 +194,7 @@ fn from_observation(
         View::Vacant if was_known => "ended",
         _ => return state_event(&push, previous),
     };
-    // On etcd, `since` is when the leader joined the queue, so the line has no age.
+    // Leave out the leader's age: on etcd, `since` is when it joined the queue, not when it was elected.
     let text = observation.view.leader().map_or("no leader".into(), describe_grant);
     WatchEvent { text, ..base_event(&push, event) }
 }

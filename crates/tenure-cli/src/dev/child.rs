@@ -49,7 +49,6 @@ const MAX_CONTACTS: usize = 16;
 /// A node process that is running, or whose exit has not been handled yet.
 #[derive(Debug)]
 pub(super) struct NodeProcess {
-    /// The process id.
     pub(super) pid: u32,
     /// Used for signals: unlike the pid, a pidfd cannot be reused for another process.
     pidfd: OwnedFd,

@@ -28,7 +28,8 @@ const LOCK_FILE: &str = "dev.lock";
 const SOCKET_FILE: &str = "dev.sock";
 /// Exists if the first nodes get a shorter lease than the one in `cluster.json`.
 const SHORT_LEASES_FILE: &str = "short-leases";
-/// Only a node that may lead soon needs a short lease. The others have a lower priority.
+/// In a large cluster, only this many nodes get the short lease. The others keep the long one, which needs
+/// fewer renewals, and get a lower priority so that they lead last.
 const SHORT_TTL_NODES: usize = 32;
 /// All nodes must agree on a hung leader's successor within 5 s. If it was a voter, its relays
 /// first need an election timeout to notice, which is at most a third of this lease.
@@ -105,17 +106,14 @@ impl ClusterDir {
         }
     }
 
-    /// The path of the control socket.
     pub(super) fn control_socket(&self) -> PathBuf {
         socket_path(&self.dir, &self.dir_fd)
     }
 
-    /// A node's data directory.
     pub(super) fn data_dir(&self, name: &NodeName) -> PathBuf {
         self.dir.join(name.as_str())
     }
 
-    /// A node's log file.
     pub(super) fn log_file(&self, name: &NodeName) -> PathBuf {
         self.dir.join("logs").join(format!("{name}.log"))
     }
@@ -268,7 +266,8 @@ fn new_cluster(config: &DevConfig) -> io::Result<ClusterFile> {
     })
 }
 
-/// Nearly all of an idle cluster's work is renewals. Keeps them below 700 a second for 1000 nodes.
+/// The lease grows with the cluster, because renewals are nearly all of an idle cluster's work. This keeps
+/// them below 700 a second for 1000 nodes.
 fn default_ttl_ms(nodes: u16) -> u64 {
     if nodes < LARGE_CLUSTER_NODES { 1_000 } else { (u64::from(nodes) * 30).clamp(3_000, 15_000) }
 }

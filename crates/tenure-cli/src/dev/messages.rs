@@ -19,7 +19,6 @@ pub(crate) enum Target {
     Leader,
     /// The node that leads the quorum.
     QuorumLeader,
-    /// The node of this name.
     Node(NodeName),
 }
 
@@ -143,19 +142,14 @@ pub(crate) struct ActionReport {
 /// The status of one node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct NodeReport {
-    /// The node's name.
     pub(crate) node: NodeName,
-    /// The node's process id.
     pub(crate) pid: Option<u32>,
     /// `starting`, `running`, `paused` or `down`.
     pub(crate) state: String,
     /// Why the node is down.
     pub(crate) status: Option<String>,
-    /// The node's address.
     pub(crate) addr: String,
-    /// The node's unix socket.
     pub(crate) socket: Option<String>,
-    /// The node's Raft role.
     pub(crate) role: Option<String>,
     /// The node's view of the election.
     pub(crate) view: Option<String>,
@@ -170,9 +164,7 @@ pub(crate) struct HandoverReport {
     pub(crate) from: Option<CandidateId>,
     /// The new leader.
     pub(crate) to: CandidateId,
-    /// The new leader's token.
     pub(crate) token: Token,
-    /// The cause of the change.
     pub(crate) cause: String,
     /// Milliseconds until the first node reported it.
     pub(crate) took_ms: Option<f64>,
@@ -185,17 +177,13 @@ pub(crate) struct HandoverReport {
 pub(crate) struct DevStatus {
     /// The supervisor's process id.
     pub(crate) pid: u32,
-    /// The directory.
     pub(crate) dir: String,
-    /// The election.
     pub(crate) election: String,
     /// Lease TTL of the nodes that lead first, in milliseconds.
     pub(crate) ttl_ms: u64,
     /// The leader of the election.
     pub(crate) leader: Option<LeaderIdentity>,
-    /// The quorum leader.
     pub(crate) quorum_leader: Option<NodeName>,
-    /// The nodes.
     pub(crate) nodes: Vec<NodeReport>,
     /// Past leader changes, oldest first.
     pub(crate) handovers: Vec<HandoverReport>,

@@ -1,5 +1,9 @@
 //! The supervisor's model of its nodes, built from their events and from its own actions. Pure:
-//! timestamps are arguments.
+//! timestamps are arguments. All of them are `CLOCK_MONOTONIC` in nanoseconds.
+//!
+//! To time a leader change, the model keeps the first event that may end the current tenure, such as a kill,
+//! as the `cause`. When any node reports a higher token, it creates a `Handover` that starts at that event.
+//! The handover is complete once every live node reports the same token.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -16,7 +20,6 @@ const MAX_HANDOVERS: usize = 32;
 pub(super) enum ProcessState {
     /// The process was started and has not reported anything yet.
     Starting,
-    /// The process is running.
     Running,
     /// The process is stopped with SIGSTOP.
     Paused,
@@ -24,7 +27,6 @@ pub(super) enum ProcessState {
     Down(String),
 }
 
-/// The state of one node.
 #[derive(Debug, Clone)]
 pub(super) struct NodeState {
     pub(super) name: NodeName,
@@ -93,9 +95,7 @@ pub(super) struct Handover {
     pub(super) from: Option<CandidateId>,
     /// The new leader.
     pub(super) to: CandidateId,
-    /// The new leader's token.
     pub(super) token: Token,
-    /// The cause of the change.
     pub(super) cause: &'static str,
     /// When the change began, if known.
     pub(super) started_at: Option<u64>,
@@ -137,6 +137,7 @@ pub(super) struct ClusterModel {
     last_confirmation: Option<(u64, u64)>,
     /// The latest leader that any node reported.
     leader: Option<LeaderIdentity>,
+    /// Why `leader` may be about to lose its tenure. The next handover takes it.
     cause: Option<HandoverCause>,
 }
 
@@ -156,7 +157,6 @@ impl ClusterModel {
         }
     }
 
-    /// Looks up a node by name.
     pub(super) fn node(&self, name: &NodeName) -> Option<&NodeState> {
         self.nodes.iter().find(|node| node.name == *name)
     }
@@ -165,7 +165,6 @@ impl ClusterModel {
         self.nodes.iter_mut().find(|node| node.name == *name)
     }
 
-    /// The running nodes.
     pub(super) fn live_nodes(&self) -> impl Iterator<Item = &NodeState> {
         self.nodes.iter().filter(|node| node.is_live())
     }
@@ -261,7 +260,6 @@ impl ClusterModel {
 
     // Supervisor actions
 
-    /// Records that a node's process was started.
     pub(super) fn on_started(&mut self, name: &NodeName, pid: u32) {
         if let Some(node) = self.node_mut(name) {
             node.clear_view();

@@ -38,21 +38,17 @@ pub(super) struct PendingAction {
     pub(super) conditions: Vec<Condition>,
     /// When the request began, by `CLOCK_MONOTONIC` in nanoseconds.
     pub(super) started_at: u64,
-    /// When to stop waiting.
     pub(super) deadline: Instant,
     /// Whether a timeout is an error. Otherwise the response carries a note.
     pub(super) fail_on_timeout: bool,
-    /// The channel for the response.
     pub(super) reply: Option<oneshot::Sender<ControlResponse>>,
 }
 
 impl PendingAction {
-    /// Whether all conditions are met.
     pub(super) fn is_done(&self, model: &ClusterModel) -> bool {
         self.conditions.iter().all(|condition| is_met(condition, model))
     }
 
-    /// Whether the deadline has passed.
     pub(super) fn is_expired(&self) -> bool {
         Instant::now() >= self.deadline
     }

@@ -1,4 +1,7 @@
 //! The supervisor's handlers for control requests.
+//!
+//! A handler returns `Some(pending)` if the response has to wait for a change in the cluster. It returns
+//! `None` if it has taken the reply channel itself, to respond at once or after a write to the cluster.
 
 use std::time::Duration;
 
@@ -121,7 +124,6 @@ impl Supervisor {
         }
     }
 
-    /// Resolves a target to a node.
     fn find(&self, target: &Target) -> CliResult<&NodeState> {
         match target {
             Target::Leader => self
@@ -417,7 +419,6 @@ async fn hand_over_first(client: &ClusterClient, election: &ElectionName, token:
     let _ = tokio::time::timeout(HANDOVER_TIMEOUT, changed).await;
 }
 
-/// The name of a process state.
 pub(super) fn state_name(state: &ProcessState) -> &'static str {
     match state {
         ProcessState::Starting => "starting",

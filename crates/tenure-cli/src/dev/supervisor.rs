@@ -54,6 +54,7 @@ use crate::events::NodeRecord;
 /// Maximum number of nodes that the HTTP server connects to.
 const MAX_HTTP_BACKENDS: usize = 16;
 
+/// The Raft election timeout grows by this much for each node: see `Supervisor::new`.
 const ELECTION_TIMEOUT_PER_NODE: Duration = Duration::from_millis(2);
 /// How often to check request deadlines and redraw the screen.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
@@ -75,9 +76,11 @@ pub(super) struct Supervisor {
     overload: OverloadDetector,
     /// The flags that commands in other terminals need to find this cluster.
     pub(super) dir_flag: String,
+    /// Set once all nodes have run and agreed on a leader. Until then, a node that exits fails the start.
     is_ready: bool,
     /// Whether `cluster.json` is out of date.
     is_dirty: bool,
+    /// Setting this ends the event loop.
     pub(super) exit_result: Option<CliResult>,
     /// The HTTP listener, which is served once the cluster is ready.
     web: BoundServer,
@@ -159,8 +162,9 @@ impl Supervisor {
         let election = ElectionName::new(cluster_dir.file.election.as_str());
         let election = election.map_err(|error| invalid_file(error.to_string()))?;
         let mut timing = RaftTiming::choose(Some(leader_ttl), None, None)?;
-        // On one host, the voters wait for the CPU behind all relays. A relay's keepalives and
-        // timeouts follow the election timeout too.
+        // All nodes share this host's CPUs, so in a large cluster the voters are delayed by the relays.
+        // Raise the election timeout with the node count, as far as both leases allow. That also slows the
+        // relays' keepalives and timeouts, which are derived from it.
         let node_count = u32::try_from(cluster_dir.file.nodes.len()).unwrap_or(u32::MAX);
         let timeout = (ELECTION_TIMEOUT_PER_NODE * node_count).min(ttl.get() / 4);
         let timeout = timeout.min(leader_ttl.get() / RaftTiming::TIMEOUTS_PER_LEASE);
@@ -222,7 +226,6 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Starts the process of one node.
     pub(super) fn start(&mut self, name: &NodeName) -> CliResult<()> {
         let Some(node) = self.cluster_dir.file.nodes.iter().find(|node| node.node == *name) else {
             return Ok(());
@@ -237,7 +240,6 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Sends a signal to the process of one node.
     pub(super) fn signal(&self, name: &NodeName, signal: Signal) {
         if let Some(child) = self.children.get(name) {
             // The process may just have exited, in which case its exit event is about to arrive.

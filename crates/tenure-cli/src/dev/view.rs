@@ -23,7 +23,6 @@ use crate::{
 /// Widths of the lease bar and of the labels next to it.
 const BAR_WIDTH: u16 = 24;
 const BAR_LABEL_WIDTH: u16 = 22;
-/// The key legend.
 const KEYS: [(&str, &str); 7] = [
     ("k", "kill leader"),
     ("K", "kill quorum leader"),
@@ -37,7 +36,6 @@ const KEYS: [(&str, &str); 7] = [
 /// Everything the view needs besides the model.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RenderContext<'a> {
-    /// The directory of the cluster.
     pub(super) dir: &'a Path,
     /// The flags that commands in other terminals need to find the cluster.
     pub(super) dir_flag: &'a str,
@@ -49,7 +47,6 @@ pub(super) struct RenderContext<'a> {
     pub(super) http: Option<&'a str>,
 }
 
-/// Draws one frame.
 pub(super) fn draw(
     frame: &mut Frame<'_>,
     model: &ClusterModel,

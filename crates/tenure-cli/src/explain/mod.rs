@@ -97,6 +97,7 @@ pub(crate) fn find(query: &str) -> Vec<Entry> {
     let query = query.trim().trim_start_matches("error: ").to_lowercase();
     let word =
         query.strip_prefix("exit code ").or_else(|| query.strip_prefix("exit ")).unwrap_or(&query);
+    // Exit codes of the form 128 + signal share one entry. 130, for Ctrl-C, has its own.
     let is_signal = word.parse().is_ok_and(|code: u16| (129..160).contains(&code) && code != 130);
     let word = if is_signal { String::from("128+n") } else { normalize(word) };
     let is_exact_match = |entry: &Entry| entry.words.iter().any(|term| term.to_lowercase() == word);

@@ -79,7 +79,6 @@ impl std::str::FromStr for FaultSelection {
     }
 }
 
-/// Runs the command.
 pub(crate) fn run(args: &CompareArgs, output: Output) -> CliResult {
     let algorithms = if args.ways.is_empty() { Algorithm::ALL.to_vec() } else { args.ways.clone() };
     let faults: Vec<Fault> = args.faults.iter().flat_map(|faults| faults.0.clone()).collect();

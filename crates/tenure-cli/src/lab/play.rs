@@ -51,7 +51,6 @@ pub(crate) struct PlayArgs {
     from: u64,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: PlayArgs, output: Output) -> CliResult {
     let nodes = usize::from(args.nodes);
     if nodes > args.way.max_nodes() {

@@ -71,8 +71,9 @@ impl Admission {
         self.newest_token = self.newest_token.max(newest_token);
     }
 
-    /// Decides whether to admit a request. `is_draining` is false once the request's drain timeout
-    /// has expired: responses that are still being delivered then no longer block the request.
+    /// Decides whether to admit a request. A request waits for those with an older token. `is_draining` is
+    /// true until its drain timeout expires; after that, it no longer waits for responses that are only
+    /// being delivered.
     pub(crate) fn admit(&mut self, token: Token, is_draining: bool) -> Decision {
         if token < self.newest_token {
             return Decision::Stale(self.newest_token);

@@ -22,7 +22,9 @@ pub(crate) struct Gate {
     election: ElectionName,
     mark: Arc<FileMark>,
     admission: Mutex<Admission>,
+    /// A copy of the newest token in `admission`, for tasks that wait for it to rise.
     newest_token: watch::Sender<Token>,
+    /// Notified whenever a request in flight reaches another stage or finishes.
     progress: Notify,
     drain_timeout: Duration,
 }
@@ -62,7 +64,6 @@ impl Gate {
         self.admission.lock().newest_token()
     }
 
-    /// The number of requests in flight.
     pub(crate) fn in_flight(&self) -> usize {
         self.admission.lock().in_flight()
     }
@@ -122,7 +123,6 @@ impl Gate {
 }
 
 impl Permit {
-    /// Records that the request has reached `stage`.
     pub(crate) fn advance(&self, stage: Stage) {
         self.gate.admission.lock().advance(self.id, stage);
         // Wake waiters: after their drain timeout, an answered request no longer blocks them.

@@ -19,7 +19,6 @@ const METHOD_OVERRIDE_HEADERS: [&str; 3] =
 /// A path prefix, and the election whose leader may write under it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Route {
-    /// The path prefix.
     pub(crate) prefix: String,
     pub(crate) election: ElectionName,
 }
@@ -128,6 +127,7 @@ impl RoutingRules {
         let depth = |route: &Route| route.prefix.trim_end_matches('/').matches('/').count();
         let depth = self.routes.iter().map(depth).max().unwrap_or(0);
         let path = canonical_path(path, depth).ok_or(Rejection::AmbiguousPath)?;
+        // Some upstreams ignore case. Reject a path whose route depends on that.
         let exact_match = self.longest_match(&path, |a, b| a == b);
         if exact_match != self.longest_match(&path, str::eq_ignore_ascii_case) {
             return Err(Rejection::AmbiguousPath);

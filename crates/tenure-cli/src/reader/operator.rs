@@ -22,7 +22,8 @@ use super::Reader;
 /// What to do instead of `resign`, `transfer` or `evict` on a store that has no such commands.
 pub(crate) const HAND_OVER_ADVICE: &str = "send SIGTERM to the leader's process, or restart its \
     service: it hands over at once. tenure leader ELECTION names it";
-/// A store is polled, because its notifications may not get through.
+/// An external store is polled, because its notifications may not get through. The interval is a twentieth
+/// of the time waited so far, within these bounds.
 const POLL_INTERVAL_BOUNDS: (Duration, Duration) =
     (Duration::from_millis(10), Duration::from_millis(250));
 
@@ -30,7 +31,7 @@ const POLL_INTERVAL_BOUNDS: (Duration, Duration) =
 #[derive(Debug)]
 pub(crate) enum Views<'a> {
     Pushed(Watch),
-    /// With the start of the polling.
+    /// The `Instant` is when polling began.
     Polled(&'a Reader, ElectionName, Instant),
 }
 

@@ -54,7 +54,6 @@ pub(super) async fn contend(
     }
 }
 
-/// Waits until the process is asked to stop.
 async fn wait_for_stop(stop_rx: &mut watch::Receiver<bool>) {
     let _ = stop_rx.wait_for(|should_stop| *should_stop).await;
 }
@@ -68,7 +67,6 @@ struct Candidate {
 
 /// What to do after a tenure ends.
 enum NextStep {
-    /// Continue the campaign.
     Continue,
     /// The process is stopping.
     Stop,

@@ -56,7 +56,6 @@ const FAILURE_EXIT_TIMEOUT: Duration = Duration::from_millis(20);
 /// The configuration of a node process.
 #[derive(Debug)]
 pub(crate) struct ServeConfig {
-    /// The node.
     pub(crate) config: NodeConfig,
     /// The node's own candidates.
     pub(crate) candidate_config: CandidateConfig,
@@ -71,13 +70,11 @@ pub(crate) struct ServeConfig {
 pub(crate) struct CandidateConfig {
     /// The elections to contend for.
     pub(crate) elections: Vec<ElectionName>,
-    /// The candidate id.
     pub(crate) candidate: String,
     /// The value published to observers.
     pub(crate) value: String,
     /// Candidates with a higher priority are elected first.
     pub(crate) priority: i32,
-    /// Lease TTL.
     pub(crate) ttl: TtlRange,
     /// Bound on clock drift.
     pub(crate) drift: Drift,
@@ -160,6 +157,7 @@ pub(crate) async fn run(serve_config: ServeConfig, output: Output) -> CliResult 
     )
     .await;
     let exit = exit.map_err(|failure| if node.is_outside() { keep_out(failure) } else { failure });
+    // Shut down: let the candidates resign while the node still runs, print their last events, then stop it.
     let _ = stop_tx.send(true);
     let shutdown = async {
         http_shutdown.withdraw_waiting().await;
@@ -340,7 +338,6 @@ async fn watch_views(
     }
 }
 
-/// Prints a node's events.
 #[derive(Debug)]
 struct Printer {
     name: NodeName,

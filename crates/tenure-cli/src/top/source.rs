@@ -63,7 +63,7 @@ impl Row {
         }
     }
 
-    /// Leaders renew before a third of the TTL has elapsed.
+    /// Whether less than a third of the lease is left. A healthy leader renews long before that.
     pub(super) fn is_renewal_late(&self) -> bool {
         let lease = self.sighting.view.leader().zip(self.lease_remaining);
         lease.is_some_and(|(leader, remaining)| remaining < leader.ttl.get() / 3)
@@ -129,7 +129,8 @@ impl DataSource {
         Ok(source)
     }
 
-    /// The one that has an operator's commands. Beside it, there can only be this user's files.
+    /// The reader that supports operator commands. There is at most one: a second reader is always the local
+    /// file store.
     fn controls(&self) -> Option<&Reader> {
         self.readers.iter().map(|reader| &**reader).find(|reader| reader.has_controls())
     }
@@ -148,12 +149,13 @@ impl DataSource {
         let mut list = Vec::new();
         for reader in &self.readers {
             let Some(client) = reader.client() else {
-                // A store keeps the name of forgotten work for the sake of its token.
+                // Hide idle names: a store keeps even a forgotten job's name, so that its token keeps
+                // increasing.
                 let all = reader.overview(&self.prefix).await?.0.into_iter();
                 list.extend(all.filter(|entry| entry.condition != Condition::Idle));
                 continue;
             };
-            // One page is enough to refresh every second.
+            // This runs every second, so fetch only the first page.
             let cluster = client.cluster().await?;
             let (summaries, is_truncated) = match self.fetch_from_leader(client, &cluster).await {
                 Some(page) => page,

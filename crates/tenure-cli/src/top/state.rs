@@ -19,10 +19,8 @@ pub(super) enum KeyEffect {
     Refresh,
 }
 
-/// The state of the user interface.
 #[derive(Debug, Default)]
 pub(super) struct UiState {
-    /// The selected row.
     pub(super) selected: Option<RowKey>,
     /// Show only elections whose name contains this.
     pub(super) filter: String,

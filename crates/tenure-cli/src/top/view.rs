@@ -26,9 +26,7 @@ use crate::{command::status, theme::Theme};
 
 /// Lines needed in addition to the rows of both tables.
 pub(super) const CHROME_HEIGHT: usize = 9;
-/// Height of the detail pane.
 const DETAIL_HEIGHT: u16 = 7;
-/// The key legend.
 const KEYS: [(&str, &str); 7] = [
     ("↑↓", "choose"),
     ("Enter", "details"),
@@ -38,13 +36,11 @@ const KEYS: [(&str, &str); 7] = [
     ("?", "help"),
     ("q", "quit"),
 ];
-/// The help text.
 const HELP: &str = "An election has at most one leader. Each new leader gets a higher token.
 (no leader) candidates are waiting   (idle) no candidates   (unknown) no quorum
 t asks the leader to hand over to the next in line. p stops electing new leaders.
 Both keys ask first, and show the command that does the same.";
 
-/// Draws one frame.
 pub(super) fn draw(frame: &mut Frame<'_>, snapshot: &Snapshot, state: &UiState, theme: Theme) {
     let area = frame.area().inner(Margin::new(u16::from(frame.area().width > 60), 0));
     let members = u16::try_from(snapshot.member_count()).unwrap_or(u16::MAX);
@@ -165,8 +161,8 @@ fn draw_elections(
     let work_width = widest(|row| Some(row.work.as_ref()?.chars().count()));
     let work_width = work_width.map(|work_width| work_width.clamp(4, (area.width * 2 / 5).max(4)));
     let has_paused = visible.iter().any(|row| row.paused);
-    // The last number is the minimum terminal width for the column. The work column takes priority
-    // over the detail columns.
+    // Each column is (header, width, minimum terminal width at which it is shown); `u16::MAX` hides it. The
+    // work column and tokens longer than 5 digits take `extra_width` away from the detail columns.
     let extra_width = work_width.unwrap_or(0) + token_width - 5;
     let columns = [
         ("election", Constraint::Fill(3), 0),
@@ -290,7 +286,7 @@ fn nodes_table(cluster: &ClusterView, theme: Theme) -> Table<'static> {
             _ if member.role != Role::Voter || cluster.status.role == RaftRole::Learner => {
                 Cell::from("-")
             }
-            // A relay shows the data that it gets from this voter.
+            // A voter that is not among the peers is the one that reported this view, through a relay.
             None => Cell::from("reachable").style(Theme::dim()),
             Some(_) => Cell::from("unreachable").style(theme.bad()),
         };

@@ -72,7 +72,7 @@ pub(super) fn pages() -> impl Iterator<Item = (&'static str, String)> {
 fn list(kind: &str) -> String {
     let mut entries: Vec<_> = explain::all().filter(|entry| entry.kind == kind).collect();
     for entry in &mut entries {
-        // Such a fragment matches only a format string in the source.
+        // A fragment with a `{` placeholder matches the format string in the source, not a printed message.
         entry.words.retain(|word| !word.contains('{'));
     }
     if !["exit", "warning", "error"].contains(&kind) {

@@ -4,9 +4,9 @@
 //! terminal and exit code. Before that, it starts a launcher, which starts the agent and exits. So
 //! the application has no unexpected child.
 //!
-//! The agent starts a standby, which becomes the agent when its parent exits. Each of the two thus
-//! replaces the other. They inherit the listening socket as standard input, so nobody else can take
-//! the address, and a pidfd of the application as standard output.
+//! The agent starts a standby process. If the agent exits, the standby becomes the agent; if the standby
+//! exits, the agent starts another. Both inherit the listening socket as standard input, so nobody else can
+//! take the address, and a pidfd of the application as standard output.
 
 use std::{
     convert::Infallible,
@@ -112,7 +112,8 @@ fn launch(listener: TcpListener, command_len: usize) -> io::Result<String> {
     }
 }
 
-/// This command line without its last `omitted` words, so that `pkill -f APP` spares the helpers.
+/// Builds a helper's command: this command line without its last `omitted` words. The launcher omits `--
+/// COMMAND`, so that `pkill -f APP` does not match the helpers.
 fn helper(role: &str, omitted: usize) -> Command {
     let args: Vec<OsString> = std::env::args_os().collect();
     let mut command = Command::new("/proc/self/exe");
@@ -137,6 +138,7 @@ pub(super) async fn run_helper(role: &str, args: &AgentArgs, global: &GlobalArgs
         drop(signal(SignalKind::from_raw(ignored.as_raw())).map_err(failed)?);
     }
     let application = io::stdout().as_fd().try_clone_to_owned().and_then(watch).map_err(failed)?;
+    // A standby, whose role is its agent's PID, waits here until that agent exits. The first agent does not.
     let takeover = async {
         if let Some(parent) = role.parse().ok().and_then(to_pid) {
             // An agent that keeps crashing must not spin.
@@ -153,7 +155,8 @@ pub(super) async fn run_helper(role: &str, args: &AgentArgs, global: &GlobalArgs
     queue::enable();
     let target = resolve_target(global)?;
     let listener = io::stdin().as_fd().try_clone_to_owned().map_err(failed)?.into();
-    // Only the command learns a free port, whereas a fixed one is meant for dashboards and scrapers.
+    // A port that the system chose is private, since only the command learns it. A fixed port is also meant
+    // for dashboards and scrapers.
     let port = args.web.http.as_deref().and_then(|address| address.rsplit(':').next());
     let is_private = port.is_none_or(|port| port.parse() == Ok(0_u16));
     let server = BoundServer::inherit(listener, args.web.http_token_file.as_deref(), is_private);
@@ -162,7 +165,8 @@ pub(super) async fn run_helper(role: &str, args: &AgentArgs, global: &GlobalArgs
     let shutdown = serve(server, &target, args.drift)?;
     tracing::info!(http = url, pid = std::process::id(), "listening");
     let check = async {
-        // The application serves its users all the same, and an operator may grant the access.
+        // Report a refusal but keep running: the application still serves its users, and an operator may
+        // grant access later.
         if let Err(failure) = check_access(target, global).await {
             global.output().failure(&failure);
         }
@@ -176,7 +180,7 @@ pub(super) async fn run_helper(role: &str, args: &AgentArgs, global: &GlobalArgs
     }
     // The command may have been a launcher such as `npm start`, whose program still runs.
     shutdown.drain(true).await;
-    // The command's next start may need the port meanwhile.
+    // Standard input holds the listening socket. Release it: a restarted command may need the port.
     let _ = std::fs::File::open("/dev/null").map(rustix::stdio::dup2_stdin);
     shutdown.close(RESULT_TIMEOUT).await;
     Ok(Exit::Success)

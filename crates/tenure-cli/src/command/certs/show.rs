@@ -14,7 +14,6 @@ use tenure_command::{
 use tenure_core::WallTime;
 use tenure_quorum::tls::{self, Certificate, Files, TlsError};
 
-/// A certificate, its path and its problem, if any.
 struct CertReport {
     path: PathBuf,
     certificate: Certificate,

@@ -20,13 +20,13 @@ use crate::reader::Reader;
 
 /// Monitoring tools cut a long line. Further problems are only counted.
 const MAX_DESCRIBED: usize = 10;
-/// A line of a crontab may have been deleted by mistake.
+/// How long a job is mentioned after its removal from a crontab, which may have been a mistake.
 const REMOVAL_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// An election, with its detail if `--standbys` or `--changes` applies to it.
 type Listed = (Assessment, Option<ElectionDetail>);
 
-/// The worst problems, then a count, and then the quorum.
+/// Returns, in order: the worst problems, a count, the reminders, and the findings on the stores themselves.
 pub(super) async fn check(prefix: &str, args: &CheckArgs, global: &GlobalArgs) -> Vec<Finding> {
     let (mut listed, mut stores) = (Vec::new(), Vec::new());
     match targets::all(global) {
@@ -70,6 +70,7 @@ async fn read(
         stores.push(remark(String::from("--standbys and --changes have no effect on this store")));
     }
     let (mut list, omitted) = reader.overview(prefix).await?;
+    // The store has only idle elections without records: report that no service or job is known.
     if list.is_empty() && omitted > 0 {
         stores.extend(summarize(&[], args));
     }
@@ -115,7 +116,8 @@ fn removed_at(entry: &Assessment) -> Option<WallTime> {
     entry.job()?.ok()?.removed_at()
 }
 
-/// Whether it is one of the services and jobs. Nothing says that the others should have a leader.
+/// Whether the entry is checked: a service, a job, or anything that has a problem. A lock or a plain
+/// election may well have no leader. A partition is checked as part of its service.
 fn is_work(entry: &Assessment) -> bool {
     let is_reported = match entry.kind {
         Kind::Service | Kind::Job => true,
@@ -125,12 +127,14 @@ fn is_work(entry: &Assessment) -> bool {
     entry.service.is_none() && (is_reported || entry.is_problem() || entry.record_error.is_some())
 }
 
+/// Returns a finding for each of the worst problems, followed by the totals.
 fn summarize(listed: &[Listed], args: &CheckArgs) -> Vec<Finding> {
     let mut work: Vec<_> = listed.iter().filter(|(entry, _)| is_work(entry)).collect();
     if work.is_empty() {
         // The store may have lost its records, or be the wrong one.
         return vec![Finding::unknown(String::from("no service or job is known"))];
     }
+    // A job that was removed from its crontab counts only if it has a problem.
     work.retain(|(it, _)| it.kind != Kind::Job || it.is_problem() || removed_at(it).is_none());
     let total = work.len();
     work.retain(|(entry, detail)| {

@@ -20,7 +20,7 @@ use crate::{
     work,
 };
 
-/// Maximum number of unhealthy partitions, or of waits, to describe.
+/// Maximum number of unhealthy partitions, or of elections in a grace period, to describe.
 const MAX_DESCRIBED: usize = 3;
 
 /// Checks a name that the user gave.
@@ -43,7 +43,8 @@ pub(super) async fn check(
                 detail = reader.read_own(partition.name()).await?.1;
             }
             if let Some(detail) = &mut detail {
-                // On a store, an instance waits only for the partitions that it is about to get.
+                // On an external store, an instance waits only for the partitions that it is about to get.
+                // So mark the list of standbys as incomplete, which turns off the --standbys warning.
                 detail.more |= reader.client().is_none();
             }
             partitions.push(describe(partition, detail.as_ref(), args));
@@ -52,8 +53,8 @@ pub(super) async fn check(
     } else {
         describe(&entry, detail.as_ref(), args)
     };
-    // Whoever names an election expects a leader, even if no record does. Released monitors also
-    // rely on that for a name that the nodes do not know.
+    // A user who names an election expects a leader, so an idle one is critical. So is a name that the
+    // quorum does not know: existing monitoring relies on that.
     let is_missing = entry.condition == Condition::NeverRun && reader.client().is_some();
     if entry.condition == Condition::Idle || is_missing {
         finding.state = Severity::Critical;
@@ -140,7 +141,7 @@ pub(super) fn describe(
     let mut warnings = Vec::new();
     if leader.is_some() {
         let too_few = standbys.filter(|count| Some(*count) < args.standbys.map(u64::from));
-        // A full list says only that there are at least so many.
+        // A truncated list gives only a lower bound on the number of standbys.
         let too_few = too_few.filter(|_| !detail.is_some_and(|detail| detail.more));
         warnings.extend(too_few.map(|count| match count {
             0 => String::from("no standby"),
@@ -154,7 +155,8 @@ pub(super) fn describe(
     if !warnings.is_empty() {
         state = state.max(Severity::Warning);
     }
-    // It is normal for a job to have a leader, or to have none.
+    // A job has a leader only while it runs, so mention the leader only if something is unusual: a pause, a
+    // warning, or candidates that wait without a leader.
     let omits_leader = entry.kind == Kind::Job
         && !entry.summary.paused
         && warnings.is_empty()

@@ -20,8 +20,8 @@ use tokio::{net::lookup_host, task::JoinSet};
 
 use super::node_data::NodeData;
 
-/// Maximum number of nodes in the first round, voters before relays. There may be a thousand
-/// relays, and each of them knows the voters.
+/// Maximum number of nodes to probe in the first round, which takes voters before relays. There may be a
+/// thousand relays, and each of them knows the voters.
 const MAX_INITIAL_PROBES: usize = 256;
 
 /// A member, as recorded by some node.
@@ -33,7 +33,6 @@ struct NodeInfo {
     role: Role,
 }
 
-/// The result of probing a node.
 #[derive(Debug, PartialEq, Eq)]
 enum ProbeResult {
     /// No response, or a different node has the address now.

@@ -13,7 +13,6 @@ use tokio::time::{Duration, Instant, sleep};
 
 use super::find_member;
 
-/// Delay between attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Retries until the node is a voter and the voter that it replaces has been demoted.
@@ -60,6 +59,7 @@ pub(super) async fn run(
             client.write(WriteRequest::Member(request.clone())).await.map(drop)
         };
         last_error = result.err();
+        // `Unavailable` is retried until the timeout. Any other failure is final.
         if let Some(failure) = last_error.take_if(|failure| failure.exit != Exit::Unavailable)
             // The node may have been promoted since the last poll.
             && find_member(&client.cluster().await?, &node)?.role != Role::Voter

@@ -141,7 +141,6 @@ fn token_floor_from_clock(ledger: &Ledger, now: WallTime) -> Option<Revision> {
     is_plausible.then_some(time)
 }
 
-/// Runs the command.
 pub(super) async fn run(args: RecoverArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let RecoverArgs { selector, safety, moved } = args;
     let path = selector.directory()?;
@@ -212,12 +211,10 @@ pub(super) fn probe_settings(global: &GlobalArgs) -> CliResult<(Option<Credentia
     Ok((credentials, global.timeout.unwrap_or(MIN_PROBE_TIMEOUT).max(MIN_PROBE_TIMEOUT)))
 }
 
-/// A fresh cluster id.
 pub(super) fn new_cluster_id() -> CliResult<ClusterId> {
     random_id().map(ClusterId::new)
 }
 
-/// A random 64-bit id.
 pub(super) fn random_id() -> CliResult<u64> {
     let advice = "try again";
     random_u64()

@@ -96,6 +96,7 @@ fn strip_editor_artifacts(old_value: &[u8], new_value: Vec<u8>) -> Vec<u8> {
     let lf_count = count(b'\n');
     let cr_count = count(b'\r');
     let crlf_count = text.windows(2).filter(|pair| **pair == *b"\r\n").count();
+    // Convert to LF only if every line ends in CRLF and the old value had no CR.
     if cr_count == lf_count && crlf_count == lf_count && !old_value.contains(&b'\r') {
         text.retain(|byte| *byte != b'\r');
     }

@@ -25,7 +25,7 @@ pub(super) struct Precondition {
     pub(super) required_tenure: Option<(ElectionName, Token)>,
 }
 
-/// All keys except the reserved ones.
+/// All keys except those that start with a zero byte, which are reserved for the nodes.
 pub(super) fn all_user_keys() -> KeyRange {
     KeyRange { first: Blob::from(&[1][..]), end: RangeEnd::Open }
 }

@@ -35,7 +35,6 @@ const GOOD_CLOCKS: [&str; 6] = [
     "riscv_clocksource",
 ];
 
-/// Runs all host checks.
 pub(super) fn checks(ttl: Ttl, data_dir: Option<&Path>) -> Vec<Diagnostic> {
     let mut checks = vec![check_pidfd()];
     checks.extend(clock_source(CLOCKSOURCE_PATH));

@@ -35,7 +35,6 @@ const CONDITIONAL: &str = "yes, as long as ";
 const FENCE_ADVICE: &str =
     "if you cannot rely on that, let the resource check the token: tenure fence --help";
 
-/// The results for a store.
 pub(super) struct StoreReport {
     capabilities: Capabilities,
     ttl: Ttl,
@@ -252,7 +251,8 @@ impl StoreReport {
     }
 }
 
-/// Splits "a, b, and c" into its conditions. An alternative or an explanation stays with its own.
+/// Splits "a, b, and c" into its conditions. A comma does not split inside parentheses, before "or" or "as",
+/// or anywhere after a colon.
 fn clauses(conditions: &str) -> impl Iterator<Item = &str> {
     let (mut depth, mut is_explanation, mut rest) = (0, false, conditions);
     let is_separator = move |next: char| {

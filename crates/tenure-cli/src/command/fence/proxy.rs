@@ -95,7 +95,6 @@ pub(crate) struct ProxyArgs {
     insecure_listen: bool,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: ProxyArgs, global: &GlobalArgs, output: Output) -> CliResult {
     for address in [Some(&args.listen), args.status.as_ref()].into_iter().flatten() {
         if !args.insecure_listen && !tenure_quorum::client::is_loopback(address) {
