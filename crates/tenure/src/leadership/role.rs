@@ -1,4 +1,5 @@
-//! Tells the work's own handles from others, because only its calls say how the work is doing.
+//! Distinguishes the `Lead` handles of the work itself from those of other code. Only the work's own calls
+//! show whether it is alive, and whether it was told to stop.
 
 use std::{pin::Pin, sync::Arc};
 
@@ -15,7 +16,7 @@ tokio::task_local! {
 /// Who uses a [`Lead`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// A service or a job. Once it has seen any reason to stop, it has not finished.
+    /// A service or a job. If it returns after it has seen a reason to stop, it counts as interrupted.
     Supervised,
     /// Any other holder, such as a lock's body. Its caller gets the result even after a failed check.
     Holder,

@@ -11,7 +11,8 @@ use tenure_core::{CandidateId, ElectionName, Incarnation, Moment, Token, backend
 struct Namesake {
     id: CandidateId,
     token: Token,
-    /// By then, the lease of a process that this one has replaced is over. `None` after the warning.
+    /// Two leases after it was first seen. If this process only replaced a dead one, that lease has expired
+    /// by then. `None` after the warning.
     warn_at: Option<Moment>,
 }
 

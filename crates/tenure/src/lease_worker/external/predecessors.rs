@@ -1,4 +1,4 @@
-//! Whether the tenure before a grant ended while the store worked.
+//! Determines whether the previous leader died, or lost its lease in an outage of the store.
 //!
 //! An external store keeps no record of its own outages. So only a process that watched a leader
 //! disappear can tell a killed one from one that could not renew.
@@ -48,7 +48,8 @@ impl Predecessors {
         }
     }
 
-    /// Forgets the election's latest other leader. Returns its token, unless an outage may have cost it the lease.
+    /// Forgets the election's latest other leader, and returns its token. Returns `None` if there was an
+    /// outage within two leases before its end, or since, because that may have cost it the lease.
     pub(in crate::lease_worker) fn take(
         &mut self,
         election: &ElectionName,
