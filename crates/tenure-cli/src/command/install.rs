@@ -28,7 +28,6 @@ pub(crate) struct InstallArgs {
     dir: PathBuf,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: &InstallArgs, output: Output) -> CliResult {
     let path = copy_self(&args.dir).map_err(|error| {
         let message = format!("cannot copy the program to {}", args.dir.display());

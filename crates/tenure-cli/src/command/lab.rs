@@ -46,7 +46,6 @@ enum LabCommand {
     Play(PlayArgs),
 }
 
-/// Runs the command.
 pub(crate) fn run(args: LabArgs, output: Output) -> CliResult {
     match args.command {
         None => lab::page::open(args.port, !args.no_browser, output),

@@ -41,7 +41,6 @@ pub(crate) struct ResignArgs {
     if_token: Option<u64>,
 }
 
-/// Runs the command.
 pub(crate) async fn run(args: &ResignArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let if_token = args.if_token.map(Token::new);
     if let Some(url) = targets::store_url(global).filter(|url| store::is_kubernetes(url)) {

@@ -19,7 +19,10 @@ const MAX_TIMEOUTS: usize = MAX_WINDOW + 4;
 pub(super) struct Joins {
     queued: VecDeque<NodeName>,
     started_at: BTreeMap<NodeName, Instant>,
+    /// How many nodes may be joining at once. It grows by one after a fast join, halves after a slow one,
+    /// and drops to one after a timeout. Zero until the cluster is up.
     window: usize,
+    /// Timeouts since the last successful join.
     timeouts: usize,
 }
 

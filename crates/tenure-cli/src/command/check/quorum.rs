@@ -48,7 +48,7 @@ pub(super) async fn voter_view(
 pub(super) fn check((view, confirmed): (ClusterView, CliResult<()>)) -> CliResult<Finding> {
     let finding = evaluate_quorum(&view);
     match confirmed {
-        // A node that waits for its disk confirms nothing, but it still hears the others.
+        // A node with a slow disk cannot confirm its view, but it still knows which voters are reachable.
         Err(_) if view.health().slow_disks.contains(&view.node.as_str()) => Ok(finding),
         Err(failure) if finding.state != Severity::Critical => Err(failure),
         _ => Ok(finding),

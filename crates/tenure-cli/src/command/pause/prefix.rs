@@ -19,7 +19,7 @@ use crate::reader::Reader;
 pub(super) async fn set_paused(prefix: &str, paused: bool, global: &GlobalArgs) -> CliResult {
     let reader = Reader::open_to_operate(super::ADVICE, global).await?;
     let mut list = reader.list(prefix).await?;
-    // Instances that start during the pause need their seats and the count.
+    // Never pause the seats or the partition count: instances that start during the pause need them.
     list.retain(|it| !paused || it.kind != Kind::Internal);
     let output = global.output();
     for entry in list.iter().filter(|it| paused && !it.is_listed && it.service.is_some()) {
@@ -41,7 +41,7 @@ pub(super) async fn set_paused(prefix: &str, paused: bool, global: &GlobalArgs) 
     }
     let names: BTreeSet<_> = list.iter().map(|it| it.name().clone()).collect();
     let paused_before = match &reader {
-        // A long list omits some pauses.
+        // On an external store, a long list may not show every pause, so read them separately.
         Reader::Store { elector, .. } => elector
             .paused(prefix, names.clone())
             .await

@@ -35,7 +35,7 @@ impl<'a> Holders<'a> {
         })
     }
 
-    /// That of any leader. Without one, it is vacant only if all are known to be.
+    /// The view of all holders together: led if any is led, vacant if all are vacant, and otherwise unknown.
     pub(super) fn view(&self) -> &View {
         let views = self.held().map(Assessment::view);
         views.max_by_key(|view| view.leader().is_some()).unwrap_or(&View::Vacant)
