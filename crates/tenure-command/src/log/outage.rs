@@ -10,7 +10,7 @@ use tenure::Elector;
 use tenure_core::View;
 use tokio::time::{sleep, timeout};
 
-/// A shorter outage may be an election of the quorum.
+/// A shorter outage is not logged: the quorum may just be electing a new leader.
 const MIN_DURATION: Duration = Duration::from_secs(1);
 
 /// How much of the current outage has been reported.
@@ -56,8 +56,10 @@ pub fn begin(reason: Option<&str>) {
     }
 }
 
-/// Call when the store has responded. A queue position or a cached view is no response: it also
-/// changes when a lease expires locally. The line is a warning, so that no filter shows only the start.
+/// Call when the store has responded. A new queue position or cached view does not prove that: both also
+/// change when a lease expires locally.
+///
+/// This logs a warning too, so that no log filter shows the start of an outage without its end.
 pub fn end() {
     if std::mem::replace(&mut *logged(), Reported::Nothing) != Reported::Nothing {
         tracing::warn!("store is available again");
