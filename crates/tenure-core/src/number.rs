@@ -3,7 +3,7 @@
 use core::fmt;
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
 
-/// No cluster counts this far, and none can count from here to an overflow.
+/// No cluster ever reaches this value, and the room above it is too large to ever overflow.
 const MAX_STORED_COUNTER: u64 = 3 << 62;
 
 /// Reads a counter of a snapshot. Rejects one that could wrap around, which would make tokens fall.

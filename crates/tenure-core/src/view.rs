@@ -53,7 +53,7 @@ pub struct Observation {
     pub revision: Revision,
     /// How long ago the view was last confirmed to be current.
     pub age: Duration,
-    /// Why the view is `Unknown`. A waiter for a lock is also told why that is `Vacant`, if others go first.
+    /// Why the view is `Unknown`. Also set on a `Vacant` lock that is kept for another waiter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<alloc::string::String>,
 }

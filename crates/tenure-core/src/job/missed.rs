@@ -43,6 +43,7 @@ impl SlotRequest {
     /// which nobody started the job is not missed: a monthly job may use `--once-per 1d`.
     pub(super) fn overtaken(&self, job: &Job) -> Option<Gap> {
         let Cadence::Period { start, length, zone, .. } = &self.cadence else { return None };
+        // The absence of a run proves something only if the record goes back to before this period.
         let reaches_back =
             job.has_first_run() || timed_runs(job).any(|(at, run)| at < *start && !run.is_backfill);
         let gap =

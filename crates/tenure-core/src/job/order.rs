@@ -14,6 +14,7 @@ const STAGES: [&[&str]; 6] = [
     &["rc", "cr"],
 ];
 
+/// A piece of a name. The order of the variants is the sort order: `1~x` < `1-rc1` < `1` < `1.1`.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Part<'a> {
     /// Debian's `~` without a known label.

@@ -21,9 +21,10 @@ impl Outage {
 
     /// Whether this tenure ended in the outage. Its leader was last heard from at `last_alive_at`.
     ///
-    /// A leader that has lost its lease says so once it has reconnected, which looks like any other
-    /// resignation. The longer the outage, the longer that may take, and the less likely the lease
-    /// has survived. A leader that hands over afterwards still had its lease.
+    /// A leader that lost its lease in the outage resigns once it has reconnected, which looks like any
+    /// other resignation. So an end shortly after the outage counts too: within half the outage's length, up
+    /// to `MAX_GRACE`. After a longer outage, reconnecting may take longer, and the lease is less likely to
+    /// have survived. A handover or an eviction gets no such allowance.
     #[must_use]
     pub fn has_ended(&self, tenure: &PastTenure, last_alive_at: WallTime) -> bool {
         let grace = match tenure.reason {

@@ -19,8 +19,9 @@ pub(super) struct Quarantine {
 }
 
 impl Quarantine {
-    /// Starts a period, or restarts the current one. Any failure within a day of the last period counts as
-    /// a relapse, because the participant may not have been given a partition any sooner.
+    /// Starts a quarantine, or restarts the current one with the same length. A failure within a day after
+    /// the last one ended is a relapse, and doubles the length. The window is that long because the
+    /// participant may not have been given a partition any sooner.
     pub(super) fn start(&mut self, now: Moment) {
         if now.since(self.until) >= MAX_QUARANTINE {
             self.period = MIN_QUARANTINE;

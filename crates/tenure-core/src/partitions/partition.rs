@@ -34,9 +34,12 @@ pub(super) struct Partition {
     pub(super) vacancy: Option<(Option<CandidateId>, Moment)>,
     /// The participant that left it vacant, if this one has taken it over.
     pub(super) taken_from: Option<CandidateId>,
+    /// Its last ready check failed.
     pub(super) is_unready: bool,
+    /// This participant leads it, or its eligibility check allows it to.
     pub(super) is_eligible: bool,
-    /// If its check has failed after passing: the passes that are still needed.
+    /// Set to `PROBATION_CHECKS` when the eligibility check fails after having passed. Each pass counts it
+    /// down. Until it is zero, a pass makes the participant eligible only for a vacant partition.
     pub(super) passes_needed: u32,
     pub(super) failures: Failures,
 }

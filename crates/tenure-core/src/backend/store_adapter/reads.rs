@@ -1,4 +1,4 @@
-//! Reads of elections. Those that are due together, or that have waited together, are one operation.
+//! Reads of elections. Reads that are due at the same time, or are queued together, share one operation.
 
 use alloc::{collections::VecDeque, vec::Vec};
 use core::num::NonZeroUsize;
@@ -46,7 +46,8 @@ impl StoreAdapter {
         while self.reads.in_flight < MAX_CONCURRENT_READS && !self.reads.waiting.is_empty() {
             let count = self.reads.waiting.len().min(self.reads.max_batch.get());
             let batch = Vec::from_iter(self.reads.waiting.drain(..count));
-            // Counting places makes a read dearer, so only the waiters that need their positions share one.
+            // Computing a lock waiter's position makes a read more expensive. So read those elections in one
+            // operation, and all others in another.
             let (in_turn, others): (Vec<_>, Vec<_>) =
                 batch.into_iter().partition(|it| self.has_place(it));
             for elections in [in_turn, others].into_iter().filter(|it| !it.is_empty()) {

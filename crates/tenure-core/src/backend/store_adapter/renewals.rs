@@ -11,7 +11,7 @@ struct PendingRenewal {
     /// The first store operation that was sent after the contender requested this renewal.
     operation_id: u64,
     number: u64,
-    /// It has no operation of its own.
+    /// No store operation was sent for this renewal, so a later one has to acknowledge it.
     is_skipped: bool,
 }
 
