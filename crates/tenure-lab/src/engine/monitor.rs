@@ -76,6 +76,7 @@ impl Monitor {
         let elapsed_us = (now - self.counted_until) / 1000;
         // Carry the sub-microsecond remainder over to the next call.
         self.counted_until += elapsed_us * 1000;
+        // Time without a leader counts only after the first agreement.
         match self.leader_count {
             0 if self.stats.agreed_at.is_some() => self.stats.leaderless += elapsed_us,
             0 | 1 => {}
