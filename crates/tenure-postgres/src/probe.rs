@@ -60,7 +60,7 @@ async fn probe(
     let channel = &dialer.sql.channel;
     let listen = format!("LISTEN \"{channel}\"");
     let Some(sender) = sender else {
-        // A full server is no reason to doubt the earlier proof.
+        // No second connection is available, perhaps because the server is full. Trust an earlier success.
         return match previous {
             Some(NotifySupport::Working) => run(&listen).await.map(|_| NotifySupport::Working),
             _ => Ok(NotifySupport::Unknown),

@@ -49,7 +49,7 @@ fn check_columns(
     if columns.is_empty() {
         return Ok(());
     }
-    // The manual's move leaves this behind.
+    // `docs/move-out-of-public.md` leaves a type with this column in place of the old table.
     if columns.contains_key("moved_to_schema_tenure") {
         return Err(format!("{table} has moved: add schema=tenure to the URL"));
     }

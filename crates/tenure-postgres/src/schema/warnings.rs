@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use super::Tables;
 use crate::Mode;
 
-/// An agent connects again and again.
+/// The findings that were already logged. An agent connects many times, and logs each only once.
 static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 const SCHEMA_ADVICE: &str =
