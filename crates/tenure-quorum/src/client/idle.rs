@@ -26,7 +26,7 @@ pub(super) struct IdleTracker {
     /// False for a relay: the timer would be its main source of idle wakeups, and its late
     /// keepalives already reveal a dead node.
     pub(super) uses_timer: bool,
-    /// A leader is waiting, and its lease would not survive more than the base timeout.
+    /// Turns the doubling off: a leader is waiting, and its lease would not survive a longer timeout.
     pub(super) is_urgent: bool,
     connected_at: Instant,
     last_received_at: Instant,

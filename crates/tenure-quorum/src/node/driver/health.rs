@@ -20,7 +20,8 @@ impl Driver {
         let is_lagging = replica.is_lagging();
         self.health_log.on_disk(is_lagging || replica.is_disk_slow(self.identity.node, now));
         self.health_log.on_distance(replica.excessive_round_trip(now), now);
-        // A lagging node is current again after each flush, which is no news.
+        // A node with a slow disk is current only briefly after each flush. That is not a lost and regained
+        // quorum, so do not log it as one.
         let has_quorum = self.voter.is_fresh() || (is_lagging && replica.leader().is_some());
         self.health_log.on_quorum(has_quorum, now, || replica.unavailable_reason(now));
         // A founder knows the members from the start. A node that joins learns them from the log.

@@ -56,7 +56,8 @@ impl Driver {
         self.waiting_founder.as_ref().is_some_and(|state| clock::moment() < state.suspended_until)
     }
 
-    /// Handles the news that this node's id is of no use in its cluster.
+    /// Called when the cluster rejects this node's id. A waiting founder can still rejoin under a new id, so
+    /// it only suspends bootstrap. Any other node stops.
     pub(super) fn on_excluded(&mut self, reason: String) {
         match self.waiting_founder {
             Some(_) => self.suspend_bootstrap(),
