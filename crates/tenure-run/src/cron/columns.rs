@@ -90,7 +90,8 @@ fn without_random(field: &str) -> String {
     items.collect::<Vec<String>>().join(",")
 }
 
-/// Cron ends a command at a `%`, and other programs that read crontabs do not.
+/// Turns `\%` into `%`. A bare `%` is refused: cron ends the command there, but other programs that read
+/// crontabs do not.
 pub(super) fn unescape(command: &str, line: &str) -> Result<String, String> {
     if command.replace(r"\\", "").replace(r"\%", "").contains('%') {
         let parts = line.split(r"\\").map(|part| part.replace(r"\%", "%").replace('%', r"\%"));

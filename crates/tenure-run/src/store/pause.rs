@@ -38,7 +38,8 @@ pub(super) async fn report_pauses(
     }
 }
 
-/// A short wait can end before the first query above. Its error would then blame a grace period.
+/// Checks for a pause once more before the process gives up. A short wait can end before `report_pauses` has
+/// sent its first query, and the error would then wrongly blame a grace period.
 pub(super) async fn report_pause_at_end(
     elector: &Elector,
     election: &ElectionName,

@@ -11,9 +11,10 @@ use crate::machine::{Input, Phase, StopCause};
 pub(super) enum Claim {
     #[default]
     None,
-    /// It is not cancelled, because that would record a failed start.
+    /// The claim is under way. It is never cancelled, because that would record a failed start.
     InProgress,
-    /// The process can know what the records lack, so it keeps waiting behind another leader.
+    /// The claim is over. This process may now know something that the records do not show, so it keeps
+    /// waiting behind another leader instead of leaving that to the scheduler.
     Ended,
 }
 
@@ -34,7 +35,8 @@ impl Supervisor {
         }
     }
 
-    /// Ends a wait that is cancelled, or that the scheduler can do instead.
+    /// Exits if this process is only waiting, and the tick was cancelled or the scheduler can wait in its
+    /// place. Otherwise reports its progress to the scheduler.
     pub(super) fn poll_tick(&mut self) {
         let Some(tick) = &self.settings.options.tick else { return };
         let stays_queued = tick.stays_queued;
@@ -58,7 +60,8 @@ impl Supervisor {
         }
     }
 
-    /// The exit code cannot say whether the tick needs another start: it may be the command's own.
+    /// Tells the scheduler if the tick needs no further start. The exit code cannot say that, because it may
+    /// be the command's own.
     pub(super) fn report_exit(&mut self, code: u8) {
         use StopCause::{SlotDone, SlotLost, SlotSuperseded, TimedOut};
         let run = self.tenure.run.as_ref().filter(|_| self.tenure.has_started);

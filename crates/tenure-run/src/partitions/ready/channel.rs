@@ -30,7 +30,8 @@ impl Channel {
         Ok(Self { name, socket: socket.try_into()? })
     }
 
-    /// Makes the partition's process wait until the result is dropped.
+    /// Makes the partition's process wait until the result is dropped. The socket carries no data:
+    /// `is_checking` only tests whether its address is bound.
     pub(super) fn begin_check(&self, partition: u32) -> io::Result<UnixDatagram> {
         UnixDatagram::bind_addr(&check_address(&self.name, partition)?)
     }
