@@ -41,7 +41,7 @@ impl Ending<'_> {
         let reason = self.tenure.reason.as_str();
         match self.cause {
             None => reason.to_owned(),
-            // It was the agent that resigned, which would be taken for a deploy.
+            // The agent resigned for a program that had vanished. "resigned" would suggest a deploy.
             Some(cause @ EndCause::Vanished) => cause.to_string(),
             Some(cause) => format!("{reason} ({cause})"),
         }
@@ -56,6 +56,7 @@ pub fn endings(detail: &ElectionDetail) -> Vec<Ending<'_>> {
     let successors = detail.history.iter().skip(1).map(|next| (next.token, next.started, next.gap));
     let successors = successors.chain(current).map(Some).chain(std::iter::repeat(None));
     let endings = detail.history.iter().zip(successors).map(|(tenure, successor)| {
+        // The successor's gap counts from this leader's last sign of life.
         let last_alive_at = match successor {
             Some((_, started, Some(gap))) => started.before(gap),
             _ => tenure.ended,
@@ -64,7 +65,9 @@ pub fn endings(detail: &ElectionDetail) -> Vec<Ending<'_>> {
         let recorded = detail.line.work.as_ref().and_then(|work| recorded_cause(work, tenure));
         let is_within = |outage: &&Outage| (tenure.started..tenure.ended).contains(&outage.since);
         let last_outage = detail.outages.iter().rfind(is_within);
-        // A cluster below version 6 records no causes. Without a successor, only the record tells.
+        // Find the outage that ended the tenure. Infer it from the times, because a cluster below version 6
+        // records no causes. Without a successor the times may not show it, so fall back to the recorded
+        // cause.
         let first_outage =
             detail.outages.iter().find(|outage| outage.has_ended(tenure, last_alive_at));
         let outage =

@@ -28,6 +28,7 @@ impl Encoding {
 
 pub(super) fn encode_grpc_frame<T: Message>(message: &T) -> Bytes {
     let length = message.encoded_len();
+    // The header is one byte for "not compressed", and four for the length.
     let mut bytes = Vec::with_capacity(5 + length);
     bytes.push(0);
     bytes.extend_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());

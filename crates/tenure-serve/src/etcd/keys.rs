@@ -33,6 +33,7 @@ pub(super) fn parse_range(key: &[u8], end: &[u8]) -> Result<KeyRange, Status> {
         return Err(Status::invalid("etcdserver: key is not provided"));
     }
     let is_reserved = key[0] == RESERVED_PREFIX;
+    // In etcd, an empty `range_end` selects one key, and a single zero byte means no upper bound.
     let end = match end {
         [] if is_reserved => return Err(reserved_key_error()),
         [] => RangeEnd::Alone,

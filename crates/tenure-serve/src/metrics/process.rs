@@ -38,6 +38,7 @@ fn cpu_and_start_time() -> Option<(f64, f64)> {
     // Skip the command name, which may contain anything.
     let fields: Vec<_> = text.rsplit_once(')')?.1.split_ascii_whitespace().collect();
     let field = |index: usize| fields.get(index)?.parse::<f64>().ok();
+    // These are `utime`, `stime` and `starttime` in proc(5).
     Some(((field(11)? + field(12)?) / USER_HZ, field(19)? / USER_HZ))
 }
 
