@@ -51,8 +51,8 @@ impl Claims {
         self.0.retain(|(_, claimant), _| is_open(*claimant));
     }
 
-    /// Returns the candidacy for an acquire request (`request`), creating it if needed. The candidacy's
-    /// record may still be that of an earlier request.
+    /// Returns the candidacy for this request, creating it if needed. Its record may still be that of an
+    /// earlier request.
     pub(crate) fn get_or_create(&mut self, request: &AcquireRequest) -> Claim {
         let new_claim = || Claim { record: Record::of(request, None), node: NodeState::None };
         self.0.entry((request.election.clone(), request.session)).or_insert_with(new_claim).clone()
