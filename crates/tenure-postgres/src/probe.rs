@@ -1,5 +1,6 @@
 //! Tests for a transaction pooler before it sends `LISTEN`. A pooler's sessions belong to the
-//! application, so Tenure must leave no subscription in them.
+//! application, so Tenure must leave no subscription in them. A session pool is no problem: its
+//! `server_reset_query` ends the subscription when we disconnect.
 
 use std::sync::atomic::Ordering;
 

@@ -424,8 +424,8 @@ impl Supervisor {
         self.send_command(StoreCommand::Release { stay_queued, end, ended_at });
     }
 
-    fn send_command(&mut self, command_pid: StoreCommand) {
-        if !self.candidacy.send(command_pid) {
+    fn send_command(&mut self, command: StoreCommand) {
+        if !self.candidacy.send(command) {
             // The store thread has exited, so nothing is held.
             self.handle(Input::Released);
         }

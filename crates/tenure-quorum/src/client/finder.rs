@@ -38,7 +38,7 @@ impl policy::Address for Endpoint {
 
 #[derive(Debug)]
 pub(super) enum FindResult {
-    /// A connection that serves the attempt's purpose. [`Finder::connected`] makes it the current
+    /// A connection that serves the attempt's purpose. [`Finder::on_connected`] makes it the current
     /// connection.
     Node(Box<NodeConnection>, Target),
     NotFound,
