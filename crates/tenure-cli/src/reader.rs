@@ -36,11 +36,11 @@ pub(crate) enum Reader {
 #[derive(Debug)]
 pub(crate) struct Named {
     pub(crate) entry: Assessment,
-    /// Not every store reports it, and only if the name is an election of its own.
+    /// `None` if the store reports no detail, or has no election of exactly this name.
     pub(crate) detail: Option<ElectionDetail>,
     /// Its partitions or a semaphore's slots, by number.
     pub(crate) numbered: Vec<Assessment>,
-    /// Why those could not be listed. A reader may have permission for its own election only.
+    /// Why `numbered` could not be listed. A user may have permission to read only one election.
     pub(crate) list_failure: Option<Failure>,
 }
 
@@ -68,6 +68,7 @@ pub(crate) async fn grace_periods(
     let elections = names.clone();
     let read = elector.with_backend(|store| async move { store.look(elections).await });
     let Ok(Ok(states)) = tokio::time::timeout(timeout, read).await else { return Vec::new() };
+    // For a vacant election, the delay until the next poll (`again`) is the rest of the grace period.
     let vacant = names.into_iter().zip(states).filter(|(_, state)| state.holder.is_none());
     vacant.filter_map(|(name, state)| Some((name, state.again?))).collect()
 }
@@ -135,12 +136,15 @@ impl Reader {
     pub(crate) async fn read(&self, name: &ElectionName) -> CliResult<Named> {
         let (entry, detail) = self.read_own(name).await?;
         let mut named = Named { entry, detail, numbered: Vec::new(), list_failure: None };
-        // Listing may scan the whole store. Skip it for a job or an election with a leader, unless the name
-        // also has partitions.
+        // Partitions and slots are separate elections, so only a list finds them. But listing may scan
+        // the whole store. So list only if the name has partitions, or if it has neither a leader nor a
+        // job, which is how the name of a semaphore looks.
         let is_vacant = *named.entry.view() == View::Vacant && named.entry.job().is_none();
         if !is_vacant && !self.has_partitions(name).await {
             return Ok(named);
         }
+        // An external store may let this user read one election, but not list. Then return what was
+        // read, unless the name is known to have partitions, which would be missing.
         let list = match self.list(name.as_str()).await {
             Ok(list) => list,
             Err(failure) if self.client().is_some() || self.has_partitions(name).await => {
@@ -149,6 +153,7 @@ impl Reader {
             Err(failure) => return Ok(Named { list_failure: Some(failure), ..named }),
         };
         named.entry.is_listed = list.iter().any(|entry| entry.name() == name && entry.is_listed);
+        // The list's entry for this name also accounts for its partitions, so use its kind and condition.
         for entry in list {
             if entry.name() == name {
                 (named.entry.kind, named.entry.condition) = (entry.kind, entry.condition);

@@ -15,6 +15,8 @@ pub(crate) fn capabilities(server: &ServerInfo, notify_support: NotifySupport) -
         (false, _) => Some("fsync is off"),
         (true, false) => Some("full_page_writes is off"),
     };
+    // A failover to an asynchronous standby may lose a grant. The grace period that follows covers
+    // other candidates' leases only up to `MAX_SHARED_GRACE`, which is 15 s.
     let lease_condition = if server.has_synchronous_standbys {
         ""
     } else {

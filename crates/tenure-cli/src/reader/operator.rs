@@ -133,11 +133,13 @@ impl Reader {
                 {
                     failure.advice += "; a standby of Tenure 0.1.7 or earlier does not count";
                 } else if matches!(refusal, Refusal::Later { .. }) {
+                    // The leader's version is too old to be asked to hand over, so a retry would not help.
                     failure.advice = String::from(HAND_OVER_ADVICE);
                 }
                 Err(failure)
             }
             Some(outcome) => Ok(outcome),
+            // The store does not support the command. PostgreSQL and Redis cannot evict with a ban.
             None => Err(refusal_failure(&Refusal::Unsupported { what: String::from("bans") })),
         }
     }

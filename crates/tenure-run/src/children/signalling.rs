@@ -23,8 +23,9 @@ impl Children {
     pub(crate) fn forwarding_recipients(&self) -> Recipients {
         let scope = self.settings.options.child.signal_scope.unwrap_or_default();
         match (self.signal_from_terminal, self.has_own_group(), scope) {
+            // A terminal signals a whole group, but the command is in another one. Do the same there.
             (true, true, _) => Recipients::Main(SignalScope::Group),
-            // The command shares the front process's group.
+            // The command shares the front process's group, so the terminal has signalled it too.
             (true, false, _) => Recipients::Delivered,
             (false, false, SignalScope::Group) => Recipients::Main(SignalScope::Command),
             (false, _, scope) => Recipients::Main(scope),
@@ -56,6 +57,8 @@ impl Children {
         if tree.command.is_none() {
             self.kill_plugin_processes(&mut tree, deadline);
         }
+        // If a signal to the command's group reaches every descendant, a later kill can skip the
+        // search for processes. A list that the deadline cut short does not show that.
         let is_listed = deadline.is_none_or(|deadline| clock::moment() < deadline);
         self.is_group_complete = is_listed
             && tree.processes.iter().all(|process| {
@@ -65,9 +68,10 @@ impl Children {
         let is_first = self.signalled.is_empty();
         let processes = self.signalled.add(&tree, recipients, signal);
         let names = tree::describe(&processes);
-        // A suspended process cannot exit.
+        // A suspended process cannot exit, so SIGCONT follows the signal.
         self.send(&processes, &[signal, Signal::CONT.as_raw()], deadline);
-        // Shells catch SIGINT even without a trap.
+        // A script's trap may pass the signal on, so that its program gets it twice. Point that out
+        // once per stop. Skip SIGINT: shells catch it even without a trap.
         if is_first
             && recipients == Recipients::Main(SignalScope::Main)
             && self.settings.options.child.signal_scope.is_none()
@@ -113,7 +117,9 @@ impl Children {
         signal: i32,
         deadline: Option<Moment>,
     ) -> Vec<String> {
-        // One system call reaches the whole group, however busy it keeps the CPU.
+        // A search for processes is slow while the command keeps the CPU busy, so signal its group
+        // first, with one system call. No process may get the signal twice: `Delivered` only records
+        // the group's members as signalled, and the second `stop` signals the remaining processes.
         if recipients == Recipients::All && self.signal_command_group(signal) {
             self.stop(Recipients::Delivered, signal, deadline);
         }
@@ -139,8 +145,8 @@ impl Children {
         let mut processes = tree::list_descendants(deadline);
         if let Some(pid) = command {
             match processes.iter_mut().find(|process| process.pid == pid) {
-                // A process is identified by PID and start time. Use 0 in both arms, so that the command is
-                // not signalled twice if only some listings show it.
+                // A process is identified by PID and start time, and the start time is unknown if a listing
+                // misses the command. Always use 0 for it, or it would look new and be signalled twice.
                 Some(process) => process.start_time = 0,
                 // With `hidepid`, `/proc` does not show a program that has capabilities.
                 None => processes.insert(0, Process { pid, group, ..Process::default() }),

@@ -3,6 +3,9 @@
 //! A supervisor is a *subreaper*: orphans below it become its children, even after `setsid` and a
 //! double fork. So every process that it started stays a descendant until it dies, and `ECHILD`
 //! proves that none is left.
+//!
+//! There are two ways to find descendants. A *walk* follows the kernel's lists of children: it is
+//! cheap, but may miss a process while the tree changes. A *scan* reads every process in `/proc`.
 
 use std::{collections::BTreeSet, fs, io, path::PathBuf, sync::Once};
 
@@ -70,8 +73,9 @@ fn read_table() -> io::Result<Vec<Process>> {
 
 /// The descendants of this process, parents first, as far as they are found by `deadline`.
 ///
-/// The cost does not grow with the host's other processes. But the kernel may omit a child from its
-/// list while a sibling exits, so a kill uses [`live_descendants`].
+/// This walks the tree once, so the cost does not grow with the host's other processes. But the
+/// kernel may omit a child from its list while a sibling exits. A kill must not miss one, so it uses
+/// [`live_descendants`], which repeats the walk until the result is stable.
 pub(crate) fn list_descendants(deadline: Option<Moment>) -> Vec<Process> {
     let root = std::process::id();
     let processes = walk(root, deadline, usize::MAX);
@@ -83,8 +87,9 @@ pub(crate) fn list_descendants(deadline: Option<Moment>) -> Vec<Process> {
 fn walk(root: u32, deadline: Option<Moment>, limit: usize) -> Option<Vec<Process>> {
     fs::metadata(format!("/proc/{root}/task/{root}/children")).ok()?;
     let has_time = || deadline.is_none_or(|deadline| clock::moment() < deadline);
-    // If a parent dies during the walk, its children move to the root's list, which was already read. So
-    // the root is visited three times: at the start, for a shell that has died, and for a shell within it.
+    // A signal to the group may kill a shell during the walk. Its children then move to the root's
+    // list, which was already read. So read that list twice more: once for the orphans of a shell,
+    // and once for those of a nested shell. `seen` skips the processes that were already found.
     let mut parents = vec![root; 3];
     let (mut processes, mut seen) = (Vec::new(), BTreeSet::new());
     while let Some(parent) = parents.pop() {
@@ -154,8 +159,10 @@ pub(crate) fn is_shell(command_line: &str) -> bool {
 
 /// The live descendants of a process, except those in `excluded`.
 ///
-/// A scan of `/proc` is the last resort: in an outage, every supervisor of the host gets here at once.
+/// In an outage, every supervisor of the host gets here at once. So this scans `/proc` only if the
+/// tree is too large, keeps changing, or cannot be walked.
 fn live_descendants(root: u32, excluded: &[u32]) -> io::Result<Vec<Process>> {
+    // Without a child there is no descendant. `NOWAIT` checks that without reaping one.
     let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     if root == std::process::id() && matches!(waitid(WaitId::All, peek), Err(Errno::CHILD)) {
         return Ok(Vec::new());
@@ -248,8 +255,10 @@ pub(crate) fn signal_all(root: u32, excluded: &[u32], signal: Signal) -> io::Res
     Ok(processes.len())
 }
 
-/// Kills descendants until a search finds no new one, and returns whether none was left alive then. A
-/// process forked during a search is found by the next one. Only `ECHILD` confirms the result.
+/// Kills all descendants. One of them may fork meanwhile, so this repeats until a search finds no
+/// process that it has not signalled yet. It does not wait for them to exit.
+///
+/// Returns true if the last search found no live descendant. Only `ECHILD` proves that none is left.
 pub(crate) fn kill_all(root: u32, excluded: &[u32]) -> io::Result<bool> {
     let mut killed = BTreeSet::new();
     for _ in 0..8 {

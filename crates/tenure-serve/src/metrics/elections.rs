@@ -69,7 +69,8 @@ pub(super) fn add_elections(scrape: &mut Scrape, snapshot: &ScrapeSnapshot) {
             (_, Kind::Partitioned(coverage)) => Some(coverage.leaderless == 0),
             (View::Led(_), _) => Some(true),
             _ if is_intermittent && entry.candidates().unwrap_or(0) == 0 => None,
-            // It has finished. A service that should still run is stopped, and not idle.
+            // A service that has finished needs no leader. One that should still run has the
+            // condition `Stopped`, and reports 0.
             _ if has_service && entry.condition == Condition::Idle => None,
             _ => Some(false),
         };
@@ -81,7 +82,7 @@ pub(super) fn add_elections(scrape: &mut Scrape, snapshot: &ScrapeSnapshot) {
         if let Some(left) = entry.summary.left {
             lease_ratio.get_or_create(&own).set(left.div_duration_f64(leader.ttl.get()).min(1.0));
         }
-        // Each run of a job would start a new series.
+        // Leave out jobs and locks: each run would start a new series.
         if !is_intermittent {
             leaders.get_or_create(&labels(name, &[("candidate", leader.id.as_str())])).set(1);
         }

@@ -34,9 +34,13 @@ pub(crate) struct StoreOpener(pub(crate) Box<dyn FnOnce(Connect) -> OpenFuture +
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ConnectMode {
     Normal,
+    /// The candidates of this process with the same URL share a few connections.
     Shared,
+    /// Listens for notifications only once a candidate has to wait.
     Lazy,
+    /// Only reads, and does not listen for notifications.
     OneShot,
+    /// Tests the connection, without leaving anything in the store.
     DryRun,
 }
 

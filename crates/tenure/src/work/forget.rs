@@ -65,8 +65,9 @@ async fn is_in_use(backend: &dyn Backend, names: Vec<ElectionName>) -> Result<bo
     })
 }
 
-/// Takes no lease, which would make an instance with `--no-wait` skip its run. The record is read
-/// before the election, so a run that starts later either fails the removal or begins a new record.
+/// Holding the lease during the removal would make an instance with `--no-wait` skip its run. So this
+/// reads the record, checks that the election is not in use, and removes the record only if it is
+/// unchanged. A run that starts meanwhile either makes the removal fail or begins a new record.
 async fn remove_record(
     backend: Arc<dyn Backend>,
     election: ElectionName,

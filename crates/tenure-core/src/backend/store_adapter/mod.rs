@@ -10,9 +10,15 @@
 //! contender considers held was confirmed by that renewal, or by an operation sent after it. The
 //! contender has one deadline for all its tenures. Without this rule, a renewal sent while a grant
 //! was in flight would extend the local deadline of a lease that it did not extend in the store.
-//! While grants keep arriving, the response to one renewal therefore acknowledges the previous one.
-//! For the same reason, a standby's poll can stand in for the renewals requested *before* it was
-//! sent, and for no later one.
+//!
+//! For example, renewal 1 is sent while an acquisition is in flight, and the grant arrives first.
+//! Renewal 1 did not include that tenure, so it is acknowledged only when renewal 2, which does,
+//! has succeeded. Likewise, a standby that holds nothing may skip a renewal and let its next poll
+//! count instead. A poll counts only for the renewals that were requested *before* it was sent.
+//!
+//! Each election has one timer, and at most one operation in flight besides renewals. When the timer
+//! is due, `tick` calls `advance`, which starts the next operation. `on_result` passes the response
+//! to a handler, which sets the timer again. Requests and hints bring the timer forward.
 
 mod candidacies;
 mod entry;
@@ -294,6 +300,8 @@ impl StoreAdapter {
         let has_place = self.has_place(election);
         let Some(entry) = self.entries.get_mut(election) else { return };
         entry.is_dirty = true;
+        // Every waiter in a lock's queue gets the hint, but only the first has to act at once. The
+        // others delay their poll by their position. A hint never postpones a poll that is scheduled.
         let poll_at = if has_place { now + entry.queue.delay_after_hint() } else { now };
         let earlier_poll = self.timers.get(election).filter(|at| has_place && *at < poll_at);
         self.timers.set(election, earlier_poll.or(Some(poll_at)));
@@ -319,7 +327,8 @@ impl StoreAdapter {
             if entry.and_then(|entry| entry.stale_at(self.ttl)).is_some_and(|at| at <= now) {
                 self.report_unknown(&election, now);
             }
-            // The state must also expire while a request hangs or is queued.
+            // The next request may hang or be queued. Keep a timer, so that the state still becomes
+            // unknown after one ttl.
             self.schedule(&election, None);
             self.advance(&election, now);
         }
@@ -357,6 +366,9 @@ impl StoreAdapter {
                 self.on_acquire_result(operation_id, &acquire, result, should_extend, now);
                 self.start_queued_acquisitions(now);
             }
+            // A grant was renewed before the contender was told of it. If the lease is still held,
+            // handle the saved grant as the acquisition's response. If not, pass an empty response,
+            // which makes the handler retry the acquisition.
             PendingOperation::Confirm(acquire, grant) => {
                 let is_held = result == Ok(StoreResponse::Lapsed(Vec::new()));
                 let result =
@@ -364,8 +376,8 @@ impl StoreAdapter {
                 // Extend a grant only once. On a slow store, each extension would be late as well.
                 self.on_acquire_result(operation_id, &acquire, result, false, now);
             }
-            // This was a withdrawal, whose response has no election state. So the handler retries the
-            // acquisition.
+            // A grant with a former candidate's id or value was withdrawn. The response has no election
+            // state, which makes the handler retry the acquisition.
             PendingOperation::Discard(acquire) => {
                 self.on_acquire_result(operation_id, &acquire, result, false, now);
             }
@@ -445,8 +457,9 @@ impl StoreAdapter {
             return self.timers.set(election, Some(stale_at));
         }
         let task = match entry.next_task(now) {
-            // Only reads are possible without a session.
+            // A read needs no session. Other tasks wait until one is open.
             Some(Task::Read) => Some(Task::Read),
+            // The acquisition would be refused, and a read is cheaper.
             Some(Task::Acquire(_)) if may_read => Some(Task::Read),
             task if is_open => task,
             _ => None,
@@ -462,7 +475,8 @@ impl StoreAdapter {
         }
         entry.is_in_flight = true;
         entry.is_polling_by_read = may_read;
-        // If this is a read in place of a refused acquisition, retry the acquisition right after it.
+        // This operation will see all changes so far, so clear `is_dirty`. The exception is a read that
+        // follows a refused acquisition (`needs_read`): set it, to retry the acquisition right afterwards.
         entry.is_dirty = core::mem::take(&mut entry.needs_read);
         match task {
             Task::Read => self.reads.push(election.clone()),
