@@ -19,7 +19,8 @@ const (
 	// How long a port may wait for its store: briefly while other addresses are untried.
 	firstStoreTimeout = 1500 * time.Millisecond
 	retryStoreTimeout = 5 * time.Second
-	// One address may be a load balancer for several ports, so a single attempt makes this many tries.
+	// One address may be a load balancer for several ports, so a single attempt tries at least
+	// this many times before it gives up.
 	minTries = 3
 )
 

@@ -86,8 +86,8 @@ pub(super) struct Expectations {
     /// run has one with token 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     follow_up: Option<(Token, FollowUp)>,
-    /// The latest run whose result is final: the run after it was not its promised retry. If it failed, the
-    /// alarm stays on while later slots are attempted.
+    /// The latest run whose result is final: the run after it was not its promised retry. Unless it
+    /// succeeded, the alarm stays on while later slots are attempted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) last_final: Option<Token>,
     /// A moved deadline, as `(from, to)`. It applies only while the last success still implies `from`.

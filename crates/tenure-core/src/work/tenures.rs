@@ -42,8 +42,8 @@ pub(crate) struct TenureRecord {
 impl TenureRecord {
     fn record_if_vanished(&self, failures: &mut FailureHistory) {
         let Some(at) = self.replaced_at.filter(|_| self.reason.is_none()) else { return };
-        // The leader vanished up to a lease before its successor took over. Assume the earliest time, so that
-        // a process that was restarted during that wait counts as its replacement.
+        // The leader vanished up to a lease before its successor took over. Assume a whole default lease, so
+        // that a process that was restarted during that wait counts as its replacement.
         let ended = at.before(MAX_HANDOVER_GAP).max(self.started);
         let failure = ServiceFailure::vanished(self.token, self.id.as_str(), at);
         failures.record_vanished(

@@ -92,6 +92,7 @@ impl RelayDriver {
             cluster: Some(identity.cluster),
             // A relay checks for idleness only when a keepalive is reported late, every half interval. With
             // a timeout just below one interval, the first report sends a ping, and the second disconnects.
+            // An interval below 500 ms can take more reports.
             silence: timeouts.every.max(Duration::from_millis(500)) * 7 / 8,
             local_proof: config.local_proof,
             process: Some(connections.transport.identity().incarnation),

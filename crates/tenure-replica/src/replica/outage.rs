@@ -99,8 +99,8 @@ impl Replica {
             // Ignore a saved time that is after the outage: the clock has been set back.
             let restored = Some(self.availability.before_restart).filter(|at| *at < until);
             // The time is only saved periodically, so the quorum may have worked for one more
-            // interval. Start the outage that much later, but take off at most half of it, or a short
-            // one would not be recorded at all.
+            // interval, and leaders keep working for most of a lease. Start the outage one interval
+            // later, but take off at most half of it, or a short one would not be recorded at all.
             let save_lag = |at: WallTime| Self::AVAILABILITY_SAVE_INTERVAL.min(until.since(at) / 2);
             let since = since.max(restored.map(|at| at.after(save_lag(at))).unwrap_or_default());
             if since < until {

@@ -47,8 +47,8 @@ impl StateMachine {
         self.work_deadline().filter(|_| self.has_processes || self.config.holds_address)
     }
 
-    /// The lease deadline, once work has started under it. Before that, only background hooks can be running,
-    /// and it is harmless if they outlive the lease.
+    /// The lease deadline, once work has started under it. Before that, a check or a background hook may be
+    /// running, but it is harmless if those outlive the lease.
     pub(super) fn work_deadline(&self) -> Option<Moment> {
         self.deadline.filter(|_| self.tenure.work_started)
     }

@@ -17,9 +17,9 @@ use tokio::sync::Notify;
 /// Maximum number of connections on reserved descriptors. That is enough for probes, and leaves the node
 /// nearly all of its reserve.
 const MAX_RESERVED: usize = 4;
-/// A new connection is idle until its request is read, and must not be closed before that. So idle readers
-/// are closed only once they take a twelfth of the port. That share must be less than the sixth that
-/// candidates leave to others (`api/capacity.rs`).
+/// A new connection is idle until its request is read, so a full port prefers to close an active reader
+/// while idle readers take less than a twelfth of it. That share must be less than the sixth that candidates
+/// leave to others (`api/capacity.rs`).
 const SPARE_DIVISOR: usize = 12;
 /// Even the smallest port must leave a few new connections the time to send their requests.
 const MIN_SPARE: usize = 4;

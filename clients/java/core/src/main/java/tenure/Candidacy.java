@@ -11,7 +11,7 @@ import java.util.concurrent.Future;
  * {@link EventLoop}; every event updates the state and ends in {@link #reconcile}.
  */
 final class Candidacy implements Registration.Listener {
-    /** One address may be a load balancer for several ports, so a single attempt makes this many tries. */
+    /** One address may be a load balancer for several ports, so a single attempt tries at least this many times. */
     private static final int MIN_TRIES = 3;
 
     /** The tenure that was granted to this candidate. */
