@@ -204,7 +204,8 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// Chooses the TTL range and the budget from the flags and defaults.
+    /// Chooses the TTL range and the budget from the flags and defaults. `accept` is a further condition for
+    /// a default TTL: `--address`, for example, needs a lease that keeps its addresses between renewals.
     pub(crate) fn choose(
         timing: &TimingArgs,
         defaults: &Defaults,
@@ -313,6 +314,7 @@ impl Budget {
         })
     }
 
+    /// What to change if `--stop-timeout` leaves too little of the lease to survive a short outage.
     fn advice(&self, timing: &TimingArgs, defaults: &Defaults) -> Option<String> {
         let stop_timeout = timing
             .stop_timeout

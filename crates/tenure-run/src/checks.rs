@@ -1,4 +1,8 @@
 //! Schedules health checks and counts their failures.
+//!
+//! `--ready-check` must pass before a campaign, and `--check` (the *leader's check*) runs while leading. Once
+//! `--check` has reached the failure limit, a job or an instance without a command repeats it while `Preparing`,
+//! until it passes. A service calls `clear_failures` instead, because its check needs the running command.
 
 use std::{io, time::Duration};
 
@@ -105,7 +109,8 @@ impl Health {
         self.ready_answer = self.ready_answer.and(Some(ReadyAnswer::Current));
     }
 
-    /// Records whether this instance is queued for an election without a leader.
+    /// Records whether this instance is queued for an election without a leader. If that lasts for
+    /// `MAX_HANDOVER_GAP`, the ready check's answer is outdated, even once the election goes on.
     pub(crate) fn set_blocked(&mut self, is_blocked: bool, now: Moment) {
         use ReadyAnswer::{Blocked, Current, Outdated};
         self.ready_answer = self.ready_answer.map(|answer| match answer {

@@ -47,7 +47,11 @@ use start::{Reason, Start};
 /// How many ticks `--dry-run` shows for each job.
 const SHOWN_TICKS: usize = 3;
 
-/// Runs `tenure cron`, or one of the jobs that it starts with its own command line.
+/// Runs `tenure cron`. Its children repeat its command line, so they get here too. The first case that fits wins:
+/// 1. A child with a job or an `@reboot` command in its environment runs that.
+/// 2. `--dry-run` prints the next ticks.
+/// 3. `--run` and `--rerun` exec this program again, as case 1.
+/// 4. Otherwise this process is the scheduler.
 pub fn cron(args: &CronArgs, global: &GlobalArgs) -> CliResult<u8> {
     if let Some(start) = Start::from_env() {
         let (name, mut options) = start?.prepare()?;

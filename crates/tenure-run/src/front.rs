@@ -167,6 +167,7 @@ pub(crate) fn run(manager: ServiceManager, settings: &Settings, output: Output) 
 
 impl Front {
     fn run_loop(&mut self) -> CliResult<u8> {
+        // The supervisor has closed its socket. That stays readable, so `wait` must stop polling it.
         let mut is_closed = false;
         loop {
             self.wait(is_closed)
@@ -376,6 +377,7 @@ impl Front {
             let _ = cgroup::kill(group);
         }
         let signalled = tree::signal_all(std::process::id(), &excluded, Signal::KILL);
+        // The kill is repeated at each wakeup, but only the first that may have hit a process is reported.
         if !armed.has_killed && !matches!(signalled, Ok(0)) {
             armed.has_killed = true;
             // If this process was stopped too, it is late and must report that.
@@ -481,6 +483,7 @@ impl Front {
 
             let reason = if stalled { REASON_STALLED } else { REASON_KILLED };
             tracing::warn!(reason, detail, "{summary}, restarting it");
+            // The token and the reason of the loss. Token 0 means that there is no loss to report.
             return NextStep::Restart(format!(
                 "{} {reason}",
                 armed.map_or(0, |armed| armed.token.get())

@@ -150,6 +150,8 @@ pub(super) fn run(settings: Settings, partitions: u32, output: Output) -> CliRes
     tenure_command::runtime::block_on(run_coordinator(settings, partitions, output))
 }
 
+/// Connects, waits until `--ready-check` passes for any partition, and only then joins the other instances
+/// and follows the plan.
 async fn run_coordinator(settings: Settings, partitions: u32, output: Output) -> CliResult<u8> {
     let io_failure =
         |summary: &str, error: &io::Error| Failure::io(summary, error, "see tenure run --help");
@@ -370,7 +372,8 @@ impl Coordinator {
         }
     }
 
-    /// Reports `event` once the store shows it for this holder.
+    /// Reports `event` once the store shows it for this holder: `Elected` when this instance leads the
+    /// partition, or `Replaced` when another one leads it, and still does after `EXIT_GRACE`.
     fn observe(&mut self, partition: u32, pid: u32, event: HolderEvent) -> AbortHandle {
         let (elector, id) = (self.elector.clone(), self.id.clone());
         let election = partition_name(self.base_election.as_str(), partition);

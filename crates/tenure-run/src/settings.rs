@@ -120,7 +120,11 @@ fn job_warnings(options: &Options, global: &GlobalArgs) -> Vec<String> {
 }
 
 impl Settings {
-    /// Checks everything that can be checked without starting anything.
+    /// Checks everything that can be checked without starting anything. The time budget comes first: the
+    /// defaults for this kind of work are adapted to the store, then to the flags, then to the available CPU.
+    ///
+    /// Most errors are returned. But an unusable command or hook, or a `--ttl` that the store would refuse, goes
+    /// into `start_error`: the caller needs the other settings to record the failed start and run `--on-failure`.
     pub(crate) fn new(
         election: ElectionName,
         mut options: Options,

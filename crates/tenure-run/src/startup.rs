@@ -25,6 +25,11 @@ use crate::{
     supervisor,
 };
 
+/// The user starts the front process, which starts the supervisor. With `--partitions`, the user starts a
+/// coordinator instead, which starts a front process for each partition.
+///
+/// All of them have the same command line and get here. Environment variables tell them apart (`is_supervisor`,
+/// `own_partition`), so that only the first of them prints the warnings.
 pub(crate) fn run_with_options(
     election: ElectionName,
     options: Options,

@@ -169,7 +169,8 @@ async fn report_fatal(
     }
 }
 
-/// Starts the HTTP server, if configured and not yet started.
+/// Starts the HTTP server, if configured and not yet started. `serve` calls this before and after it connects:
+/// with an embedded node, the first call serves only the probes, and the second, which has the node, the rest.
 fn serve_http(
     settings: &Settings,
     candidate: &CandidateId,
@@ -205,7 +206,8 @@ async fn forward_refusals(elector: Elector, events: EventSender) {
     }
 }
 
-/// Forwards each change of the election, and reports when the leader stays unknown.
+/// Forwards each change of the election. It also runs two timers: `Unresponsive` is sent if the leader stays
+/// unknown, and `GrantOverdue` after each new tenure, to detect another process that uses our id.
 async fn forward_observations(
     elector: Elector,
     election: ElectionName,

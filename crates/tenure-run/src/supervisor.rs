@@ -263,6 +263,7 @@ impl Supervisor {
         while let Some(effect) = self.machine.poll() {
             self.execute(effect);
         }
+        // `--on-failure` waits until the release has recorded the result, unless the store is slow.
         if self.machine.phase() != Phase::Releasing || self.tenure.is_end_delayed() {
             for context in self.pending_failures.drain(..) {
                 self.workload.children.queue_hook(context);
@@ -491,6 +492,7 @@ impl Supervisor {
             while self.signals.next().is_some() {}
             self.workload.front.answer_pings();
         }
+        // Time is up. Pass a time in the future, so that a hook that still runs counts as overdue.
         self.workload.children.kill_overdue(clock::moment() + timeout);
         // A hook that runs as another user survives this, but it was not part of the work.
         let _ = tree::kill_all(std::process::id(), &[]);

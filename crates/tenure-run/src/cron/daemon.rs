@@ -1,4 +1,5 @@
 //! The loop of `tenure cron`: executes the effects of the [`Scheduler`], and handles signals.
+//! A *start* is a child process that tries to run one tick of a job.
 //!
 //! It runs on the main thread, because a start's parent-death signal is tied to the thread that forked.
 
@@ -265,6 +266,7 @@ impl Daemon<'_> {
         let jobs = human::count(names.len(), "job");
         notice(self.output, Ok(format!("loaded {jobs} from {}", self.source.path.display())));
         self.leads.set_jobs(names);
+        // Dropping the old sets cancels the previous file's tasks.
         (self.reconciliations, self.listing) = (JoinSet::new(), JoinSet::new());
         let entries =
             self.crontab.entries.iter().map(|entry| (entry.job.clone(), entry.deadline)).collect();
@@ -314,6 +316,8 @@ impl Daemon<'_> {
         }
     }
 
+    /// Executes one effect. If a start ends without a process, this reports an exit in its place, because
+    /// the scheduler waits for one.
     fn execute(&mut self, Effect { name, tick, action }: Effect) {
         let reader = self.reader.clone();
         match (action, self.crontab.entry(name.as_str())) {
@@ -329,6 +333,7 @@ impl Daemon<'_> {
                     self.scheduler.on_exit(id, false, clock::moment());
                 }
             }
+            // The job is no longer in the file.
             (_, None) => {}
             (Action::Watch(token), Some(entry)) => {
                 let watch = self.watches.spawn(async move {
@@ -339,6 +344,7 @@ impl Daemon<'_> {
                     .insert(entry.job.name.clone(), watch)
                     .inspect(AbortHandle::abort);
             }
+            // Editing an unnamed entry changes its derived name, so it may have run this tick under its old one.
             (action @ Action::Start { is_catch_up: true, .. }, _)
                 if !self.listing.is_empty()
                     && names::is_derived(command::base_name(name.as_str())) =>

@@ -46,6 +46,7 @@ impl Reconciler {
         }
     }
 
+    /// Reads one job's record, creates it if it is missing, and otherwise updates it.
     pub(super) async fn check(
         &self,
         entry: &CronJob,
@@ -85,7 +86,8 @@ impl Reconciler {
         }
     }
 
-    /// After a failed write, [`Self::poll`] tries again.
+    /// Updates an existing record to say that this crontab has the job. `is_loading` means that the file was
+    /// just read. After a failed write, [`Self::poll`] tries again.
     async fn declare(&self, entry: &CronJob, view: &JobView, is_loading: bool) {
         let update = view.reconcile(entry, self.crontab.as_ref(), is_loading, clock::wall_time());
         if let Some(update) = update

@@ -74,7 +74,8 @@ impl StateMachine {
         self.tenure.ran_stably && self.tenure.exit_status == Some(End::Code(0))
     }
 
-    /// Nothing runs any more. Returns the next phase if this instance keeps leading.
+    /// Nothing runs any more. Records a failure, if there was one, and returns the next phase if this instance
+    /// keeps leading. `None` means that the tenure ends.
     pub(super) fn after_work(&mut self, now: Moment) -> Option<Phase> {
         if self.exit_request.is_some() || self.deadline.is_none() {
             return None;
@@ -138,11 +139,13 @@ impl StateMachine {
         first_delay.unwrap_or(self.failures.delay)
     }
 
+    /// Records the reason, for the supervisor to publish. This does not affect restarts.
     fn report_failure(&mut self, reason: FailureReason) {
         let count = self.failures.last.map_or(0, |(count, _)| count);
         self.failures.last = Some((count.saturating_add(1), reason));
     }
 
+    /// Raises the backoff and the counters that decide on restarts. A short run counts even if it exits with 0.
     fn count_failure(&mut self) {
         let (min, max) = self.config.backoff;
         self.failures.delay = self.failures.delay.saturating_mul(2).clamp(min, max);

@@ -172,6 +172,8 @@ pub(crate) fn check_interpreter(
         let word = Path::new(OsStr::from_bytes(word));
         dir.map_or_else(|| word.to_owned(), |dir| dir.join(word))
     };
+    // A final carriage return is part of the last word. If that word is the interpreter, a file of that name
+    // may exist, and the script then works.
     let is_broken = words.clone().next_back().map_or(!resolve(interpreter).exists(), |_| true);
     if line.ends_with(b"\r") && is_broken {
         let reason = "its first line ends with a carriage return, as files saved on Windows do, and no \

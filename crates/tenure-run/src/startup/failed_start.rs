@@ -156,6 +156,8 @@ async fn contend_and_record(settings: &Settings, code: u8) -> CliResult<Outcome>
     Ok(outcome)
 }
 
+/// Records a run that ends without having started. `is_known` means that this host has already recorded a
+/// failed start for the slot.
 async fn record(driver: &mut JobDriver, leadership: &Leadership, is_known: bool) -> Outcome {
     match driver.begin(leadership).await {
         Decision::Wait(_) => Outcome::NotRecorded("the lease was lost".into()),

@@ -345,6 +345,7 @@ impl Campaigner {
             warn_if_both_forms_run(&self.elector, &self.settings.election, false);
         }
         // A signal or `--wait` ends the retries of a job's start.
+        // If such a command comes first, it is kept in `early_command` for the loop below.
         let (started, mut early_command) = tokio::select! {
             biased;
             started = self.on_elected(&leadership) => (Some(started), None),
@@ -422,7 +423,8 @@ impl Campaigner {
         None
     }
 
-    /// Ends the tenure. Returns whether it was lost, and neither resigned nor handed over.
+    /// Ends the tenure by dropping its `Leadership`, and waits for the store if that is a resignation. Returns
+    /// whether the tenure was lost, and neither resigned nor handed over.
     async fn release(&mut self, leadership: Arc<Leadership>) -> bool {
         let handover_requested = leadership.is_handover_asked();
         let is_resigning = !handover_requested && leadership.check().is_ok();

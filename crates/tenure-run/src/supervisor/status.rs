@@ -125,6 +125,7 @@ impl Supervisor {
             return;
         }
         self.run_effects();
+        // Act as if the store had responded. The machine may then release once more, to leave the queue.
         while self.machine.is_exit_requested() && self.machine.phase() == Phase::Releasing {
             if let Some(result) = self.tenure.delayed_result.take() {
                 let reason = format!("stopped before the store responded. Result: {result}");

@@ -74,6 +74,7 @@ impl Supervisor {
             StoreEvent::Granted(token, accept_tx) => {
                 candidacy.leader_tracker.on_elected(token);
                 self.eligibility.accept_tx = Some(accept_tx).filter(|_| is_campaigning);
+                // After a long pause, the grant first waits for a new result of `--ready-check`.
                 if !self.health.repeat_if_outdated(clock::moment()) {
                     self.handle(Input::Granted);
                 }
@@ -218,6 +219,8 @@ impl Supervisor {
         }
     }
 
+    /// Ends a logged outage if the store knows the leader again, and lets `--no-wait` give up. If the tenure
+    /// differs from the previous observation's, also reports the change and queues `--on-change`.
     fn on_observation(&mut self, observation: &Observation) {
         let knew_leader = self.candidacy.knows_leader;
         self.event_log.emit_all(self.candidacy.on_observation(observation));
