@@ -197,8 +197,11 @@ fn reject_connection_string(text: &str) -> Result<(), clap::Error> {
     Err(clap::Error::raw(ErrorKind::InvalidValue, text))
 }
 
-/// Sanitizes the options that select the target. Rejects a blank variable, unless another target is
-/// given or the command needs none.
+/// Sanitizes the options that select the target:
+/// 1. Trims `--url`, `--dir` and `--certs`.
+/// 2. Decides between `--dir` and `TENURE_URL`: see `URL_FIRST_COMMANDS`.
+/// 3. Rejects a connection string or shell syntax in a value that the command will use.
+/// 4. Rejects a blank variable, unless another target is given or the command needs none.
 pub fn sanitize_target(
     global: &mut GlobalArgs,
     matches: &ArgMatches,

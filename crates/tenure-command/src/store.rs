@@ -91,7 +91,8 @@ pub async fn read_election(
     read_leader(&connect(builder, url).await?, election, wait.is_some(), limit).await
 }
 
-/// Like [`read_election`], over a connection that is already open.
+/// Like [`read_election`], over a connection that is already open. With `waits`, it waits for a leader, and
+/// returns the vacancy if `limit` passes first. An unknown leader is an error.
 pub async fn read_leader(
     elector: &Elector,
     election: &ElectionName,
@@ -125,6 +126,7 @@ pub async fn read_leader(
     match observed.or(last_seen) {
         Some(observation) if observation.view != View::Unknown => Ok(observation),
         unknown => {
+            // If the store has refused this client, report that as the cause. Do not wait for a refusal.
             let refusal = tokio::time::timeout(Duration::ZERO, elector.refusals().next()).await;
             if let Ok(Some(reason)) = refusal {
                 let message = "cannot read the leader from the store";

@@ -81,6 +81,7 @@ fn choose(presence: Presence) -> Option<LocalTarget> {
     match presence {
         Presence { files: Some(true), .. } => Some(LocalTarget::Files),
         Presence { dev: Some(Some(true)), .. } => Some(LocalTarget::Dev),
+        // The cluster cannot tell. Choose it if the election is its own, or is not in the files either.
         Presence { dev: Some(None), files, is_dev_election }
             if is_dev_election || files.is_none() =>
         {
