@@ -18,8 +18,8 @@ use crate::{
 /// Maximum number of standbys that a store lists for one election. Further ones write nothing.
 /// When a listed one leaves, another takes its place within half a minute.
 pub const MAX_STANDBYS: usize = 16;
-/// Maximum number of places in the queue for one lock. Every poll counts the places, so their number must be
-/// limited too.
+/// Maximum number of places in the queue for one lock. A *place* is the short-lived announcement by which a
+/// waiter keeps its turn. Every poll counts the places, so their number must be limited too.
 pub const MAX_QUEUE_LEN: usize = 64;
 
 /// How a candidate treats the queue of waiters for a lock.
@@ -236,6 +236,7 @@ impl Marks {
                 self.check_handover(election, to.as_ref())?;
                 MarkWrite::Request(token, LeaderRequest::Handover(to.clone()))
             }
+            // `CancelReserve` is the only command left. It clears a handover request, but not an eviction.
             _ => match (current, &self.request) {
                 (Some(token), Some(LeaderRequest::Handover(_))) => {
                     MarkWrite::Request(token, LeaderRequest::Keep)

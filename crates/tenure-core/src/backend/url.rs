@@ -395,7 +395,8 @@ impl StoreUrl {
         Self(format!("{head}{}", Vec::from_iter(settings).join("&")))
     }
 
-    /// The index of the `?` that starts the settings.
+    /// The index of the `?` that starts the settings. A `?` before the last `@` may be part of a password, so
+    /// it counts only if nothing but known settings follows it.
     fn query_start(&self) -> Option<usize> {
         let mut question_marks = self.0.match_indices('?').map(|(index, _)| index);
         let at_sign = self.0.rfind('@').filter(|_| !is_local(self.scheme()));

@@ -365,6 +365,8 @@ impl JobMachine {
         }
     }
 
+    /// Plans from both records, and then skips the slot, waits, or starts the run. `job` is the run record, or
+    /// the error from reading it. Some plans can go ahead despite that error.
     fn decide(&mut self, slot: &Slot, job: Result<Option<&Job>, StoreError>, now: Now) -> Phase {
         let Some(request) = &self.spec.slot else { return Phase::Elected };
         // This instance saw the slot's last attempt start, but the slot record is older than that: the store
@@ -389,6 +391,7 @@ impl JobMachine {
             }
             return Phase::Decided(Decision::Skip(Skip { reason: SkipReason::Unfinished, holder }));
         }
+        // Keep what this tenure will report or record, and then act on the plan.
         let records = (slot, job.as_ref().ok().copied().flatten());
         let planner = Planner::new(&self.spec, request, &self.memory, records);
         let holder = planner.holder.token;
@@ -435,6 +438,7 @@ impl JobMachine {
             (&names.0, &names.1),
             &self.spec.owner,
         );
+        // An unused attempt matters only while the slot record still names its tenure.
         self.memory.unused.retain(|(token, _)| *token == holder);
         if !delay.is_zero() && self.spec.start_failure.is_none() {
             let cause =
@@ -487,7 +491,8 @@ impl JobMachine {
         self.tenure.gap.take().map(|gap| Request::Report(WorkReport::Gap(gap)))
     }
 
-    /// Takes the slot if there are `records`, and otherwise records the gap and then the start.
+    /// Sends the next of the three writes that precede the work: the slot (if there are `records`), the gap,
+    /// and the start. After the slot and after the gap it is called again, without `records`.
     fn start(&mut self, start: Start, records: Option<EncodedRecords>, now: Now) -> Phase {
         let can_start = self.spec.start_failure.is_none();
         if let Some(records) = records.filter(|_| can_start) {
@@ -509,6 +514,8 @@ impl JobMachine {
         self.send(self.report(run, now.wall), Phase::RecordingStart(start))
     }
 
+    /// Continues the start if the store kept this tenure's slot record. After a conflict, reads both records
+    /// again.
     fn on_taken(&mut self, start: Start, slot: &Slot, now: Now) -> Phase {
         let tenure = &mut self.tenure;
         let expected = tenure.records.as_ref().map(|records| records.started.as_str());

@@ -158,6 +158,8 @@ impl<'a> Planner<'a> {
         (calendar::parse(slot) != calendar::parse(&self.label)).then_some(slot)
     }
 
+    /// Plans by the slot's position, and then skips a scheduled tick that is too late or older than its
+    /// schedule.
     pub(super) fn plan(&self, now: WallTime) -> Plan {
         let plan = self.plan_by_position(now);
         let tick = self.request.as_tick().filter(|_| self.spec.mode == Mode::Scheduled);
@@ -246,6 +248,7 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Reruns the newest slot if it has failed. One whose start failed was never taken, so it is taken as new.
     fn rerun_failed(&self, now: WallTime) -> Plan {
         let unstarted = self.unstarted().and_then(|slot| self.request.select(slot).ok());
         let is_own =
@@ -278,6 +281,8 @@ impl<'a> Planner<'a> {
         Plan::New(Start { warning, ..self.start(label, 1) }, names)
     }
 
+    /// Plans the next attempt at the newest slot. An attempt that this instance took but never started is
+    /// repeated under the same number. A start by a person ignores the backoff and the limit on attempts.
     fn retry(&self, now: WallTime) -> Plan {
         let retry = |attempt, delay| Plan::Retry(self.start(self.label.clone(), attempt), delay);
         let unused = self.memory.unused.iter().find(|(token, _)| *token == self.holder.token);

@@ -253,6 +253,8 @@ impl SlotRequest {
         }
     }
 
+    /// Compares this slot with the newest recorded one. That may be of another kind (a name instead of a time,
+    /// or the reverse), if the job's settings have changed.
     pub(super) fn position(&self, last: Option<SlotRecord<'_>>, now: WallTime) -> Position {
         let Some(last) = last else { return Position::Newer };
         match (&self.cadence, calendar::parse(last.slot)) {

@@ -117,6 +117,8 @@ impl Membership {
         }
     }
 
+    /// Picks a free seat to campaign for: if none is held, if the held one has an outdated value, or if this
+    /// participant should move. First drops a pending seat that another participant has taken.
     fn update_seat(&mut self) {
         let PartitionBalancer { seats, id, .. } = &self.balancer;
         self.pending_seat.take_if(|(seat, _)| seats.get(*seat).is_some_and(|it| it.id != *id));

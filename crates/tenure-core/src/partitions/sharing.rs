@@ -342,6 +342,8 @@ impl PartitionBalancer {
             // In an outage all seats disappear, so the plan assigns nothing. Keep the partition anyway: its
             // release would be lost, and it would stay blocked for a whole lease afterwards.
             let keeps = is_mine || (state.is_stale && !must_release);
+            // First the changes of phase that need no action, and then those that do. A partition that is led
+            // here but no longer wanted is `Surplus` for the settle time, before it is handed over.
             state.phase = match state.phase {
                 Phase::Backoff(retry_at) if retry_at <= now => Phase::Idle,
                 Phase::Leading if self.holds_handovers && !must_release => Phase::Leading,

@@ -80,7 +80,8 @@ impl Work {
                 },
             );
         }
-        // A successor's status may have replaced this one already.
+        // Derive the cause from this report's status, because a successor's may have replaced it in `self`. A
+        // report of a failure has no status, so it falls back to the cause that was derived earlier.
         let own = Self { service, failures: self.failures.clone(), ..Self::default() };
         let known = &mut self.tenures[index];
         let vanished = own.has_vanished(token).then_some(EndCause::Vanished);

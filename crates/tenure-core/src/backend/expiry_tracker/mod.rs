@@ -124,6 +124,7 @@ impl<T> ExpiryTracker<T> {
         true
     }
 
+    /// Caches this version. The wait for expiry restarts only if its object, stamp or holder is new.
     fn accept(&mut self, lease: Lease<T>, now: Moment) {
         if self.lease().is_some_and(|cached| lease.erases(cached)) {
             self.on_erased(now);

@@ -136,6 +136,7 @@ impl CasOperation {
             None => self.next_write(tracker, now),
         };
         match write {
+            // The cache may be out of date, so only a fresh version can end the operation without a write.
             Ok(Some(write)) if may_write => write,
             _ if self.progress != Progress::Fresh => CasAction::Read,
             Err(refusal) => CasAction::End(Err(refusal)),

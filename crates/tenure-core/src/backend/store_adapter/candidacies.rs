@@ -236,6 +236,7 @@ impl StoreAdapter {
     ) {
         let AcquireRequest { session, election, ttl, .. } = acquire.clone();
         if !self.policy.confirms_grants {
+            // The grant was not recorded, so the next task is that second acquisition.
             return self.process_now(&election, now);
         }
         self.entry(&election).is_in_flight = true;
@@ -246,6 +247,7 @@ impl StoreAdapter {
         );
     }
 
+    /// Handles the response to a release or a withdrawal.
     pub(super) fn on_end_result(
         &mut self,
         acquire: &AcquireRequest,
@@ -294,6 +296,7 @@ impl StoreAdapter {
         self.process_now(election, now);
     }
 
+    /// Handles the result of a read: detects a lost tenure, reports any change, and schedules the next poll.
     pub(super) fn on_election_state(
         &mut self,
         election: &ElectionName,
@@ -320,6 +323,8 @@ impl StoreAdapter {
         if self.entry(election).record_state(state, now) {
             self.emit_update(election, now);
         }
+        // If this read stood in for an acquisition and no other process holds the election, acquire at once.
+        // For a waiter with a place in the queue, `acquires_after_read` has already decided that.
         let has_place = self.has_place(election);
         let entry = self.entry(election);
         entry.is_dirty |=

@@ -84,6 +84,8 @@ impl Redaction {
             }
             _ => String::from("<hidden: it may contain a password>"),
         };
+        // The user name, the settings and the fragment are never shown. They are cut only to collect their
+        // suspicious parts, which `apply` removes from messages that quote them.
         redaction.cut(login.split(':').next().unwrap_or_default(), |_| false);
         let query = url.query_start().map_or("", |index| &url.0[index + 1..]);
         let (query, fragment) = raw.map_or((query, ""), |raw| (raw.query, raw.fragment));

@@ -150,7 +150,8 @@ impl TickState {
         Some(self.effect(Action::Cancel(id)))
     }
 
-    /// The tick's turn has come.
+    /// The tick's turn has come. It begins with a read, unless the job needs a candidate and the start deadline
+    /// has not passed.
     pub(super) fn begin(&mut self, id: u64, wall: WallTime) -> Action {
         if self.job.needs_candidate && wall < self.start_deadline() {
             return self.start(id, true);
@@ -191,6 +192,8 @@ impl TickState {
         }
     }
 
+    /// Decides from the records what follows. The first case that applies wins: nothing is left to do; it is
+    /// too late to start; the election is held or paused; a retry must wait for its backoff; a process starts.
     pub(super) fn on_read(
         &mut self,
         id: u64,
@@ -282,6 +285,7 @@ impl TickState {
         match progress {
             Progress::Waiting if self.cause == Cause::StartFailed => {}
             Progress::Waiting => self.cause = Cause::NotElected,
+            // The process does not report its token, but that is higher than any seen before.
             Progress::Running => {
                 self.is_taken = true;
                 self.seen = Seen {

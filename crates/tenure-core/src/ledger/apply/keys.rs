@@ -73,6 +73,8 @@ impl Applier<'_> {
         }
     }
 
+    /// Makes a session's candidacy match its campaign key. A new key joins the election, a rewritten key
+    /// updates the value, and a deleted key resigns.
     fn sync_key(&mut self, name: &ElectionName, session: SessionId, new_after: Option<Revision>) {
         let key = self.ledger.records.campaign_key(name, session);
         let key = key.map(|(key, record)| (key, record.created, value_of(&record.value)));

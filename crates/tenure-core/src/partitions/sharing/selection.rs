@@ -58,7 +58,8 @@ impl PartitionBalancer {
         eligible::plan(participants, &offers, &leaders)
     }
 
-    /// The partitions to lead or contend for.
+    /// The partitions to lead or contend for. Gives each wanted partition a `Reason`, and keeps the best up to
+    /// this participant's maximum. Of those, it leaves out the vacant ones whose turn has not come yet.
     pub(super) fn select(&mut self, participants: &Participants, planned: &Plan) -> EligibleSet {
         let quarantined = self.update_timers(participants, planned);
         let own_capacity = participants.get(&self.id).copied().or(self.unseated_capacity);
