@@ -385,6 +385,8 @@ impl Replica {
 
     // Time and effects
 
+    /// Runs the Raft ticks that are due, sends pings (early ones too, unless `is_urgent`), and expires
+    /// requests.
     fn advance_time(&mut self, is_urgent: bool, now: Now) {
         if self.was_stalled(now.moment) {
             self.adaptive_timeout
@@ -447,6 +449,7 @@ impl Replica {
         // A newly elected leader proposes pending commands (such as closing the dead leader's
         // session) before its first entry is sent, so that both share one round trip and one fsync.
         self.update_role(now);
+        // A campaign changes the role, so it is checked again afterwards.
         self.attempt_takeover(now);
         self.update_role(now);
         self.drive_handover(now.moment);
@@ -514,6 +517,7 @@ impl Replica {
         self.outputs.push_back(Output::Role { role, term, leader });
     }
 
+    /// Sends the quorum leader everything that is due: writes, reads and renewals, deaths, and member reports.
     fn send_requests(&mut self, now: Now) {
         let Some(_) = self.leader() else { return };
         let throttle_interval = self.config.heartbeat;

@@ -168,6 +168,8 @@ impl Takeover {
         active.woke_late = false;
         active.attempts += 1;
         let is_forced = std::mem::take(&mut active.skip_pre_vote);
+        // Rank 0 repeats its first pre-vote quickly: see `PRE_VOTE_RETRY_DELAY`. After any other attempt, the
+        // next waits for a whole round, or for as long as the takeover has lasted if that is longer.
         let is_first_attempt = !is_forced && active.rank == 0 && active.attempts == 1;
         let is_retry = std::mem::replace(&mut active.is_retry, is_first_attempt) && !is_forced;
         let round = active.round_duration.max(now.since(active.started_at));

@@ -104,6 +104,7 @@ impl Consensus {
         {
             self.node.on_persist_ready(number);
         }
+        // Do this after issuing the batch, so that the messages that depend on it are held back.
         for message in std::mem::take(&mut out.messages) {
             self.writes.send(message);
         }

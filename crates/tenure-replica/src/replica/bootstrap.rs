@@ -103,6 +103,9 @@ impl Replica {
         Some(FounderStatus::Founded { directories })
     }
 
+    /// Handles the status in a peer's frame. After bootstrap, this only tracks the peers that still report
+    /// being new, so that `founder_status` can answer them. Before that, it finishes the bootstrap once every
+    /// founder is known to be new, or a peer confirms this node's directory.
     pub(super) fn on_founder_status(
         &mut self,
         from: NodeId,

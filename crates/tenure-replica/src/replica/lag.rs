@@ -91,7 +91,9 @@ impl Replica {
         (self.config.election_timeout / 2).max(MIN_LAG_LIMIT)
     }
 
-    /// Updates the lag, and hands over quorum leadership if the disk is its cause.
+    /// Updates the three conditions: stale, left out, and lagging. Quorum leadership is handed over in two
+    /// cases: here, if a majority of all voters has faster disks, and in `bypass_slow_disk`, if broken links
+    /// make this leader depend on a slow disk.
     pub(super) fn check_lag(&mut self, now: Moment) {
         let current_at =
             self.contact.follower_contact().unwrap_or_default().max(self.lag.leader_known_at);

@@ -161,6 +161,7 @@ impl Replica {
         }
     }
 
+    /// Campaigns if the connection to the quorum leader was lost and it is this node's turn: see `takeover.rs`.
     pub(super) fn attempt_takeover(&mut self, now: Now) {
         if self.leader().is_some() {
             self.takeover.end();

@@ -128,6 +128,7 @@ impl Replica {
         } else {
             self.mesh.heard_by(id, now)?
         };
+        // A node's own id in this list means that its disk is slow.
         hears.extend(self.is_disk_slow(id, now).then_some(id));
         Some(hears)
     }

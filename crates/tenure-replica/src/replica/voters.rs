@@ -169,7 +169,8 @@ impl Replica {
         self.next_voter(since, now)
     }
 
-    /// Moves a vote to a zone with fewer voters, once the imbalance has lasted a while.
+    /// Moves a vote to a zone with fewer voters, once the imbalance has lasted a while and all voters are live.
+    /// Unlike `replenish_voters`, this keeps the number of voters: the promotion names the voter to retire.
     fn rebalance_zones(&mut self, now: Now) -> Option<MemberChange> {
         let limit = self.config.replace_after?;
         let voter_count = self.ledger.members().voters();
