@@ -286,6 +286,7 @@ impl ClientConnection {
             Reply::Denied { why: reason } if request.is_campaign() && !request.maybe_applied => {
                 Outcome::Refused(Refusal::Later { why: reason })
             }
+            // Any other denied request stays pending, and is retransmitted after its timeout.
             Reply::Denied { .. } => return None,
             _ => {
                 self.requests.retry(number, now);

@@ -268,6 +268,8 @@ impl<A: Address> Finder<A> {
 
     // Scheduling
 
+    /// The most urgent reason to connect. `Certificate` appears twice: a certificate that is due comes before a
+    /// better node, and one that is not due yet is only waited for if there is nothing else to do.
     fn current_need(&self, context: FinderContext) -> Option<Need> {
         let link = match &self.connection {
             Connection::None if context.cluster_unknown => return Some(Need::Cluster),

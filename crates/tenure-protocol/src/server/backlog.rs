@@ -145,6 +145,7 @@ impl Backlog {
     pub(super) fn add_all(&mut self, client: u64, elections: usize) {
         let queue = self.queue(client);
         queue.scan_remaining = elections;
+        // The scan is sent before the elections queued by name, so deferred responses must wait for it too.
         let end = queue.dequeued_when_drained();
         queue.responses.iter_mut().for_each(|(required_dequeued, ..)| *required_dequeued = end);
     }

@@ -334,6 +334,7 @@ impl<O: FrameSink> Relay<O> {
             let message = ClientRequest::Subscribe { elections, prefix, interest };
             return self.forward(Some((client, number)), message, now);
         }
+        // Without a voter, respond from the cache. `connected` sends the subscription later.
         for election in elections.iter().filter(|_| interest > Interest::Contends) {
             self.registry.publish_to(client, election, &self.cache.view_at(now));
         }
@@ -464,6 +465,8 @@ impl<O: FrameSink> Relay<O> {
         if let Some(keepalive) = self.renewals.take_in_flight(number) {
             return self.on_keepalive_response(keepalive, reply, now);
         }
+        // The voter has now pushed every election that it knows. Ask by name for the cached ones that it left
+        // out.
         if self.last_resubscribe == Some(number) {
             for names in self.cache.take_unconfirmed().chunks(MAX_ELECTIONS_PER_FRAME) {
                 let elections = names.to_vec();

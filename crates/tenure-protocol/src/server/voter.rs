@@ -467,6 +467,7 @@ impl<O: FrameSink> Voter<O> {
 
     /// Resyncs clients after a snapshot, which may hide changes such as evictions.
     fn on_snapshot(&mut self, reader: LedgerReader<'_>) {
+        // The next renewal of each session then subscribes its client again: see `register_renewer`.
         self.renewers.clear();
         for election in self.registry.subscriptions.contended() {
             self.registry.notify_contenders(

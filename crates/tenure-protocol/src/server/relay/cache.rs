@@ -93,6 +93,7 @@ impl ElectionCache {
     /// Evicts the vacant elections that no watcher needs, once the cache has far more entries than
     /// a cluster can hold. Under a watched prefix, elections are created and removed without limit.
     pub(super) fn evict_vacant(&mut self, is_needed: impl Fn(&ElectionName) -> bool) {
+        // This runs after every push and scans the whole cache, so do it only at multiples of `MAX_ELECTIONS`.
         if self.entries.len() >= 2 * MAX_ELECTIONS
             && self.entries.len().is_multiple_of(MAX_ELECTIONS)
         {

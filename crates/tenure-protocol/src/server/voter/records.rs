@@ -134,6 +134,7 @@ pub(super) fn read(replica: &dyn LocalReplica, request: &RecordsRequest) -> Repl
                     ledger.records().bound_to(*session).cloned().collect()
                 },
             },
+            // `Follow` never gets here: `Voter::dispatch` turns it into a long poll.
             RecordsRequest::Leases | RecordsRequest::Follow { .. } => {
                 let all = ledger.sessions().map(|(id, _)| id);
                 RecordsResult::Leases(all.filter(|id| id.is_lease()).collect())
