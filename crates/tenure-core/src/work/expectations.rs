@@ -222,7 +222,6 @@ impl Job {
         }
         // This is now the latest regular run, so its follow-up replaces the stored one. A run without a
         // follow-up clears that, unless it is an *extra* run: one that has no slot and sets no deadline.
-        // alone.
         if let Some(mut follow_up) = follow_up {
             self.postpone(follow_up.retry_deadline);
             let expectations = self.expectations.get_or_insert_default();
