@@ -57,7 +57,8 @@ pub(super) struct Engine {
     idle_tracker: IdleTracker,
     /// When a frame last arrived. A node that only accepts and closes connections does not count.
     last_received: Instant,
-    /// Whether the current node has sent a frame.
+    /// Whether the current node has sent a frame. A connection that ends without one counts as a failed
+    /// attempt, so that the client backs off instead of reconnecting in a tight loop.
     has_responded: bool,
     refresh_voters_at: Instant,
     /// Whether the watches were notified that no node is reachable.
@@ -201,6 +202,8 @@ impl Engine {
         }
     }
 
+    /// Moves to another node while the in-process (embedded) node lags behind the quorum. A client that was
+    /// given no other addresses has no finder, so it gets a temporary one.
     fn leave_embedded_node(&mut self, OtherNodes { endpoints, options }: OtherNodes) {
         if let (None, Some(connection)) = (&self.finder, &self.connection) {
             let process = self.shared.process;
@@ -262,6 +265,9 @@ impl Engine {
         self.with_finder(|finder| finder.set_founding(founding_id));
     }
 
+    /// Handles the result of a connection attempt. A new connection replaces the current one, unless that
+    /// would lose the outcome of a call that cannot be resent. A failed attempt is reported only while no
+    /// node is connected.
     fn on_discovery(&mut self, discovery: FindResult) {
         let Some(finder) = &mut self.finder else { return };
         match discovery {

@@ -124,6 +124,9 @@ impl Finder {
         self.running_attempts.retain(|(id, _)| self.policy.is_running(*id));
     }
 
+    /// Builds an attempt, which has up to two parts. *Probing* only asks configured addresses for their
+    /// cluster and distance. *Dialling* opens the connection that the client may then use. An attempt for
+    /// `Need::Certificate` first waits until a certificate is about to expire, or has been replaced.
     fn start(&self, attempt: policy::Attempt<Endpoint>) -> AttemptFuture {
         let policy::Attempt { need, target, needs_quorum, .. } = attempt;
         let probe_endpoints = match need {
@@ -170,6 +173,7 @@ impl Finder {
         self.running_attempts.retain(|(running_id, _)| *running_id != id);
         let is_latest = self.policy.finished(id);
         let is_connected = self.policy.is_connected();
+        // No connection may be used while the probes leave it open which cluster the addresses belong to.
         if !probe_results.is_empty() && !self.on_probe_results(probe_results) {
             return if is_connected { FindResult::TwoClusters } else { FindResult::NotFound };
         }
@@ -177,6 +181,7 @@ impl Finder {
         match connection.and_then(|connection| self.check_founding_id(connection)) {
             Ok(connection) => return FindResult::Node(Box::new(connection), target),
             Err(error) if is_latest && !is_connected => self.on_dial_failed(target.address, error),
+            // A later attempt has replaced this one, or the client still has a node.
             Err(_) => {}
         }
         FindResult::NotFound

@@ -452,6 +452,7 @@ impl Client {
     /// # Errors
     /// As [`Client::write`]. If the cluster is still not ready, the outcome is [`Refusal::Later`].
     pub async fn command(&self, command: Command) -> Result<Outcome, ClientError> {
+        // A job may have become overdue during its pause, so first give it time for its next run.
         if let Command::Resume { election } = &command {
             self.postpone_deadline(election).await;
         }

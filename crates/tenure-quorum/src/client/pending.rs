@@ -211,6 +211,8 @@ impl PendingCalls {
         is_from_quorum
     }
 
+    /// Ends a call with this reply. The exception is a write that got `Unavailable`: it may still be applied,
+    /// so it is retried under the same id until its outcome is known or it times out.
     fn complete(&mut self, number: u64, reply: Reply) {
         let now = self.now();
         let is_write = self

@@ -141,8 +141,9 @@ impl Watches {
         self.subscriptions.values().for_each(Subscription::on_reconnect);
     }
 
-    /// Called once the node has sent a watch's initial state. Returns subscriptions for the
-    /// elections that the watch knows but the node did not list.
+    /// Called once the node has sent a watch's initial state. A prefix watch may know elections that the node
+    /// did not list, because the cluster has forgotten them. Returns subscriptions to those by name, so that
+    /// the node pushes their state, and their last leaders are no longer shown.
     pub(super) fn on_subscribed(&self, number: u64) -> Vec<ClientRequest> {
         let subscription =
             self.subscriptions.get(&number).filter(|watch| watch.scope.prefix.is_some());

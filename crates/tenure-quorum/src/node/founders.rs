@@ -76,6 +76,9 @@ pub(super) fn is_waiting_founder(directory: &DataDir) -> bool {
 /// the list is only for new nodes. A founder that is still waiting has no cluster yet, and adopts
 /// the new list.
 ///
+/// If the list has changed but still fits the directory's cluster (see `unknown_peers`), this warns and
+/// rewrites `config` to `Start::Join`, so that the listed nodes only serve as contacts.
+///
 /// # Errors
 /// If the list belongs to a different cluster.
 pub(super) fn reconcile_with_directory(

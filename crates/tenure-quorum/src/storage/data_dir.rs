@@ -372,6 +372,7 @@ pub(super) fn has_log_data(node_dir: &NodeDir) -> Result<bool, StorageError> {
         names.iter().filter_map(|name| parse_file_number(LOG_PREFIX, name)).collect();
     match logs[..] {
         [] => Ok(false),
+        // A new log has exactly one batch, its head record. Anything after that is data.
         [1] => {
             let bytes = node_dir.read(&numbered_name(LOG_PREFIX, 1))?;
             Ok(match frame::read(&bytes, 0) {

@@ -171,12 +171,15 @@ impl Storage {
         result
     }
 
+    /// Writes in an order that survives a crash at any point: the format and any snapshot file first, then
+    /// the log batch that refers to them, and only then the removal of what that batch makes obsolete.
     fn write(&mut self, batch: &[Persist]) -> Result<(), StorageError> {
         if batch.iter().all(|write| self.is_commit_only(write)) {
             self.deferred_hard_state =
                 batch.iter().rev().find_map(|write| write.hard_state).or(self.deferred_hard_state);
             return Ok(());
         }
+        // `build_records` changes the log state. A new segment must start with the state before this batch.
         let previous_head =
             self.log_state.head(self.dir.identity.directory, self.wal.next_segment());
         let records =
@@ -236,6 +239,8 @@ impl Storage {
         let mut records = Vec::new();
         for write in batch {
             let first_new = records.len();
+            // Two steps, each applied before the next is built: the snapshot, then the entries and the
+            // compaction, which are checked against the log as the snapshot has left it.
             if let Some(snapshot) = &write.snapshot {
                 let id = SnapshotId::of(snapshot);
                 records

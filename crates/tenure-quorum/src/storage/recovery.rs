@@ -207,6 +207,8 @@ pub(super) fn check_recovery_complete(
     Ok(())
 }
 
+/// The pending identity is written twice: first to mark the directory as an unfinished restore, and again
+/// once the format of the restored data is known. Renaming it completes the restore.
 pub(super) fn restore(
     node_dir: &NodeDir,
     replaces: &[ClusterId],

@@ -100,6 +100,7 @@ impl Wal {
         frame::encode(&mut self.frame, sequence, records.clone()).map_err(invalid_batch)?;
         if self.active.tail + self.frame.len() as u64 > self.segment_bytes {
             self.roll_over()?;
+            // The batch is now the first of a segment, so encode it again with the head record in front.
             let records = [vec![Record::Head(head)], records].concat();
             frame::encode(&mut self.frame, sequence, records).map_err(invalid_batch)?;
         }

@@ -66,6 +66,8 @@ pub(crate) async fn handle_connection(
     pidfd: Option<PeerPidfd>,
 ) {
     let pending = shared.register_pending(&conn);
+    // A client whose welcome lacks the founding id is sent it later. Check before the handshake: if the id
+    // becomes known meanwhile, the client gets it twice rather than never.
     let welcome_has_founding_id = shared.founding_id().is_some();
     let mut reader =
         FrameReader::new(Stream(conn.clone()), MAX_HELLO, ReadTimeout::Whole(HELLO_TIMEOUT));

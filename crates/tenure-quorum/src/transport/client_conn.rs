@@ -28,6 +28,9 @@ use crate::{
 const CLIENT_FLOW_KIB: u32 = 256;
 
 /// Serves a client until its connection closes or its process dies.
+///
+/// A death and the close that it causes can be noticed in either order. So the pidfd is checked three times:
+/// while the connection is open, when it closes, and for a while afterwards.
 pub(crate) async fn serve(
     shared: &Arc<TransportShared>,
     conn: Arc<Conn>,

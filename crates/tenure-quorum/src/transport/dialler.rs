@@ -53,6 +53,10 @@ struct PeerDialler {
 }
 
 /// Dials until it is aborted.
+///
+/// The outer loop redials after a connection was lost, paced by `backoff`. The inner loop swaps a connection
+/// that is still open for a new one, because it is suspect or a certificate is about to expire.
+/// `replace_backoff` paces the swaps of suspect connections.
 pub(crate) async fn maintain_connection(
     shared: Arc<TransportShared>,
     id: NodeId,

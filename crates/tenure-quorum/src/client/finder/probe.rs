@@ -111,8 +111,12 @@ pub(super) async fn probe_all(
     probe_results.collect()
 }
 
-/// Asks a node for its cluster. A node that cannot tell yet whether the requested id is its
-/// founding id counts as unavailable, not as another cluster.
+/// Asks a node for its cluster.
+///
+/// The first dial names no cluster, so that a node of any cluster responds. A node that reports another id
+/// and no founding id may just be starting, and the id that we want may be its founding id. So a second dial
+/// names that id: a rejection confirms another cluster, and a node that cannot tell yet counts as
+/// unavailable.
 async fn probe(
     target: Target<'_>,
     hello: &Hello,

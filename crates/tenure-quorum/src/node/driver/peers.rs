@@ -302,8 +302,9 @@ impl Driver {
         due_at.filter(|due_at| *due_at > now).min()
     }
 
-    /// Handles a rejection by a peer. It recurs with every connection attempt, so it is logged
-    /// once.
+    /// Handles a rejection by a peer. It decides whether this node must stop (`fatal_reason`), follows up on
+    /// a peer that belongs to another cluster, and logs the rejection. That recurs with every connection
+    /// attempt, so it is logged only when its reason changes.
     pub(super) fn on_rejected(&mut self, peer: NodeId, reason: &Rejected) {
         let fatal_reason = match reason {
             // Without a founding id, this node cannot tell whether the rejection comes from its own cluster
