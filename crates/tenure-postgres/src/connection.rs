@@ -190,7 +190,10 @@ impl Dialer {
         let server = format!("{} {}", self.settings.user(), self.label);
         let _turn =
             timeout(self.timeout, hang::wait_for_turn(&server)).await.map_err(|_| timed_out())?;
+        // Counts the attempts that have logged in and wait for their first response. A timeout while there is
+        // one is recorded as a hang.
         let logins = &AtomicUsize::new(0);
+        // A statement pool rejects the `BEGIN` of our first query. Then connect again, without transactions.
         let connect = async {
             match self.connect(logins).await {
                 Err(DialError::Failed(error)) if error::is_statement_pool(&error) => {

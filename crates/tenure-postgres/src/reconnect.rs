@@ -60,8 +60,8 @@ pub(crate) struct ReconnectingClient {
     /// transactions, and that client then receives the other responses. A session pool does so when
     /// we disconnect.
     statement_lock: Mutex<()>,
-    /// Limits the statements in flight on a shared connection to `MAX_PIPELINED`. Renewals, heartbeats and
-    /// claims need no permit. These places are unrelated to those in a lock's queue.
+    /// A statement in flight on a shared connection holds one of these `MAX_PIPELINED` permits, called
+    /// places. Renewals, heartbeats and claims need none. They are unrelated to the places in a lock's queue.
     places: Semaphore,
     /// The sequence numbers of the last statement that was queued, and of the last that finished.
     /// A cancelled statement still runs on the server, so it counts until a later one finishes.
@@ -152,7 +152,9 @@ impl ReconnectingClient {
         self.state.lock().await.connection.take().inspect(|connection| connection.close());
     }
 
-    /// Returns the connection, connecting first if necessary.
+    /// Returns the connection, first connecting or probing `NOTIFY` if necessary. During the backoff after a
+    /// failure, it returns that failure again. The attempt runs in a task that keeps `state` locked, so it
+    /// finishes even if this caller gives up.
     pub(crate) async fn connection(&self) -> Result<Arc<PgConnection>, ConnectError> {
         let mut state = Arc::clone(&self.state).lock_owned().await;
         let open = state.connection.clone().filter(|connection| connection.is_open());
@@ -227,7 +229,9 @@ impl ReconnectingClient {
         self.places.acquire_many(if self.is_direct() { 1 } else { MAX_PIPELINED }).await.ok()
     }
 
-    /// Runs one statement, without retries.
+    /// Runs one statement, without retries. On a shared connection it may first wait for a place. Then it
+    /// takes `statement_lock`, which a direct connection releases before sending, and a pooled one holds
+    /// until the response.
     pub(crate) async fn query_once(
         &self,
         lane: Lane,

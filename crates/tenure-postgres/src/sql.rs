@@ -183,6 +183,8 @@ impl Statements {
         let lineage_table = format!("{schema}.{table}_line");
         let slots_table = format!("{schema}.{table}_slots");
         let writer_comment = format!("/* {leases_table} */ ");
+        // The same conditions on a lease are needed twice: inside the upsert, where the request is the row
+        // `EXCLUDED`, and outside it (`{own_seen}` and so on), where it is the statement's parameters.
         let from_upsert = [
             "EXCLUDED.since",
             "EXCLUDED.process",
@@ -193,6 +195,7 @@ impl Statements {
         let from_parameters = ["may.now", "$4", "$5", "$6", "$7"];
         let revoke =
             |tables: &str| include_str!("../sql/revoke.sql").trim_end().replace("{tables}", tables);
+        // The order matters: a replacement may contain placeholders, which only later lines fill in.
         let substitute = |text: &str| {
             text.replace("{make_slots}", include_str!("../sql/slots.sql").trim_end())
                 .replace("{revoke_all}", &revoke("{leases}, {line}, {slots}"))

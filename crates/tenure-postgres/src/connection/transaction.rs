@@ -97,6 +97,8 @@ impl PgConnection {
         let begin = begin.as_deref();
         let started_at = Instant::now();
         loop {
+            // If the server refuses to report its timeline, as Aurora does, retry once with the statement
+            // rewritten by `adapt`.
             let is_adapted = self.hides_timeline.load(Ordering::Relaxed);
             let response = self.send(comment, begin, statement, params);
             match self.with_idle_timeout(response, idle_timeout).await {
@@ -128,6 +130,8 @@ impl PgConnection {
         let begin = begin.map(|begin| format!("{begin}{plan}"));
         let query = self.execute(&text, usage, params);
         let mut requests = pin!(in_transaction(&self.client, comment, begin.as_deref(), query));
+        // Poll under the lock, so that another thread cannot queue a request between our `BEGIN` and
+        // `COMMIT`.
         poll_fn(|cx| {
             let _guard = self.send_lock.lock();
             requests.as_mut().poll(cx)

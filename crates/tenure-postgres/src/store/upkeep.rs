@@ -42,6 +42,8 @@ impl StoreState {
         Ok(parse_names(rows.iter().map(|row| row.get("election"))))
     }
 
+    /// Runs a survey statement until it returns no cursor: once for `survey`, and once per page for
+    /// `survey_page`.
     async fn run_survey(&self, statement: &str, prefix: &str) -> Result<Survey, StoreError> {
         let (mut survey, mut cursor) = (Survey::default(), Some(prefix.to_owned()));
         while let Some(first) = cursor.take() {
