@@ -59,7 +59,8 @@ pub(crate) struct Dialer {
     scripts: Scripts,
     connector: Arc<Connector>,
     pub(crate) sentinels: Option<Arc<Sentinels>>,
-    /// Absent under Sentinel, and with the application's client, which has a fixed address.
+    /// Also set for a URL with a single server, which may turn out to be a node of a Redis Cluster. Absent
+    /// under Sentinel, and with the application's client, which has a fixed address.
     cluster: Option<Cluster>,
     /// Timeout for one response.
     pub(crate) response_timeout: Duration,

@@ -101,7 +101,8 @@ impl Sentinels {
         &self.name
     }
 
-    /// Returns the primary that a majority of the sentinels reports.
+    /// Returns the primary that a majority of the sentinels reports. It asks them twice: `discover` finds out
+    /// which sentinels exist, and so how large a majority is, and `poll_majority` then collects their votes.
     pub(crate) async fn primary(self: &Arc<Self>) -> Result<Address, Failure> {
         let (results_tx, mut results) = unbounded_channel();
         let task = tokio::spawn(Arc::clone(self).discover(results_tx));

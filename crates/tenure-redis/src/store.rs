@@ -141,6 +141,7 @@ impl RedisStore {
             }
         };
         let holding = self.to_state(election, state);
+        // A grant counts only if the sentinels or Cluster nodes still name this server as the primary.
         if holding.token_of(request.session).is_some() {
             self.manager.confirm(&conn).await?;
         }
@@ -226,6 +227,7 @@ impl RedisStore {
     }
 
     async fn read_slot(&self, election: ElectionName) -> Result<Option<Slot>, StoreError> {
+        // Without arguments, this script only reads the slot.
         let script = self.scripts.take_slot.key(self.keys.slot(&election));
         let (reply, conn): (Option<_>, _) = self.run_job_script(&script).await?;
         self.manager.confirm(&conn).await?;
