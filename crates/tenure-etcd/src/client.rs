@@ -207,6 +207,7 @@ impl Client {
         let mut in_flight = FuturesUnordered::new();
         // Also numbers the attempts: one whose number is lower than this has already timed out.
         let mut failures = 0;
+        // Whether this call has already used its one retry after a rejected auth token.
         let mut logged_in = false;
         // The member of the latest attempt, or `None` between attempts.
         let mut awaited_member = None;

@@ -88,6 +88,8 @@ async fn open(
                 return Err(ConnectError::Unavailable { store: config.label(), why: reason });
             }
             Err(CallError::Rejected(status)) => {
+                // This adds the suggested fix. A rejection always converts to `Refused`, so the `else` never
+                // runs.
                 let StoreError::Refused { why: reason } =
                     CallError::Rejected(status).to_store_error()
                 else {

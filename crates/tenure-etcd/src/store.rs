@@ -173,7 +173,9 @@ impl StoreState {
         })
     }
 
-    /// Derives an election's state from the head of its queue.
+    /// Derives an election's state from the head of its queue. That key is the holder, and its create
+    /// revision is the token. There is no holder if the key was not written by a candidate, or is a stray
+    /// key: one that an ended candidacy of this process has left behind, and that is now deleted.
     fn election_state(
         self: &Arc<Self>,
         election: &ElectionName,
