@@ -65,6 +65,7 @@ impl ZooKeeper {
             &request.election,
             NodeState::Created(own_node.clone()),
         );
+        // The request has changed since the node was written. Update it in place, to keep its position.
         if !claim.record.is_of(request) {
             let path = format!("{}/{}", self.paths.election(&request.election), own_node.name);
             client.set_data(&path, &record_json(request), None).await?;
@@ -232,6 +233,7 @@ impl ZooKeeper {
                 None => children = client.get_children(&parent).await,
             }
         }
+        // The connection is fine, but the queue keeps changing. This error makes the caller retry.
         Err(Error::ConnectionLoss)
     }
 
