@@ -99,6 +99,8 @@ impl PodLabel {
         Err(unavailable(&"too many conflicts while labelling the pod"))
     }
 
+    /// Step 1: sets the claim on our pod, and removes any label left from an earlier tenure. A conflict is
+    /// ignored, because the caller lists the pods again and retries.
     async fn claim(&self, claim: &str, token: Token) -> Result<(), StoreError> {
         let pod = self.own_pod().await?;
         let labels = &pod["metadata"]["labels"];

@@ -194,7 +194,8 @@ impl Leases {
         Ok(holding.holder.is_some_and(|(_, leader)| leader.token == token))
     }
 
-    /// Parses a version of the Lease, and notes the annotations that do not decide who holds it.
+    /// Parses a version of the Lease, and updates the entry from it: remembers the run record, drops our
+    /// service record if a later tenure has begun, and reports a new request to resign as a change.
     fn decode(
         &self,
         entry: &LeaseEntry,
@@ -230,6 +231,8 @@ impl Leases {
         }
     }
 
+    /// Writes `current` with the edit applied. The holder's service record is saved with each renewal and
+    /// with the release. `service_record` is set from the grant until the release.
     async fn update(
         &self,
         entry: &LeaseEntry,

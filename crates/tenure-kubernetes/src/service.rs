@@ -173,6 +173,8 @@ impl EndpointSlice {
                 _ => return Err(api.to_store_error(&get_response, &permissions)),
             };
             let stored_token = |name| annotation(&current, name)?.parse().ok().map(Token::new);
+            // A later token is an error for a leader, whose traffic goes elsewhere. For a retraction it only
+            // means that nothing is left to do.
             if stored_token(TOKEN) > Some(token) && is_leader {
                 let reason = format!(
                     "{name} has a later token than {token}: if this persists, delete that EndpointSlice"
