@@ -183,6 +183,7 @@ impl LeaseWorker {
         }
         self.connection.tick(now, || self.campaigns.leads_any());
         if !self.publish_deadline() {
+            // A handle saw the lease expire, so the session was given up. Process the losses that follow.
             return self.process_actions();
         }
         if self.watchdog.next_deadline().is_some_and(|deadline| deadline <= now) {
@@ -303,9 +304,10 @@ impl LeaseWorker {
         }
     }
 
-    /// Starts a campaign once the store has confirmed the end of the previous one for this election
-    /// and the application has been notified. Until then, all updates belong to the previous
-    /// campaign.
+    /// Starts a campaign once the store has confirmed the end of the previous one for this election and the
+    /// application has been notified. Until then, all updates belong to the previous campaign. Its end may
+    /// already be among the contender's actions, so those are processed first. If it is still there, it is
+    /// abandoned, and the new one is postponed until `on_notice` sees it end.
     fn start_campaign(&mut self, request: CampaignRequest) {
         let election = request.election.clone();
         let candidate = request.candidate.clone();
@@ -373,6 +375,8 @@ impl LeaseWorker {
         }
     }
 
+    /// Tells the contender that a tenure's work has stopped. A leader that stops by itself resigns, or
+    /// transfers to `successor`. After a handover request or a loss, the campaign contends again.
     fn end_tenure(
         &mut self,
         election: &ElectionName,

@@ -138,6 +138,8 @@ impl Observer {
     /// Safe: the next call returns a change that arrived in the meantime.
     pub async fn changed(&mut self) -> Option<Observation> {
         let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
+        // `latest` may have taken a change from the source already. Then return that one without waiting, or a
+        // newer one if it has arrived.
         if !core::mem::take(&mut state.has_unread) {
             state.latest = Some(state.source.next().await?);
         } else if let Poll::Ready(Some(newer_state)) = state.source.try_next() {

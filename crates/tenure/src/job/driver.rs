@@ -52,7 +52,8 @@ impl JobDriver {
         state
     }
 
-    /// Leaves the slot record in `slot`, if it was read.
+    /// Reads whether the slot is settled, so that the job need not contend. `None` if it is not, or if a read
+    /// fails. Leaves the slot record in `slot`, if it was read.
     async fn read_state(&self, slot: &mut Option<Slot>) -> Option<Skip> {
         if !self.machine.is_scheduled_slot() {
             return None;
@@ -168,6 +169,8 @@ async fn try_read_view(elector: &Elector, election: ElectionName) -> Result<JobV
             // `JobMachine::settled` needs the records in this order.
             let slot = elector.slot(election.as_str()).await?;
             let job = elector.job(election.as_str()).await?;
+            // PostgreSQL and Redis report the holder and a pause together, as `marks`. Other stores have no
+            // pause, so there only the holder is read.
             if let Some(marks) = elector.marks(vec![election.clone()]).await?.pop() {
                 let holder = marks.holder.map(|(_, token)| token);
                 return Ok(JobView { holder, is_paused: marks.is_paused, slot, job });
@@ -189,6 +192,7 @@ fn now(is_leader: bool) -> Now {
     Now { moment: system::moment(), wall: system::wall_time(), is_leader }
 }
 
+/// Sends the machine's requests and sleeps its delays, until it has a result.
 async fn drive<M: Machine>(elector: &Elector, lead: &Lead, machine: &mut M) -> M::Output {
     let timers = &elector.shared().timers;
     loop {

@@ -39,6 +39,8 @@ impl JobBuilder {
         let machine = JobMachine::new(self.to_spec().map_err(Error::Job)?, None);
         let election = ElectionName::new(candidate.election.as_str())?;
         let mut driver = JobDriver::new(candidate.elector.clone(), election, machine);
+        // Each round is one tenure, with at most one attempt. `last_outcome` keeps the result of our latest
+        // attempt, to be returned if no further one runs here.
         let mut last_outcome = None;
         let skip = loop {
             if let Some(skip) = driver.settled().await {

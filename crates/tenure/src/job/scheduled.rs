@@ -50,6 +50,8 @@ impl ScheduledJob {
         &self.settings.candidate.elector
     }
 
+    /// The machine for one tick. `final_attempt` is the tenure in which the tick's last permitted attempt was
+    /// seen to start, so that it is not repeated if the store loses its record.
     pub(super) fn machine(
         &self,
         tick: WallTime,
@@ -125,6 +127,8 @@ impl ScheduledJob {
     }
 
     /// Records the job before its first run, and keeps a pause or a new schedule from raising an alarm.
+    /// `is_loading` is true until this has succeeded once. Only such a call brings back a job that was removed
+    /// a moment ago.
     pub(super) async fn reconcile(&self, is_loading: bool) -> Result<(), Error> {
         let view = self.read().await.map_err(Error::Work)?;
         let update = match view.job {

@@ -230,6 +230,8 @@ impl StoreConnection {
         }
     }
 
+    /// Carries out what the adapter has decided: sends its announcements, starts or queues its operations, and
+    /// collects its events for `next`. Then starts the queued operations for which there is room.
     fn process_effects(&mut self) {
         while let Some(announcement) = self.adapter.poll_announcement() {
             let (backend, lock) =

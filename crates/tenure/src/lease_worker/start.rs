@@ -84,6 +84,7 @@ pub(crate) async fn start(config: WorkerConfig) -> Result<WorkerHandle, Error> {
     let (renewal_latency, renewals) = watch::channel(Duration::ZERO);
     let validity = SessionLease::new(config.ttl.first(), renewals);
     let shared = Arc::new(ElectorState::new(validity, commands.downgrade()));
+    // An elector that resumes a tenure follows the rules of `Lead::ticket` from the start.
     shared.set_ticket_issued(config.resume.is_some());
     let worker_shared = Arc::clone(&shared);
     #[cfg(test)]

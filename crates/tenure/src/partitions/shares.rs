@@ -43,7 +43,8 @@ pub struct Shares {
     pub(super) checks: Option<CheckRunner>,
     /// Whether this participant's count is known to be published. Work starts only then.
     pub(super) is_count_published: watch::Sender<bool>,
-    /// The largest count seen so far.
+    /// The largest partition count seen so far. On a store that cannot list its elections, `drain.rs` checks
+    /// this many partitions for the leaders under an earlier count.
     max_known_count: u32,
     updates: mpsc::UnboundedReceiver<FamilyUpdate>,
     /// Only the tasks that follow elections hold strong senders. They end when the elector closes, and so
@@ -52,6 +53,7 @@ pub struct Shares {
     /// One task for each followed election.
     watch_tasks: JoinSet<()>,
     followed_seats: u32,
+    /// The partitions without a leader, for `follow_pauses`.
     vacant: watch::Sender<Vec<u32>>,
 }
 
@@ -105,6 +107,8 @@ impl Shares {
     pub async fn next(&mut self) -> Result<Vec<Action>, Error> {
         loop {
             let now = system::moment();
+            // Decide, and follow or claim the elections that the decision needs. If the caller has nothing to
+            // do, wait for the next input and decide again.
             let actions = self.membership.decide(now);
             self.follow_new_seats()?;
             self.vacant.send_replace(self.vacant().collect());

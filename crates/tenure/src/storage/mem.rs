@@ -78,6 +78,7 @@ impl MemStoreHandle {
         let probes: Vec<_> =
             store.state().workers.iter().filter_map(|worker| worker.idle_probe()).collect();
         async move {
+            // One worker's change can give another one new work, so repeat until a round changes nothing.
             for _ in 0..MAX_IDLE_WAIT_ROUNDS {
                 let revision_before = store.state().ledger.revision();
                 for probe in &probes {

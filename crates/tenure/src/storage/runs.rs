@@ -98,8 +98,8 @@ fn has_ended(token: Token, election_state: &ElectionState) -> bool {
         && election_state.holder.as_ref().is_none_or(|(_, leader)| leader.token != token)
 }
 
-/// Reads the records of all jobs with this prefix. Only a job whose run seems lost takes requests
-/// of its own.
+/// Reads the records of all jobs with this prefix, and then the elections of those that are running. If such a
+/// tenure has ended, its run seems lost. Only those jobs are read again, with requests of their own.
 pub(crate) async fn list(
     backend: Arc<dyn Backend>,
     prefix: String,

@@ -95,6 +95,8 @@ pub(crate) async fn list(
     }
     let views =
         runs::with_timeout(read_views(&*backend, records.keys().cloned().collect())).await?;
+    // Leave out names that a job has used since. That takes a read for each name, unless the record is from the
+    // current leader.
     let mut candidates = views.into_iter().zip(records.into_values());
     let mut services = BTreeMap::new();
     while candidates.len() > 0 {

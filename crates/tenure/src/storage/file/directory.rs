@@ -148,6 +148,7 @@ impl Directory {
         // The record is that of a former leader. If the next one is about to write its own, read again soon.
         holding.again = Some(GRANT_POLL_INTERVAL).filter(|_| state == LockState::Acquiring);
         holding.holder = None;
+        // Nobody leads here, but a process that still uses a legacy directory may.
         for directory in &self.legacy_dirs {
             if LockState::probe(&file_in(directory, election, "lock"))? == LockState::Held {
                 let record = read_leader_record(&file_in(directory, election, "json"))?;
