@@ -44,6 +44,8 @@ fn has_create_revision(key: &Blob, create_revision: Revision) -> Condition {
 }
 
 impl Port {
+    /// Writes the caller's key, and waits until it is the oldest. Until `candidacy` is disarmed, an error or a
+    /// disconnect rolls the campaign back.
     pub(super) async fn contend_by_key(
         &self,
         name: &[u8],

@@ -191,6 +191,7 @@ impl StreamingCall {
         if !state.connection_waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
             state.connection_waker = Some(cx.waker().clone());
         }
+        // The queue is empty. Poll the call only if it was waiting for room, or has been woken.
         state.queued_bytes = 0;
         let is_full = mem::take(&mut state.is_full);
         let is_woken = mem::take(&mut state.is_woken);

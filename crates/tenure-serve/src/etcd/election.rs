@@ -190,6 +190,8 @@ impl Port {
         self.check_leader(caller, &leader.key, session_of(leader.lease)).await?;
         let native_election =
             parse_election(&leader.name).ok().zip(parse_value(&request.value).ok());
+        // The request does not say whether its campaign was native or on plain keys (`by_key.rs`). So try the
+        // native election first, and the key if the caller does not lead there. `resign` does the same.
         if let Some((election, value)) = native_election {
             let (session, token) = session_and_token(&leader);
             let proclaim = Command::Proclaim { session, election, token, value };

@@ -133,7 +133,7 @@ impl WatchHub {
         loop {
             let request = match since {
                 Some(since) => RecordsRequest::Follow { since, keys: None },
-                // The first request only finds the current position.
+                // Every reply carries the current position. `Leases` is requested only for that.
                 None => RecordsRequest::Leases,
             };
             match request_records(client, request).await {
@@ -150,6 +150,7 @@ impl WatchHub {
         let RecordsReply { revision, next, term, answer, .. } = reply;
         let mut backlog = self.backlog.lock();
         let mut changed_keys = Vec::new();
+        // `is_complete` says that the node has no further changes beyond this reply.
         let (next, is_complete) = match answer {
             RecordsResult::Changed(ChangeBatch { changes, next: batch_end }) => {
                 for change in changes {

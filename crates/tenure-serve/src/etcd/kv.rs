@@ -182,6 +182,7 @@ impl Port {
         &self,
         request: CompactionRequest,
     ) -> Result<HeaderOnlyResponse, Status> {
+        // Requested only for the current revision.
         let reply = self.request_records(RecordsRequest::Leases).await?;
         if request.revision > to_i64(reply.revision.get()) {
             return Err(future_revision());

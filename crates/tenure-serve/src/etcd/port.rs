@@ -186,6 +186,8 @@ impl Port {
             return Ok(None);
         };
         let now = clock::moment();
+        // The node does not say when the lease was last renewed. If this port does not know either, assume now.
+        // A cached entry with another TTL is from an earlier lease with the same id.
         let fresh = CachedLease { ttl: ttl.get(), renewed_at: now, acked_at: now };
         let lease =
             self.cached_lease(session).filter(|cached| cached.ttl == ttl.get()).unwrap_or(fresh);

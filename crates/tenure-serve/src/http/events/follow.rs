@@ -177,7 +177,8 @@ async fn poll_store(hub: Arc<EventHub>, own_elections: Vec<ElectionName>) {
     }
 }
 
-/// The state of every election that the store lists or the hub knows, so that no former leader stays shown.
+/// The state of every election that the store lists or the hub knows, so that no former leader stays shown. If
+/// the list fails, the known ones become unknown, except for our own, which `observe` follows.
 async fn read_all(hub: &EventHub, own_elections: &[ElectionName]) -> Vec<ElectionSummary> {
     let mut summaries = match hub.reader.page_for_streams(None).await {
         Ok((summaries, _)) => summaries,

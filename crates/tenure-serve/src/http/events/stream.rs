@@ -64,6 +64,8 @@ impl EventStream {
         self.subscription.as_ref().map_or(&self.hub.feed, |subscription| &subscription.feed)
     }
 
+    /// Starts after the client's last event if that is still in the log, and otherwise with a snapshot. Then
+    /// follows the log. A client that falls behind the log gets a new snapshot.
     async fn send_events(&self) -> Option<()> {
         let (Self { filter, sender, .. }, feed) = (self, self.feed());
         let mut updates = feed.log_end.subscribe();

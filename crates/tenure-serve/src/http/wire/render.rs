@@ -46,7 +46,7 @@ pub(crate) fn summary(entry: &Assessment) -> Value {
     with(json::election(&summary.election, &summary.sighting), extra)
 }
 
-/// Only a quorum counts the candidates of an election, so this is `None` on an external store.
+/// `None` if the store has not reported a count.
 pub(crate) fn known_candidate_count(candidates: u32) -> Option<u32> {
     (candidates != UNKNOWN_CANDIDATES).then_some(candidates)
 }
