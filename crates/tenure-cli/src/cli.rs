@@ -58,7 +58,8 @@ impl Cli {
                 if tenure_run::is_nested() { without_identity_env(command) } else { command };
             command.try_get_matches_from(&argv)
         };
-        // Help and errors always come from the full tree.
+        // A job tries its own small tree first, which is faster to build. Help and errors always come from the
+        // full tree.
         let job_matches = job_tree(&argv).and_then(|tree| try_parse(tree).ok());
         let matches = job_matches.map_or_else(|| try_parse(tree()), Ok);
         // Laying out the help is only needed to show it, so parse again with that layout on demand.

@@ -331,6 +331,7 @@ impl CampaignRunner {
         let candidate = self.elector.candidate(self.args.election.as_str(), self.id.as_str());
         let candidate = candidate.value(value).priority(self.args.priority);
         self.emit(&Event::Campaigning)?;
+        // Set from a failed check until the next one that passes, so that each spell is reported only once.
         let mut is_unhealthy = false;
         loop {
             let on_failure = |reason| {
@@ -466,7 +467,8 @@ impl CampaignRunner {
         Ok(())
     }
 
-    /// Holds one tenure. Returns an exit code if the process should exit afterwards.
+    /// Holds one tenure. Returns an exit code if the process should exit afterwards: `Negative` after a loss
+    /// with `--on-lost exit`, and any other after resigning on a signal.
     async fn hold_leadership(
         &self,
         leadership: Leadership,

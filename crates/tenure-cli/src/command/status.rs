@@ -73,6 +73,7 @@ pub(crate) async fn run(args: &StatusArgs, global: &GlobalArgs, output: Output) 
         output.info(&format!("slots and partitions are not shown: {}", failure.reason));
     }
     let holders = Holders::find(&entry, numbered);
+    // Set if the slots or partitions are shown instead of the name's own election, and decide the exit code.
     let standalone = holders.as_ref().filter(|holders| holders.replace_own_election);
     // A name is unknown if it is vacant, has no records, and is at revision 0. PostgreSQL reports a
     // store-wide revision for unknown names once any name has been removed, so ignore the revision there. It

@@ -93,6 +93,7 @@ impl SuccessionRequest {
         }
         let new_leader = new_leader?;
         let elapsed = started_at.elapsed();
+        // On an external store the old leader can win again, and then the handover has failed.
         if let Some((old, new)) = old_leader.as_ref().zip(new_leader.as_ref())
             && old.id == new.id
             && !self.is_eviction

@@ -65,6 +65,7 @@ pub(crate) async fn run(args: &TransferArgs, global: &GlobalArgs, output: Output
         }
         return Ok(Exit::Success);
     }
+    // Read now what the result is judged by: whether a service should start, and the queue's priorities.
     let before = reader.summary(election).await.ok();
     let runs_service = before.as_ref().is_some_and(|detail| service_token(detail).is_some());
     let waiting = before.map(|detail| detail.waiting).unwrap_or_default();

@@ -65,6 +65,7 @@ pub(crate) async fn run(args: WatchArgs, global: &GlobalArgs, output: Output) ->
         let cluster = targets::cluster(global)?;
         return watch_quorum(&cluster, args.elections, prefix, global, output).await;
     }
+    // Without --url, some elections may be in local files and others in `tenure dev`. Watch both at once.
     let WatchTargets { store: files, cluster } = locate_elections(args.elections, global).await?;
     let on_store = async {
         match files {
@@ -177,6 +178,7 @@ fn from_observation(
     observation: &Observation,
     previous: Option<ViewKind>,
 ) -> WatchEvent {
+    // An external store sends no pushes. Make one up, so that its lines are built like those of a quorum.
     let push = Push {
         election: election.clone(),
         sighting: observation.clone(),

@@ -73,6 +73,8 @@ impl ClusterDir {
         let dir_fd = File::open(&dir).map_err(|error| dir_error(&error))?;
         check_owner(&dir, &dir_fd)?;
         let lock = UnlockOnDrop(lock_dir(&dir)?);
+        // A cluster that is created large gets short leases, until a start with --ttl. The marker file
+        // remembers that across restarts.
         let marker = dir.join(SHORT_LEASES_FILE);
         let (file, has_short_leases) = match ClusterFile::read(&dir)? {
             Some(file) => (update_cluster(file, config)?, marker.exists()),

@@ -279,6 +279,9 @@ impl Supervisor {
         }
     }
 
+    /// Handles the exit of a node's current process. A node that was killed for a restart starts again. Before
+    /// the cluster is ready, any other exit fails the start, unless it is a join that timed out and may be
+    /// retried. Afterwards, it fails only the requests that wait for this node to start.
     pub(super) fn on_exit(&mut self, name: &NodeName, pid: u32, status: &str) {
         if self.children.get(name).is_none_or(|child| child.pid != pid) {
             return;

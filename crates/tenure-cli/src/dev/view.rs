@@ -143,6 +143,7 @@ fn lease_line(model: &ClusterModel, now: u64, width: u16, theme: Theme) -> Line<
 }
 
 fn nodes_table(model: &ClusterModel, width: u16, theme: Theme) -> Table<'static> {
+    // The third field of a column is the least table width at which it is shown.
     let is_visible = |index: usize| COLUMNS[index].2 <= width;
     let leader = model.leader().map(|leader| leader.id.to_string());
     let quorum_leader = model.quorum_leader().map(|(node, _)| node.name.clone());

@@ -79,6 +79,9 @@ async fn admit_and_forward(
     task.await.unwrap_or_else(|error| Err(Rejection::Incomplete { reason: error.to_string() }))
 }
 
+/// Sends the request on a connection of its own, and returns once the response's headers have arrived. Until
+/// the upstream has the whole request, a newer token aborts it. `permit` is `None` for a method that needs no
+/// token.
 async fn forward(
     proxy: Arc<Proxy>,
     request: Request<Incoming>,

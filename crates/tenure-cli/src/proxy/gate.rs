@@ -45,6 +45,7 @@ impl Gate {
         drain_timeout: Duration,
     ) -> io::Result<Self> {
         let mark = FileMark::open(path)?;
+        // Raising the mark to zero only reads it.
         let newest_token = mark.raise(Token::default())?;
         Ok(Self {
             election,
@@ -139,7 +140,8 @@ impl Permit {
         Rejection::Superseded { presented_token: self.token, newest_token }
     }
 
-    /// Completes when a newer token requires the response delivery to be aborted.
+    /// Completes when the response's delivery must be aborted: a newer token has arrived, the drain timeout has
+    /// passed since, and the upstream has responded.
     pub(crate) async fn wait_for_drain_timeout(&self) {
         self.wait_until_superseded().await;
         sleep(self.gate.drain_timeout).await;

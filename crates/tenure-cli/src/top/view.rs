@@ -83,6 +83,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, snapshot: &Snapshot, state: &UiState, 
 
 fn title_line(snapshot: &Snapshot) -> Line<'static> {
     let clock = time::rfc3339(snapshot.fetched_at);
+    // Keep only HH:MM:SS.
     let clock = clock.get(11..19).unwrap_or_default().to_owned();
     let cluster = snapshot.cluster.as_ref().map(|view| format!("   cluster {}", view.cluster));
     Line::from(vec![
@@ -182,6 +183,8 @@ fn draw_elections(
     let visible_columns = || (0..columns.len()).filter(fits).map(move |index| columns[index]);
     let mut table_state = TableState::default().with_selected(state.selected_index(&visible));
     let row_width = area.width.saturating_sub(if table_state.selected().is_some() { 2 } else { 0 });
+    // Work out the widths that the table will give its columns, so that names can be shortened to fit. The
+    // selection marker takes two cells.
     let widths = Layout::horizontal(visible_columns().map(|(_, width, _)| width)).spacing(2);
     let widths = widths.split(Rect { width: row_width, ..area });
     let rows = visible.iter().map(|row| {

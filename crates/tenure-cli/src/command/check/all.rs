@@ -136,6 +136,7 @@ fn summarize(listed: &[Listed], args: &CheckArgs) -> Vec<Finding> {
     }
     // A job that was removed from its crontab counts only if it has a problem.
     work.retain(|(it, _)| it.kind != Kind::Job || it.is_problem() || removed_at(it).is_none());
+    // Count them all, then keep only those with a problem.
     let total = work.len();
     work.retain(|(entry, detail)| {
         let is_beyond_limits = |it| election::describe(entry, Some(it), args).state > Severity::Ok;
@@ -155,6 +156,7 @@ fn summarize(listed: &[Listed], args: &CheckArgs) -> Vec<Finding> {
             Some(coverage) => election::combine(entry, coverage, partitions.collect(), args),
             None => election::describe(entry, detail.as_ref(), args),
         };
+        // An unreadable run record is at least UNKNOWN.
         let least = entry.record_error.as_ref().map_or(Severity::Ok, |_| Severity::Unknown);
         Finding { state: finding.state.max(least), perf_data: Vec::new(), ..finding }
     };

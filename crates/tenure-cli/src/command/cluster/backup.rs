@@ -89,7 +89,8 @@ pub(super) fn back_up(file: &Path, selector: NodeSelector, output: Output) -> Cl
     Ok(Exit::Success)
 }
 
-/// Runs `tenure cluster restore`.
+/// Runs `tenure cluster restore`: writes the backup's state into an empty data directory, as a new cluster with
+/// this node as its only voter. Before that, it asks for confirmation and waits out the old leases.
 pub(super) async fn restore(args: RestoreArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let RestoreArgs { file, id: name, data_dir, safety } = args;
     let Backup {

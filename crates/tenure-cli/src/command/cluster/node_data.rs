@@ -82,6 +82,7 @@ pub(super) fn resolve_data_dir(
 }
 
 fn find_only_data_dir() -> CliResult<PathBuf> {
+    // The default data directories of all nodes have one parent, so any name will do to find it.
     let placeholder_name =
         NodeName::new("any").map_err(|error| Failure::new(Exit::Internal, error, "", ""))?;
     let nodes_dir =

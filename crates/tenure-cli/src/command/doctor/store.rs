@@ -75,6 +75,7 @@ pub(super) async fn probe(
         }
         latencies.push(started_at.elapsed());
     }
+    // Ask the store everything first, and close the connection. The report is built from the responses.
     let missing_permissions =
         elector.election(election).missing_permissions().await.unwrap_or_default();
     let missing_servers =
