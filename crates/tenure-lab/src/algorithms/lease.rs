@@ -230,6 +230,8 @@ impl Machine for LeaseNode {
     const CONNECTED: bool = true;
 
     fn start(&mut self, ctx: &mut Context<Message>) {
+        // A restart resets everything but two counters and the voter, which has the disk. The new process gets
+        // an id of its own.
         let fresh = Self::new(self.me, self.voter_count, self.seed);
         let incarnation = self.incarnation + 1;
         let connection_id = self.connection_id;

@@ -177,6 +177,7 @@ impl Ring {
         ctx.send(self.neighbour(), Message::Forward(self.round, payload, self.last_seq));
     }
 
+    /// A payload has gone around the ring. If it is this node's own candidacy, the node has won.
     fn on_returned(&mut self, payload: Payload, ctx: &mut Context<Message>) {
         // Do not lead if a higher node has joined in the meantime.
         if payload == Payload::Candidate(self.me) && self.highest_sent == Some(self.me) {
@@ -211,7 +212,8 @@ impl Ring {
         }
     }
 
-    /// Skips the unresponsive neighbour, and resends the unacknowledged messages to the next node.
+    /// Skips the unresponsive neighbour. If it was the leader, or its id is in an unacknowledged message, this
+    /// starts a new round. Otherwise it resends those messages to the next node.
     fn skip_neighbour(&mut self, ctx: &mut Context<Message>) {
         let failed = self.neighbour();
         self.distance =

@@ -352,6 +352,7 @@ impl<M: Machine> World<M> {
     fn arm_timer(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         let Some(wake_at) = node.machine.next_deadline() else { return };
+        // At least 1 µs ahead, so that time advances even if the deadline has passed.
         let wake_at = node.clock.true_time_of(wake_at).max(self.now + 1000);
         // An early wakeup is harmless: it finds nothing to do and arms the timer again.
         if wake_at < node.timer_at || node.timer_at <= self.now {
