@@ -17,8 +17,10 @@ use crate::{
 /// the subscription stays until the pooler closes that session.
 const UNLISTEN_ATTEMPTS: usize = 4;
 
-/// Subscribes a new connection to notifications, unless it is behind a transaction pooler. Every
-/// reconnection repeats the probe, because an address can move to a pooler.
+/// Subscribes a new connection to notifications, unless it is behind a transaction pooler. An
+/// address can move to a pooler, so every reconnection repeats the probe until it finds one
+/// (`NotDelivered`). There is no probe while listening is disabled, or deferred until a candidate
+/// has to wait.
 pub(crate) async fn listen(dialer: &Dialer, listener: &PgConnection) -> Result<(), QueryError> {
     let previous = *dialer.notify_support.lock();
     if !matches!(
@@ -45,6 +47,7 @@ async fn probe(
     let dial_timeout = previous.map_or(dialer.timeout, |_| dialer.timeouts.attempt_delay);
     let sender = timeout(dial_timeout, dialer.dial()).await.ok().and_then(Result::ok);
     let pid = |connection: &PgConnection| connection.process.pid.load(Ordering::Relaxed);
+    // Two direct connections never share a server process, so the same PID means a pooler.
     if sender.as_ref().map(pid) == Some(pid(listener)) {
         return Ok(NotifySupport::NotDelivered);
     }

@@ -19,6 +19,8 @@ class Call:
     def __init__(self, runner: Runner, leadership: Leadership) -> None:
         self.task: asyncio.Task[None] | None = None
         self.error: BaseException | None = None
+        #: The body ended on its own within its lease: it saw no stop, did not step down, and the
+        #: runner was not ending. Set by `is_last`.
         self.finished = False
         #: If the body returns after its deadline, only a renewal can show that the tenure was
         #: unbroken. A single attempt waits this long for one, and `lead` without limit.
@@ -93,7 +95,10 @@ class Call:
         """Whether `lead` should return. If not, gives the lease back so that it contends again."""
         runner = self._runner
         lease = self._lease
+        # A forked child inherits the runner but not the campaign, so it must not contend again.
         ending = runner.stopped or runner.is_inherited()
+        # A body that saw a stop (`stop_seen`) may have returned early. One that outlasted its lease
+        # may have overlapped with another leader. Neither counts as complete.
         completed = lease.remaining() > 0 and not (lease.stop_seen or lease.stepped_down)
         self.finished = completed and not ending
         self.report()
@@ -102,6 +107,7 @@ class Call:
             reason = lease.reason or "time_short"
             level = logging.INFO if reason in ("application", "hand_over") else logging.WARNING
             log.log(level, "the body for %s was stopped: %s", runner.config.election, reason)
+        # A body that never started has not used up a single attempt.
         if self._started and (self.finished or ending or runner.config.single_attempt):
             return True
         if self.error:  # Such as a fence that rejected the token.

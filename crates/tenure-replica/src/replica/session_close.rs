@@ -93,6 +93,8 @@ impl Replica {
             return;
         }
         leader_state.close_queue.retry_at = None;
+        // The ledger can blame an outage for the end of a tenure only if the outage is logged
+        // first, so the closes wait for it. See `outage.rs`.
         if leader_state.awaits_outage() {
             return;
         }

@@ -37,6 +37,8 @@ impl FrontHandle {
         let parent = front::parent();
         // Some container engines forbid pidfds. Then only the socket's EOF signals the exit.
         let pidfd = parent.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
+        // If the parent exited just before `pidfd_open`, its PID may belong to another process. So
+        // check again that it is still our parent.
         let (
             Some(parent),
             RecvResult::Message(Message::Hello { is_on_terminal, signal_mask }, Some(stdin)),

@@ -1,4 +1,6 @@
 //! What the store has reported about one election, and how far that can still be trusted.
+//!
+//! *Followers* are the callers of `StoreAdapter::follow`, not Raft followers.
 
 use alloc::string::String;
 use core::{mem::take, time::Duration};
@@ -76,8 +78,11 @@ impl ReportTracker {
         changed
     }
 
-    /// A renewal confirms the last report only if that names the renewed tenure. If the store is behind,
-    /// the contender may not know of the tenure, and polls must go on until they reveal it or end the session.
+    /// Called when our tenure was renewed, which makes the last report fresh again without a read.
+    ///
+    /// While the store is behind, its reports are ignored, so the last one may not name this tenure
+    /// and the contender may not know of it. The report is then left to age, and polls go on until
+    /// they reveal the tenure or end the session.
     pub(super) fn on_renewed(&mut self, now: Moment) {
         let is_behind = self.behind_since().is_some();
         if let Some(last) = self.last.as_mut().filter(|_| !is_behind) {

@@ -77,6 +77,8 @@ impl JobView {
             || (self.is_paused && job.overdue_at().is_some_and(|at| Some(at) < deadline));
         // If something else ran the job last, this crontab claims it only by running its next tick.
         let crontab = if job.was_run_elsewhere() { job.crontab() } else { crontab };
+        // During a deploy, two crontabs may have the job. So that they do not keep taking it from
+        // each other, a replica takes it from another crontab only when it loads its file.
         let is_adopted = job.crontab() != crontab && (is_loading || job.crontab().is_none());
         let (crontab, deadline) = (crontab.cloned(), deadline.filter(|_| is_excused));
         (is_excused || is_adopted).then_some(JobUpdate::Schedule { crontab, schedule, deadline })
@@ -84,6 +86,10 @@ impl JobView {
 
     /// The update for a job that this replica's crontab no longer has, and when to read it again.
     /// `None` if it was forgotten.
+    ///
+    /// Loading the file removes the job at once. But an old replica may run it again, which undoes
+    /// the removal, and then exit, which would leave the job to become overdue. So the caller keeps
+    /// checking, and the job is removed again once a tick passes that no replica has started.
     #[must_use]
     pub fn reconcile_missing(
         &self,

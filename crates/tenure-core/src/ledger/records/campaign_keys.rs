@@ -44,6 +44,8 @@ impl LeaseIdFormat {
 
     /// The election that a record contends for, and with which session.
     fn parse_campaign<'a>(self, key: &'a [u8], record: &Record) -> Option<(&'a str, SessionId)> {
+        // The ledger writes leader records (`leads`) with keys of the same form. They only show
+        // who leads, so they do not count as campaigns.
         let session = record.session.filter(|_| !record.leads)?;
         self.election(key, session).map(|election| (election, session))
     }
@@ -162,6 +164,8 @@ impl Records {
     pub(super) fn on_candidate_left(&mut self, election: &ElectionName, candidate: &CandidateId) {
         let name = election.as_str().as_bytes();
         let Some((name, _)) = self.contending.by_election.get_key_value(name) else { return };
+        // A key's candidate id is the lease id as the client wrote it. `10` could be hexadecimal or
+        // decimal, so mark every lease that it may mean.
         let sessions = self.numerals.parse(candidate.as_str());
         self.contending.dirty_elections.entry(name.clone()).or_default().extend(sessions);
     }

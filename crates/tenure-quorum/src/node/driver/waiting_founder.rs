@@ -68,7 +68,8 @@ impl Driver {
     pub(super) fn on_decision(&mut self, decision: Decision) {
         let name = &self.identity.name;
         let reason = match decision {
-            // The connections and the handle carry the node's id, which joining changes.
+            // Joining gives the node a new id, but its connections and its handle carry the old
+            // one. So it has to restart.
             Decision::Join(_) => {
                 self.notifier.set_needs_restart();
                 let reason = format!("{name} found its cluster, and will join it after a restart");
@@ -81,7 +82,9 @@ impl Driver {
                 self.suspend_bootstrap();
                 reason
             }
-            // The node that knows the cluster is not listed, or has no founding id.
+            // The survey found no cluster, but there was a recent sign of one, such as a rejection.
+            // The survey misses a node that is not in `--peers` or has no founding id, so report
+            // that this node is still waiting.
             Decision::Bootstrap if self.is_bootstrap_suspended() => WaitReason::NoQuorum,
             Decision::Bootstrap => return,
         };
