@@ -438,8 +438,8 @@ impl StateMachine {
         self.stop = Stop::default();
         self.phase = Phase::Releasing;
         let has_new_priority = self.update_priority();
-        // Keeping the queue position continues the old campaign. That is wrong if a check must pass first, the
-        // priority has changed, the address was lost, or another instance should get a turn.
+        // Keeping the queue position continues the old campaign. That is wrong if a check may have to pass
+        // first, the priority has changed, the address was lost, or another instance should get a turn.
         let may_contend = !self.config.has_checks
             && !self.config.has_eligible_check
             && !has_new_priority

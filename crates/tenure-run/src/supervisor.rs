@@ -492,7 +492,7 @@ impl Supervisor {
             while self.signals.next().is_some() {}
             self.workload.front.answer_pings();
         }
-        // Time is up. Pass a time in the future, so that a hook that still runs counts as overdue.
+        // Pass a time in the future, so that any hook that still runs counts as overdue.
         self.workload.children.kill_overdue(clock::moment() + timeout);
         // A hook that runs as another user survives this, but it was not part of the work.
         let _ = tree::kill_all(std::process::id(), &[]);

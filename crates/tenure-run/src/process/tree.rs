@@ -256,7 +256,7 @@ pub(crate) fn signal_all(root: u32, excluded: &[u32], signal: Signal) -> io::Res
 }
 
 /// Kills all descendants. One of them may fork meanwhile, so this repeats until a search finds no
-/// process that it has not signalled yet. It does not wait for them to exit.
+/// process that it has not signalled yet, for at most 8 searches. It does not wait for them to exit.
 ///
 /// Returns true if the last search found no live descendant. Only `ECHILD` proves that none is left.
 pub(crate) fn kill_all(root: u32, excluded: &[u32]) -> io::Result<bool> {

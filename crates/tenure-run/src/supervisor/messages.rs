@@ -47,7 +47,8 @@ pub(super) fn print_exit_messages(
 }
 
 /// Explains an exit with unfinished work, and what to do about it. Below, an advice of `""` means none.
-/// `is_retry_cancelled` means that `tenure cron` cancelled this process while it waited for another attempt.
+/// `is_retry_cancelled` means that `tenure cron` cancelled this process while it waited for an attempt, which may
+/// also be its first.
 pub(super) fn early_exit_message(
     settings: &Settings,
     tenure: &TenureState,

@@ -223,8 +223,8 @@ impl Candidate {
         }
     }
 
-    /// The `Lead` that the work gets. A service is `Supervised`: once its check has failed, an `Ok` from it
-    /// does not count as finished.
+    /// The `Lead` that the work gets. A service is `Supervised`: once it has seen a reason to stop, such as a
+    /// failed `Lead::check`, an `Ok` from it does not count as finished.
     fn work_handle(&self, lead: &Lead) -> Lead {
         lead.with_role(if self.is_service == Some(true) { Role::Supervised } else { Role::Holder })
     }

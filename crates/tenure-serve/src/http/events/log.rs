@@ -205,7 +205,8 @@ fn snapshot_event_name(
     }
 }
 
-/// Whether an update with this count of candidates is from an external store, which never counts them.
+/// Whether an update with this count of candidates is from an external store. Event streams read only the
+/// leases of such a store, so they get no count, even where the store lists its standbys.
 pub(super) fn is_from_external_store(candidates: u32) -> bool {
     candidates == UNKNOWN_CANDIDATES
 }
