@@ -58,7 +58,7 @@ pub(crate) struct Config {
     pub(crate) hook_timeout: Duration,
     /// This host holds an address while this instance leads, even when nothing runs.
     pub(crate) holds_address: bool,
-    /// A check must pass before each campaign, so a release also leaves the queue.
+    /// A check may have to pass before the next campaign, so a release also leaves the queue.
     pub(crate) has_checks: bool,
     /// This instance contends only while `--eligible-check` passes.
     pub(crate) has_eligible_check: bool,
