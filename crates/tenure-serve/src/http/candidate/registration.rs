@@ -45,6 +45,9 @@ pub(super) struct Flags {
     pub(super) is_elected_or_queued: bool,
     /// The client has released, or a shutdown has done that for a waiting one.
     pub(super) is_released: bool,
+    /// The client itself has released. A shutdown may take a dead leader for a waiting one, because it runs on
+    /// another thread, so only this flag tells a release from a death.
+    pub(super) is_released_by_client: bool,
     /// The client has released only because an uncaught error ends its process.
     pub(super) is_dying: bool,
     /// The client is about to exit after an uncaught error. Its work may still be running.
@@ -182,6 +185,7 @@ impl Registration {
                 return Err(CandidateError::TokenChanged(self.key.clone(), held));
             }
             status.flags.is_released = true;
+            status.flags.is_released_by_client = true;
             note(status);
             Ok(())
         })

@@ -21,6 +21,7 @@ use tokio::time::timeout;
 use super::{
     client::ClientExit,
     ending::{EndReason, TenureEnd},
+    registration::Flags,
     request::Purpose,
     run_recorder::RunRecorder,
     run_result::ReportedResult,
@@ -59,9 +60,10 @@ impl<'a> WorkRecorder<'a> {
     /// Records a reported crash as soon as the tenure begins to end. That cannot wait for [`Self::finish`],
     /// which is not called for a tenure that is abandoned.
     pub(super) async fn on_ending(&mut self, end: TenureEnd) {
+        let flags = self.candidate.registration().flags();
         if let Work::Service(service, _) = &mut self.work
-            && self.candidate.registration().flags().has_crashed
-            && has_vanished(self.candidate, end)
+            && flags.has_crashed
+            && has_vanished(flags, end)
         {
             service.finish(ServiceEnd::Failed).await;
             self.work = Work::CrashedService;
@@ -76,7 +78,7 @@ impl<'a> WorkRecorder<'a> {
             (Work::Run(run), Some(result)) => run.finish(result, &shared.pending_results).await,
             (Work::Service(mut service, lead), result) => {
                 // This is asked only now, because a release may have arrived after the connection closed.
-                let has_vanished = has_vanished(self.candidate, end);
+                let has_vanished = has_vanished(self.candidate.registration().flags(), end);
                 // `Stopped` is not recorded. It only ends the recorder's task.
                 let service_end = result.map_or(ServiceEnd::Stopped, ReportedResult::service_end);
                 service.finish(service_end).await;
@@ -94,9 +96,36 @@ impl<'a> WorkRecorder<'a> {
     }
 }
 
-fn has_vanished(candidate: &Candidate, end: TenureEnd) -> bool {
+fn has_vanished(flags: Flags, end: TenureEnd) -> bool {
     use ClientExit::{Crashed, Died, Disconnected};
-    let flags = candidate.registration().flags();
     let is_gone = matches!(end.reason, EndReason::Exit(Died | Disconnected | Crashed));
-    (flags.is_dying || (is_gone && !flags.is_released)) && !end.by_operator
+    (flags.is_dying || (is_gone && !flags.is_released_by_client)) && !end.by_operator
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tenure_core::WallTime;
+
+    use super::*;
+    use crate::http::candidate::{CandidateKey, registry::Registry, shutdown};
+
+    /// A private agent shuts down just as its leader dies. That once hid the death, if the shutdown came
+    /// between the end of the tenure and its record.
+    #[tokio::test(start_paused = true)]
+    async fn shutdown_does_not_turn_a_death_into_a_release() {
+        let registry = Arc::<Registry>::default();
+        let key = CandidateKey::parse("web", "a").unwrap();
+        let candidate = registry.register(&key, None).await.unwrap();
+        let reason = EndReason::Exit(ClientExit::Disconnected);
+        let end = TenureEnd { reason, by_operator: false, at: WallTime::default() };
+
+        let _ = timeout(Duration::ZERO, shutdown::withdraw_waiting(&registry)).await;
+        assert!(candidate.registration.flags().is_released);
+        assert!(has_vanished(candidate.registration.flags(), end));
+
+        candidate.registration.release(None, None).unwrap();
+        assert!(!has_vanished(candidate.registration.flags(), end));
+    }
 }
