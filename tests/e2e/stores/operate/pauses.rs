@@ -19,15 +19,23 @@ pub(super) fn partition_is_kept_stopped(store: &Store<'_>) {
     let instances = ["a", "b", "c"].map(|id| store.start("orders", id, "--partitions 3", SLEEPER));
     // Each of these processes has its own connection.
     let holders = || instances.each_ref().map(|it| children(it.process.pid()).len());
-    // Instances that are still starting can have one process each too. An eviction while partitions
-    // move makes their plans differ, and two of them then wait for the paused partition.
-    let each_leads = || {
+    let leaders = || {
         // There is no JSON for a partition that does not exist yet.
         let outputs = [0, 1, 2].map(|index| store.run(&format!("status orders/{index} --json")));
         let statuses = outputs.map(|it| serde_json::from_str::<Value>(&it.out).unwrap_or_default());
-        ["a", "b", "c"].iter().all(|id| statuses.iter().any(|it| it["leader"]["id"] == *id))
+        statuses.map(|it| (it["leader"]["id"].clone(), it["leader"]["token"].clone()))
     };
-    wait_until("even shares", || holders() == [1; 3] && each_leads());
+    // Shares can be even while the instances' plans still differ, and a healthy partition then moves after the
+    // eviction. So they must stay even until each instance has polled (2.5 s) and acted on that (1 s).
+    wait_until("lasting even shares", || {
+        let before = leaders();
+        let each_leads = ["a", "b", "c"].iter().all(|id| before.iter().any(|it| it.0 == *id));
+        if !each_leads || holders() != [1; 3] {
+            return false;
+        }
+        sleep(Duration::from_secs(4));
+        leaders() == before
+    });
     wait_for_verdict(store.url, "orders", "OK", "3 of 3");
     store.run("pause orders").expect(EXIT_NOT_FOUND).assert_error(&["each of its partitions"]);
     let token = |name| store.status(name)["leader"]["token"].as_u64();
