@@ -63,7 +63,7 @@ use crate::{
         tree::{self, WaitResult},
     },
     report::{Event, EventLog},
-    settings::{Settings, WorkKind},
+    settings::Settings,
     store::{SharedLease, StoreCommand},
 };
 
@@ -326,8 +326,7 @@ impl Supervisor {
                     messages::early_exit_message(settings, tenure, cause, code, is_retry_cancelled)
                 });
                 self.event_log.emit(&Event::Exiting { code, reason, exit_message });
-                let is_service = self.settings.work_kind() == WorkKind::Service;
-                if systemd::ends_unit(self.workload.front.pid, is_service) {
+                if !systemd::has_other_main_process(self.workload.front.pid) {
                     self.workload.front.notify("STOPPING=1");
                 }
                 self.report_exit(code);

@@ -24,19 +24,13 @@ fn holds_pid(variable: &str, pid: u32) -> bool {
 
 /// Whether systemd says that the unit's main process is another than `pid`, so that the unit outlives
 /// `pid`. A command such as `ExecReload=` has its own id in `SYSTEMD_EXEC_PID`, but also gets `MAINPID`.
+/// Nothing tells `ExecStartPre=` from the main process.
 pub(crate) fn has_other_main_process(pid: u32) -> bool {
     let read = |variable| std::env::var(variable).ok()?.parse::<u32>().ok();
     // With `PrivatePIDs=yes`, systemd 257 names the id that the process has outside its namespace.
     read("SYSTEMD_EXEC_PID")
         .filter(|_| pid != 1)
         .is_some_and(|started| started != pid || read("MAINPID").is_some_and(|main| main != pid))
-}
-
-/// Whether the unit ends with `pid`. `ExecStartPre=` looks like the main process, so a lock or a job
-/// never knows that.
-pub(crate) fn ends_unit(pid: u32, is_service: bool) -> bool {
-    let has_variable = std::env::var_os("SYSTEMD_EXEC_PID").is_some_and(|value| !value.is_empty());
-    !has_variable || (is_service && !has_other_main_process(pid))
 }
 
 /// Makes the variables that hold the PID of the unit's main process refer to the command, unless

@@ -109,14 +109,34 @@ fn only_a_service_reports_from_inside_a_script(machines: &Machines) {
     }
 }
 
+/// `ExecStartPre=` looks like the main process, so the lock reports a stop unless it has
+/// `--notify off`. An application's own `READY=1` cancels that report.
 fn lock_before_the_main_process_does_not_stop_the_unit(machines: &Machines) {
-    let unit = format!(
-        "# /etc/systemd/system/prepared.service\n[Service]\nNotifyAccess=all\nTimeoutStopSec=5s\n\
-         ExecStartPre={RUN} prepare --no-wait -- true\nExecStart=sleep 1000\n"
-    );
-    machines.save(HOST, &unit);
-    machines.run_lines(HOST, "systemctl start prepared");
-    assert_eq!(show(machines, "SubState", "prepared"), "running");
+    for (kind, flags, application) in [
+        ("simple", "--notify off", "sleep 1000"),
+        ("notify", "", "sh -c 'systemd-notify --ready; exec sleep 1000'"),
+    ] {
+        let unit = format!(
+            "# /etc/systemd/system/{kind}.service\n[Service]\nType={kind}\nNotifyAccess=all\n\
+             TimeoutStopSec=5s\nExecStartPre={RUN} prepare --no-wait {flags} -- true\n\
+             ExecStart={application}\n"
+        );
+        machines.save(HOST, &unit);
+        machines.run_lines(HOST, &format!("systemctl start {kind}"));
+        assert_eq!(show(machines, "SubState", kind), "running", "{kind}");
+    }
+}
+
+/// Without `STOPPING=1`, systemd runs `ExecStop=` after the exit. That fails, and `Restart=` would
+/// then repeat the work.
+fn lock_as_the_main_process_reports_its_stop(machines: &Machines) {
+    let settings = "ExecStop=sh -c 'kill $MAINPID'";
+    install_service(machines, "once", settings, "once --no-wait -- sleep 1");
+    machines.run_lines(HOST, "systemctl start once");
+    machines.wait_until("the unit's end", || {
+        matches!(&*show(machines, "ActiveState", "once"), "inactive" | "failed").then_some(())
+    });
+    assert_eq!(show(machines, "Result", "once"), "success");
 }
 
 /// Like `PrivatePIDs=yes`, which the machine's systemd may lack.
@@ -151,6 +171,7 @@ fn systemd_hears_only_about_units_that_tenure_controls() {
     machines.save(HOST, "# /srv/crontab\n@daily true\n");
     only_a_service_reports_from_inside_a_script(&machines);
     lock_before_the_main_process_does_not_stop_the_unit(&machines);
+    lock_as_the_main_process_reports_its_stop(&machines);
     lock_in_its_own_pid_namespace_is_the_main_process(&machines);
     scheduler_serves_the_watchdog_until_it_hangs(&machines);
 }
