@@ -1,6 +1,6 @@
 // @ts-check
 /**
- * Leads and observes elections of Tenure over HTTP. Node 18 or later, or a browser; no dependencies.
+ * Leads and observes elections of Tenure over HTTP. Node 26 or later, or a browser; no dependencies.
  *
  *     for await (const leadership of campaign('http://127.0.0.1:7480', 'billing', 'worker-1')) {
  *       while (leadership.check()) await write(leadership.token); // let the resource refuse lower tokens
@@ -19,12 +19,6 @@ const clocks = () => [performance.now(), Date.now()];
 const isAhead = (until) => clocks().every((now, clock) => now < until[clock]);
 /** @param {number} ms */
 const sleep = (ms) => new Promise((done) => { setTimeout(done, ms); });
-/**
- * Checkers of types before 2023 do not know that function.
- * @param {number} ms
- * @returns {AbortSignal}
- */
-const within = (ms) => /** @type {any} */ (AbortSignal).timeout(ms);
 /**
  * Whether `fetch` found nobody at the other end, as before a node has started.
  * @param {any} error
@@ -215,7 +209,7 @@ async function* contest(url, election, id, options) {
       const asked = clocks();
       try {
         // The next one still comes within the ttl when this one gets no answer.
-        const answer = await (await ask(url, token, 'POST', `${path}/check`, { signal: within(ttlMs / 2) })).json();
+        const answer = await (await ask(url, token, 'POST', `${path}/check`, { signal: AbortSignal.timeout(ttlMs / 2) })).json();
         answered = performance.now();
         if (isOpen && leadership && leadership === present && answer.token === leadership.token) {
           // It was checked late, and lasts: the work may begin anew.
@@ -258,7 +252,7 @@ async function* contest(url, election, id, options) {
     if (held) held.isOver = true;
     tell();
     // Says that the work has stopped. When that does not arrive, the lease runs out.
-    await ask(url, token, 'DELETE', path + (held ? `?token=${held.token}` : ''), { signal: within(ttlMs) }).catch(() => {});
+    await ask(url, token, 'DELETE', path + (held ? `?token=${held.token}` : ''), { signal: AbortSignal.timeout(ttlMs) }).catch(() => {});
     connection.abort();
   }
 }

@@ -268,7 +268,7 @@ export class Candidacy {
     if (this.deadline - connectedAt > this.ttlMs / 2) await this.changes.until(isClosed, this.#checkIntervalMs(0));
     this.#logStall(now() - connectedAt);
     let hasSucceeded = false;
-    for (let failures = 0; !isClosed(); ) {
+    for (let failures = 0; !isClosed();) {
       const { token } = this;
       const hangMs = this.#hangMs;
       const began = now();
@@ -343,7 +343,7 @@ export class Candidacy {
   /** Resumes the tenure at the next port that accepts it. Returns whether one did. */
   async #resume(cause: unknown): Promise<boolean> {
     const { signal } = this.#closed;
-    for (let failure = cause; ; ) {
+    for (let failure = cause; ;) {
       await this.#selector.failed(failure, signal);
       if (signal.aborted) return false;
       try {

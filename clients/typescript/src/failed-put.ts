@@ -25,7 +25,7 @@ export class FailedPut {
   onFailure(putSent: boolean, ttlMs: number): void {
     if (!putSent && !this.#isInDoubt) return;
     this.#expiresAt = now() + 2 * ttlMs;
-    inDoubt.set(this.#key, (inDoubt.get(this.#key) ?? new Set<FailedPut>()).add(this));
+    inDoubt.getOrInsert(this.#key, new Set()).add(this);
   }
 
   /** This campaign holds the id, so no failed `PUT` of any caller does. */

@@ -25,20 +25,21 @@ const pools = { plain: new http.Agent(POOL), secure: new https.Agent(POOL) };
 const WRITE_POOL = { ...POOL, maxSockets: 16 };
 const writePools = { plain: new http.Agent(WRITE_POOL), secure: new https.Agent(WRITE_POOL) };
 
-/** Reads a JSON object, and its tokens as bigint: `JSON.parse` alone would round them. */
+/** Reads a token from its digits, because a number would round it. */
+function reviveToken(name: string, value: unknown, { source = '' }: { source?: string }): unknown {
+  return name === 'token' && /^\d+$/.test(source) ? BigInt(source) : value;
+}
+
+/** Reads a JSON object, and its tokens as bigint. */
 function parse<T>(text: string): T {
-  let plain: unknown;
+  let parsed: unknown;
   try {
-    plain = JSON.parse(text);
+    parsed = JSON.parse(text, reviveToken);
   } catch {
     // The parser's own message would quote the text, which may contain a resume key.
   }
-  if (typeof plain !== 'object' || plain === null) throw new Error('the response is not a JSON object');
-  // Put the digits of each `"token": 123` in quotes. Matching every string whole skips such text inside a value.
-  const quoted = text.replace(/("[^"\\]*(?:\\.[^"\\]*)*")(?:\s*:\s*(\d+)(?![\d.eE]))?/g, (all, name, digits) =>
-    name === '"token"' && digits ? `"token":"${digits}"` : all,
-  );
-  return JSON.parse(quoted, (name, value) => (name === 'token' && /^\d+$/.test(value) ? BigInt(value) : value));
+  if (typeof parsed !== 'object' || parsed === null) throw new Error('the response is not a JSON object');
+  return parsed as T;
 }
 
 async function readBody(response: http.IncomingMessage): Promise<string> {
@@ -217,11 +218,8 @@ export class HttpPort implements Port {
     const body = method === 'POST' ? '{}' : undefined;
     return new Promise((resolve, reject) => {
       signal.throwIfAborted();
-      const request = (this.#isSecure ? https : http).request({
+      const request = (this.#isSecure ? https : http).request(this.#url, {
         ...this.#credentials?.tls,
-        // Given the URL itself, `https` of Node 18 ignores the path below.
-        hostname: this.#url.hostname.replace(/^\[|\]$/g, ''),
-        port: this.#url.port,
         lookup,
         method,
         path: this.#prefix + path,

@@ -48,8 +48,7 @@ export class PortSelector {
     this.#names = this.#all.map((port) => port.name).join(', ');
     this.#isSticky = isSticky && this.#all.length > 1;
     if (this.#isSticky) this.#index = lastGood.get(this.#names) ?? 0;
-    this.#logged = loggedProblems.get(this.#log) ?? new Map();
-    loggedProblems.set(this.#log, this.#logged);
+    this.#logged = loggedProblems.getOrInsert(this.#log, new Map());
   }
 
   get current(): Port {

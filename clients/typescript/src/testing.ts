@@ -46,9 +46,7 @@ class MemoryPort implements Port {
   #token = 0n;
 
   election(name: string): Election {
-    const election = this.#elections.get(name) ?? { name, registrations: [], observers: new Set() };
-    this.#elections.set(name, election);
-    return election;
+    return this.#elections.getOrInsert(name, { name, registrations: [], observers: new Set() });
   }
 
   elect(election: Election, successor?: string): void {

@@ -19,7 +19,7 @@ export function now(): number {
     const before = performance.now();
     const wall = Date.now();
     const after = performance.now();
-    // A pause between the readings would listener like a jump.
+    // A pause between the readings would look like a jump.
     if (after - before > 1) continue;
     const jump = wall - after - offset;
     if (jump > CLOCK_TOLERANCE_MS) suspendedMs += jump;
@@ -53,10 +53,9 @@ export function onAbort(signal: AbortSignal | undefined, callback: () => void): 
 
 /** Resolves early on abort. */
 export async function sleep(ms: number, signal?: AbortSignal): Promise<void> {
-  let cancels: (() => void)[] = [];
-  await new Promise<void>((done) => {
-    cancels = [after(ms, done), onAbort(signal, done)];
-  });
+  const { promise, resolve } = Promise.withResolvers<void>();
+  const cancels = [after(ms, resolve), onAbort(signal, resolve)];
+  await promise;
   for (const cancel of cancels) cancel();
 }
 
@@ -104,11 +103,10 @@ export class Notifier {
   /** Waits until `condition` is true, for at most `ms`. */
   async until(condition: () => boolean, ms?: number): Promise<void> {
     if (condition()) return;
-    const cancels: (() => void)[] = [];
-    await new Promise<void>((done) => {
-      cancels.push(this.subscribe(() => condition() && done()));
-      if (ms !== undefined) cancels.push(after(ms, done));
-    });
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const cancels = [this.subscribe(() => condition() && resolve())];
+    if (ms !== undefined) cancels.push(after(ms, resolve));
+    await promise;
     for (const cancel of cancels) cancel();
   }
 }

@@ -69,10 +69,7 @@ export function candidate(t: TestContext, election: string, options: LeadOptions
   const stop = new AbortController();
   const runs: Leadership[] = [];
   const logged: string[] = [];
-  let finish = () => {};
-  const mayFinish = new Promise<void>((done) => {
-    finish = done;
-  });
+  const { promise: mayFinish, resolve: finish } = Promise.withResolvers<void>();
   const body = async (leadership: Leadership) => {
     runs.push(leadership);
     await once(leadership.signal, 'abort');
