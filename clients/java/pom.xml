@@ -19,16 +19,16 @@
   </modules>
 
   <properties>
-    <maven.compiler.release>17</maven.compiler.release>
+    <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
     <!-- Each module says anew where this directory is. -->
     <java.root>${project.basedir}</java.root>
     <repository.root>${java.root}/../..</repository.root>
     <checkstyle.config.location>${java.root}/checkstyle.xml</checkstyle.config.location>
-    <shedlock.version>6.10.0</shedlock.version>
-    <spring.version>6.2.19</spring.version>
-    <spring-integration.version>6.5.10</spring-integration.version>
+    <shedlock.version>7.12.0</shedlock.version>
+    <spring.version>7.1.1</spring.version>
+    <spring-integration.version>7.2.1</spring-integration.version>
   </properties>
 
   <dependencies>
@@ -66,7 +66,7 @@
         </plugin>
         <plugin>
           <artifactId>maven-surefire-plugin</artifactId>
-          <version>3.6.1</version>
+          <version>3.7.0</version>
           <configuration>
             <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto</argLine>
             <failIfNoTests>true</failIfNoTests>
@@ -79,6 +79,23 @@
         </plugin>
       </plugins>
     </pluginManagement>
+    <plugins>
+      <plugin>
+        <artifactId>maven-enforcer-plugin</artifactId>
+        <version>3.8.0</version>
+        <executions>
+          <execution>
+            <goals><goal>enforce</goal></goals>
+            <configuration>
+              <rules>
+                <requireJavaVersion><version>${maven.compiler.release}</version></requireJavaVersion>
+                <requireMavenVersion><version>3.10</version></requireMavenVersion>
+              </rules>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
+    </plugins>
   </build>
 
   <profiles>
@@ -89,7 +106,7 @@
         <plugins>
           <plugin>
             <artifactId>maven-dependency-plugin</artifactId>
-            <version>3.8.1</version>
+            <version>3.11.0</version>
             <executions>
               <execution>
                 <phase>package</phase>
@@ -100,6 +117,16 @@
           </plugin>
         </plugins>
       </build>
+    </profile>
+    <!-- Tests the plug-ins, as already compiled, on the previous major versions of their frameworks. -->
+    <profile>
+      <id>previous-frameworks</id>
+      <properties>
+        <maven.main.skip>true</maven.main.skip>
+        <shedlock.version>6.10.0</shedlock.version>
+        <spring.version>6.2.19</spring.version>
+        <spring-integration.version>6.5.10</spring-integration.version>
+      </properties>
     </profile>
     <!-- What ./check adds. `mvn -Plint spotless:apply` formats. -->
     <profile>
@@ -119,10 +146,10 @@
           <plugin>
             <groupId>com.diffplug.spotless</groupId>
             <artifactId>spotless-maven-plugin</artifactId>
-            <version>3.11.0</version>
+            <version>3.12.0</version>
             <configuration>
               <lineEndings>UNIX</lineEndings>
-              <java><palantirJavaFormat><version>2.80.0</version></palantirJavaFormat></java>
+              <java><palantirJavaFormat><version>2.103.0</version></palantirJavaFormat></java>
             </configuration>
             <executions>
               <execution><phase>validate</phase><goals><goal>check</goal></goals></execution>
@@ -140,7 +167,7 @@
               <dependency>
                 <groupId>com.puppycrawl.tools</groupId>
                 <artifactId>checkstyle</artifactId>
-                <version>12.3.1</version>
+                <version>14.6.0</version>
               </dependency>
             </dependencies>
             <executions>

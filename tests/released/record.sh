@@ -111,7 +111,7 @@ record_java() {
     local classpath=.
     for file in target/clients/java/tenure-*/classpath; do classpath+=:$(<"$file"); done
     find "$source/clients/java" -path '*/src/main/*.java' \
-        -exec javac --release 17 -nowarn -proc:none -cp "$classpath" -d "$work/classes" {} +
+        -exec javac --release 25 -nowarn -proc:none -cp "$classpath" -d "$work/classes" {} +
     clients/java/list-api "$work/classes" | append_new_lines clients/java/released.txt
 }
 

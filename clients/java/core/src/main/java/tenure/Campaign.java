@@ -67,9 +67,10 @@ public final class Campaign implements AutoCloseable {
         }
         // What the application chains to the future must not run on the loop.
         var future = started.end()
-                .whenCompleteAsync((outcome, error) -> {}, work -> EventLoop.thread("tenure-end", work)
-                        .start());
-        future.whenComplete((outcome, error) -> started.stop());
+                .whenCompleteAsync(
+                        (_, _) -> {},
+                        work -> EventLoop.thread("tenure-end", work).start());
+        future.whenComplete((_, _) -> started.stop());
         return future;
     }
 
@@ -184,9 +185,9 @@ public final class Campaign implements AutoCloseable {
         while (!ended.isDone() && !candidacy.waitingWouldDeadlock()) {
             try {
                 ended.get(200, TimeUnit.MILLISECONDS);
-            } catch (InterruptedException e) {
+            } catch (InterruptedException _) {
                 interrupted = true;
-            } catch (ExecutionException | TimeoutException e) {
+            } catch (ExecutionException | TimeoutException _) {
                 continue; // The body may have called System.exit meanwhile.
             }
         }

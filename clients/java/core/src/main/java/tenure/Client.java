@@ -264,7 +264,7 @@ public final class Client implements AutoCloseable {
                     throw invalid(malformed);
                 }
                 return scheme + "://" + uri.getRawAuthority() + uri.getRawPath().replaceAll("/+$", "");
-            } catch (URISyntaxException e) {
+            } catch (URISyntaxException _) {
                 throw invalid(malformed);
             }
         }

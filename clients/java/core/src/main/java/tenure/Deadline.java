@@ -5,8 +5,9 @@ import java.util.concurrent.TimeUnit;
 /**
  * A deadline on two clocks. It has passed as soon as it has on either.
  *
- * <p>{@link System#nanoTime} stops while the machine is suspended, and Java 17 cannot read {@code CLOCK_BOOTTIME}.
- * The wall clock keeps running but can be set, so it may only shorten a deadline.
+ * <p>{@link System#nanoTime} stops while the machine is suspended, and reading {@code CLOCK_BOOTTIME} takes native
+ * access, which the application would have to enable. The wall clock keeps running but can be set, so it may only
+ * shorten a deadline.
  */
 record Deadline(long monotonicNanos, long wallMillis) {
     static Deadline in(long millis) {

@@ -32,7 +32,7 @@ final class FailedPut {
     void onFailure(boolean putSent) {
         expiry = Deadline.in(2 * ttl);
         if (putSent) {
-            IN_DOUBT.computeIfAbsent(key, unused -> new HashSet<>()).add(this);
+            IN_DOUBT.computeIfAbsent(key, _ -> new HashSet<>()).add(this);
         }
     }
 

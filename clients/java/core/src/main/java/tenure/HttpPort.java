@@ -65,7 +65,7 @@ final class HttpPort implements Port {
         var exchange = new Exchange(line, null, end);
         exchange.send(requestPool, () -> {
             var sent = http.sendAsync(build(request), head -> exchange.begin(head.statusCode()));
-            sent.whenComplete((response, error) -> exchange.onError(error));
+            sent.whenComplete((_, error) -> exchange.onError(error));
             EventLoop.run(() -> exchange.cancelsOnClose(sent));
         });
         return exchange;

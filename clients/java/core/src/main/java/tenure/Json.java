@@ -20,7 +20,7 @@ final class Json {
         try {
             var parser = new Parser(text);
             return parser.value(0) instanceof Map<?, ?> fields && parser.isAtEnd() ? new Json(fields) : INVALID;
-        } catch (IllegalArgumentException | IndexOutOfBoundsException e) {
+        } catch (IllegalArgumentException | IndexOutOfBoundsException _) {
             return INVALID;
         }
     }
@@ -121,7 +121,7 @@ final class Json {
             String digits = text.substring(from, at);
             try {
                 return Long.parseUnsignedLong(digits);
-            } catch (NumberFormatException e) {
+            } catch (NumberFormatException _) {
                 return Double.parseDouble(digits);
             }
         }

@@ -59,7 +59,7 @@ final class MemoryPort implements Port {
     }
 
     private Election election(String name) {
-        return elections.computeIfAbsent(name, unused -> new Election());
+        return elections.computeIfAbsent(name, _ -> new Election());
     }
 
     private TenureException problem(int status, String code, String detail, String next) {

@@ -17,7 +17,7 @@ import java.util.Base64;
 import java.util.List;
 import java.util.regex.Pattern;
 
-/** Certificates and keys from PEM files, for which Java 17 has no reader. */
+/** Certificates and keys from PEM files, for which Java 25's reader is only a preview. */
 final class Pem {
     private static final Pattern CERTIFICATE = Pattern.compile("-----BEGIN CERTIFICATE-----([^-]*)-----END");
     private static final Pattern KEY = Pattern.compile("-----BEGIN (RSA |EC |)PRIVATE KEY-----([^-]*)-----END");
@@ -34,7 +34,7 @@ final class Pem {
                 var der = new ByteArrayInputStream(Base64.getMimeDecoder().decode(block.group(1)));
                 found.add((X509Certificate) factory.generateCertificate(der));
             }
-        } catch (GeneralSecurityException | IllegalArgumentException e) {
+        } catch (GeneralSecurityException | IllegalArgumentException _) {
             throw TextFile.invalid(file, what, "a certificate in it is damaged. Copy the file again");
         }
         if (found.isEmpty()) {
@@ -61,7 +61,7 @@ final class Pem {
             if (isKeyPair(key, publicKey)) {
                 return key;
             }
-        } catch (GeneralSecurityException | IllegalArgumentException e) {
+        } catch (GeneralSecurityException | IllegalArgumentException _) {
             throw TextFile.invalid(file, "key", mismatch);
         }
         throw TextFile.invalid(file, "key", mismatch);

@@ -17,9 +17,9 @@ final class TextFile {
     static byte[] bytes(Path file, String what) {
         try (var in = Files.newInputStream(file)) {
             return in.readNBytes(MAX_BYTES);
-        } catch (NoSuchFileException e) {
+        } catch (NoSuchFileException _) {
             throw invalid(file, what, "there is no such file. Check its path");
-        } catch (AccessDeniedException e) {
+        } catch (AccessDeniedException _) {
             throw invalid(file, what, "this user may not read it. Change its owner or mode");
         } catch (IOException e) {
             throw invalid(file, what, e.getMessage() + ". Name a file that can be read");
@@ -43,10 +43,10 @@ final class TextFile {
         if (lines.size() > 1) {
             lines = lines.stream().filter(each -> !each.startsWith("#")).toList();
         }
-        if (lines.isEmpty() || !isToken(lines.get(0))) {
+        if (lines.isEmpty() || !isToken(lines.getFirst())) {
             throw invalid(file, "token file", "a token is one word in ASCII. Copy the port's --http-token-file");
         }
-        return lines.get(0);
+        return lines.getFirst();
     }
 
     static boolean isToken(String word) {

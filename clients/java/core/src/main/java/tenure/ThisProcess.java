@@ -21,7 +21,7 @@ final class ThisProcess {
         if (host == null) {
             try {
                 host = InetAddress.getLocalHost().getHostName();
-            } catch (IOException e) {
+            } catch (IOException _) {
                 host = "host";
             }
         }
@@ -41,7 +41,7 @@ final class ThisProcess {
         String boot = proc("sys/kernel/random/boot_id");
         try {
             return boot == null ? null : boot.strip() + "." + Files.readSymbolicLink(Path.of("/proc/self/ns/pid"));
-        } catch (IOException e) {
+        } catch (IOException _) {
             return null;
         }
     }
@@ -51,7 +51,7 @@ final class ThisProcess {
             // In one read: some of these files return nothing at a later offset.
             byte[] bytes = new byte[4096];
             return new String(bytes, 0, Math.max(0, file.read(bytes)), StandardCharsets.ISO_8859_1);
-        } catch (IOException e) {
+        } catch (IOException _) {
             return null;
         }
     }

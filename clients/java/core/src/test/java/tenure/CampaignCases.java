@@ -99,9 +99,13 @@ abstract class CampaignCases {
     @Test
     void bodyErrorIsRethrownAfterRelease() throws Exception {
         for (Exception thrown : List.of(new IOException("disk"), new CancellationException())) {
-            assertSame(thrown, assertThrows(Exception.class, () -> campaign("a").lead(leadership -> {
-                throw thrown;
-            })));
+            assertSame(
+                    thrown,
+                    assertThrows(
+                            Exception.class,
+                            () -> campaign("a").lead(leadership -> {
+                                throw thrown;
+                            })));
         }
         assertEquals(Outcome.FINISHED, campaign("b").tryLead(leadership -> {}));
     }

@@ -41,7 +41,7 @@ public final class Worker {
     public static void main(String[] args) {
         var worker = new Worker(args);
         if (worker.flags.containsKey("--kill") || worker.flags.containsKey("--fork")) {
-            System.err.println("Java 17 has neither a kernel timer for a hard stop nor fork");
+            System.err.println("the JDK has neither a kernel timer for a hard stop nor fork");
             System.exit(3);
         }
         Runtime.getRuntime().addShutdownHook(new Thread(worker::shutDown));

@@ -85,9 +85,11 @@ public final class Node implements AutoCloseable {
 
     public void awaitWaiting(String election, String id) {
         var listed = Pattern.compile("\"waiting\":\\[[^]]*\"id\":\"" + id + "\"");
-        Events.until(id + " waits", () -> listed.matcher(
-                        send(HttpRequest.newBuilder(path(election, ""))).body())
-                .find());
+        Events.until(
+                id + " waits",
+                () -> listed.matcher(
+                                send(HttpRequest.newBuilder(path(election, ""))).body())
+                        .find());
     }
 
     private URI path(String election, String rest) {

@@ -254,7 +254,7 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
 
         private boolean record(String slot) throws InterruptedException {
             try (var recorder = client.campaign(election("shedlock-until/", name), options.patience(SLOT_WAIT))) {
-                return recorder.oncePer(slot, unused -> {}) != Outcome.SKIPPED;
+                return recorder.oncePer(slot, _ -> {}) != Outcome.SKIPPED;
             }
         }
 
@@ -272,9 +272,9 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
             while (!unlocked.isDone()) {
                 try {
                     unlocked.get(1, TimeUnit.SECONDS);
-                } catch (InterruptedException | ExecutionException e) {
+                } catch (InterruptedException | ExecutionException _) {
                     interruptTask();
-                } catch (TimeoutException e) {
+                } catch (TimeoutException _) {
                     if (!task.isAlive() && ClockProvider.now().isAfter(atMostUntil)) {
                         LOG.log(Level.WARNING, "releasing " + name + ": its thread has ended without unlocking");
                         unlocked.complete(null);
@@ -311,7 +311,7 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
                 if (leadership.check() && !extended.getLockAtLeastFor().isZero()) {
                     record(SLOT.format(extended.getLockAtLeastUntil()));
                 }
-            } catch (InterruptedException e) {
+            } catch (InterruptedException _) {
                 Thread.currentThread().interrupt();
                 return false;
             }

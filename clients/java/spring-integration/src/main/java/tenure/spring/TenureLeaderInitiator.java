@@ -189,7 +189,7 @@ public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationE
             } while (closer.isAlive()
                     && !isClosingContext(callbackThread)
                     && polls.stream().map(Poll::thread).noneMatch(TenureLeaderInitiator::isClosingContext));
-        } catch (InterruptedException e) {
+        } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
         } finally {
             callback.run();
@@ -218,7 +218,7 @@ public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationE
                     publishFailure();
                 }
             } while (!current.stopped().await(RETRY_DELAY_MILLIS, TimeUnit.MILLISECONDS));
-        } catch (InterruptedException e) {
+        } catch (InterruptedException _) {
             stop();
         }
     }
@@ -228,7 +228,7 @@ public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationE
             try {
                 campaign.get(RETRY_DELAY_MILLIS, TimeUnit.MILLISECONDS);
                 return;
-            } catch (TimeoutException e) {
+            } catch (TimeoutException _) {
                 if (publishFailedEvents && leadership == null) {
                     publishFailure();
                 }
