@@ -4,7 +4,7 @@
   <artifactId>flyway-test</artifactId>
   <version>0</version>
   <properties>
-    <version.flyway>11.14.1</version.flyway>
+    <version.flyway>13.15.0</version.flyway>
   </properties>
   <build>
     <plugins>
@@ -21,7 +21,7 @@
           <dependency>
             <groupId>org.postgresql</groupId>
             <artifactId>postgresql</artifactId>
-            <version>42.7.8</version>
+            <version>42.7.15</version>
           </dependency>
         </dependencies>
       </plugin>
