@@ -8,8 +8,7 @@ import (
 )
 
 func TestLastAddressServesWhileLookupsFailOrHang(t *testing.T) {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
+	ctx := t.Context()
 	var lookups atomic.Int32
 	dial := withLastAddress(func(ctx context.Context, _, address string) (net.Conn, error) {
 		if address == "port.test:1" && lookups.Add(1) > 1 {

@@ -87,8 +87,7 @@ type unknownOutcome struct{ error }
 func (u unknownOutcome) Unwrap() error { return u.error }
 
 func isPermanent(err error) bool {
-	var p *Problem
-	if errors.As(err, &p) {
+	if p, ok := errors.AsType[*Problem](err); ok {
 		return !p.Retryable && p.Status < 500 && !hasCode(p, "duplicate", "banned")
 	}
 	return errors.As(err, new(permanentError))

@@ -1,3 +1,3 @@
 module tenure.example/tenure
 
-go 1.23
+go 1.27

@@ -1,6 +1,6 @@
 module tenure.example/tenure/gocron
 
-go 1.23
+go 1.27
 
 require (
 	github.com/go-co-op/gocron/v2 v2.16.1

@@ -76,8 +76,7 @@ func TestOneOfThreeSchedulersRunsATick(t *testing.T) {
 func TestOnlyTheLeaderRunsJobsAndItResignsWithoutAScheduler(t *testing.T) {
 	t.Parallel()
 	node := testnode.StartNode(t)
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
+	ctx := t.Context()
 	ran := make(chan int, 1000)
 	ended := make(chan error, 3)
 	var schedulers []gocron.Scheduler
@@ -210,8 +209,7 @@ func TestFirstTickAfterADeployRuns(t *testing.T) {
 func TestMonitorRecordsTheLeadersRuns(t *testing.T) {
 	t.Parallel()
 	node := testnode.StartNode(t)
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
+	ctx := t.Context()
 	var elector Elector
 	scheduler := newScheduler(t, gocron.WithDistributedElector(&elector), gocron.WithMonitorStatus(elector.Monitor()))
 	addJob(t, scheduler, "bill", gocron.DurationJob(tick), gocron.NewTask(func() error { return errors.New("no database") }))

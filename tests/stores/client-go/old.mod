@@ -1,6 +1,6 @@
 module candidate
 
-go 1.24.0
+go 1.27
 
 require (
 	k8s.io/apimachinery v0.26.15

@@ -122,7 +122,7 @@ func (p *Port) Occupy(election string) (leave func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	e := p.election(election)
-	rival := &candidate{holder: holder{ID: "rival"}, priority: 1<<31 - 1, lines: newOutbox()}
+	rival := &candidate{ID: "rival", priority: 1<<31 - 1, lines: newOutbox()}
 	p.enter(e, rival)
 	return func() {
 		p.mu.Lock()
