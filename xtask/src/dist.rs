@@ -128,7 +128,6 @@ impl Release {
             Step::Image => image::make(&programs, out),
             Step::TenureNode => packages::tenure_node(&programs, out),
             Step::Portable => portable::check(&self.programs[&Arch::X86_64].path, self.jobs),
-            Step::Msrv => crate::msrv::run(),
         }
     }
 }

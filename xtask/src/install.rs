@@ -110,7 +110,7 @@ const MUTANTS: CargoTool =
     CargoTool { subcommand: "mutants", version: "27.1.0", purpose: "mutation testing" };
 /// Must support the toolchain's format of rustdoc JSON.
 const SEMVER_CHECKS: CargoTool =
-    CargoTool { subcommand: "semver-checks", version: "0.51.0", purpose: "the check of the API" };
+    CargoTool { subcommand: "semver-checks", version: "0.52.0", purpose: "the check of the API" };
 
 impl CargoTool {
     fn prefix(&self) -> PathBuf {
@@ -188,29 +188,6 @@ pub fn mdbook() -> Outcome<PathBuf> {
     let prefix = workspace().join("target/tools/mdbook");
     conda::install(&prefix, &["mdbook=0.5.2"], "the builder of the book")?;
     Ok(prefix.join("bin/mdbook"))
-}
-
-/// A cargo command for another Rust version, such as `1.88`: rustup's toolchain if it is installed,
-/// otherwise conda-forge's.
-pub fn cargo_of_version(version: &str) -> Outcome<Command> {
-    let mut rustup = Command::new("rustup");
-    rustup.args(["run", version, "cargo", "--version"]).env("RUSTUP_AUTO_INSTALL", "0");
-    if succeeds(&mut rustup) {
-        let mut cargo = Command::new("rustup");
-        cargo.args(["run", version, "cargo"]);
-        return Ok(cargo);
-    }
-    let prefix = workspace().join(format!("target/tools/rust-{version}"));
-    conda::install(&prefix, &[&format!("rust={version}")], "an older compiler").map_err(
-        |failure| {
-            failure.with_next(format!(
-                "install micromamba, or run `rustup toolchain install {version}`"
-            ))
-        },
-    )?;
-    let mut cargo = Command::new(prefix.join("bin/cargo"));
-    cargo.env("RUSTC", prefix.join("bin/rustc"));
-    Ok(cargo)
 }
 
 /// Installs the servers and tools of every tier.
@@ -329,7 +306,7 @@ fn newer_etcd(version: &str) -> Outcome {
 
 /// Installs a Node etcd client and the TypeScript compiler under the target directory.
 fn node_packages() -> Outcome {
-    const PACKAGES: [&str; 2] = ["etcd3@1.1.2", "typescript@5.9.3"];
+    const PACKAGES: [&str; 2] = ["etcd3@1.1.2", "typescript@7.1.2"];
     let dir = workspace().join("target/node");
     let works = || {
         let mut node = Command::new("node");
@@ -361,7 +338,7 @@ fn node_packages() -> Outcome {
 const MOTO: Pip = Pip {
     python: "python3",
     dir: "target/moto",
-    packages: &["moto[s3]==5.2.1", "flask", "flask-cors"],
+    packages: &["moto[s3]==5.2.7", "flask", "flask-cors"],
     modules: "boto3, moto.server",
     purpose: "an S3 server for the object fence tests",
 };
@@ -372,13 +349,13 @@ const PATRONI: Pip = Pip {
     python: "/usr/bin/python3",
     dir: "target/patroni",
     packages: &[
-        "patroni[etcd3]==4.1.0",
+        "patroni[etcd3]==4.1.6",
         "psycopg2-binary",
-        "etcd3gw==2.7.0",
+        "etcd3gw==2.8.0",
         "etcd3==0.12.0",
         "protobuf<3.21",
         // Wraps the Rust client.
-        "etcd-client-py==0.5.1",
+        "etcd-client-py==0.6.1",
     ],
     modules: "patroni, psycopg2, etcd3, etcd3gw, etcd_client",
     purpose: "unmodified etcd clients, tested against the nodes",
@@ -410,7 +387,7 @@ pub fn debootstrap() -> Outcome {
 const RECIPES: Pip = Pip {
     python: "/usr/bin/python3",
     dir: "target/recipes",
-    packages: &["celery[redis]==5.7.0", "cronsim==2.9", "gunicorn==23.0.0", "pyyaml"],
+    packages: &["celery[redis]==5.7.0", "cronsim==2.9", "gunicorn==27.0.1", "pyyaml"],
     modules: "celery, cronsim, gunicorn, redis, yaml",
     purpose: "the manual's recipes",
 };

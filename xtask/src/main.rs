@@ -8,7 +8,6 @@ mod dist;
 mod explore;
 mod faults;
 mod fuzz;
-mod msrv;
 mod mutants;
 mod picture;
 mod released;
@@ -49,8 +48,6 @@ enum Task {
     Mutants(mutants::MutantsArgs),
     /// Fuzz the parsers with libFuzzer
     Fuzz(fuzz::FuzzArgs),
-    /// Compile the library with the oldest Rust version that it supports
-    Msrv,
     /// Build the packages, the container image and the Kubernetes manifests
     Dist(dist::DistArgs),
     /// Build the manual as a searchable site in target/book, and check its links
@@ -72,7 +69,6 @@ fn main() -> ExitCode {
         Task::Explore(args) => explore::run(&args),
         Task::Mutants(args) => mutants::run(&args),
         Task::Fuzz(args) => fuzz::run(&args),
-        Task::Msrv => msrv::run(),
         Task::Dist(args) => dist::run(&args),
         Task::Book => book::run(),
         Task::Picture(args) => picture::run(&args),

@@ -47,8 +47,10 @@ impl Dialer {
         let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
         let proxy = match &cluster.proxy {
             Some(url) => {
-                let proxy =
-                    Matcher::builder().all(url.expose().to_owned()).build().intercept(&server);
+                let proxy = Matcher::builder()
+                    .all(url.expose().to_owned())
+                    .build_lossy()
+                    .intercept(&server);
                 Some(proxy.ok_or("proxy-url is not http://HOST:PORT")?)
             }
             None if is_local => None,
@@ -141,7 +143,7 @@ fn proxy_for(server: &Uri, https_proxy: &str, no_proxy: &str) -> Option<Intercep
         let host = entry.strip_suffix(&port_suffix).filter(|_| entry.parse::<IpAddr>().is_err());
         hosts.push(host.unwrap_or(entry).trim_matches(['[', ']']).trim_start_matches("*."));
     }
-    Matcher::builder().https(https_proxy).no(hosts.join(",")).build().intercept(server)
+    Matcher::builder().https(https_proxy).no(hosts.join(",")).build_lossy().intercept(server)
 }
 
 /// Host and port; an IPv6 address without its brackets.

@@ -207,7 +207,6 @@ impl<T> PendingRequests<T> {
     }
 
     /// All pending requests with their numbers, oldest first.
-    #[must_use]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (u64, &PendingRequest<T>)> {
         self.pending.iter().map(|(number, request)| (*number, request))
     }

@@ -148,7 +148,7 @@ impl Replica {
             None if is_new && config.asks_founders => {
                 let members = ledger.members().iter().map(|(id, _)| id);
                 let solo_start_at = now.moment + config.alone_after;
-                let solo_start_at = Some(solo_start_at).filter(|_| !config.alone_after.is_zero());
+                let solo_start_at = (!config.alone_after.is_zero()).then_some(solo_start_at);
                 Founders::awaiting(members.filter(|id| *id != config.id), solo_start_at)
             }
             stored => Founders::bootstrapped(stored.clone().unwrap_or_default()),

@@ -90,8 +90,7 @@ pub(crate) fn rebalance(
 /// The zone that has a majority of the votes, and how many.
 pub(crate) fn majority_zone<'a>(voters: &[ZonedNode<'a>]) -> Option<(&'a Zone, usize)> {
     let all = votes_by_zone(voters);
-    all.into_iter()
-        .find_map(|(zone, votes)| Some((zone?, votes)).filter(|_| votes * 2 > voters.len()))
+    all.into_iter().find_map(|(zone, votes)| (votes * 2 > voters.len()).then_some((zone?, votes)))
 }
 
 /// Whether a change of voters concentrates them in fewer zones.

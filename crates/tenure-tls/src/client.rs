@@ -118,8 +118,10 @@ fn builder(
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, String> {
     // An application that has installed a provider keeps its choice of ciphers.
-    let provider = CryptoProvider::get_default().cloned();
-    ClientConfig::builder_with_provider(provider.unwrap_or_else(|| ring::default_provider().into()))
+    #[expect(deprecated, reason = "Tenure stays with `ring`; see deny.toml")]
+    let provider =
+        CryptoProvider::get_default().cloned().unwrap_or_else(|| ring::default_provider().into());
+    ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)
         .map_err(|error| format!("TLS cannot be set up: {error}"))
 }

@@ -28,6 +28,7 @@ const VERIFIERS: &[&dyn SignatureVerificationAlgorithm] = &[
 
 /// The signature algorithms of `ring`, and those of P-521.
 pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
+    #[expect(deprecated, reason = "Tenure stays with `ring`; see deny.toml")]
     let ring = ring::default_provider().signature_verification_algorithms;
     WebPkiSupportedAlgorithms {
         all: [ring.all, VERIFIERS].concat().leak(),

@@ -24,6 +24,7 @@ fn self_signed(expiry_year: i32) -> (String, String) {
 async fn connects(config: ClientConfig, host: &'static str, server: &(String, String)) -> bool {
     let chain = parse_certificates(server.0.as_bytes()).unwrap();
     let identity = CertifiedKey::new(chain, parse_key(server.1.as_bytes()).unwrap());
+    #[expect(deprecated, reason = "Tenure stays with `ring`; see deny.toml")]
     let server = ServerConfig::builder_with_provider(ring::default_provider().into())
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -33,7 +33,7 @@ fn worker(
 ) -> Process {
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/e2e/clients");
     let mut command = match language {
-        "python" => Command::new("/usr/bin/python3"),
+        "python" => Command::new("python3"),
         _ => Command::new("node"),
     };
     let script = if language == "python" { "worker.py" } else { "worker.mjs" };
@@ -220,7 +220,7 @@ for (let times = 0; times < 20; times += 1) {
 fn client_can_campaign_again_immediately_after_leaving() {
     let cluster = ClusterSpec::new(1).without_candidates().with_args("--http=127.0.0.1:0").start();
     let web = HttpClient::of(&cluster, "n1");
-    let mut python = Command::new("/usr/bin/python3");
+    let mut python = Command::new("python3");
     let mut node = Command::new("node");
     python.args(["-c", REJOIN_PYTHON]).env("PYTHONPATH", "clients");
     node.args(["--input-type=module", "-e", REJOIN_JAVASCRIPT]);
@@ -256,7 +256,7 @@ for (const [lasts, leads] of [[60000, true], [0, false], [60000, false]]) {
 /// Once a check has failed, the caller has stopped its work and a successor may have started.
 #[test]
 fn expired_leadership_never_becomes_valid_again() {
-    let mut python = Command::new("/usr/bin/python3");
+    let mut python = Command::new("python3");
     let mut node = Command::new("node");
     python.args(["-c", EXPIRY_PYTHON]).env("PYTHONPATH", "clients");
     node.args(["--input-type=module", "-e", EXPIRY_JAVASCRIPT]);

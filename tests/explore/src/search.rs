@@ -68,7 +68,6 @@ impl<Step: Debug> Display for Counterexample<Step> {
 ///
 /// # Errors
 /// The first violation.
-#[expect(clippy::print_stderr, reason = "deep searches take minutes")]
 pub fn explore<M: Model>(initial: M) -> Result<Statistics, Counterexample<M::Step>> {
     let mut visited = HashSet::new();
     visit(&mut visited, initial.fingerprint());

@@ -69,7 +69,7 @@ impl OverlapCheck {
 }
 
 impl Drop for OverlapCheck {
-    #[expect(clippy::print_stderr, reason = "a second panic would abort, and leak the servers")]
+    /// During a panic it only prints: a second panic would abort, and leak the servers.
     fn drop(&mut self) {
         let mut tenures: Vec<_> = self.0.iter().flat_map(Tenures::get).collect();
         tenures.sort_by_key(|tenure| tenure.token);

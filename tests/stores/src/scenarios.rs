@@ -4,8 +4,6 @@ use std::process::ExitCode;
 
 /// Runs the scenarios that the command line names, in that order. Lists all of them instead if it
 /// names none, or an unknown one.
-#[must_use]
-#[allow(clippy::print_stderr)]
 pub fn run_scenarios(scenarios: &[(&str, fn())]) -> ExitCode {
     let find = |argument: String| scenarios.iter().find(|(name, _)| *name == argument);
     let selected: Option<Vec<_>> = std::env::args().skip(1).map(find).collect();

@@ -62,7 +62,6 @@ pub fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
 ///
 /// # Panics
 /// If the record cannot be written.
-#[expect(clippy::print_stdout, reason = "part of the test's output")]
 pub fn skip_test(reason: &str) {
     let test = thread::current().name().unwrap_or("a test").replace("::", ".");
     println!("not done, because {reason}: {test}");

@@ -122,7 +122,7 @@ impl LinkState {
 
     fn take_fault(&self, pending: &AtomicU32) -> bool {
         let taken =
-            pending.fetch_update(SeqCst, SeqCst, |remaining| remaining.checked_sub(1)).is_ok();
+            pending.try_update(SeqCst, SeqCst, |remaining| remaining.checked_sub(1)).is_ok();
         if taken {
             self.faults_injected.fetch_add(1, SeqCst);
         }

@@ -105,7 +105,7 @@ fn std_source() -> Outcome<PathBuf> {
     Ok(prefix.join("lib/rustlib/src/rust/library"))
 }
 
-/// The version of the workspace's compiler, such as `1.95.0`.
+/// The version of the workspace's compiler, such as `1.100.1`.
 pub(super) fn rust_version() -> Outcome<String> {
     Ok(rustc(&["--version"])?.split(' ').nth(1).unwrap_or_default().to_owned())
 }

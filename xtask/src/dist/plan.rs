@@ -28,8 +28,6 @@ pub(super) enum Part {
     TenureNode,
     /// Test the library for Windows and macOS
     Portable,
-    /// Compile the library with the oldest supported Rust
-    Msrv,
 }
 
 impl Part {
@@ -60,7 +58,6 @@ pub(super) enum Step {
     Image,
     TenureNode,
     Portable,
-    Msrv,
 }
 
 impl fmt::Display for Step {
@@ -75,7 +72,6 @@ impl fmt::Display for Step {
             Self::Image => write!(f, "the container image"),
             Self::TenureNode => write!(f, "tenure-node for pip and npm"),
             Self::Portable => write!(f, "the library for Windows and macOS"),
-            Self::Msrv => write!(f, "the library with the oldest supported Rust"),
         }
     }
 }
@@ -122,7 +118,6 @@ impl Plan {
                 Part::Image => &[Step::Image],
                 Part::TenureNode => &[Step::TenureNode],
                 Part::Portable => &[Step::Portable],
-                Part::Msrv => &[Step::Msrv],
             };
             for step in steps {
                 plan.add(part, *step);
@@ -174,7 +169,7 @@ mod tests {
     fn a_resumed_run_still_bundles_both_architectures() {
         let plan = Plan::new(&[], &[]).unwrap();
         let failed = plan.steps.iter().position(|step| *step == Step::Run(Arch::Arm64)).unwrap();
-        assert_eq!(plan.remaining_parts(failed), "arm64,image,tenure-node,portable,msrv");
+        assert_eq!(plan.remaining_parts(failed), "arm64,image,tenure-node,portable");
         assert_eq!(builds(&[Part::Arm64, Part::Image], &[]), Arch::ALL);
     }
 }

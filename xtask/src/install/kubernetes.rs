@@ -63,6 +63,6 @@ pub(super) fn client_go() -> Outcome {
     Err(Failure::new(
         "cannot build the client-go candidate",
         "go failed; see above",
-        "put Go 1.21 or later on the PATH (it downloads 1.24 if necessary), then try again",
+        "put Go 1.27 or later on the PATH, then try again",
     ))
 }

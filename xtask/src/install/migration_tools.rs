@@ -8,7 +8,7 @@ use crate::failure::{Failure, Outcome};
 const ALEMBIC: Pip = Pip {
     python: "python3",
     dir: "target/alembic",
-    packages: &["alembic==1.16.5", "psycopg[binary]"],
+    packages: &["alembic==1.21.0", "psycopg[binary]"],
     modules: "alembic, psycopg",
     purpose: "a migration tool beside Tenure",
 };

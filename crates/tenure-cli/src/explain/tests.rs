@@ -256,7 +256,7 @@ fn every_message_is_explained() {
 fn log_message(arguments: &str) -> Option<String> {
     let parts: Vec<_> = arguments.split('"').collect();
     let is_argument = |before: &str| before.is_empty() || before.ends_with(',');
-    let literal = parts.chunks_exact(2).find(|pair| is_argument(pair[0].trim()))?[1];
+    let literal = parts.as_chunks::<2>().0.iter().find(|pair| is_argument(pair[0].trim()))?[1];
     Some(literal.split("\\\n").map(str::trim_start).collect())
 }
 

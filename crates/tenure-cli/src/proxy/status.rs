@@ -49,7 +49,6 @@ impl RequestCounters {
     }
 }
 
-/// Election names need no escaping: they contain neither quotes nor backslashes.
 fn label(election: Option<&ElectionName>) -> Label {
     ("election", election.map(ToString::to_string).unwrap_or_default())
 }

@@ -84,7 +84,7 @@ pub fn tls_error_hint(error: &str) -> Option<&'static str> {
 #[must_use]
 pub fn decode_text(bytes: &[u8]) -> Option<String> {
     let utf16 = |decode_unit: fn([u8; 2]) -> u16| {
-        let units = bytes[2..].chunks_exact(2).map(|unit| decode_unit([unit[0], unit[1]]));
+        let units = bytes[2..].as_chunks().0.iter().copied().map(decode_unit);
         char::decode_utf16(units).collect::<Result<String, _>>().ok()
     };
     match bytes {

@@ -146,7 +146,7 @@ impl Ledger {
         let revision_before = self.revision;
         let mut applier = apply::Applier::new(self);
         // Keys that become candidates through a version upgrade count as new, whatever their age.
-        let new_after = Some(applier.revision()).filter(|_| !raises_version);
+        let new_after = (!raises_version).then_some(applier.revision());
         let outcome = applier.run(command);
         let mut events = applier.into_events();
         self.records.apply_events(&events);

@@ -49,6 +49,7 @@ impl fmt::Debug for TlsConfig {
 impl TlsConfig {
     /// Loads the files. This process's certificate must be valid at `now`.
     pub(super) fn read(files: &Files, now: WallTime) -> Result<Self, TlsError> {
+        #[expect(deprecated, reason = "Tenure stays with `ring`; see deny.toml")]
         let provider = Arc::new(crypto::ring::default_provider());
         let tls_error = |error: Error| TlsError::Broken(error.to_string());
         let roots = Arc::new(load_roots(&files.ca)?);

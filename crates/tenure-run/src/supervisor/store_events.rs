@@ -73,7 +73,7 @@ impl Supervisor {
             }
             StoreEvent::Granted(token, accept_tx) => {
                 candidacy.leader_tracker.on_elected(token);
-                self.eligibility.accept_tx = Some(accept_tx).filter(|_| is_campaigning);
+                self.eligibility.accept_tx = is_campaigning.then_some(accept_tx);
                 // After a long pause, the grant first waits for a new result of `--ready-check`.
                 if !self.health.repeat_if_outdated(clock::moment()) {
                     self.handle(Input::Granted);

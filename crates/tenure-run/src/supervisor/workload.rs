@@ -57,7 +57,7 @@ impl Workload {
             self.failure = Some(Failure::io("cannot start the command", &error, "try again"));
             Input::StartFailed(FAILED)
         })?;
-        self.safeguards.set_group(Some(command_pid).filter(|_| self.children.has_own_group()));
+        self.safeguards.set_group(self.children.has_own_group().then_some(command_pid));
         if self.children.has_terminal() {
             self.front.send(&Message::Foreground { command_pid });
         }

@@ -10,7 +10,7 @@ use std::{
 use parking_lot::Mutex;
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
-    crypto::ring::{default_provider, sign::any_supported_type},
+    crypto::ring::{self, sign::any_supported_type},
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::WebPkiClientVerifier,
     version::TLS13,
@@ -76,7 +76,8 @@ fn last_modified(dir: &Path) -> Option<SystemTime> {
 }
 
 fn load_server_config(dir: &Path, is_client_cert_optional: bool) -> io::Result<Arc<ServerConfig>> {
-    let provider = Arc::new(default_provider());
+    #[expect(deprecated, reason = "Tenure stays with `ring`; see deny.toml")]
+    let provider = Arc::new(ring::default_provider());
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])
         .map_err(|error| invalid_file(dir, "tls.crt", &error))?;
@@ -102,7 +103,8 @@ fn load_server_config(dir: &Path, is_client_cert_optional: bool) -> io::Result<A
 
 /// The client configuration for an etcd whose CA is in `ca.crt`.
 pub(super) fn load_client_config(dir: &Path) -> io::Result<Arc<ClientConfig>> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    #[expect(deprecated, reason = "Tenure stays with `ring`; see deny.toml")]
+    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|error| invalid_file(dir, "ca.crt", &error))?
         .with_root_certificates(root_store(dir)?);

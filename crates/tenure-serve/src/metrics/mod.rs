@@ -384,7 +384,11 @@ mod tests {
     }
 
     #[test]
-    fn label_values_are_escaped() {
-        assert_eq!(label("x", "a\"b\\c\nd").1, r#"a\"b\\c\nd"#);
+    fn label_values_are_escaped_once() {
+        let mut scrape = Scrape::default();
+        let gauges: Gauges = scrape.family("example", "Help");
+        gauges.get_or_create(&vec![label("x", "a\"b\\c\nd")]).set(1);
+        let text = scrape.encode();
+        assert!(text.contains(r#"example{x="a\"b\\c\nd"} 1"#), "{text}");
     }
 }

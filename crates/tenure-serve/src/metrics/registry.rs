@@ -61,9 +61,8 @@ impl Scrape {
     }
 }
 
-/// The library does not escape label values, but the format requires it for these three characters.
 pub(super) fn label(name: &'static str, value: &str) -> (&'static str, String) {
-    (name, value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
+    (name, value.to_owned())
 }
 
 /// The label `election`, followed by others.

@@ -12,7 +12,6 @@ use crate::model::{Bounds, Bug, Gap, Step, System};
 const BOUNDS: Bounds =
     Bounds { ttls: [3, 2], operations: [2, 2], ticks: 2, faults: 1, allowed_gap: None, bug: None };
 
-#[expect(clippy::print_stderr, reason = "`cargo xtask explore` shows the counts")]
 fn check(bounds: Bounds) {
     let statistics =
         explore(System::new(bounds)).unwrap_or_else(|counterexample| panic!("{counterexample}"));

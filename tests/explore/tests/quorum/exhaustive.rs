@@ -72,7 +72,6 @@ fn notifications(max_faults: u8) -> Scenario {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "the state counts are documented")]
 fn check(name: &str, scenario: &Scenario) {
     let Scenario { max_faults, fault_ticks, ticks, .. } = scenario;
     let bounds = format!("{max_faults} faults in the first {fault_ticks} of {ticks} ticks");

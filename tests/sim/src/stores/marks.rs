@@ -269,7 +269,7 @@ impl World {
                 let message = format!("the transfer to {target:?} elected {successor:?}");
                 self.invariants.liveness.record(self.now, message);
             }
-            target = Some(leader).filter(|_| successor != Some(leader));
+            target = (successor != Some(leader)).then_some(leader);
         }
         Ok(())
     }

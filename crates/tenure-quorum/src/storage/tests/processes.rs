@@ -31,7 +31,7 @@ fn child() {
     let (mut storage, restored) = Storage::open(&directory).unwrap();
     let start = restored.entries.len() as u64;
     println!("\nok {start}");
-    for number in start + 1.. {
+    for number in start + 1..u64::MAX {
         storage.persist(&batch(number)).unwrap();
         println!("ok {number}");
     }

@@ -32,8 +32,9 @@ impl Certificate {
     /// [`TlsError::Unreadable`] if it is not a valid certificate.
     pub fn read(der: &CertificateDer<'_>) -> Result<Self, TlsError> {
         let unreadable = |error| TlsError::Unreadable(format!("it is not a certificate ({error})"));
-        let tbs = x509_cert::Certificate::from_der(der).map_err(unreadable)?.tbs_certificate;
-        let names = tbs.get::<SubjectAltName>().map_err(unreadable)?;
+        let certificate = x509_cert::Certificate::from_der(der).map_err(unreadable)?;
+        let tbs = certificate.tbs_certificate();
+        let names = tbs.get_extension::<SubjectAltName>().map_err(unreadable)?;
         let names = names.map(|(_, names)| names.0).unwrap_or_default();
         let mut identities = names.iter().filter_map(|name| match name {
             GeneralName::UniformResourceIdentifier(uri) => CertIdentity::from_uri(uri.as_str()),
@@ -43,10 +44,10 @@ impl Certificate {
         let bearer = identities.next().filter(|_| identities.next().is_none());
         Ok(Self {
             bearer,
-            subject: tbs.subject.to_string(),
-            issuer: tbs.issuer.to_string(),
-            from: to_wall_time(tbs.validity.not_before),
-            until: to_wall_time(tbs.validity.not_after),
+            subject: tbs.subject().to_string(),
+            issuer: tbs.issuer().to_string(),
+            from: to_wall_time(tbs.validity().not_before),
+            until: to_wall_time(tbs.validity().not_after),
         })
     }
 }

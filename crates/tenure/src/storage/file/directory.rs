@@ -146,7 +146,7 @@ impl Directory {
             return Ok(holding);
         }
         // The record is that of a former leader. If the next one is about to write its own, read again soon.
-        holding.again = Some(GRANT_POLL_INTERVAL).filter(|_| state == LockState::Acquiring);
+        holding.again = (state == LockState::Acquiring).then_some(GRANT_POLL_INTERVAL);
         holding.holder = None;
         // Nobody leads here, but a process that still uses a legacy directory may.
         for directory in &self.legacy_dirs {

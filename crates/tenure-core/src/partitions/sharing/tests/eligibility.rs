@@ -101,7 +101,7 @@ fn participant_without_a_seat_leads_what_no_seated_one_can() {
     let seated = (id(0), world.participants[&0].seat_value(Capacity::default()));
     let unseated = world.participants.get_mut(&1).expect("a participant");
     for number in 0..PARTITIONS {
-        unseated.observe_seat_value(number, Some(seated.clone()).filter(|_| number == 0));
+        unseated.observe_seat_value(number, (number == 0).then(|| seated.clone()));
         unseated.set_leader(number, world.leaders[index(number)].map(id));
     }
     assert_eq!(unseated.decide(world.now), []);
