@@ -27,7 +27,7 @@ jobs:
     timeout-minutes: 180
     container:
       # xtask installs Debian packages. The tests create namespaces, mounts and control groups.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
@@ -43,11 +43,20 @@ jobs:
           cache: false
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: 25
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      - name: Install Python and Maven, because Debian's are too old
+        run: |
+          micromamba create --yes --quiet -c conda-forge --prefix /opt/python python=3.15 pip
+          curl -fsS https://archive.apache.org/dist/maven/maven-3/3.10.3/binaries/apache-maven-3.10.3-bin.tar.gz | tar -xz -C /opt
+          printf '%s\n' /opt/python/bin /opt/apache-maven-3.10.3/bin >>"$GITHUB_PATH"
       - run: ${{ inputs.command || '.ci/run' }}
       - if: github.ref_type == 'tag'
         name: Check that the tag names the version
