@@ -1,4 +1,4 @@
-"""Leads and observes elections of Tenure over HTTP. Python 3.9 or later, no dependencies.
+"""Leads and observes elections of Tenure over HTTP. Python 3.15 or later, no dependencies.
 
     with tenure.campaign("http://127.0.0.1:7480", "billing", "worker-1") as campaign:
         for leadership in campaign:             # waits for each tenure
@@ -18,8 +18,9 @@ import logging
 import os
 import threading
 import time
+from collections.abc import Callable, Iterator
 from types import TracebackType
-from typing import Any, Callable, Iterator, Optional
+from typing import Any
 from urllib.parse import quote, urlencode, urlsplit
 
 
@@ -52,14 +53,14 @@ def problem(response: http.client.HTTPResponse) -> dict[str, Any]:
 class Server:
     """Where to ask, and with which token."""
 
-    def __init__(self, url: str, token: Optional[str] = None) -> None:
+    def __init__(self, url: str, token: str | None = None) -> None:
         parts = urlsplit(url if "//" in url else f"http://{url}")
         secure = parts.scheme == "https"
         self.connect = http.client.HTTPSConnection if secure else http.client.HTTPConnection
         self.place = parts.netloc
         self.headers = {"Authorization": f"Bearer {token}"} if token else {}
 
-    def ask(self, method: str, path: str, timeout: Optional[float], **headers: str) -> http.client.HTTPResponse:
+    def ask(self, method: str, path: str, timeout: float | None, **headers: str) -> http.client.HTTPResponse:
         connection = self.connect(self.place, timeout=timeout)
         body = "{}" if method == "POST" else None
         kind = {"Content-Type": "application/json"} if body else {}
@@ -98,7 +99,7 @@ class Contest:
         # The server is silent for 15 s at most, or until a lease is over.
         self._lines = server.ask("PUT", f"{path}?{query}", 30 + self._ttl)
         self._changed = threading.Condition()
-        self._present: Optional[Leadership] = None
+        self._present: Leadership | None = None
         self._open = True
         for work in (self._listen, self._check):
             threading.Thread(target=work, daemon=True).start()
@@ -150,7 +151,7 @@ class Contest:
                 pause = self._ttl / (32 if is_short else 8)
                 self._changed.wait_for(lambda: self._present is not present or not self._open, pause)
 
-    def _leads(self) -> Optional[Leadership]:
+    def _leads(self) -> Leadership | None:
         """The tenure, once the server has said until when."""
         present = self._present
         return present if present and not present.is_over and clock() < present.until else None
@@ -188,9 +189,9 @@ class Campaign:
     def __init__(self, begin: Callable[[], Contest]) -> None:
         self._begin, self._pid = begin, os.getpid()
         self._closed = threading.Event()
-        self._contest: Optional[Contest] = None
+        self._contest: Contest | None = None
         # While the body of the loop runs: its thread, its leadership, and what says that it has ended.
-        self._body: Optional[tuple[int, Leadership, threading.Event]] = None
+        self._body: tuple[int, Leadership, threading.Event] | None = None
         self._in_with = False
         try:
             self._contest = begin()
@@ -257,21 +258,21 @@ class Campaign:
         self._in_with = True
         return self
 
-    def __exit__(self, kind: Optional[type[BaseException]], error: Optional[BaseException], trace: Optional[TracebackType]) -> None:
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         body, self._in_with = self._body, False
         if body and body[0] == threading.get_ident():
             self._body = None  # This thread has left the loop, even if its iterator lives on.
         self.close()
 
 
-def campaign(url: str, election: str, id: str, *, token: Optional[str] = None, ttl_ms: int = 4800, **options: Any) -> Campaign:
+def campaign(url: str, election: str, id: str, *, token: str | None = None, ttl_ms: int = 4800, **options: Any) -> Campaign:
     """Contends; `value`, `priority` and `rank` as in `tenure campaign`."""
     path = f"/v1/elections/{quote(election, safe='')}/candidates/{quote(id, safe='')}"
     given = {name: value for name, value in options.items() if value is not None}
     return Campaign(lambda: Contest(Server(url, token), path, {"ttl_ms": ttl_ms, **given}))
 
 
-def observe(url: str, election: str, *, token: Optional[str] = None) -> Iterator[dict[str, Any]]:
+def observe(url: str, election: str, *, token: str | None = None) -> Iterator[dict[str, Any]]:
     """What happens to an election, beginning with how it stands. Goes on over broken connections."""
     path, last = f"/v1/elections/{quote(election, safe='')}/events", ""
     while True:

@@ -78,6 +78,6 @@ def _table(rows: Sequence[Sequence[str]]) -> str:
     head, *body = rows
     lines = []
     for first, *rest in [head, ["-" * width for width in widths], *body]:
-        cells = [first.ljust(widths[0]), *map(str.rjust, rest, widths[1:])]
+        cells = [first.ljust(widths[0]), *map(str.rjust, rest, widths[1:], strict=True)]
         lines.append(f"| {' | '.join(cells)} |")
     return "\n".join(lines)

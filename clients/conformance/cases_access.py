@@ -1,7 +1,5 @@
 """Case 15: certificates, tokens, and addresses that cannot work."""
 
-from __future__ import annotations
-
 import ssl
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Cases with a load balancer in front of the ports, or with a port that has no quorum."""
 
-from __future__ import annotations
-
 import time
 
 from cases_faults import keeps_its_token

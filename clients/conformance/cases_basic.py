@@ -1,7 +1,5 @@
 """Cases without faults: workers take turns."""
 
-from __future__ import annotations
-
 import time
 
 from fixture import LONG, SHORT, Fixture, case

@@ -1,11 +1,10 @@
 """Cases in which workers, nodes and what lies between them are killed or frozen."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import signal
 import time
+from itertools import pairwise
 
 from fixture import LONG, SHORT, STEADY, Fixture, Port, case
 from processes import Process, Unsupported, Worker, expect, expect_safe, pause, until
@@ -31,7 +30,7 @@ def keeps_its_token(fixture: Fixture, leader: Worker, standby: Worker, beyond: f
     tokens = {line.token for line in leader.lines("elected")}
     expect(len(tokens) == 1, f"{leader.name} has had several tokens: {sorted(tokens)}")
     times = [line.at for line in leader.lines("work")]
-    fixture.note_time("longest gap", max(later - at for at, later in zip(times, times[1:])))
+    fixture.note_time("longest gap", max(later - at for at, later in pairwise(times)))
 
 
 @case(4, "kill -9, same id at once")

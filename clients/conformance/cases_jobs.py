@@ -1,7 +1,5 @@
 """Case 25: releases and results that meet an outage, and which attempts are recorded."""
 
-from __future__ import annotations
-
 import json
 
 from fixture import LONG, STEADY, Fixture, Port, case

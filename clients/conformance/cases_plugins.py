@@ -1,12 +1,10 @@
 """Case 24: three replicas of an application with a scheduler plug-in, through four faults."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import time
 from collections.abc import Iterator
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import NamedTuple
 
 from cases_faults import urls
@@ -42,7 +40,7 @@ def runs(replicas: list[Process]) -> list[Run]:
 def logged_skips(replicas: list[Process]) -> list[float]:
     stamps = (stamp for replica in replicas for stamp in _LOG_LINE.findall(replica.errors()))
     times = (datetime.strptime(stamp, "%Y/%m/%d %H:%M:%S") for stamp in stamps)
-    return [at.replace(tzinfo=timezone.utc).timestamp() for at in times]
+    return [at.replace(tzinfo=UTC).timestamp() for at in times]
 
 
 def pairs(done: list[Run]) -> list[tuple[Run, Run]]:

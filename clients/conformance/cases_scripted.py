@@ -1,7 +1,5 @@
 """Case 16: a port that is late, broken, older or newer."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Safety checks on the output of all workers of one election, applied after every case."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

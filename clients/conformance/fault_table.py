@@ -3,8 +3,6 @@
 Run by clients/fault-measurement/run.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import math

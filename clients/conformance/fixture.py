@@ -1,7 +1,5 @@
 """The nodes, workers and directory of one case."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json
@@ -106,7 +104,7 @@ class Port:
                 connection.request(method, path, text, self.headers)
                 response = connection.getresponse()
                 return response.status, response.read()
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 return 0, b""
 
     def operate(self, operation: str, **fields: object) -> float:

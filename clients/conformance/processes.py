@@ -1,7 +1,5 @@
 """The processes of a case, and how to wait for what they do."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal
@@ -10,11 +8,8 @@ import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 from checker import Line, Record, parse
-
-T = TypeVar("T")
 
 TIMEOUT = 40.0
 """Seconds to wait for an event that should come at once."""
@@ -49,7 +44,7 @@ def pause(seconds: float) -> None:
         raise CaseFailed("interrupted")
 
 
-def until(what: str, probe: Callable[[], T | None], extra: float = 0) -> T:
+def until[T](what: str, probe: Callable[[], T | None], extra: float = 0) -> T:
     """Polls until `probe` returns a true value."""
     end = time.monotonic() + TIMEOUT + extra
     while not (found := probe()):

@@ -3,8 +3,6 @@
 It is a process of its own, so that it can be killed, and frozen to cut a worker off.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

@@ -1,7 +1,5 @@
 """Runs the shared cases against the workers of all languages."""
 
-from __future__ import annotations
-
 import argparse
 import importlib
 import itertools

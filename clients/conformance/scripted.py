@@ -1,7 +1,5 @@
 """A scripted port, which can also send what no real node would."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import select

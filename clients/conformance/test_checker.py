@@ -1,7 +1,5 @@
 """The checker detects each kind of violation."""
 
-from __future__ import annotations
-
 import unittest
 
 from checker import Line, Record, parse, violations

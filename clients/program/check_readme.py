@@ -7,8 +7,6 @@ README's node command and two copies of its first example run in a new network n
 the default ports are free.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re
@@ -18,8 +16,8 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from pathlib import Path
-from typing import Callable
 
 ROOT = Path(__file__).resolve().parents[2]
 SOURCES = ["clients", "package.json", "Cargo.toml", "LICENSE-APACHE", "LICENSE-MIT", ".gitignore"]

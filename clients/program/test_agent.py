@@ -1,7 +1,5 @@
 """`tenure agent` on PostgreSQL, with real web servers and the installed packages."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """`examples/order-lock` and `examples/forward-to-leader`, under gunicorn and on PostgreSQL."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import itertools

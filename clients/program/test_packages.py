@@ -1,7 +1,5 @@
 """The packages, installed as a new user would, with no registry and no other `tenure` around."""
 
-from __future__ import annotations
-
 import json
 import os
 import platform

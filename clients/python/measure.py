@@ -10,8 +10,6 @@ leases of 5 s at one server on the loopback.
 The exit code is 1 if Tenure lost a leadership, or an election had no leader.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import importlib
@@ -27,8 +25,9 @@ import tempfile
 import threading
 import time
 import traceback
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Callable
+from typing import Any
 
 TTL = 5
 LEADS, LOST = 0, 1
@@ -170,7 +169,7 @@ def measure(name: str, options: argparse.Namespace, address: str, server: int) -
             os.kill(pid, signal.SIGKILL)
         for pid in pids:
             os.waitpid(pid, 0)
-    client, served = ((b - a) / lasted / count * 1000 for a, b in zip(before, after))
+    client, served = ((b - a) / lasted / count * 1000 for a, b in zip(before, after, strict=True))
     print(
         f"{name}: {len(alive)} of {count} candidates alive, {options.elections} elections, "
         f"{tenures} tenures, {lost} lost; load {os.getloadavg()[0]:.1f}\n"

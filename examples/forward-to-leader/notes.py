@@ -1,6 +1,4 @@
 # notes.py
-from __future__ import annotations
-
 import contextlib
 import http.client
 import os

@@ -41,7 +41,7 @@ def post_item(order_id: int) -> tuple[str, int]:
     try:
         with tenure.campaign(name).leadership(wait=10) as lock:
             return f"total {add_item(order_id, name, lock.token)}\n", 200
-    except (tenure.NotElected, tenure.Unavailable):
+    except tenure.NotElected, tenure.Unavailable:
         return "the lock is busy or unavailable; try again\n", 503
     except psycopg.Error as error:
         if error.sqlstate != "TF001":

@@ -1,7 +1,5 @@
 """Starts real processes and collects their output."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -12,11 +10,10 @@ import sys
 import threading
 import time
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, Callable, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
-T = TypeVar("T")
 HERE = Path(__file__).parent
 TIMEOUT = 60
 # For tests that expect one unbroken tenure on a busy machine, and never wait for a lease.
@@ -24,7 +21,7 @@ LONG_TTL = 30
 DJANGO = {"DJANGO_SETTINGS_MODULE": "settings"}
 
 
-def until(what: str, found: Callable[[], T | None]) -> T:
+def until[T](what: str, found: Callable[[], T | None]) -> T:
     end = time.monotonic() + TIMEOUT
     while not (result := found()):
         assert time.monotonic() < end, f"timed out waiting for {what}"

@@ -1,7 +1,5 @@
 """APScheduler in the test's process. `check` also runs this with the oldest supported version."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import queue
@@ -10,7 +8,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import closing, suppress
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -50,7 +48,7 @@ def next_run() -> tuple[object, int]:
 
 
 def now() -> datetime:
-    return datetime.now(timezone.utc)
+    return datetime.now(UTC)
 
 
 def leader_id() -> str | None:

@@ -1,11 +1,9 @@
 """Celery beat with a broker that fails, and the settings that it takes from the application."""
 
-from __future__ import annotations
-
 import logging
 import sqlite3
 from contextlib import closing
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -48,7 +46,7 @@ def test_a_task_that_the_broker_did_not_take_is_not_recorded(harness: Harness) -
 
 @pytest.mark.parametrize("minutes", [10, 60, 24 * 60])
 def test_intervals_ignore_the_repeated_hour_of_autumn(minutes: int) -> None:
-    now = datetime(2025, 10, 26, 1, 5, tzinfo=timezone.utc).astimezone(ZoneInfo("Europe/Berlin"))
+    now = datetime(2025, 10, 26, 1, 5, tzinfo=UTC).astimezone(ZoneInfo("Europe/Berlin"))
     app = Celery("tasks")
     app.conf.timezone = "Europe/Berlin"
     every = schedules.schedule(timedelta(minutes=minutes), nowfun=lambda: now, app=app)

@@ -1,7 +1,5 @@
 """The package leaves its host process as it is: signals, exit, event loops and reloaders."""
 
-from __future__ import annotations
-
 import os
 import re
 import time

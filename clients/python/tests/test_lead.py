@@ -1,7 +1,5 @@
 """Campaigns inside the test's process, at a real node and at the double."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ctypes

@@ -1,10 +1,8 @@
 """TENURE_HTTP=mem://, and calling a scheduled job in a test."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 from support import LONG_TTL, Harness
@@ -61,7 +59,7 @@ def test_tick_lasts_for_its_block() -> None:
     async def job() -> tuple[datetime, int, bool]:
         return scheduled_time(), leadership().token, await leadership().asleep(0.001)
 
-    time = datetime(2030, 1, 31, 3, tzinfo=timezone.utc)
+    time = datetime(2030, 1, 31, 3, tzinfo=UTC)
     with tenure.testing.tick(time, token=7) as outer:
         with tenure.testing.tick() as inner:
             assert scheduled_time().tzinfo

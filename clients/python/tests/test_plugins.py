@@ -1,11 +1,9 @@
 """The plug-ins in their real frameworks: two instances, a freeze and SIGTERM."""
 
-from __future__ import annotations
-
 import os
 import time
+from collections.abc import Callable
 from signal import SIGCONT, SIGSTOP, SIGTERM
-from typing import Callable
 
 import pytest
 from support import DJANGO, Harness, Process, assert_no_stale_work

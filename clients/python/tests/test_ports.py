@@ -1,7 +1,5 @@
 """Port URLs, authentication, and malformed responses."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal
@@ -10,10 +8,9 @@ import socketserver
 import subprocess
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Callable
 
 import pytest
 from support import LONG_TTL, Harness, free_address, until

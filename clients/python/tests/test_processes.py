@@ -1,7 +1,5 @@
 """Signals, forks, freezes and restarts, with real processes."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

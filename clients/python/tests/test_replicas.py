@@ -1,14 +1,13 @@
 """Each plug-in with three replicas: polite restart, kill -9, a pause, and a killed node."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import sqlite3
 import time
+from collections.abc import Callable
 from datetime import datetime
+from itertools import pairwise
 from signal import SIGCONT, SIGKILL, SIGSTOP, SIGTERM
-from typing import Callable
 
 import pytest
 from support import DJANGO, Harness, Line, Process, assert_no_stale_work, free_address, until
@@ -71,11 +70,11 @@ def assert_each_tick_ran_once_or_is_logged(replicas: list[Process], send_time: f
         second = datetime.fromisoformat(f"{text}+00:00").timestamp()
         skipped.append([second, second + 1])
     missed: list[float] = []
-    for earlier, later in zip(ticks, ticks[1:]):
+    for earlier, later in pairwise(ticks):
         assert later - earlier > 0.5, f"the tick at {later} ran twice"
         periods = int(later - earlier - send_time + 0.01)
         missed += [earlier + offset for offset in range(1, periods)]
-    longest_gap = max(later - earlier for earlier, later in zip(ticks, ticks[1:]))
+    longest_gap = max(later - earlier for earlier, later in pairwise(ticks))
     assert longest_gap > 1.99, "the faults cost no tick, so this test shows nothing"
     for tick in missed:
         assert any(first - 0.01 <= tick <= last + 0.01 for first, last in skipped), tick

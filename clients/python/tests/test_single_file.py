@@ -1,7 +1,5 @@
 """clients/tenure.py, the file that people copy. TENURE_FILE names another version of it."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from signal import SIGKILL, SIGTERM

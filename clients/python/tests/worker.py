@@ -1,7 +1,5 @@
 """The worker for the shared cases. Each line of its output is `WORD TOKEN NANOS`."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib
@@ -13,6 +11,7 @@ import signal
 import sys
 import threading
 import time
+import warnings
 from collections.abc import Iterator
 
 import tenure
@@ -49,7 +48,15 @@ def emit(word: str, token: int = 0, nanos: int = 0) -> None:
 
 
 def fork(leadership: tenure.Leadership) -> None:
+    # Python warns of every fork in a process with threads, and the library has one.
+    warnings.filterwarnings("ignore", ".* is multi-threaded, use of fork", DeprecationWarning)
+    task = asyncio.current_task() if options.asyncio else None
     if os.fork() == 0:
+        if task:
+            # A fork clears the running loop and task, without which SystemExit cannot leave the
+            # loop. The child must unwind through the library, which `os._exit` would skip.
+            asyncio._set_running_loop(task.get_loop())
+            asyncio._enter_task(task.get_loop(), task)
         for _ in range(60):
             if leadership.check():
                 emit("child", leadership.token)

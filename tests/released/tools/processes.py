@@ -1,7 +1,5 @@
 """Runs a `tenure` program in a scratch directory, and collects the shapes of what it prints."""
 
-from __future__ import annotations
-
 import json
 import os
 import queue

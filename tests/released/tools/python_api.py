@@ -4,8 +4,6 @@ python_api.py DIRECTORY       the package `tenure` in this directory
 python_api.py FILE NAME...    these names of the single file `tenure.py`
 """
 
-from __future__ import annotations
-
 import ast
 import copy
 import re
@@ -59,7 +57,7 @@ class Module(ast.NodeTransformer):
             # `T` would not satisfy a bound.
             is_bound = any(keyword.arg == "bound" for keyword in binding.keywords)
             return ast.Name("typing.Any" if is_bound else "T")
-        if isinstance(binding, ast.Subscript):
+        if isinstance(binding, ast.Subscript | ast.BinOp):
             return ast.Name(module.annotation(binding))
         return ast.Name(self.paths.get(binding, "typing.Any"))
 

@@ -80,7 +80,7 @@ class Scope:
     generics: list[Tokens] = field(default_factory=list)
     where: list[Tokens] = field(default_factory=list)
 
-    def extend(self, generics: list[Tokens], where: Tokens) -> "Scope":
+    def extend(self, generics: list[Tokens], where: Tokens) -> Scope:
         generics = sorted(self.generics + generics, key=lambda part: not str(part[0]).startswith("'"))
         return Scope(self.paths, self.module, self.self_type, generics, [*self.where, *split_commas(where)])
 
@@ -141,7 +141,7 @@ class Function:
     suffix: str
 
     @classmethod
-    def parse(cls, scope: Scope, item: Item) -> "Function":
+    def parse(cls, scope: Scope, item: Item) -> Function:
         generics, rest, where = split_generics(item.header)
         scope = scope.extend(generics, where)
         assert isinstance(rest[0], Group)

@@ -4,8 +4,6 @@ The parser handles what this workspace uses, as built on Linux with all features
 generates code, so the compiler reports whatever it misreads.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field

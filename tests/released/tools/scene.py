@@ -7,8 +7,6 @@ that /openapi.json declares. Steps newer than VERSION are skipped. Never change 
 the recordings refer to it by its text. Record only what does not depend on timing.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

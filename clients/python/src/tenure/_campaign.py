@@ -14,8 +14,8 @@ import signal
 import sys
 import threading
 import weakref
-from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterator
-from typing import Any, Callable, Generic, Literal, TypeVar, overload
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from typing import Any, Generic, Literal, TypeVar, overload
 
 from ._call import Body, Call
 from ._candidacy import Config

@@ -7,8 +7,9 @@ import contextlib
 import math
 import os
 import random
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Callable
+from typing import Any
 
 from ._errors import Error, Refused, Unavailable
 from ._http import parse_json

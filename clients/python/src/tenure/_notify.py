@@ -7,7 +7,7 @@ import contextlib
 import queue
 import threading
 import time
-from typing import Callable
+from collections.abc import Callable
 
 # time.monotonic stops while the machine is suspended, but leases keep expiring.
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))

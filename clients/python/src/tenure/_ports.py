@@ -8,7 +8,7 @@ import random
 import re
 import socket
 from collections.abc import Sequence
-from typing import Any, Protocol, Union
+from typing import Any, Protocol
 from urllib.parse import quote, urlencode, urlsplit
 
 from ._credentials import Credentials
@@ -17,7 +17,7 @@ from ._http import HttpPort
 from ._io_thread import log
 from ._memory import process_port
 
-File = Union[str, "os.PathLike[str]", None]
+File = str | os.PathLike[str] | None
 DEFAULT_ADDRESS = "127.0.0.1:7480"
 
 
@@ -79,7 +79,7 @@ class Ports:
         return f"<tenure.Ports {', '.join(map(str, self._ports))}>"
 
 
-At = Union[str, Sequence[str], Ports, None]
+At = str | Sequence[str] | Ports | None
 # Test doubles and local nodes whose `with` block is open. The last one replaces TENURE_HTTP.
 defaults: list[Ports] = []
 

@@ -9,8 +9,8 @@ import contextlib
 import os
 import signal
 import threading
-from collections.abc import Iterator
-from typing import Any, Callable
+from collections.abc import Callable, Iterator
+from typing import Any
 
 # Each signal with its handler and the previous one, oldest first.
 _installed: list[tuple[int, Callable[..., None], Any]] = []

@@ -7,9 +7,9 @@ import contextvars
 import math
 import threading
 import time
-from collections.abc import Iterator
-from datetime import datetime, timezone
-from typing import Any, Callable, TypeVar
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
+from typing import Any, TypeVar
 
 from apscheduler.executors.asyncio import AsyncIOExecutor
 from apscheduler.executors.pool import ThreadPoolExecutor
@@ -107,7 +107,7 @@ class _Job:
         self._trigger = trigger
         self._func = func
         self._hang = hang
-        self._next = trigger.get_next_fire_time(None, datetime.now(timezone.utc))
+        self._next = trigger.get_next_fire_time(None, datetime.now(UTC))
         self._queue: list[datetime] = []
         self._lock = threading.Lock()
         self._notifier = Notifier()
@@ -157,7 +157,7 @@ class _Job:
 
     def _attempt(self, tick: datetime, give_up: float) -> Runner | None:
         config = self._campaign._config
-        slot = tick.astimezone(timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z"
+        slot = tick.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z"
         if not self._scheduler.running:
             return None
         if self._queue[0] is not tick:

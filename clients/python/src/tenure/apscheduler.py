@@ -18,7 +18,7 @@ import re
 import threading
 import time
 from collections.abc import Iterator
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 from apscheduler import events
@@ -67,7 +67,7 @@ class _Tenure:
     def __init__(self, leadership: Leadership) -> None:
         #: Replaced after each stall.
         self.leadership = leadership
-        self.since = datetime.now(timezone.utc)
+        self.since = datetime.now(UTC)
         self.submissions: set[_Submission] = set()
         #: `prepared`: the runs from before this tenure were skipped. `ending`: it is not resumed.
         self.prepared = self.ending = False
@@ -215,7 +215,7 @@ def _align(job: Any) -> None:
     # A first run within less than one interval was asked for explicitly, and stays.
     if first and first.microsecond and first.timestamp() - length >= _IMPORTED_AT:
         earliest = max(time.time(), first.timestamp() - length - (old.jitter or 0))
-        now = datetime.fromtimestamp(earliest, timezone.utc)
+        now = datetime.fromtimestamp(earliest, UTC)
         first = trigger.get_next_fire_time(None, now) or first
     job.modify(trigger=trigger, next_run_time=first)
 

@@ -9,7 +9,7 @@ import signal
 import threading
 import time
 from collections.abc import Iterator
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 from celery import beat, schedules
@@ -234,7 +234,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             entry.last_run_at = _last_tick(entry, since)
             now = _now(entry)
             if entry.is_due()[0]:
-                until = datetime.fromtimestamp(now, timezone.utc)
+                until = datetime.fromtimestamp(now, UTC)
                 log.warning(SKIPPING, entry.name, entry.last_run_at, until, "not the leader then")
             entry.last_run_at = _last_tick(entry, now)
 
@@ -296,5 +296,5 @@ def _now(entry: Any) -> float:
 def _last_tick(entry: Any, timestamp: float) -> datetime:
     """Intervals count from 1970 on every beat, in UTC, which has no daylight saving time."""
     if interval := _interval(entry):
-        return datetime.fromtimestamp(timestamp - timestamp % interval, timezone.utc)
-    return datetime.fromtimestamp(timestamp, entry.default_now().tzinfo or timezone.utc)
+        return datetime.fromtimestamp(timestamp - timestamp % interval, UTC)
+    return datetime.fromtimestamp(timestamp, entry.default_now().tzinfo or UTC)

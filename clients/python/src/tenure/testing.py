@@ -6,9 +6,8 @@ Only the port is replaced: campaigns and observers run the code that they run in
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
-from datetime import datetime, timezone
-from typing import Callable
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
 
 from ._io_thread import call
 from ._job_context import current_leadership, current_tick
@@ -74,7 +73,7 @@ def tick(time: datetime | None = None, *, token: int = 1) -> Iterator[Leadership
     """
     leadership = Leadership(token, clock() + _TICK_TTL, stop_time=0)
     outer_leadership = current_leadership.set(leadership)
-    outer_tick = current_tick.set(time or datetime.now(timezone.utc))
+    outer_tick = current_tick.set(time or datetime.now(UTC))
     try:
         yield leadership
     finally:

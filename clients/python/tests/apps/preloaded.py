@@ -8,7 +8,7 @@ import common
 
 import tenure
 
-masters: "queue.Queue[tenure.Leadership]" = queue.Queue()
+masters: queue.Queue[tenure.Leadership] = queue.Queue()
 campaign = tenure.campaign(common.ELECTION, ttl=30)
 
 
