@@ -193,7 +193,11 @@ export class TenureModule {
  */
 function stopFirst(service: TenureService, modules: ModulesContainer): OnModuleDestroy {
   for (const each of modules.values()) {
-    if (each.metatype === TenureModule) each.distance = Number.POSITIVE_INFINITY;
+    if (each.metatype === TenureModule) {
+      each.distance = Number.POSITIVE_INFINITY;
+      // Nest 12.9 sorts by this first, and assigns it later. Without it, timers could start before the election.
+      Object.defineProperty(each, 'hooksPriority', { get: () => each.distance, set: () => {}, configurable: true });
+    }
     if (each.metatype === TenureShutdownModule) each.distance = Number.NEGATIVE_INFINITY;
   }
   return { onModuleDestroy: () => service.onModuleDestroy() };
