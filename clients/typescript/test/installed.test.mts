@@ -46,13 +46,20 @@ it('the manifest for installs from git mirrors the package', () => {
 it('Nest 10, the oldest supported version, orders its hooks and jobs', async (t) => {
   const project = scratch(t);
   const nest = ['@nestjs/common@10.0.0', '@nestjs/core@10.0.0', '@nestjs/schedule@3.0.0'];
-  const install = ['install', '--prefer-offline', '--no-audit', '--ignore-scripts', TARBALL, ...nest];
+  const install = (...packages: string[]) =>
+    promisify(execFile)('npm', ['install', '--prefer-offline', '--no-audit', '--ignore-scripts', ...packages], {
+      cwd: project,
+    });
   writeFileSync(join(project, 'package.json'), '{}');
-  await promisify(execFile)('npm', [...install, 'reflect-metadata@0.1.13', 'rxjs@7.8.2'], { cwd: project });
+  await install(TARBALL, ...nest, 'reflect-metadata@0.1.13', 'rxjs@7.8.2');
+  copyFileSync(join(PACKAGE, 'build/apps/ticks.mjs'), join(project, 'ticks.mjs'));
+  const ticks = new Child(t, [join(project, 'ticks.mjs')], { TENURE_HTTP: (await node(t)).url });
+  await ticks.waitFor(/^end .*000Z/);
+  ticks.process.kill('SIGKILL');
+  // `@Timeout` of earlier versions calls `util.isString`, which Node has removed.
+  await install('@nestjs/schedule@4.1.2');
   copyFileSync(join(PACKAGE, 'build/apps/lifecycle.mjs'), join(project, 'app.mjs'));
   await checkNestLifecycle(t, join(project, 'app.mjs'));
-  copyFileSync(join(PACKAGE, 'build/apps/ticks.mjs'), join(project, 'ticks.mjs'));
-  await new Child(t, [join(project, 'ticks.mjs')], { TENURE_HTTP: (await node(t)).url }).waitFor(/^end .*000Z/);
 });
 
 it('the tarball works in an empty project', async (t) => {
