@@ -39,7 +39,7 @@ jobs:
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-go@v5
         with:
-          go-version: stable
+          go-version: "1.27"
           cache: false
       - uses: actions/setup-node@v4
         with:
