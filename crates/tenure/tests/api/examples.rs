@@ -3,17 +3,16 @@
 use std::{
     io::{BufRead, BufReader, Lines, Read, Write},
     net::TcpStream,
-    path::PathBuf,
     process::{Child, ChildStdout, Command, Stdio},
 };
 
 use rustix::process::{Pid, Signal, kill_process};
 
 fn example(name: &str) -> Command {
-    // target/PROFILE/deps/this-test, and target/PROFILE/examples/NAME beside it.
+    // Cargo puts examples in target/PROFILE/examples, and this test somewhere below target/PROFILE.
     let test_exe = std::env::current_exe().unwrap();
-    let path: PathBuf = test_exe.parent().unwrap().parent().unwrap().join("examples").join(name);
-    assert!(path.is_file(), "{} is missing: cargo build -p tenure --examples", path.display());
+    let mut paths = test_exe.ancestors().map(|dir| dir.join("examples").join(name));
+    let path = paths.find(|path| path.is_file()).expect("run cargo build -p tenure --examples");
     Command::new(path)
 }
 

@@ -10,10 +10,10 @@ use tenure_testkit::assert_safe;
 use super::server;
 
 fn instance(url: &str, name: &str, ticks: &str) -> Child {
-    // target/PROFILE/deps/this-test, and target/PROFILE/examples beside it.
+    // Cargo puts examples in target/PROFILE/examples, and this test somewhere below target/PROFILE.
     let test_exe = std::env::current_exe().expect("a path");
-    let path = test_exe.ancestors().nth(2).expect("a directory").join("examples/own_store");
-    assert!(path.is_file(), "{} is missing: cargo build --workspace --examples", path.display());
+    let mut paths = test_exe.ancestors().map(|dir| dir.join("examples/own_store"));
+    let path = paths.find(|path| path.is_file()).expect("run cargo build --workspace --examples");
     Command::new(path).args([url, name, ticks]).stdout(Stdio::piped()).spawn().expect("a process")
 }
 
