@@ -209,7 +209,7 @@ async function* contest(url, election, id, options) {
       const asked = clocks();
       try {
         // The next one still comes within the ttl when this one gets no answer.
-        const answer = await (await ask(url, token, 'POST', `${path}/check`, { signal: AbortSignal.timeout(ttlMs / 2) })).json();
+        const answer = await (await ask(url, token, 'POST', `${path}/check`, { signal: AbortSignal.timeout(Math.ceil(ttlMs / 2)) })).json();
         answered = performance.now();
         if (isOpen && leadership && leadership === present && answer.token === leadership.token) {
           // It was checked late, and lasts: the work may begin anew.

@@ -233,6 +233,24 @@ fn client_can_campaign_again_immediately_after_leaving() {
     }
 }
 
+const ODD_TTL_JAVASCRIPT: &str = "
+import { campaign } from './clients/tenure.mjs';
+const options = { ttlMs: 3001, signal: AbortSignal.timeout(30000) };
+for await (const leadership of campaign(process.argv[1], 'jobs', 'node', options)) process.exit(0);
+throw new Error('never led');
+";
+
+/// Regression: Node rejected half of it as a timeout, so every check failed silently.
+#[test]
+fn javascript_client_leads_with_an_odd_ttl() {
+    let cluster = ClusterSpec::new(1).without_candidates().with_args("--http=127.0.0.1:0").start();
+    let url = HttpClient::of(&cluster, "n1").url("/");
+    let mut node = Command::new("node");
+    node.args(["--input-type=module", "-e", ODD_TTL_JAVASCRIPT, &url]).current_dir(ROOT);
+    let output = node.output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
 const EXPIRY_PYTHON: &str = "
 import time, tenure
 one = tenure.Leadership(7)
