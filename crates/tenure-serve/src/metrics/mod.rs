@@ -333,6 +333,8 @@ mod tests {
         let text =
             metrics.render(&ScrapeSnapshot { exports_node_metrics: false, renewals, ..snapshot });
         assert!(text.contains("tenure_renewal_seconds_count 1"), "{text}");
+        // Without this bucket, Prometheus computes no quantile.
+        assert!(text.contains(r#"tenure_renewal_seconds_bucket{le="+Inf"} 1"#), "{text}");
         assert!(!text.contains("tenure_node_up") && text.contains("tenure_store_up 0"), "{text}");
         assert!(text.contains("process_resident_memory_bytes ") && text.ends_with("# EOF\n"));
     }

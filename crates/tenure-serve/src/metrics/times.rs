@@ -15,7 +15,7 @@ impl EncodeMetric for Latencies {
         let histogram = &self.0;
         let bounds = LatencyHistogram::BOUNDS.iter().map(|micros| f64::from(*micros) / 1e6);
         let counts = histogram.counts.iter().copied().chain(std::iter::repeat(0));
-        let buckets: Vec<_> = bounds.chain([f64::MAX]).zip(counts).collect();
+        let buckets: Vec<_> = bounds.chain([f64::INFINITY]).zip(counts).collect();
         let sum = histogram.total.as_secs_f64();
         let count = histogram.counts.iter().sum();
         encoder.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
