@@ -80,7 +80,7 @@ impl Calendar {
 
     /// Formats a time in this zone with a strftime pattern.
     pub(super) fn format(&self, at: WallTime, format: &str) -> String {
-        to_timestamp(at).to_zoned_datetime(self.tz.clone()).strftime(format).to_string()
+        to_timestamp(at).to_zoned(self.tz.clone()).strftime(format).to_string()
     }
 
     /// Formats a time as RFC 3339 with this zone's offset.

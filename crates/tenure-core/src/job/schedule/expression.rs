@@ -1,12 +1,13 @@
 //! Cron expressions as crontab(5) and supercronic define them, evaluated by `croner`.
 
 use alloc::{format, string::String, vec::Vec};
+use core::cmp::Ordering;
 
 use croner::{
-    Cron, CronError,
+    CivilDate, CivilDateTime, CivilTime, Cron, CronDateTime, CronError, Resolution, Weekday,
     parser::{CronParser, FixedTimeRule},
 };
-use jiff::{Timestamp, ZonedDateTime};
+use jiff::{SignedDuration, Timestamp, Zoned, civil::DateTime, tz::AmbiguousOffset};
 
 use crate::{
     WallTime,
@@ -82,13 +83,13 @@ impl Expression {
     }
 
     pub(super) fn next(&self, zone: &Calendar, at: WallTime) -> Option<WallTime> {
-        let tick = self.cron.find_next_occurrence(&local_time(zone, at)?, false).ok()?;
-        Some(to_wall_time(tick.timestamp().as_microsecond()))
+        let tick = self.cron.find_next_occurrence(&LocalTime::new(zone, at)?, false).ok()?;
+        Some(to_wall_time(tick.0.timestamp().as_microsecond()))
     }
 
     pub(super) fn latest(&self, zone: &Calendar, at: WallTime) -> Option<WallTime> {
-        let tick = self.cron.find_previous_occurrence(&local_time(zone, at)?, true).ok()?;
-        Some(to_wall_time(tick.timestamp().as_microsecond()))
+        let tick = self.cron.find_previous_occurrence(&LocalTime::new(zone, at)?, true).ok()?;
+        Some(to_wall_time(tick.0.timestamp().as_microsecond()))
     }
 }
 
@@ -137,8 +138,63 @@ fn normalize_field(index: usize, field: &str) -> Result<String, String> {
     ))
 }
 
-/// The start of the second of `at`, in `zone`.
-fn local_time(zone: &Calendar, at: WallTime) -> Option<ZonedDateTime> {
-    let second = Timestamp::from_second(i64::try_from(at.as_micros() / 1_000_000).ok()?).ok()?;
-    Some(second.to_zoned_datetime(zone.tz.clone()))
+/// Connects `croner` to this version of `jiff`.
+#[derive(Clone)]
+struct LocalTime(Zoned);
+
+impl LocalTime {
+    fn new(zone: &Calendar, at: WallTime) -> Option<Self> {
+        let second =
+            Timestamp::from_second(i64::try_from(at.as_micros() / 1_000_000).ok()?).ok()?;
+        Some(Self(second.to_zoned(zone.tz.clone())))
+    }
+
+    fn resolve(&self, at: CivilDateTime) -> Option<Resolution<Self>> {
+        let [month, day, hour, minute, second] =
+            [at.month(), at.day(), at.hour(), at.minute(), at.second()]
+                .map(|n| i8::try_from(n).ok());
+        let at =
+            DateTime::new(at.year().try_into().ok()?, month?, day?, hour?, minute?, second?, 0)
+                .ok()?;
+        let zone = self.0.time_zone();
+        let with = |offset: jiff::tz::Offset| {
+            Some(Self(offset.to_timestamp(at).ok()?.to_zoned(zone.clone())))
+        };
+        Some(match zone.to_ambiguous_timestamp(at).offset() {
+            AmbiguousOffset::Unambiguous { offset } => Resolution::Single(with(offset)?),
+            AmbiguousOffset::Fold { before, after } => {
+                Resolution::Ambiguous(with(before)?, with(after)?)
+            }
+            AmbiguousOffset::Gap { .. } => Resolution::Gap,
+        })
+    }
+}
+
+impl CronDateTime for LocalTime {
+    fn to_civil(&self) -> CivilDateTime {
+        let at = &self.0;
+        let [month, day, hour, minute, second] =
+            [at.month(), at.day(), at.hour(), at.minute(), at.second()]
+                .map(|n| n.unsigned_abs().into());
+        let date = CivilDate::from_parts_unchecked(at.year().into(), month, day);
+        CivilDateTime::new(date, CivilTime::from_parts_unchecked(hour, minute, second))
+    }
+
+    fn civil_weekday(&self) -> Weekday {
+        Weekday::from_days_from_sunday(
+            self.0.weekday().to_sunday_zero_offset().unsigned_abs().into(),
+        )
+    }
+
+    fn resolve_civil(&self, civil: CivilDateTime) -> Result<Resolution<Self>, CronError> {
+        self.resolve(civil).ok_or(CronError::InvalidTime)
+    }
+
+    fn checked_add_seconds(&self, seconds: i64) -> Option<Self> {
+        self.0.checked_add(SignedDuration::from_secs(seconds)).ok().map(Self)
+    }
+
+    fn cmp_instant(&self, other: &Self) -> Ordering {
+        self.0.cmp(&other.0)
+    }
 }
