@@ -11,7 +11,7 @@ use xtask::{failure::Outcome, install};
 
 use super::support::{output_text, write};
 
-const ZIG_PACKAGES: [&str; 2] = ["ziglang==0.17.1", "cargo-zigbuild==0.24.1"];
+const ZIG_PACKAGES: [&str; 2] = ["ziglang==0.17.1", "cargo-zigbuild==0.25.1"];
 
 /// The version of musl in that release of zig.
 pub(super) const MUSL_VERSION: &str = "1.2.5";
