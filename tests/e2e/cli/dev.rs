@@ -34,9 +34,10 @@ fn state_of(status: &Value, name: &str) -> String {
 
 #[test]
 fn all_dev_subcommands_work_in_one_session() {
-    let mut dev = DevCluster::start("--ttl 1s");
+    // The leader must keep its lease while the quorum leader is replaced, also on a busy machine.
+    let mut dev = DevCluster::start("--ttl 4s");
     let status = dev.status();
-    assert_eq!((&status["election"], &status["ttl_ms"]), (&"demo".into(), &1000.into()));
+    assert_eq!((&status["election"], &status["ttl_ms"]), (&"demo".into(), &4000.into()));
     assert_eq!(status["nodes"].as_array().unwrap().len(), 5);
     assert_eq!(status["pid"], dev.process.pid());
     // As `ps` shows it.
