@@ -1,6 +1,6 @@
 //! Candidates that campaign over HTTP with only `curl`.
 
-use std::{io::Read, path::Path, process::Command, sync::Arc};
+use std::{io::Read, path::Path, process::Command, sync::Arc, thread::sleep, time::Duration};
 
 use serde_json::Value;
 use tenure_testkit::assert_safe;
@@ -10,6 +10,7 @@ use crate::support::{
     journal::{Entry, Journal, now},
     process::Process,
     prometheus::poll_until,
+    tenure,
     web::HttpClient,
 };
 
@@ -154,7 +155,7 @@ fn slow_quorum_does_not_drop_candidate() {
 /// Regression: the port kept renewing for a client that had reported a crash and could never work
 /// again.
 #[test]
-fn client_that_lingers_after_its_crash_report_is_withdrawn_at_its_deadline() {
+fn client_that_lingers_after_its_crash_report_is_withdrawn() {
     let cluster = ClusterSpec::new(1).without_candidates().with_args("--http=127.0.0.1:0").start();
     let web = HttpClient::of(&cluster, "n1");
     let check = |id: &str, query: &str| {
@@ -169,21 +170,67 @@ fn client_that_lingers_after_its_crash_report_is_withdrawn_at_its_deadline() {
         };
         let _leader = start("a", &format!("{query}&ttl_ms=3000"));
         wait(&journal, "a", "elected");
-        let _standbys = [start("b", ""), start("c", "")];
+        let _standbys = [start("b", "ttl_ms=1500"), start("c", "")];
         check("b", "?crashed=true").ok();
-        wait(&journal, "b", "left");
 
         let checked_at = now();
         let valid_ms = check("a", "").ok()["valid_ms"].as_u64().unwrap();
         assert_eq!(check("a", "?crashed=true").ok()["leads"], false);
         let elected = poll_until("a successor", || {
-            assert_ne!(check("a", "").json()["leads"], true, "{query}");
+            // Neither a heartbeat nor another report postpones the withdrawal.
+            for repeated in ["", "?crashed=true"] {
+                assert_ne!(check("a", repeated).json()["leads"], true, "{query}");
+            }
             journal.lines().into_iter().find(|line| line.node == "c" && line.event == "elected")
         });
         assert_safe!(elected.mono_ns >= checked_at + valid_ms * 1_000_000, "two leaders: {query}");
+        wait(&journal, "b", "left");
         let release =
             format!("DELETE /v1/elections/jobs/candidates/c?token={}", elected.number("token"));
         web.request(&release, "", "").ok();
         wait(&journal, "c", "left");
     }
+}
+
+/// Regression: a client that had been promised no time was withdrawn as soon as it reported a crash,
+/// so its release got 404.
+#[test]
+fn client_may_still_release_after_its_crash_report() {
+    let cluster = ClusterSpec::new(1).without_candidates().with_args("--http=127.0.0.1:0").start();
+    let web = HttpClient::of(&cluster, "n1");
+    let path = "/v1/elections/jobs/candidates";
+    for query in ["checks=true&service=true", "checks=true&resumable=true", "service=true"] {
+        let journal = Arc::new(Journal::default());
+        let start = |id| curl(&web, id, &format!("{query}&ttl_ms=60000"), cluster.path(), &journal);
+        let _leader = start("a");
+        let token = wait(&journal, "a", "elected").number("token");
+        let _standby = start("b");
+        wait(&journal, "b", "contends");
+
+        for (id, release) in [("b", String::new()), ("a", format!("?token={token}"))] {
+            web.post(&format!("{path}/{id}/check?crashed=true"), "").ok();
+            // An immediate withdrawal would be over by then.
+            sleep(Duration::from_millis(300));
+            web.request(&format!("DELETE {path}/{id}{release}"), "", "").ok();
+            wait(&journal, id, "left");
+        }
+    }
+}
+
+/// The missing checks of such a client must not hide its crash.
+#[test]
+fn crash_report_is_recorded_if_its_client_then_falls_silent() {
+    let cluster = ClusterSpec::new(1).without_candidates().with_args("--http=127.0.0.1:0").start();
+    let web = HttpClient::of(&cluster, "n1");
+    let journal = Arc::new(Journal::default());
+    let query = "checks=true&resumable=true&service=true&ttl_ms=3000";
+    let _leader = curl(&web, "a", query, cluster.path(), &journal);
+    wait(&journal, "a", "elected");
+    let check = "/v1/elections/jobs/candidates/a/check";
+    assert_eq!(web.post(check, "").ok()["leads"], true);
+    web.post(&format!("{check}?crashed=true"), "").ok();
+    poll_until("the recorded crash", || {
+        let status = tenure("status jobs --json").url(&cluster.url()).run().json();
+        status["work"]["last_failure"]["id"].eq("a").then_some(())
+    });
 }

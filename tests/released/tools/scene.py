@@ -450,8 +450,6 @@ def crash_report(scene: Recorder) -> None:
     path = "{node}/v1/elections/crashing/candidates/a"
     stream = scene.stream(f"PUT {path}?ttl_ms=60000&checks=true&service=true")
     scene.placeholders["token"] = stream.expect("elected")["token"]
-    # After its report, a client is withdrawn at its last deadline, so it needs one.
-    scene.request(f"POST {path}/check", {})
     scene.request(f"POST {path}/check?crashed=true", {})
     scene.request(f"DELETE {path}?token={{token}}")
 

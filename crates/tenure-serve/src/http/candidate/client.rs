@@ -6,7 +6,7 @@ use tenure_core::Moment;
 use tenure_quorum::clock;
 use tokio::time::sleep;
 
-use super::{registration::Registration, state::Candidate, timing::POLL_INTERVAL};
+use super::{state::Candidate, timing::POLL_INTERVAL};
 use crate::http::wire::JsonLinesWriter;
 
 /// How a client has stopped using its connection. Only the first two prove that its work has stopped.
@@ -19,7 +19,7 @@ pub(super) enum ClientExit {
     Reconnected,
     /// Its connection has closed, or it has stopped reading.
     Disconnected,
-    /// It has reported a crash, and lingers beyond its last deadline.
+    /// It has reported a crash, and has then lingered for a lease, or stopped sending checks.
     Crashed,
     /// It has stopped sending checks: it is frozen, or unreachable.
     ChecksStopped,
@@ -40,16 +40,20 @@ pub(super) async fn wait_for_exit(
         exit = work_stopped => exit,
         () = registration.wait_until(|flags| flags.has_reconnected) => ClientExit::Reconnected,
         () = lines.wait_for_disconnect() => ClientExit::Disconnected,
-        () = wait_for_crash(registration) => ClientExit::Crashed,
-        () = wait_until_checks_stop(candidate) => ClientExit::ChecksStopped,
+        () = wait_for_lease_after_crash(candidate) => ClientExit::Crashed,
+        () = wait_until_checks_stop(candidate) => {
+            if registration.flags().has_crashed { ClientExit::Crashed } else { ClientExit::ChecksStopped }
+        }
     }
 }
 
-/// A client that has reported a crash may work until its last deadline, and will probably die before then.
-async fn wait_for_crash(registration: &Registration) {
+/// A client that has reported a crash can never work again, but its checks may go on. So it gets one lease
+/// from its report in which to release or exit.
+async fn wait_for_lease_after_crash(candidate: &Candidate) {
+    let registration = candidate.registration();
     registration.wait_until(|flags| flags.has_crashed).await;
-    let remaining = registration.status().promised_until.since(clock::moment());
-    sleep(remaining).await;
+    let deadline = registration.status().crashed_at + candidate.terms.ttl.get();
+    sleep(deadline.since(clock::moment())).await;
 }
 
 async fn wait_until_checks_stop(candidate: &Candidate) {

@@ -61,15 +61,15 @@ enum Wait {
 /// which the client may not have noticed. With a ticket, no deadline makes a release safe. So this then waits
 /// only while the client's release or death is still likely.
 fn choose_wait(reason: EndReason, has_ticket: bool, is_process_watched: bool) -> Wait {
-    use ClientExit::{ChecksStopped, Disconnected, Reconnected};
+    use ClientExit::{ChecksStopped, Crashed, Disconnected, Reconnected};
     use EndReason::{Exit, Lost};
 
     if !has_ticket {
         return Wait::UntilPromisedDeadline;
     }
     match reason {
-        // A frozen client sends nothing, and one that has reconnected needs its id at once.
-        Exit(ChecksStopped | Reconnected) => Wait::No,
+        // A frozen or crashed client has had its time, and one that has reconnected needs its id at once.
+        Exit(ChecksStopped | Crashed | Reconnected) => Wait::No,
         // This port cannot see the client die, so only a release that is on its way can still arrive.
         Exit(Disconnected) if !is_process_watched => Wait::Briefly,
         // The client has released through another port, and may be about to tell this one too.
@@ -172,7 +172,7 @@ mod tests {
             (Exit(ChecksStopped), [No, No]),
             (Exit(Reconnected), [No, No]),
             (Exit(Disconnected), [Briefly, UntilPromisedDeadline]),
-            (Exit(Crashed), [UntilPromisedDeadline; 2]),
+            (Exit(Crashed), [No, No]),
             (Lost(Loss::Ended), [Briefly; 2]),
             (Lost(Loss::SessionGone), [Briefly; 2]),
             (Lost(Loss::Evicted), [UntilPromisedDeadline; 2]),

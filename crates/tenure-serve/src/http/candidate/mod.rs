@@ -35,7 +35,7 @@
 //! (1) only a campaign without a ticket that has lost its lease, and whose client is still there
 //! ```
 //!
-//! A client *exits* when it releases, dies, disconnects, reports a crash or stops checking
+//! A client *exits* when it releases, dies, disconnects, stops checking, or lingers after reporting a crash
 //! (`client.rs`). Only a release, or the death of a process that this port watches, proves that its work
 //! has stopped. After any other exit it may still be working, so `Ending` goes on renewing the lease.
 //!

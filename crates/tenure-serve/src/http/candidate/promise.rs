@@ -29,7 +29,10 @@ impl Registration {
     pub(crate) fn check(&self, has_crashed: bool, drift: Drift) -> Value {
         self.update(|status| {
             status.last_check_at = clock::moment();
-            status.flags.has_crashed |= has_crashed;
+            if has_crashed && !status.flags.has_crashed {
+                status.flags.has_crashed = true;
+                status.crashed_at = status.last_check_at;
+            }
         });
         let Some(promise) = self.issue_promise() else {
             return json!({ "leads": false, "token": null, "valid_ms": 0 });

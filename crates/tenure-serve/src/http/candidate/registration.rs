@@ -67,6 +67,8 @@ pub(super) struct Status {
     /// What the client reported with its release.
     pub(super) result: Option<ReportedResult>,
     pub(super) last_check_at: Moment,
+    /// When the client first reported a crash, if [`Flags::has_crashed`] is set.
+    pub(super) crashed_at: Moment,
     /// The latest deadline that the client was promised.
     pub(super) promised_until: Moment,
     pub(super) wants_ticket: bool,
