@@ -104,15 +104,15 @@ pub(crate) fn run(args: DevArgs, global: &GlobalArgs, output: Output) -> CliResu
 
     let timeout = global.timeout.unwrap_or(CONTROL_TIMEOUT);
     let response = block_on(control::call(&dir, &request, timeout)).map_err(with_dir_hint)?;
-    let succeeded = show(&request, response, output)?;
-    Ok(if succeeded { Exit::Success } else { Exit::Unavailable })
+    show(&request, response, output)?;
+    Ok(Exit::Success)
 }
 
-/// Prints a response. Returns whether the command succeeded.
-fn show(request: &ControlRequest, response: Value, output: Output) -> CliResult<bool> {
+/// Prints a response.
+fn show(request: &ControlRequest, response: Value, output: Output) -> CliResult<()> {
     if output.json {
         output.data(&json::text(&response))?;
-        return Ok(true);
+        return Ok(());
     }
     let invalid_response = |error| {
         Failure::new(
@@ -134,7 +134,7 @@ fn show(request: &ControlRequest, response: Value, output: Output) -> CliResult<
             output.data(&report_text(&report))?;
         }
     }
-    Ok(true)
+    Ok(())
 }
 
 fn report_text(report: &ActionReport) -> String {
