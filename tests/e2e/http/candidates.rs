@@ -170,7 +170,8 @@ fn client_that_lingers_after_its_crash_report_is_withdrawn() {
         };
         let _leader = start("a", &format!("{query}&ttl_ms=3000"));
         wait(&journal, "a", "elected");
-        let _standbys = [start("b", "ttl_ms=1500"), start("c", "")];
+        // A standby's report changes nothing: it is still told of its election, and can release.
+        let _standby = start("b", "");
         check("b", "?crashed=true").ok();
 
         let checked_at = now();
@@ -181,14 +182,13 @@ fn client_that_lingers_after_its_crash_report_is_withdrawn() {
             for repeated in ["", "?crashed=true"] {
                 assert_ne!(check("a", repeated).json()["leads"], true, "{query}");
             }
-            journal.lines().into_iter().find(|line| line.node == "c" && line.event == "elected")
+            journal.lines().into_iter().find(|line| line.node == "b" && line.event == "elected")
         });
         assert_safe!(elected.mono_ns >= checked_at + valid_ms * 1_000_000, "two leaders: {query}");
-        wait(&journal, "b", "left");
         let release =
-            format!("DELETE /v1/elections/jobs/candidates/c?token={}", elected.number("token"));
+            format!("DELETE /v1/elections/jobs/candidates/b?token={}", elected.number("token"));
         web.request(&release, "", "").ok();
-        wait(&journal, "c", "left");
+        wait(&journal, "b", "left");
     }
 }
 

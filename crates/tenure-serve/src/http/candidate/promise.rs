@@ -25,11 +25,12 @@ pub(super) struct Promise {
 }
 
 impl Registration {
-    /// Handles a check. A client that reports with it that it has crashed gets no more time.
+    /// Handles a check. A leader that reports with it that it has crashed gets no more time. A standby has no
+    /// work that could have failed, so its report counts for nothing.
     pub(crate) fn check(&self, has_crashed: bool, drift: Drift) -> Value {
         self.update(|status| {
             status.last_check_at = clock::moment();
-            if has_crashed && !status.flags.has_crashed {
+            if has_crashed && status.lead().is_some() && !status.flags.has_crashed {
                 status.flags.has_crashed = true;
                 status.crashed_at = status.last_check_at;
             }

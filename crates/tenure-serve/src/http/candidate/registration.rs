@@ -50,7 +50,7 @@ pub(super) struct Flags {
     pub(super) is_released_by_client: bool,
     /// The client has released only because an uncaught error ends its process.
     pub(super) is_dying: bool,
-    /// The client is about to exit after an uncaught error. Its work may still be running.
+    /// The leader is about to exit after an uncaught error. Its work may still be running.
     pub(super) has_crashed: bool,
     /// The client has resumed this tenure on a new connection to this port.
     pub(super) has_reconnected: bool,
