@@ -14,9 +14,12 @@
 //! **Invariant:** a pending tick that ends is reported, unless it is known to have been taken.
 //!
 //! **Invariant:** a tick whose last attempt was seen does not start again, even if the store loses it.
-//! There is one exception. The scheduler recognises the loss by a record whose token is lower than the
-//! one that it saw. If a replica whose clock is behind runs an earlier tick first, that raises the
-//! token again, and the tick is repeated (seed 71001036 of `cargo xtask sim --jobs`).
+//! There are two exceptions, each with a seed of `cargo xtask sim --jobs`:
+//!
+//! - The scheduler recognises the loss by a record whose token is lower than the one that it saw. If a
+//!   replica whose clock is behind runs an earlier tick first, that raises the token again (71001036).
+//! - The scheduler remembers only each job's latest tick, so it forgets that tick if its own clock is set
+//!   back to before it (1590005880).
 
 mod ownership;
 mod reconcile;

@@ -51,6 +51,8 @@ struct Replica {
     cut_until: u64,
     /// How far its wall clock is ahead.
     skew: u64,
+    /// Its wall clock was set, and the scheduler has not been polled since.
+    has_clock_jumped: bool,
     lacks_scripts: bool,
     /// The responses to reads, each with its arrival.
     responses: Vec<(u64, u64, Result<JobView, StoreError>)>,
@@ -188,11 +190,9 @@ impl Simulation<'_> {
                 *replica = Replica { down_until: until, lacks_scripts, ..Replica::default() };
             }
         }
-        // A scheduler remembers only its current tick, and an edit discards the pending reads.
-        if ["clock jump", "repair"].contains(&fault) {
-            replica.knowledge.exhausted.clear();
-        }
+        replica.has_clock_jumped = ["clock jump", "repair"].contains(&fault);
         if fault != "outage" {
+            // An edit discards the pending reads.
             replica.knowledge.in_flight.clear();
             self.rules.on_interruption(index, wall_time(self.now));
         }
@@ -226,6 +226,11 @@ impl Simulation<'_> {
                 Some(has_failed) => scheduler.on_exit(process.id, has_failed, moment),
                 None => replica.processes.push(process),
             }
+        }
+        // A scheduler remembers only its current tick, and notices a jump when it is polled. So it also
+        // forgets an attempt that began between the jump and that poll.
+        if core::mem::take(&mut replica.has_clock_jumped) {
+            replica.knowledge.exhausted.clear();
         }
         while let Some(effect) = scheduler.poll(moment, wall) {
             self.trace.line(self.now, || format!("crontab on r{index}: {effect:?}"));

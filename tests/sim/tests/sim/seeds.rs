@@ -93,6 +93,9 @@ const STORE_REGRESSION_SEEDS: &[(Store, u64)] = &[
 const JOB_REGRESSION_SEEDS: &[u64] = &[
     // A known limit: a replica whose clock was behind hid a lost tick from another scheduler.
     71_001_036,
+    // Simulator bug: it expected a scheduler to remember an attempt that began just as its clock was
+    // set back.
+    1_590_005_880,
     // A scheduler gave a tick up on a view from before its deadline, and another replica ran it.
     688_000_437,
     // Simulator bug: it expected a hook for a failed retry of a success whose result was late.
