@@ -24,7 +24,7 @@ use tenure_world::Rng;
 
 use super::wall_time;
 use crate::{JobMutant, Violation, trace::Trace, world::MS};
-use lost_writes::Knowledge;
+use lost_writes::{Knowledge, Tick};
 use process::Process;
 use rules::Rules;
 
@@ -51,8 +51,6 @@ struct Replica {
     cut_until: u64,
     /// How far its wall clock is ahead.
     skew: u64,
-    /// Its wall clock was set, and the scheduler has not been polled since.
-    has_clock_jumped: bool,
     lacks_scripts: bool,
     /// The responses to reads, each with its arrival.
     responses: Vec<(u64, u64, Result<JobView, StoreError>)>,
@@ -190,7 +188,6 @@ impl Simulation<'_> {
                 *replica = Replica { down_until: until, lacks_scripts, ..Replica::default() };
             }
         }
-        replica.has_clock_jumped = ["clock jump", "repair"].contains(&fault);
         if fault != "outage" {
             // An edit discards the pending reads.
             replica.knowledge.in_flight.clear();
@@ -227,11 +224,10 @@ impl Simulation<'_> {
                 None => replica.processes.push(process),
             }
         }
-        // A scheduler remembers only its current tick, and notices a jump when it is polled. So it also
-        // forgets an attempt that began between the jump and that poll.
-        if core::mem::take(&mut replica.has_clock_jumped) {
-            replica.knowledge.exhausted.clear();
-        }
+        // A scheduler remembers only each job's latest tick by its own clock. It forgets any other when
+        // it is polled, even one whose attempt has only just begun.
+        let is_latest = |(name, tick): &Tick| self.jobs[name].schedule.latest(wall) == *tick;
+        replica.knowledge.exhausted.retain(is_latest);
         while let Some(effect) = scheduler.poll(moment, wall) {
             self.trace.line(self.now, || format!("crontab on r{index}: {effect:?}"));
             self.execute(index, replica, &scheduler, effect);

@@ -93,8 +93,8 @@ const STORE_REGRESSION_SEEDS: &[(Store, u64)] = &[
 const JOB_REGRESSION_SEEDS: &[u64] = &[
     // A known limit: a replica whose clock was behind hid a lost tick from another scheduler.
     71_001_036,
-    // Simulator bug: it expected a scheduler to remember an attempt that began just as its clock was
-    // set back.
+    // A known limit: a scheduler forgets its tick when its clock is set back. The simulator did not allow
+    // for that if the attempt began in the same step.
     1_590_005_880,
     // A scheduler gave a tick up on a view from before its deadline, and another replica ran it.
     688_000_437,

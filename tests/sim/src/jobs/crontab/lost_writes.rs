@@ -7,7 +7,7 @@ use tenure_core::{ElectionName, WallTime, job::scheduler::JobView};
 use super::{FAULTS_END, Simulation, TTL};
 
 /// A job and one of its ticks.
-type Tick = (ElectionName, WallTime);
+pub(super) type Tick = (ElectionName, WallTime);
 
 /// The ticks whose last permitted attempt one scheduler has seen. It must not run them again.
 #[derive(Default)]
