@@ -14,12 +14,14 @@
 //! **Invariant:** a pending tick that ends is reported, unless it is known to have been taken.
 //!
 //! **Invariant:** a tick whose last attempt was seen does not start again, even if the store loses it.
-//! There are two exceptions, each with a seed of `cargo xtask sim --jobs`:
+//! These are the exceptions, with the seeds of `cargo xtask sim --jobs` that show them:
 //!
 //! - The scheduler recognises the loss by a record whose token is lower than the one that it saw. If a
 //!   replica whose clock is behind runs an earlier tick first, that raises the token again (71001036).
 //! - The scheduler remembers only each job's latest tick, so it forgets that tick if its own clock is set
 //!   back to before it (1590005880).
+//! - A job that [needs a candidate](CronJob::needs_candidate) starts without a read, so the scheduler has
+//!   no token to compare.
 
 mod ownership;
 mod reconcile;
