@@ -13,7 +13,7 @@ import (
 )
 
 // Version is the version of this module.
-const Version = "0.1.11"
+const Version = "0.2.0"
 
 // A Body is the work that only the leader may do. It calls [Leadership.Check] before each effect,
 // and returns soon after ctx is cancelled, with all its goroutines ended. [context.Cause] gives the

@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>tenure</groupId>
   <artifactId>tenure-parent</artifactId>
-  <version>0.1.11</version>
+  <version>0.2.0</version>
   <packaging>pom</packaging>
   <description>Leader election through the HTTP port of Tenure</description>
 

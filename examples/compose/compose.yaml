@@ -1,7 +1,7 @@
 # Three nodes, and two replicas each of a service and a scheduler. See docs/containers.md.
 name: tenure-example
 
-x-image: &image ${TENURE_IMAGE:-localhost/tenure:0.1.11}
+x-image: &image ${TENURE_IMAGE:-localhost/tenure:0.2.0}
 
 x-node: &node
   image: *image

@@ -11,7 +11,7 @@ services:
 
   # Copies the program into a volume, so that the other images need no change.
   install:
-    image: ${TENURE_IMAGE:-localhost/tenure:0.1.11}
+    image: ${TENURE_IMAGE:-localhost/tenure:0.2.0}
     command: [install, /data]
     volumes: [tools:/data]
 

@@ -22,7 +22,7 @@ use xtask::{
 use self::commands::{failure, run_checked, status, unpack};
 
 /// The latest commit that counts as released.
-pub(crate) const LATEST: &str = "435c4a1d";
+pub(crate) const LATEST: &str = "fdf6d6df";
 /// The tests that need the program of a release.
 pub(crate) const UPGRADE_TESTS: &str = "test(/^compat::rolling::/)";
 

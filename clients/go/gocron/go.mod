@@ -5,7 +5,7 @@ go 1.27
 require (
 	github.com/go-co-op/gocron/v2 v2.16.1
 	github.com/google/uuid v1.6.0
-	tenure.example/tenure v0.1.11
+	tenure.example/tenure v0.2.0
 )
 
 require (

@@ -4,7 +4,7 @@
   <parent>
     <groupId>tenure</groupId>
     <artifactId>tenure-parent</artifactId>
-    <version>0.1.11</version>
+    <version>0.2.0</version>
   </parent>
   <artifactId>tenure</artifactId>
   <description>Leader election through the HTTP port of Tenure, without dependencies</description>

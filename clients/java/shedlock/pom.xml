@@ -4,7 +4,7 @@
   <parent>
     <groupId>tenure</groupId>
     <artifactId>tenure-parent</artifactId>
-    <version>0.1.11</version>
+    <version>0.2.0</version>
   </parent>
   <artifactId>tenure-shedlock</artifactId>
   <description>A LockProvider for ShedLock</description>

@@ -4,7 +4,7 @@
   <parent>
     <groupId>tenure</groupId>
     <artifactId>tenure-parent</artifactId>
-    <version>0.1.11</version>
+    <version>0.2.0</version>
   </parent>
   <artifactId>tenure-spring-integration</artifactId>
   <description>A leader initiator for Spring Integration</description>

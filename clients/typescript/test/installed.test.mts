@@ -24,7 +24,7 @@ const TYPES = `
   void tryLead('e', ({ token }): number => token, { store: new MemoryStore() });
   token.then((it) => console.log('token', it));`;
 
-const TARBALL = join(PACKAGE, 'build/tenure-0.1.11.tgz');
+const TARBALL = join(PACKAGE, 'build/tenure-0.2.0.tgz');
 
 it('import and require share one copy of each module', async () => {
   for (const name of ['tenure', 'tenure/nest', 'tenure/node-cron', 'tenure/testing']) {

@@ -11,7 +11,7 @@ from ._local import LocalNode
 from ._observe import Leader, aleader, aobserve, leader, observe
 from ._ports import Ports
 
-__version__ = "0.1.11"
+__version__ = "0.2.0"
 __all__ = [
     "Attempt",
     "Campaign",
