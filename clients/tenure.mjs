@@ -23,7 +23,7 @@ const sleep = (ms) => new Promise((done) => { setTimeout(done, ms); });
  * Whether `fetch` found nobody at the other end, as before a node has started.
  * @param {any} error
  */
-const isAway = (error) => /^(E[A-Z]+|EAI_AGAIN|UND_ERR_SOCKET|UND_ERR_CONNECT_TIMEOUT)$/.test(error?.cause?.code);
+const isUnreachable = (error) => /^(E[A-Z]+|EAI_AGAIN|UND_ERR_SOCKET|UND_ERR_CONNECT_TIMEOUT)$/.test(error?.cause?.code);
 
 /** The server said no: what happened, why, and what to do next. */
 export class Refused extends Error {
@@ -42,14 +42,14 @@ export class Refused extends Error {
  * @param {string} path
  * @param {{signal?: AbortSignal, last?: string}} [how]
  */
-async function ask(url, token, method, path, how = {}) {
+async function request(url, token, method, path, how = {}) {
   /** @type {Record<string, string>} */
   const headers = method === 'POST' ? { 'Content-Type': 'application/json' } : {};
   if (token) headers.Authorization = `Bearer ${token}`;
   if (how.last) headers['Last-Event-ID'] = how.last;
   const body = method === 'POST' ? '{}' : undefined;
-  const place = /^[a-z]+:\/\//i.test(url) ? url : `http://${url}`;
-  const response = await fetch(new URL(path, place), { method, headers, body, signal: how.signal });
+  const base = /^[a-z]+:\/\//i.test(url) ? url : `http://${url}`;
+  const response = await fetch(new URL(path, base), { method, headers, body, signal: how.signal });
   if (response.ok) return response;
   // Something on the way may say so, which has words of its own.
   const other = { title: `${response.status} ${response.statusText}`, detail: 'the response is not from Tenure', next: 'Check the URL and any proxy', code: 'other', retryable: response.status >= 500 };
@@ -150,8 +150,8 @@ async function* tenures(url, election, id, options, end) {
       } catch (error) {
         if (options.signal.aborted) return;
         // The id is free again when the former lease is over. A wrong URL or certificate shows at the first try.
-        const mayPass = error instanceof Refused ? error.retryable || error.code === 'duplicate' : !isFirst || isAway(error);
-        if (!mayPass) throw error;
+        const mayRetry = error instanceof Refused ? error.retryable || error.code === 'duplicate' : !isFirst || isUnreachable(error);
+        if (!mayRetry) throw error;
         if (isFirst) console.warn(`tenure: cannot contend for ${election} yet, retrying: ${/** @type {any} */ (error).cause ?? error}`);
       }
       if (!options.signal.aborted) await sleep(500);
@@ -171,88 +171,88 @@ async function* tenures(url, election, id, options, end) {
  * @returns {AsyncGenerator<Leadership, void, void>}
  */
 async function* contest(url, election, id, options) {
-  const { token, ttlMs = TTL_MS, signal, ...standing } = options;
+  const { token, ttlMs = TTL_MS, signal, ...parameters } = options;
   const path = `/v1/elections/${encodeURIComponent(election)}/candidates/${encodeURIComponent(id)}`;
   // A check that fails to come for a ttl ends the tenure: a process that hangs does not lead on.
   const query = new URLSearchParams({ ttl_ms: String(ttlMs), checks: 'true' });
-  for (const [name, value] of Object.entries(standing)) if (value != null) query.set(name, String(value));
+  for (const [name, value] of Object.entries(parameters)) if (value != null) query.set(name, String(value));
   const connection = new AbortController();
   const hangUp = () => connection.abort();
   signal.addEventListener('abort', hangUp);
-  const response = await ask(url, token, 'PUT', `${path}?${query}`, { signal: connection.signal })
+  const response = await request(url, token, 'PUT', `${path}?${query}`, { signal: connection.signal })
     .finally(() => signal.removeEventListener('abort', hangUp));
   /** @type {Leadership | null} */
-  let present = null;
+  let current = null;
   let isOpen = true;
   /** @type {(() => void)[]} */
   let waiting = [];
   const changed = () => new Promise((/** @type {(value: void) => void} */ done) => { waiting.push(done); });
-  const tell = () => waiting.splice(0).forEach((wake) => wake());
+  const notify = () => waiting.splice(0).forEach((wake) => wake());
 
   const listen = async () => {
     try {
       for await (const line of lines(response)) {
         const event = JSON.parse(line);
-        if (event.event === 'elected') present = new Leadership(event.token);
-        else if (event.event === 'hand_over' && present) present.askedToHandOver = true;
-        else if (event.event === 'lost' && present) [present.until, present] = [[0, 0], null];
+        if (event.event === 'elected') current = new Leadership(event.token);
+        else if (event.event === 'hand_over' && current) current.askedToHandOver = true;
+        else if (event.event === 'lost' && current) [current.until, current] = [[0, 0], null];
         else continue;
-        tell();
+        notify();
       }
     } catch { /* The connection broke: what was told last counts until its end. */ }
     isOpen = false;
-    tell();
+    notify();
   };
   const keepChecking = async () => {
-    for (let answered = performance.now(); isOpen;) {
-      let leadership = present;
-      const asked = clocks();
+    for (let responded = performance.now(); isOpen;) {
+      let leadership = current;
+      const sent = clocks();
       try {
-        // The next one still comes within the ttl when this one gets no answer.
-        const answer = await (await ask(url, token, 'POST', `${path}/check`, { signal: AbortSignal.timeout(Math.ceil(ttlMs / 2)) })).json();
-        answered = performance.now();
-        if (isOpen && leadership && leadership === present && answer.token === leadership.token) {
+        // The next one still comes within the ttl when this one gets no response.
+        const check = await (await request(url, token, 'POST', `${path}/check`, { signal: AbortSignal.timeout(Math.ceil(ttlMs / 2)) })).json();
+        responded = performance.now();
+        if (isOpen && leadership && leadership === current && check.token === leadership.token) {
           // It was checked late, and lasts: the work may begin anew.
-          if (leadership.isOver && !leadership.askedToHandOver) present = leadership = new Leadership(leadership.token);
-          // Counted from before the question, so that no delay makes it believe too long.
-          // An answer that was long on its way takes nothing back that an earlier one promised.
+          if (leadership.isOver && !leadership.askedToHandOver) current = leadership = new Leadership(leadership.token);
+          // Counted from before the request, so that no delay makes it believe too long.
+          // A response that was long on its way takes nothing back that an earlier one promised.
           const promised = leadership.until;
-          leadership.until = asked.map((clock, at) => Math.max(clock + answer.valid_ms, promised[at] ?? 0));
+          leadership.until = sent.map((clock, at) => Math.max(clock + check.valid_ms, promised[at] ?? 0));
         }
       } catch { /* The next one may get through; until then the deadline stays. */ }
       // A machine that vanishes closes no connection.
-      if (performance.now() - answered > 2 * ttlMs) connection.abort();
-      tell();
+      if (performance.now() - responded > 2 * ttlMs) connection.abort();
+      notify();
       // A tenure that has just begun is checked at once. After a silence of the store, little of the lease may be
       // left to hear that it was renewed.
       const isShort = leadership !== null && !isAhead(leadership.until.map((clock) => clock - ttlMs / 2));
-      if (present === leadership) await Promise.race([sleep(ttlMs / (isShort ? 32 : 8)), changed()]);
+      if (current === leadership) await Promise.race([sleep(ttlMs / (isShort ? 32 : 8)), changed()]);
     }
   };
   // The checks go on while the body ends, so that a slow one keeps others out.
   const stopWork = () => {
-    if (present) present.askedToHandOver = true;
-    tell();
+    if (current) current.askedToHandOver = true;
+    notify();
   };
   signal.addEventListener('abort', stopWork);
   listen();
   keepChecking();
   try {
-    while (!signal.aborted && (isOpen || present)) {
-      const leadership = /** @type {Leadership | null} */ (present);
+    while (!signal.aborted && (isOpen || current)) {
+      const leadership = /** @type {Leadership | null} */ (current);
       if (leadership && !leadership.isOver && isAhead(leadership.until)) yield leadership;
       else if (isOpen) await changed();
       else return;
     }
   } finally {
-    const held = /** @type {Leadership | null} */ (present);
+    const held = /** @type {Leadership | null} */ (current);
     isOpen = false;
     signal.removeEventListener('abort', stopWork);
     // Before it is said: then another one may lead.
     if (held) held.isOver = true;
-    tell();
+    notify();
     // Says that the work has stopped. When that does not arrive, the lease runs out.
-    await ask(url, token, 'DELETE', path + (held ? `?token=${held.token}` : ''), { signal: AbortSignal.timeout(ttlMs) }).catch(() => {});
+    await request(url, token, 'DELETE', path + (held ? `?token=${held.token}` : ''), { signal: AbortSignal.timeout(ttlMs) }).catch(() => {});
     connection.abort();
   }
 }
@@ -269,26 +269,26 @@ export async function* observe(url, election, options = {}) {
   for (;;) {
     const connection = new AbortController();
     // A machine that vanishes closes no connection. One that is there says something every 15 s.
-    const patience = () => setTimeout(() => connection.abort(), 30_000);
-    let [number, data, silent] = [last, '', patience()];
+    const startIdleTimer = () => setTimeout(() => connection.abort(), 30_000);
+    let [number, data, idleTimer] = [last, '', startIdleTimer()];
     try {
       const path = `/v1/elections/${encodeURIComponent(election)}/events`;
-      for await (const line of lines(await ask(url, options.token, 'GET', path, { last, signal: connection.signal }))) {
-        clearTimeout(silent);
-        silent = patience();
+      for await (const line of lines(await request(url, options.token, 'GET', path, { last, signal: connection.signal }))) {
+        clearTimeout(idleTimer);
+        idleTimer = startIdleTimer();
         if (line.startsWith('id: ')) number = line.slice(4);
         else if (line.startsWith('data: ')) data = line.slice(6);
         else if (line === '') {
           // An event ends with an empty line. What was cut off comes again.
-          const told = data;
+          const complete = data;
           [last, data] = [number, ''];
-          if (told) yield JSON.parse(told);
+          if (complete) yield JSON.parse(complete);
         }
       }
     } catch (error) {
       if (error instanceof Refused && !error.retryable) throw error;
     } finally {
-      clearTimeout(silent);
+      clearTimeout(idleTimer);
       connection.abort();
     }
     await sleep(500);

@@ -2,7 +2,7 @@
 
     with tenure.campaign("http://127.0.0.1:7480", "billing", "worker-1") as campaign:
         for leadership in campaign:             # waits for each tenure
-            while leadership.check():           # by this machine's clock, without a question
+            while leadership.check():           # by this machine's clock, without a request
                 write(token=leadership.token)   # let the resource refuse lower tokens
 
 A body that ends while it leads has done its work: the next one leads at once. After a loss, a hand-over or a
@@ -57,11 +57,11 @@ class Server:
         parts = urlsplit(url if "//" in url else f"http://{url}")
         secure = parts.scheme == "https"
         self.connect = http.client.HTTPSConnection if secure else http.client.HTTPConnection
-        self.place = parts.netloc
+        self.authority = parts.netloc
         self.headers = {"Authorization": f"Bearer {token}"} if token else {}
 
-    def ask(self, method: str, path: str, timeout: float | None, **headers: str) -> http.client.HTTPResponse:
-        connection = self.connect(self.place, timeout=timeout)
+    def request(self, method: str, path: str, timeout: float | None, **headers: str) -> http.client.HTTPResponse:
+        connection = self.connect(self.authority, timeout=timeout)
         body = "{}" if method == "POST" else None
         kind = {"Content-Type": "application/json"} if body else {}
         connection.request(method, path, body, {**self.headers, **kind, **headers})
@@ -97,9 +97,9 @@ class Contest:
         query = urlencode({**options, "checks": "true"})
         self._ttl = options["ttl_ms"] / 1000
         # The server is silent for 15 s at most, or until a lease is over.
-        self._lines = server.ask("PUT", f"{path}?{query}", 30 + self._ttl)
+        self._lines = server.request("PUT", f"{path}?{query}", 30 + self._ttl)
         self._changed = threading.Condition()
-        self._present: Leadership | None = None
+        self._current: Leadership | None = None
         self._open = True
         for work in (self._listen, self._check):
             threading.Thread(target=work, daemon=True).start()
@@ -110,11 +110,11 @@ class Contest:
                 event = json.loads(line)
                 with self._changed:
                     if event["event"] == "elected":
-                        self._present = Leadership(event["token"])
-                    elif event["event"] == "lost" and self._present:
-                        self._present.until, self._present = 0.0, None
-                    elif event["event"] == "hand_over" and self._present:
-                        self._present.asked_to_hand_over.set()
+                        self._current = Leadership(event["token"])
+                    elif event["event"] == "lost" and self._current:
+                        self._current.until, self._current = 0.0, None
+                    elif event["event"] == "hand_over" and self._current:
+                        self._current.asked_to_hand_over.set()
                     self._changed.notify_all()
         except (OSError, ValueError, http.client.HTTPException):
             pass  # The connection broke: what was told last counts until its end.
@@ -123,62 +123,62 @@ class Contest:
             self._changed.notify_all()
 
     def _check(self) -> None:
-        """Counts from before each question, so that no delay makes it believe too long."""
-        answered = clock()
+        """Counts from before each request, so that no delay makes it believe too long."""
+        responded = clock()
         while self._open:
-            present, asked = self._present, clock()
+            current, sent = self._current, clock()
             try:
-                # The next one still comes within the ttl when this one gets no answer.
-                answer = json.load(self._server.ask("POST", f"{self._path}/check", self._ttl / 2))
-                answered = clock()
+                # The next one still comes within the ttl when this one gets no response.
+                response = json.load(self._server.request("POST", f"{self._path}/check", self._ttl / 2))
+                responded = clock()
                 with self._changed:
-                    if self._open and present and self._present is present and answer["token"] == present.token:
-                        if present.is_over and not present.asked_to_hand_over.is_set():
+                    if self._open and current and self._current is current and response["token"] == current.token:
+                        if current.is_over and not current.asked_to_hand_over.is_set():
                             # It was checked late, and lasts: the work may begin anew.
-                            self._present = present = Leadership(present.token)
-                        # An answer that was long on its way takes nothing back that an earlier one promised.
-                        present.until = max(present.until, asked + answer["valid_ms"] / 1000)
+                            self._current = current = Leadership(current.token)
+                        # A response that was long on its way takes nothing back that an earlier one promised.
+                        current.until = max(current.until, sent + response["valid_ms"] / 1000)
                         self._changed.notify_all()
             except (OSError, ValueError, http.client.HTTPException, Refused):
                 pass  # The next one may get through; until then the deadline stays.
             with self._changed:
                 # A machine that vanishes closes no connection.
-                self._open = self._open and clock() - answered < 2 * self._ttl
+                self._open = self._open and clock() - responded < 2 * self._ttl
                 self._changed.notify_all()
                 # A tenure that has just begun is checked at once. After a silence of the store, little of the lease
                 # may be left to hear that it was renewed.
-                is_short = present is not None and present.until - clock() < self._ttl / 2
+                is_short = current is not None and current.until - clock() < self._ttl / 2
                 pause = self._ttl / (32 if is_short else 8)
-                self._changed.wait_for(lambda: self._present is not present or not self._open, pause)
+                self._changed.wait_for(lambda: self._current is not current or not self._open, pause)
 
     def _leads(self) -> Leadership | None:
         """The tenure, once the server has said until when."""
-        present = self._present
-        return present if present and not present.is_over and clock() < present.until else None
+        current = self._current
+        return current if current and not current.is_over and clock() < current.until else None
 
     def __iter__(self) -> Iterator[Leadership]:
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: not self._open or self._leads() is not None)
-                present = self._leads()
-            if not present:
+                current = self._leads()
+            if not current:
                 return
-            yield present
+            yield current
 
-    def fall_silent(self) -> None:
+    def stop_checks(self) -> None:
         """Checks no more, so that the lease runs out."""
         self._open = False
 
     def close(self) -> None:
         """Says that the work has stopped, and leaves."""
         with self._changed:
-            self._open, present = False, self._present
-            if present:
-                present.is_over = True  # Before it is said: then another one may lead.
+            self._open, current = False, self._current
+            if current:
+                current.is_over = True  # Before it is said: then another one may lead.
             self._changed.notify_all()
-        query = f"?token={present.token}" if present else ""
+        query = f"?token={current.token}" if current else ""
         try:
-            self._server.ask("DELETE", self._path + query, self._ttl).read()
+            self._server.request("DELETE", self._path + query, self._ttl).read()
         except (OSError, http.client.HTTPException, Refused):
             pass  # Then the lease runs out.
 
@@ -252,7 +252,7 @@ class Campaign:
         if thread != threading.get_ident():
             ended.wait(5)
         if contest and not self._in_with:
-            contest.fall_silent()  # Who holds the iterator may never come back to it.
+            contest.stop_checks()  # Who holds the iterator may never come back to it.
 
     def __enter__(self) -> Campaign:
         self._in_with = True
@@ -279,16 +279,16 @@ def observe(url: str, election: str, *, token: str | None = None) -> Iterator[di
         try:
             headers = {"Last-Event-ID": last} if last else {}
             number, data = last, ""
-            for line in Server(url, token).ask("GET", path, 30, **headers):
+            for line in Server(url, token).request("GET", path, 30, **headers):
                 name, _, value = line.decode().rstrip("\n").partition(": ")
                 if name == "id":
                     number = value
                 elif name == "data":
                     data = value
                 elif not name:  # An event ends with an empty line. What was cut off comes again.
-                    told, last, data = data, number, ""
-                    if told:
-                        yield json.loads(told)
+                    complete, last, data = data, number, ""
+                    if complete:
+                        yield json.loads(complete)
         except (OSError, http.client.HTTPException):
             pass
         except Refused as refused:

@@ -1,4 +1,4 @@
-"""Case 16: a port that is late, broken, older or newer."""
+"""Case 16: a port that is late, broken or newer."""
 
 import threading
 import time
@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from fixture import ELECTION, LONG, SHORT, STEADY, Fixture, case
 from processes import TIMEOUT, expect, expect_safe, pause, until
-from scripted import TOKEN, Request, Scripted, in_sequence
+from scripted import FEATURES, TOKEN, Request, Scripted, in_sequence
 
 
 @case(16, "503, half a line, an endless line, unknown fields")
@@ -42,8 +42,8 @@ def broken_answers(fixture: Fixture) -> None:
     expect(token == TOKEN, f"the token {TOKEN} has become {token}")
     expect(not swallowed.is_set(), "a has read a line of 64 MiB")
     a.wait_for_exit()
-    expect({"token": str(TOKEN)} in port.queries("DELETE"), "a has not released its token")
-    expect("pid" in port.queries("PUT")[-1], "a took a 503 of `GET /v1` for an older port")
+    released = [query.get("token") for query in port.queries("DELETE")]
+    expect(str(TOKEN) in released, "a has not released its token")
 
 
 @case(16, "only a check in time, with the same token, gives time")
@@ -88,7 +88,6 @@ def granted_at_once(fixture: Fixture) -> None:
         while not port.count("DELETE") and put.is_connected():
             pass
 
-    port.on_can = lambda r: r.send_json(can=["wait_ms", "grant"])
     port.on_put = grant
     a = fixture.worker("a", port.url, "--try", "--steps", 5, ttl=LONG)
     a.wait_for("work")
@@ -170,10 +169,10 @@ def key_after_delete(fixture: Fixture) -> None:
     expect(all("resume" not in q for q in port.queries("PUT")), "a used its key after DELETE")
 
 
-@case(16, "a port of the first release")
-def released(fixture: Fixture) -> None:
+@case(16, "a port whose store cannot resume")
+def without_resume(fixture: Fixture) -> None:
     port, cut = Scripted(fixture, LONG), threading.Event()
-    port.on_can = lambda r: r.send_problem(404, "no_page")
+    port.on_can = lambda r: r.send_json(can=FEATURES)
     port.on_put = in_sequence(
         lambda r: r.elect(ends=cut.is_set), lambda r: r.send_problem(409, "duplicate")
     )
@@ -183,8 +182,7 @@ def released(fixture: Fixture) -> None:
     a.wait_for("over")  # Without a key, a broken connection stops the body.
     until("a contends anew", lambda: port.count("PUT") > 1)
     sent = {name for query in port.queries("PUT") for name in query}
-    unknown = sent - {"checks", "ttl_ms", "value", "priority", "rank"}
-    expect(not unknown, f"a has sent {sorted(unknown)}, which such a port refuses")
+    expect("resumable" not in sent, "a has asked for a key, which such a port refuses")
 
 
 @case(16, "a release names no token that only a check has shown")
@@ -232,7 +230,7 @@ def outage(put: Request) -> None:
 
 def duplicate(put: Request) -> None:
     """Waits for the id first, as a real port does."""
-    time.sleep(int(put.query["wait_ms"]) / 1000)
+    time.sleep(int(put.query.get("wait_ms", 0)) / 1000)
     put.send_problem(409, "duplicate")
 
 

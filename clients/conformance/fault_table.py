@@ -51,7 +51,7 @@ def ticks(replica: Process) -> list[tuple[str, int]]:
 class Scenario:
     def __init__(self, fixture: Fixture, plugin: str, mixed: bool) -> None:
         self.fixture, self.plugin = fixture, plugin
-        self.mixed = mixed and not plugin.endswith("-ticks")
+        self.mixed = mixed
         self.nodes = fixture.nodes(3)
         self.replicas: list[Process] = []
         self.phases: list[tuple[float, str | None]] = []
@@ -177,7 +177,7 @@ def measure(plugin: str, options: argparse.Namespace) -> bool:
             row = [plugin, due, twice, *(lost[fault] for fault in FAULTS), scenario.loss_recorded]
             print(*row, alerts, sep=" | ", flush=True)
             is_complete = not lost and scenario.loss_recorded
-            return not twice and (is_complete or plugin not in LOSSLESS or options.mixed)
+            return not twice and (is_complete or plugin not in LOSSLESS)
         except CaseFailed as failure:
             print(f"{plugin} failed: {failure}", flush=True)
             return False
@@ -193,7 +193,11 @@ def main() -> int:
     add = parser.add_argument
     add("plugins", nargs="*", metavar="PLUGIN", help=", ".join(PLUGINS))
     add("--jobs", type=int, default=4, metavar="N", help="plug-ins side by side (4)")
-    add("--mixed", action="store_true", help="every other replica has the package of 0.1.3")
+    add(
+        "--mixed",
+        action="store_true",
+        help="every other replica has the package of the last release",
+    )
     add("--no-alert", action="store_true", help="do not wait for Prometheus at the end")
     options = parser.parse_args()
     if unknown := set(options.plugins) - set(PLUGINS):

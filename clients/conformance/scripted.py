@@ -14,6 +14,11 @@ from fixture import PATH, Fixture
 TOKEN = 2**62 + 1
 """Neither 32 bits nor a double hold it."""
 PREFIX = "/behind/a/gateway"
+FEATURES = [
+    *("candidates", "pid", "hang_ms", "wait_ms", "slot", "grant", "port", "timeout_ms", "result"),
+    *("slot_since", "jobs", "service", "crashed", "lock", "died"),
+]
+"""What a port lists on every store that has candidates."""
 UNKNOWN = {"of_a_later_version": {"token": 1, "valid_ms": [None, '"}\n']}}
 
 
@@ -118,7 +123,7 @@ class Scripted(ThreadingHTTPServer):
         self.ttl, self.has_elected = ttl, False
         self.url = f"http://127.0.0.1:{self.server_port}{PREFIX}"
         self.requests: list[tuple[str, dict[str, str]]] = []
-        can = ["candidates", "pid", "hang_ms", "wait_ms", "slot", "resume", "of_a_later_version"]
+        can = [*FEATURES, "resume", "of_a_later_version"]
         self.on_can: Callable[[Request], None] = lambda r: r.send_json(version="9.0.0", can=can)
         self.on_put: Callable[[Request], None] = Request.elect
         self.on_check: Callable[[Request], None] = lambda r: r.grant(0.9 * ttl)

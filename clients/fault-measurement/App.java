@@ -15,7 +15,7 @@ import org.springframework.scheduling.support.CronTrigger;
 import tenure.shedlock.TenureLockProvider;
 import tenure.spring.TenureLeaderInitiator;
 
-/** The application of the fault table, for ShedLock and Spring Integration. It also compiles with 0.1.3. */
+/** The application of the fault table, for ShedLock and Spring Integration. It also compiles with the last release. */
 @Configuration(proxyBeanMethods = false)
 @EnableIntegration
 public class App {

@@ -1,4 +1,4 @@
-// The application of the fault table, for gocron. It also compiles with the package of 0.1.3.
+// The application of the fault table, for gocron. It also compiles with the package of the last release.
 package main
 
 import (

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"net/url"
@@ -193,7 +194,7 @@ type registration struct {
 	endpoint
 	*stream
 	capabilities []string
-	portID       string        // empty at older ports
+	portID       string        // empty at the in-memory port
 	ttl, hang    time.Duration // as granted by the port
 	lease        lease         // from the first line, if the candidate already leads
 	sent         time.Duration
@@ -209,16 +210,14 @@ type lease struct {
 
 // register sends a PUT to the current address. The port waits storeTimeout for its store.
 func (c *campaign) register(ctx context.Context, params url.Values, storeTimeout, timeout time.Duration) (*registration, error) {
-	reg := &registration{endpoint: c.ports.current(), ended: make(chan struct{})}
+	port := c.ports.current()
 	// Not cached: the port may have been replaced by another release. This request also detects a
 	// frozen port sooner than the PUT would.
-	var info struct{ Can []string }
-	var problem *Problem
-	_, err := reg.call(ctx, c.requestTimeout(), http.MethodGet, "/v1", &info)
-	if err != nil && !(errors.As(err, &problem) && problem.Status == http.StatusNotFound) {
+	features, err := port.features(ctx, c.requestTimeout())
+	if err != nil {
 		return nil, err
 	}
-	reg.capabilities = info.Can
+	reg := &registration{endpoint: port, capabilities: features, ended: make(chan struct{})}
 	query, err := c.query(reg, params, storeTimeout)
 	if err != nil {
 		return nil, err
@@ -227,6 +226,7 @@ func (c *campaign) register(ctx context.Context, params url.Values, storeTimeout
 	reg.sent = now()
 	reg.stream, line, err = reg.openStream(ctx, http.MethodPut, c.path+"?"+query.Encode(), timeout, streamIdleTimeout+c.ttl)
 	if err != nil {
+		var problem *Problem
 		if !errors.As(err, &problem) && !isAccessError(err) || problem != nil && problem.Status >= 500 {
 			err = unknownOutcome{err}
 		}
@@ -249,21 +249,16 @@ func (c *campaign) register(ctx context.Context, params url.Values, storeTimeout
 	if first.Ends == "process" && first.Hang > 0 {
 		reg.hang = time.Duration(first.Hang) * time.Millisecond
 	}
-	if reg.supports("grant") {
-		reg.lease = first.lease
-	}
+	reg.lease = first.lease
 	return reg, nil
 }
 
+// supports is for the features that depend on the port's store.
 func (r *registration) supports(name string) bool { return slices.Contains(r.capabilities, name) }
 
-func (c *campaign) reportsRun(reg *registration) bool {
-	return c.single && !c.withoutResult && reg.supports("result") && (!c.unknownResult || reg.supports("jobs"))
-}
+func (c *campaign) reportsRun() bool { return c.single && !c.withoutResult }
 
-func (c *campaign) reportsService(reg *registration) bool {
-	return !c.single && !c.withoutService && reg.supports("service")
-}
+func (c *campaign) reportsService() bool { return !c.single && !c.withoutService }
 
 // pinned encodes a query so that any port but this registration's rejects the request.
 func (r *registration) pinned(query url.Values) string {
@@ -276,8 +271,8 @@ func (r *registration) pinned(query url.Values) string {
 	return "?" + query.Encode()
 }
 
-// query builds the parameters of a PUT. A port rejects parameters that it does not list.
-func (c *campaign) query(reg *registration, required url.Values, storeTimeout time.Duration) (url.Values, error) {
+// query builds the parameters of a PUT.
+func (c *campaign) query(reg *registration, params url.Values, storeTimeout time.Duration) (url.Values, error) {
 	query := url.Values{"checks": {"true"}, "ttl_ms": {millis(c.ttl)}}
 	if c.value != "" {
 		query.Set("value", c.value)
@@ -288,53 +283,38 @@ func (c *campaign) query(reg *registration, required url.Values, storeTimeout ti
 	if c.rank != 0 {
 		query.Set("rank", strconv.FormatUint(c.rank, 10))
 	}
-	if pid, started, host, ok := thisProcess(); ok && reg.supports("pid") && !c.withoutPID {
+	if pid, started, host, ok := thisProcess(); ok && !c.withoutPID {
 		query.Set("pid", pid)
 		query.Set("pid_started", started)
 		query.Set("pid_host", host)
 	}
-	optional := map[string]string{"hang_ms": millis(max(c.hang, c.ttl)), "grant": "true", "timeout_ms": millis(storeTimeout)}
-	for name, value := range optional {
-		if reg.supports(name) {
-			query.Set(name, value)
-		}
-	}
-	if c.reportsRun(reg) {
+	query.Set("hang_ms", millis(max(c.hang, c.ttl)))
+	query.Set("grant", "true")
+	query.Set("timeout_ms", millis(storeTimeout))
+	if c.reportsRun() {
 		query.Set("run", "true")
 	}
-	if c.reportsService(reg) {
+	if c.reportsService() {
 		query.Set("service", "true")
 	}
 	if reg.supports("resume") {
 		query.Set("resumable", "true")
+	} else if params.Has("resume") {
+		return nil, fmt.Errorf("%s has a store that cannot resume a tenure", reg.url)
 	}
-	for name, values := range required {
-		if !reg.supports(name) {
-			err := fmt.Errorf("tenure: the port does not support %q: it is of an older release, or its store cannot do that", name)
-			if name == "resume" {
-				return nil, err // Another port may support it.
-			}
-			return nil, permanentError{err}
-		}
-		query[name] = values
-	}
+	maps.Copy(query, params)
 	if wait := c.waitUntil - now(); c.single && wait > 0 {
 		query.Set("wait_ms", millis(wait))
 	}
-	if c.single && reg.supports("jobs") {
+	if c.single {
 		c.addJobOptions(query)
 		query.Set("skip_if_taken", "true")
 		if !c.tickAfter.IsZero() {
 			query.Set("slot_since_ms", millis(max(0, time.Since(c.tickAfter))))
 		}
 	}
-	// An older port cannot check a range of slots. Taking the earliest is refused in the same cases.
-	if slot := query.Get("slot"); c.slotSince != "" && c.slotSince < slot {
-		if reg.supports("slot_since") {
-			query.Set("slot_since", c.slotSince)
-		} else {
-			query.Set("slot", c.slotSince)
-		}
+	if c.slotSince != "" && c.slotSince < query.Get("slot") {
+		query.Set("slot_since", c.slotSince)
 	}
 	return query, nil
 }

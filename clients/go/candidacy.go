@@ -292,7 +292,7 @@ func (c *candidacy) releaseQueries(reg *registration, token uint64, key string, 
 	first = url.Values{}
 	if token != 0 {
 		first.Set("token", strconv.FormatUint(token, 10))
-		if c.reportsRun(reg) {
+		if c.reportsRun() {
 			c.addResult(first, result)
 		}
 	}
@@ -306,7 +306,7 @@ func (c *candidacy) releaseQueries(reg *registration, token uint64, key string, 
 	}
 	if c.single {
 		first = maps.Clone(retry) // The key also makes the port wait for the store to confirm.
-	} else if c.finished && c.reportsService(reg) {
+	} else if c.finished && c.reportsService() {
 		c.addResult(first, result) // Not in a retry: another port would record a job.
 	}
 	return first, retry

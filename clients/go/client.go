@@ -36,12 +36,12 @@ type Client struct {
 	config config
 	urls   []string
 
-	mu        sync.Mutex
-	transport *http.Transport
-	caText    []byte // what the CA file held when transport was made
-	bearer    string
-	lastGood  int  // index into urls
-	down      bool // an outage has been logged
+	mu          sync.Mutex
+	transport   *http.Transport
+	caText      []byte // what the CA file held when transport was made
+	accessToken string
+	lastGood    int  // index into urls
+	down        bool // an outage has been logged
 }
 
 // NewClient validates the options and reads the credential files. It does not connect yet.
@@ -57,7 +57,7 @@ func NewClient(options ...Option) (*Client, error) {
 	if c.urls, err = parseURLs(c.config.urls); err != nil {
 		return nil, err
 	}
-	if c.bearer, err = c.config.bearerToken(); err != nil {
+	if c.accessToken, err = c.config.readAccessToken(); err != nil {
 		return nil, err
 	}
 	if err := c.loadTLS(); err != nil {
@@ -96,13 +96,13 @@ func (c *Client) loadTLS() error {
 // so an error keeps what was read before.
 func (c *Client) credentials() (string, *http.Transport) {
 	_ = c.loadTLS()
-	token, err := c.config.bearerToken()
+	token, err := c.config.readAccessToken()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err == nil {
-		c.bearer = token
+		c.accessToken = token
 	}
-	return c.bearer, c.transport
+	return c.accessToken, c.transport
 }
 
 // Close closes the idle connections. It does not stop running calls: cancel their contexts.
@@ -228,9 +228,9 @@ func (e endpoint) send(ctx context.Context, method, path string) (io.ReadCloser,
 	if body != nil {
 		request.Header.Set("Content-Type", "application/json")
 	}
-	bearer, transport := e.client.credentials()
-	if bearer != "" {
-		request.Header.Set("Authorization", "Bearer "+bearer)
+	token, transport := e.client.credentials()
+	if token != "" {
+		request.Header.Set("Authorization", "Bearer "+token)
 	}
 	response, err := transport.RoundTrip(request)
 	if err != nil {

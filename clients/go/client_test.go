@@ -52,12 +52,12 @@ func TestTokenFileEncodings(t *testing.T) {
 		"": "", "# c": "", "# SECRET\n# SECRET": "", "S\x00E\x00": "",
 	} {
 		os.WriteFile(s.tokenFile, []byte(text), 0o600)
-		if got, err := s.bearerToken(); got != want || (err == nil) != (want != "") || strings.Contains(fmt.Sprint(err), "SECRET") {
+		if got, err := s.readAccessToken(); got != want || (err == nil) != (want != "") || strings.Contains(fmt.Sprint(err), "SECRET") {
 			t.Errorf("%q: %q, %v", text, got, err)
 		}
 	}
 	s.tokenFile = "SECRET"
-	if _, err := s.bearerToken(); !errors.Is(err, os.ErrNotExist) || strings.Contains(err.Error(), "SECRET") {
+	if _, err := s.readAccessToken(); !errors.Is(err, os.ErrNotExist) || strings.Contains(err.Error(), "SECRET") {
 		t.Error(err)
 	}
 }

@@ -76,8 +76,8 @@ func readTextFile(name string) ([]byte, error) {
 	return []byte(string(utf16.Decode(units))), nil
 }
 
-// bearerToken returns the token, or "" if there is none.
-func (c *config) bearerToken() (string, error) {
+// readAccessToken returns the token, or "" if there is none.
+func (c *config) readAccessToken() (string, error) {
 	secret := strings.TrimSpace(c.token)
 	if c.tokenFile != "" {
 		text, err := readTextFile(c.tokenFile)

@@ -30,7 +30,7 @@ type Problem struct {
 	Detail    string `json:"detail"`
 	Next      string `json:"next"`
 	Retryable bool   `json:"retryable"`
-	Slot      string `json:"slot"` // with slot_taken: the recorded slot, unless the port is older than 0.1.4
+	Slot      string `json:"slot"` // with slot_taken: the recorded slot
 }
 
 func (p *Problem) Error() string {
@@ -76,9 +76,9 @@ type tlsError struct{ error }
 
 func (t tlsError) Unwrap() error { return permanentError(t) }
 
-// isAccessError reports whether one port's certificate, token or address is at fault.
+// isAccessError reports whether one port's certificate, token, address or version is at fault.
 func isAccessError(err error) bool {
-	return errors.As(err, new(tlsError)) || isPermanent(err) && hasCode(err, "unauthorized", "other_user", "other_host", "other")
+	return errors.As(err, new(tlsError)) || isPermanent(err) && hasCode(err, "unauthorized", "other_user", "other_host", "other", "unsupported")
 }
 
 // unknownOutcome marks the failure of a request that the port may have carried out.

@@ -52,9 +52,9 @@ func (c *campaign) addJobOptions(query url.Values) {
 	query.Set("create_job", strconv.FormatBool(c.withResult || c.slot != "" || c.expectEvery != nil))
 }
 
-// hasNothingToRetry reports whether the port has dropped the candidate, or is too old for a report.
+// hasNothingToRetry reports whether the port has dropped the candidate.
 func hasNothingToRetry(err error) bool {
-	return hasCode(err, "no_candidate", "token_changed", "no_page")
+	return hasCode(err, "no_candidate", "token_changed")
 }
 
 // deliver sends a request to the ports in turn until one accepts it, for a lease and one round. After

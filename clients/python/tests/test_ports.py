@@ -20,6 +20,7 @@ from tenure._http import Pool
 
 SECRET = "0123456789abcdef-s3cret-0123456789abcdef"
 NO_RESPONSE = b"silence"
+FEATURES = b'{"can":["died","resume"]}'
 
 
 def leads(at: tenure.Ports | str) -> bool:
@@ -104,7 +105,7 @@ def test_tls_and_tokens(harness: Harness, node: tenure.LocalNode) -> None:
 
 @contextlib.contextmanager
 def scripted(lines: bytes, check: bytes, *first: bytes | None) -> Iterator[tuple[str, list[str]]]:
-    """A first-release port with fixed responses. Yields its URL and the requests it has received.
+    """A port with fixed responses. Yields its URL and the requests it has received.
 
     `first` overrides its first responses; None stands for the default response.
     """
@@ -118,7 +119,7 @@ def scripted(lines: bytes, check: bytes, *first: bytes | None) -> Iterator[tuple
             if script and (response := script.pop(0)) is not None:
                 self.rfile.read() if response == NO_RESPONSE else self.wfile.write(response)
                 return
-            responses = {"GET": b"404 No\r\n\r\n", "PUT": b"200 OK\r\n\r\n" + lines}
+            responses = {"GET": b"200 OK\r\n\r\n" + FEATURES, "PUT": b"200 OK\r\n\r\n" + lines}
             if request.startswith("POST"):
                 self.rfile.read(2)
             with contextlib.suppress(OSError):
@@ -142,19 +143,12 @@ ELECTED = b'{"event":"new"}\n{"event":"elected","token":18446744073709551615,"ne
 LEADS = b'{"leads":true,"token":18446744073709551615,"valid_ms":29000,"new":1}'
 
 
-def test_old_port_gets_only_supported_parameters() -> None:
+def test_names_are_encoded_and_a_token_keeps_all_its_bits() -> None:
     with scripted(ELECTED, LEADS) as (url, requests):
-        assert (
-            tenure.campaign("a/b", id="c", at=url, ttl=LONG_TTL).lead(
-                lambda leadership: leadership.token
-            )
-            == 2**64 - 1
-        )
-        with pytest.raises(tenure.Error, match="does not offer `wait_ms`"):
-            tenure.campaign("a/b", at=url).try_lead(lambda _: None)
+        campaign = tenure.campaign("a/b", id="c", at=url, ttl=LONG_TTL)
+        assert campaign.lead(lambda leadership: leadership.token) == 2**64 - 1
     path = "/behind/v1/elections/a%2Fb/candidates/c"
-    assert f"PUT {path}?checks=true&ttl_ms=30000 HTTP/1.1\r\n" in requests
-    assert f"DELETE {path}?token={2**64 - 1} HTTP/1.1\r\n" in requests
+    assert f"DELETE {path}?token={2**64 - 1}&result=ok HTTP/1.1\r\n" in requests
 
 
 @pytest.mark.parametrize(
@@ -185,16 +179,14 @@ def test_only_a_complete_check_with_the_right_token_grants_time(
 
 
 def test_slot_taken_after_a_lost_response_is_an_error() -> None:
-    can = b'HTTP/1.1 200 OK\r\n\r\n{"can":["slot"]}'
     taken = b'HTTP/1.1 409 No\r\n\r\n{"code":"slot_taken","title":"","detail":"","next":""}'
-    with scripted(b"", b"", can, taken, can, b"", can, taken) as (url, _):
+    with scripted(b"", b"", None, taken, None, b"", None, taken) as (url, _):
         campaign = tenure.campaign("jobs", at=url, ttl=LONG_TTL)
         assert not campaign.try_lead(lambda _: None, slot="1")
         with pytest.raises(tenure.Unavailable, match="may have taken"):
             campaign.try_lead(lambda _: None, slot="2", timeout=60)
 
 
-CAN_LOCK = b'HTTP/1.1 200 OK\r\n\r\n{"can":["lock","wait_ms","resume"]}'
 WAITS = b'{"event":"waits"}\n'
 CONTENDS = b'{"event":"contends"}\n'
 
@@ -204,8 +196,8 @@ def puts(requests: list[str]) -> list[str]:
 
 
 def test_only_an_unlimited_lock_asks_for_a_place() -> None:
-    def asks(can: bytes | None, use: Callable[[tenure.Campaign], object]) -> bool:
-        with scripted(CONTENDS + ELECTED, LEADS, can) as (url, requests):
+    def asks(use: Callable[[tenure.Campaign], object]) -> bool:
+        with scripted(CONTENDS + ELECTED, LEADS) as (url, requests):
             use(tenure.campaign("jobs", at=url, ttl=LONG_TTL, service=False))
         return "lock=true" in puts(requests)[0]
 
@@ -213,18 +205,17 @@ def test_only_an_unlimited_lock_asks_for_a_place() -> None:
         with campaign.leadership(wait):
             pass
 
-    assert asks(CAN_LOCK, lock)
-    assert not asks(None, lock)
-    assert not asks(CAN_LOCK, lambda campaign: lock(campaign, 5))
-    assert not asks(CAN_LOCK, lambda campaign: campaign.lead(lambda _: None))
-    assert not asks(CAN_LOCK, lambda campaign: campaign.try_lead(lambda _: None))
+    assert asks(lock)
+    assert not asks(lambda campaign: lock(campaign, 5))
+    assert not asks(lambda campaign: campaign.lead(lambda _: None))
+    assert not asks(lambda campaign: campaign.try_lead(lambda _: None))
 
 
 def test_a_lock_retries_a_failed_start_and_resumes_without_a_place() -> None:
     start = b"HTTP/1.1 200 OK\r\n\r\n" + WAITS
     refused = start + b'{"event":"refused","why":"the store is down"}\n'
     lines, check = WAITS * 2 + CONTENDS + ELECTED, LEADS[:-1] + b',"resume":"key"}'
-    script = (CAN_LOCK, refused, CAN_LOCK, start, CAN_LOCK, None, None, b"", b"", CAN_LOCK)
+    script = (None, refused, None, start, None, None, None, b"", b"")
     with scripted(lines, check, *script) as (url, requests):
         campaign = tenure.campaign("jobs", at=url, ttl=4)
         with campaign.leadership():
@@ -237,7 +228,7 @@ def test_a_lock_retries_a_failed_start_and_resumes_without_a_place() -> None:
 def test_a_port_that_falls_silent_before_contends_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("KEEPALIVE_INTERVAL", "STORE_TIMEOUT", "PUT_TIMEOUT_SLACK"):
         monkeypatch.setattr(f"tenure._candidacy.{name}", 0.3)
-    with scripted(WAITS, LEADS, *[CAN_LOCK, None] * 9) as (url, requests):
+    with scripted(WAITS, LEADS) as (url, requests):
         campaign = tenure.campaign("jobs", at=url)
         with ThreadPoolExecutor() as pool, campaign:
             pool.submit(campaign.leadership().__enter__)
@@ -264,7 +255,7 @@ def test_a_waiter_for_its_id_sends_no_check_or_release(harness: Harness, how: st
         except (tenure.NotElected, asyncio.CancelledError, KeyboardInterrupt):
             sys.exit(7)
     """
-    with scripted(WAITS, LEADS, CAN_LOCK) as (url, requests):
+    with scripted(WAITS, LEADS) as (url, requests):
         process = harness.python("-c", source, how, TENURE_HTTP=url)
         until("the request", lambda: puts(requests))
         time.sleep(1)  # Four intervals of a waiter's checks.
@@ -289,7 +280,7 @@ def test_a_waiter_for_its_id_is_cancelled_without_waiting_for_a_grant(
         done, _ = await asyncio.wait([task], timeout=5)
         assert done
 
-    with scripted(WAITS, LEADS, CAN_LOCK) as (url, requests):
+    with scripted(WAITS, LEADS) as (url, requests):
         asyncio.run(main())
 
 
@@ -310,27 +301,19 @@ def test_waiters_with_one_id_send_one_request_at_a_time() -> None:
         for error in await asyncio.gather(*others, return_exceptions=True):
             assert isinstance(error, tenure.NotElected)
 
-    with scripted(WAITS, LEADS, *[CAN_LOCK, None] * 2) as (url, requests):
+    with scripted(WAITS, LEADS) as (url, requests):
         campaign = tenure.campaign("jobs", at=url)
         asyncio.run(main())
 
 
 def test_no_check_follows_the_release() -> None:
     """It would reach the next caller with this id."""
-    can = b'HTTP/1.1 200 OK\r\n\r\n{"can":["port"]}'
-    with scripted(b'{"event":"contends","port":"p"}\n' + ELECTED, LEADS, can) as (url, requests):
+    with scripted(b'{"event":"contends","port":"p"}\n' + ELECTED, LEADS) as (url, requests):
         tenure.campaign("jobs", at=url, ttl=4).lead(lambda _: None)
     assert requests[-1].startswith("DELETE")
 
 
-@pytest.mark.parametrize(
-    ("can", "queries"),
-    [('"service","died"', ["&died=true"]), ('"service"', []), ("", [""])],
-    ids=["current", "without died", "without services"],
-)
-def test_the_release_after_an_uncaught_exception_suits_the_port(
-    harness: Harness, can: str, queries: list[str]
-) -> None:
+def test_the_release_after_an_uncaught_exception_reports_a_death(harness: Harness) -> None:
     source = """if True:
         import threading, tenure
         leads = threading.Event()
@@ -338,11 +321,10 @@ def test_the_release_after_an_uncaught_exception_suits_the_port(
         leads.wait()
         raise RuntimeError
     """
-    features = f'HTTP/1.1 200 OK\r\n\r\n{{"can":[{can}]}}'.encode()
-    with scripted(ELECTED, LEADS, features) as (url, requests):
+    with scripted(ELECTED, LEADS) as (url, requests):
         assert harness.python("-c", source, TENURE_HTTP=url).exit_code() == 1
     releases = [request.split()[1] for request in requests if request.startswith("DELETE")]
-    assert [path.partition(f"token={2**64 - 1}")[2] for path in releases] == queries
+    assert [path.partition(f"token={2**64 - 1}")[2] for path in releases] == ["&died=true"]
 
 
 def test_a_slow_port_is_kept_if_there_is_no_other() -> None:

@@ -183,8 +183,7 @@ class Campaign<T> {
       if (options.slot !== undefined) this.#logSkippedSlot(error as Refused, options.slot);
       return { status: 'skipped' };
     }
-    const nextMaySupport = hasCode(error, 'too_old') && this.#selector.count > 1;
-    if (!this.#selector.mayRetry(error) && !nextMaySupport) throw error;
+    if (!this.#selector.mayRetry(error)) throw error;
     await this.#selector.failed(error, this.#signal, isExpected);
     if (isSingleAttempt && this.#selector.triedEnough && now() > waitUntil + ttlMs) {
       if (isExpected) throw unknown('an earlier request failed, and may still hold this id');

@@ -14,13 +14,12 @@ const SHORT_STORE_TIMEOUT_MS = 1500;
 const PUT_TIMEOUT_MS = STORE_TIMEOUT_MS + 7000;
 /** A port sends a candidate an event every 15 s, or at each renewal. */
 const STREAM_IDLE_TIMEOUT_MS = 30_000;
-const BALANCER_HINT = 'If that address is a load balancer, upgrade its nodes or list each node instead';
 
 /** One `PUT`. It is closed when its signal is aborted, and the reason says why. */
 interface Connection {
   port: Port;
   features: string[];
-  /** Identifies the port among several behind one address. */
+  /** Identifies the port among several behind one address. The in-memory port has no id. */
   portId: string | undefined;
   controller: AbortController;
 }
@@ -100,12 +99,12 @@ export class Candidacy {
     const resume = features.includes('release') ? this.#releaseKey : undefined;
     const ownQuery = {
       token: this.token,
-      ...(features.includes('result') && result),
+      ...result,
       ...(resume && { resume, slot: this.#request.options.slot, ...this.#request.jobQuery }),
     };
     const release = (token: bigint | undefined) => {
       // The resume key makes the port wait for the store, which only a single attempt needs.
-      const own = this.#request.isSingleAttempt ? ownQuery : features.includes('service') && serviceResult;
+      const own = this.#request.isSingleAttempt ? ownQuery : serviceResult;
       const query = { token, port: portId, ...(token !== undefined && token === this.token && own) };
       return this.#send(this.#requestTimeoutMs, undefined, (signal) => port.release(this.#request, query, signal));
     };
@@ -164,7 +163,7 @@ export class Candidacy {
     if (isResume) {
       // The lease is running out, so leave time for the other ports.
       storeTimeoutMs = Math.min(storeTimeoutMs, this.ttlMs / (isFirstRound ? 5 : 2));
-      timeoutMs = features.includes('timeout_ms') ? storeTimeoutMs + 500 : Math.max(this.ttlMs / 2, 1000);
+      timeoutMs = storeTimeoutMs + 500;
     }
     const query = this.#request.query(port, features, this.#resumeKey, storeTimeoutMs);
     const controller = new AbortController();
@@ -181,9 +180,9 @@ export class Candidacy {
       const { done, value: first } = await events.next();
       if (done) throw new Error('the port closed the connection');
       this.#onEvent(first);
-      this.#connection = { port, features, portId: features.includes('port') ? first.port : undefined, controller };
+      this.#connection = { port, features, portId: first.port, controller };
       if (isResume) this.#unconfirmedSince = Math.min(this.#unconfirmedSince, now());
-      if (features.includes('grant') && first.event === 'contends' && isDuration(first.valid_ms)) {
+      if (first.event === 'contends' && isDuration(first.valid_ms)) {
         this.#selector.succeeded();
         this.#onEvent({ ...first, event: 'elected' });
         this.#renew({ ...first, leads: true }, sent);
@@ -267,7 +266,6 @@ export class Candidacy {
     const connectedAt = now();
     if (this.deadline - connectedAt > this.ttlMs / 2) await this.changes.until(isClosed, this.#checkIntervalMs(0));
     this.#logStall(now() - connectedAt);
-    let hasSucceeded = false;
     for (let failures = 0; !isClosed();) {
       const { token } = this;
       const hangMs = this.#hangMs;
@@ -280,15 +278,12 @@ export class Candidacy {
         const { sent, response } = await this.#send(this.ttlMs / 4, controller.signal, check);
         if (isClosed()) break;
         failures = 0;
-        hasSucceeded = true;
         this.#selector.succeeded();
         if (token !== undefined) this.#renew(response, sent);
         if (this.#shouldLeavePort(port, response)) return new Error(`${port.name} is not renewing the lease`);
       } catch (error) {
         if (isClosed()) break;
         failures += 1;
-        const isMisrouted = hasCode(error, 'no_candidate') && !hasSucceeded && !portId;
-        if (isMisrouted) this.#selector.logThrottled('balancer', `${error.message}. ${BALANCER_HINT}`);
         if (hasCode(error, 'wrong_port')) this.#selector.logThrottled('balancer', error.message);
         // Without a key, leaving costs the tenure or the place in the queue: one failure is not worth that.
         if (this.#resumeKey !== undefined || failures > 1 || hasCode(error, 'no_candidate')) return error;
@@ -354,7 +349,7 @@ export class Candidacy {
       }
       // While the lease lasts, the next port may accept what this one rejects.
       const isFatal = !this.#selector.mayRetry(failure) && now() >= this.deadline;
-      if (hasCode(failure, 'tenure_over') || (isFatal && hasCode(failure, 'too_old'))) {
+      if (hasCode(failure, 'tenure_over') || (isFatal && hasCode(failure, 'no_resume'))) {
         this.#finish('lost');
         return false;
       }

@@ -95,24 +95,21 @@ export class CandidateRequest implements Candidate {
   query(port: Port, features: string[], resumeKey: string | undefined, storeTimeoutMs: number): Query {
     const { value, priority, rank, slot, pid = true } = this.options;
     const waitMs = this.isSingleAttempt ? this.remainingWaitMs : undefined;
-    const required = resumeKey === undefined ? { wait_ms: waitMs, slot } : { resume: resumeKey };
-    for (const [name, given] of Object.entries(required)) {
-      if (given === undefined || features.includes(name)) continue;
-      const detail = `it does not support ${name}`;
-      throw new Refused({ title: `${port.name} is too old`, detail, next: 'upgrade Tenure there', code: 'too_old' });
+    const canResume = features.includes('resume');
+    if (resumeKey !== undefined && !canResume) {
+      const title = `${port.name} cannot resume a tenure`;
+      const next = 'list only ports of one store';
+      throw new Refused({ title, detail: 'its store does not support that', next, code: 'no_resume' });
     }
-    const ifSupported = (feature: string, query: Query) => (features.includes(feature) ? query : {});
+    const start = { wait_ms: waitMs, slot, resumable: canResume || undefined };
     return {
-      ...{ checks: true, ttl_ms: this.ttlMs, value, priority, rank },
-      ...(pid && ifSupported('pid', processIdentity())),
-      ...ifSupported('hang_ms', { hang_ms: this.#hangMs }),
-      ...ifSupported('grant', { grant: true }),
-      ...ifSupported('timeout_ms', { timeout_ms: Math.ceil(storeTimeoutMs) }),
-      ...(this.isJob && ifSupported('result', { run: true })),
-      ...(this.isService && ifSupported('service', { service: true })),
-      ...ifSupported('jobs', { ...this.jobQuery, skip_if_taken: this.options.skipIfTaken }),
-      ...(resumeKey === undefined && ifSupported('resume', { resumable: true })),
-      ...required,
+      ...{ checks: true, grant: true, ttl_ms: this.ttlMs, value, priority, rank },
+      ...{ hang_ms: this.#hangMs, timeout_ms: Math.ceil(storeTimeoutMs) },
+      ...(pid && processIdentity()),
+      ...(this.isJob && { run: true }),
+      ...(this.isService && { service: true }),
+      ...{ ...this.jobQuery, skip_if_taken: this.options.skipIfTaken },
+      ...(resumeKey === undefined ? start : { resume: resumeKey }),
     };
   }
 }

@@ -27,7 +27,7 @@ function text(path: string, what: string): string {
   return lines.filter(Boolean).join('\n');
 }
 
-export function bearer({
+export function authorizationHeader({
   token,
   tokenFile = process.env.TENURE_HTTP_TOKEN_FILE,
 }: ConnectOptions): Record<string, string> {
@@ -65,5 +65,5 @@ function certificates(options: ConnectOptions): Credentials['tls'] {
 }
 
 export function readCredentials(options: ConnectOptions, isSecure: boolean): Credentials {
-  return { headers: bearer(options), tls: isSecure ? certificates(options) : {} };
+  return { headers: authorizationHeader(options), tls: isSecure ? certificates(options) : {} };
 }

@@ -17,7 +17,7 @@ export class Refused extends Error {
   readonly retryable: boolean;
   /** The HTTP status, if a port responded. */
   readonly status: number | undefined;
-  /** With `slot_taken`: the recorded slot, unless the port is older than 0.1.4. */
+  /** With `slot_taken`: the recorded slot. */
   readonly slot: string | undefined;
 
   constructor({ title, detail, next, code, retryable = false, status, slot }: Problem) {

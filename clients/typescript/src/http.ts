@@ -4,7 +4,7 @@ import * as http from 'node:http';
 import * as https from 'node:https';
 import { finished } from 'node:stream/promises';
 import type { TLSSocket } from 'node:tls';
-import { bearer, type Credentials, readCredentials } from './credentials.js';
+import { authorizationHeader, type Credentials, readCredentials } from './credentials.js';
 import { badOption, Refused } from './errors.js';
 import { lookup } from './lookup.js';
 import type { ConnectOptions } from './options.js';
@@ -80,6 +80,29 @@ async function parseError(response: http.IncomingMessage): Promise<Refused> {
   });
 }
 
+/** Ports only gain features, so one that lists this has all that do not depend on its store. */
+const NEWEST_FEATURE = 'died';
+
+function tooOld(url: string, version: unknown): Refused {
+  return new Refused({
+    title: `the agent or node at ${url} is too old`,
+    detail: `it runs Tenure ${version}, which lacks features that this client library needs`,
+    next: 'upgrade Tenure there, or use the client library of that version',
+    code: 'unsupported',
+    status: 200,
+  });
+}
+
+function noApi(url: string): Refused {
+  return new Refused({
+    title: `${url} does not serve Tenure's API`,
+    detail: 'GET /v1 responded with 404',
+    next: 'check the address and any proxy; if both are right, upgrade Tenure there, which is too old',
+    code: 'other',
+    status: 404,
+  });
+}
+
 function parseUrl(given: string): URL {
   // The messages do not repeat the URL, which may contain a password.
   const bad = (why: string, next: string) => badOption('invalid URL for an HTTP port', why, next);
@@ -137,13 +160,13 @@ export class HttpPort implements Port {
 
   async features(signal: AbortSignal): Promise<string[]> {
     this.#readFiles();
-    try {
-      const { can } = await this.#call<{ can?: unknown }>('GET', '/v1', signal);
-      return Array.isArray(can) ? can : [];
-    } catch (error) {
-      if (error instanceof Refused && error.status === 404) return [];
-      throw error;
-    }
+    const info = await this.#call<{ can?: unknown; version?: unknown }>('GET', '/v1', signal).catch((error) => {
+      throw error instanceof Refused && error.status === 404 ? noApi(this.name) : error;
+    });
+    const features = Array.isArray(info.can) ? info.can : [];
+    // A port whose store has no candidates lists nothing, and explains that in response to the `PUT`.
+    if (features.length > 0 && !features.includes(NEWEST_FEATURE)) throw tooOld(this.name, info.version);
+    return features;
   }
 
   async contend(candidate: Candidate, query: Query, signal: AbortSignal): Promise<AsyncGenerator<PortMessage, void>> {
@@ -194,7 +217,7 @@ export class HttpPort implements Port {
 
   #readFiles(onlyToken = false): void {
     try {
-      if (onlyToken && this.#credentials) this.#credentials.headers = bearer(this.#options);
+      if (onlyToken && this.#credentials) this.#credentials.headers = authorizationHeader(this.#options);
       else this.#credentials = readCredentials(this.#options, this.#isSecure);
     } catch (error) {
       // A file that is being replaced may be missing or empty for a moment.

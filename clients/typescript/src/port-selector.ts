@@ -11,6 +11,7 @@ type Log = (message: string) => void;
 
 const MAX_BACKOFF_MS = 400;
 const LOG_INTERVAL_MS = 60_000;
+const ACCESS_ERRORS = ['tls', 'unauthorized', 'other_user', 'other_host', 'other', 'unsupported', 'bad_option'];
 
 const toConsole: Log = (message) => console.warn(`tenure: ${message}`);
 /** By logger: when each ongoing problem was logged, so that a hundred campaigns log it only once. */
@@ -59,10 +60,6 @@ export class PortSelector {
     return this.#names;
   }
 
-  get count(): number {
-    return this.#all.length;
-  }
-
   /** Whether every port has failed since the last success. */
   get allFailed(): boolean {
     return this.#failures >= this.#all.length;
@@ -89,10 +86,10 @@ export class PortSelector {
     return [...this.#all.slice(index), ...this.#all.slice(0, index)];
   }
 
-  /** A bad certificate, token or address is final only if every port has one, and none has worked before. */
+  /** A bad certificate, token, address or version is final only if every port has one, and none has worked before. */
   mayRetry(error: unknown): boolean {
     if (isRetryable(error)) return true;
-    if (!hasCode(error, 'tls', 'unauthorized', 'other_user', 'other_host', 'other', 'bad_option')) return false;
+    if (!hasCode(error, ...ACCESS_ERRORS)) return false;
     this.#rejecting.add(this.current);
     if (!this.#hasConnected && this.#rejecting.size === this.#all.length) return false;
     this.logThrottled(`access ${this.current.name}`, `cannot use ${this.current.name}: ${error.message}`);

@@ -41,7 +41,7 @@ export type View = Pick<ElectionEvent, 'view' | 'leader'>;
 /** Requests have no timeout of their own: only the signal ends them. */
 export interface Port {
   readonly name: string;
-  /** What the port supports beyond the first release. */
+  /** What the port supports, of which only some depends on its store. Rejects if the port is too old. */
   features(signal: AbortSignal): Promise<string[]>;
   contend(candidate: Candidate, query: Query, signal: AbortSignal): Promise<AsyncGenerator<PortMessage, void>>;
   check(candidate: Candidate, query: Query, signal: AbortSignal): Promise<PortMessage>;

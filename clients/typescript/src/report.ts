@@ -28,10 +28,7 @@ export function failedRun(error: unknown): Query {
   return { result: 'failed', error: text.replace(/[\p{Control}\p{Surrogate}]/gu, ' ') };
 }
 
-/**
- * Records a run that went on after its `tryLead` with `record: false` had released. Does nothing at a port that does
- * not support this, and logs errors instead of rejecting.
- */
+/** Records a run that went on after its `tryLead` with `record: false` had released. Logs errors instead of rejecting. */
 export async function reportRun(election: string, run: RunReport, options: ConnectOptions = {}): Promise<void> {
   const { token, slot, durationMs, error } = run;
   const result = error === undefined ? { result: 'ok' } : failedRun(error);
@@ -44,9 +41,7 @@ export async function sendReport(election: string, run: Query, deadline: Deadlin
     withTimeout(TIMEOUT_MS, undefined, async (signal) => {
       const features = await port.features(signal);
       const token = features.includes('late_result') ? run.token : undefined;
-      const send = (query: Query) => port.report?.({ election, id: defaultId() }, query, signal);
-      if (features.includes('jobs')) await send({ ...run, ...jobQuery, token });
-      else if (token !== undefined && run.result !== 'unknown') await send(run);
+      await port.report?.({ election, id: defaultId() }, { ...run, ...jobQuery, token }, signal);
     }),
   );
 }

@@ -65,7 +65,7 @@ class MemoryPort implements Port {
   }
 
   async features(): Promise<string[]> {
-    return ['wait_ms', 'slot'];
+    return [];
   }
 
   async contend(candidate: Candidate, query: Query, signal: AbortSignal): Promise<AsyncGenerator<PortMessage, void>> {

@@ -93,7 +93,7 @@ describe('ports', { concurrency: 4 }, () => {
       [{ url: url.replace('//', '//me:SECRET@') }, /user or password/],
       [{ url: 'postgres://app:SECRET@db/app' }, /postgres:\/\/ names a store.*tenure agent/s],
       [{ url: [] }, /empty/],
-      [{ url: `${url}/behind` }, /page not found/],
+      [{ url: `${url}/behind` }, /check the address and any proxy/],
       [{ url: secure }, /does not use TLS/],
       [{ url: secure, caFile: file('ca', 'SECRET') }, /not in PEM/],
       [{ url: secure, certFile: file('cert', '-----BEGIN CERTIFICATE-----\nSECRET') }, /client certificate/],

@@ -51,7 +51,7 @@ func NewPort(version string) *Port {
 	const path = "/v1/elections/{election}"
 	routes := http.NewServeMux()
 	routes.HandleFunc("GET /v1", func(w http.ResponseWriter, _ *http.Request) {
-		writeJSON(w, object{"version": version, "can": []string{"candidates", "wait_ms", "slot", "slot_since"}})
+		writeJSON(w, object{"version": version, "can": []string{"candidates", "died"}})
 	})
 	routes.HandleFunc("GET "+path, p.state)
 	routes.HandleFunc("GET "+path+"/events", p.observe)

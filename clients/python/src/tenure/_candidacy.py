@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ._errors import Error, Refused, Unavailable
+from ._features import get_features
 from ._http import parse_json
 from ._io_thread import RequestTimeout, cancel_all, log, submit, timeout_after
 from ._notify import Notifier, clock
@@ -31,7 +32,6 @@ KEEPALIVE_INTERVAL = 15.0
 MAX_CHECK_TIMEOUTS = 8
 # In place of a service's result: its release is recorded like the death of the process.
 DIED = {"died": "true"}
-BALANCER_HINT = "if that address is a load balancer, upgrade its nodes or list each node instead"
 
 
 @dataclass(frozen=True)
@@ -130,8 +130,6 @@ class Candidacy:
             # A pending PUT may bring a grant, and only a port that holds the tenure can release it.
             await self._notifier.wait_async(is_settled, PENDING_PUT_TIMEOUT)
             self._leaving = True
-            if result == DIED and self._infers_death():
-                return
             if not self._connected:
                 await cancel_all(self._task)
             if self._port and (self._connected or self._latest_token is not None):
@@ -151,15 +149,8 @@ class Candidacy:
         if failure and self.token is not None and (is_held or result):
             await self._retry_release(failure, self._release_query(result))
 
-    def _infers_death(self) -> bool:
-        """A port without `died` records a death if the leader disconnects without a release."""
-        is_service = self.token is not None and "service" in self._features
-        return is_service and "died" not in self._features
-
     def _release_query(self, result: dict[str, str]) -> dict[str, Any]:
-        query: dict[str, Any] = {"token": self.token}
-        if "result" in self._features:
-            query.update(result)
+        query: dict[str, Any] = {"token": self.token, **result}
         if "release" in self._features and self._resume_key:
             query.update(self._config.job_query(), resume=self._resume_key, slot=self._config.slot)
         return query
@@ -186,7 +177,7 @@ class Candidacy:
             # The resume key makes the port wait for the store, which only a single attempt needs.
             is_own = token is not None and token == self.token
             fields = self._release_query(result) if is_own and self._config.single_attempt else {}
-            if is_own and self._config.is_service and "service" in self._features:
+            if is_own and self._config.is_service:
                 fields = result
             await self._call(port, "DELETE", "", {"token": token, **fields})
         except Refused as refused:
@@ -241,11 +232,11 @@ class Candidacy:
     async def _hold(self, port: Port) -> None:
         """Holds the candidacy at one port until that fails."""
         with timeout_after(self._request_timeout, port):
-            features = await _get_features(port)
+            features = await get_features(port)
         if self._resume_key and "resume" not in features:
             self.lost = clock() >= self.deadline
-            raise Unavailable(f"{port} is too old to resume a tenure")
-        query, timeout = self._put_query(port, features)
+            raise Unavailable(f"{port} has a store that cannot resume a tenure")
+        query, timeout = self._put_query(features)
         with contextlib.closing(port.connection()) as stream:
             self.put_sent = self._put_pending = True
             sent = clock()
@@ -260,7 +251,7 @@ class Candidacy:
                 first = await _wait_for_id(stream, port, first, KEEPALIVE_INTERVAL + timeout)
             self._port = port
             self._features = features
-            self._port_id = first.get("port") if "port" in features else None
+            self._port_id = first.get("port")
             self._connected = self.accepted = True
             self._hang = self.ttl
             self._check_now = self.token is not None
@@ -277,12 +268,12 @@ class Candidacy:
                 self._connected = False
                 await cancel_all(*tasks)
 
-    def _put_query(self, port: Port, features: list[Any]) -> tuple[dict[str, Any], float]:
-        """The parameters that this port supports, and the timeout for its first event."""
+    def _put_query(self, features: list[Any]) -> tuple[dict[str, Any], float]:
+        """The parameters of the `PUT`, and the timeout for its first event."""
         config = self._config
         query: dict[str, Any] = {"checks": "true", "ttl_ms": round(config.ttl * 1000)}
         query.update(value=config.value, priority=config.priority, rank=config.rank)
-        if "pid" in features and config.ends_with_process:
+        if config.ends_with_process:
             query.update(_process_identity())
         first_round = self._selector.in_first_round
         store_timeout = SHORT_STORE_TIMEOUT if first_round else STORE_TIMEOUT
@@ -291,36 +282,30 @@ class Candidacy:
             # The lease is running out, so leave time for the other ports.
             query["resume"] = self._resume_key
             store_timeout = min(store_timeout, self.ttl / (5 if first_round else 2))
-            timeout = store_timeout + 0.5 if "timeout_ms" in features else 2 * self._request_timeout
+            timeout = store_timeout + 0.5
         elif config.wait_until is not None:
             wait = max(0.0, config.wait_until - clock())
             timeout += wait
-            required = "wait_ms" if config.slot is None else "slot"
-            if required not in features:
-                raise Error(f"{port} does not offer `{required}`, which try_lead needs; upgrade it")
             query.update(wait_ms=math.ceil(wait * 1000), slot=config.slot)
-        elif config.queues and "lock" in features:
+        elif config.queues:
             query["lock"] = "true"
-        optional = {
-            "hang_ms": round(max(config.hang, config.ttl) * 1000),
-            "timeout_ms": round(store_timeout * 1000),
-            "grant": "true",
-            "service": "true" if config.is_service else None,
-        }
-        query.update({name: value for name, value in optional.items() if name in features})
+        query.update(
+            hang_ms=round(max(config.hang, config.ttl) * 1000),
+            timeout_ms=round(store_timeout * 1000),
+            grant="true",
+            service="true" if config.is_service else None,
+        )
         if "resume" in features and not self._resume_key:
             query["resumable"] = "true"
-        if "result" in features and config.is_job:
-            query["run"] = "true"
-        if "jobs" in features and config.is_job:
-            query.update(config.job_query())
-        if "jobs" in features and config.next_run is not None:
+        if config.is_job:
+            query.update(config.job_query(), run="true")
+        if config.next_run is not None:
             query["skip_if_taken"] = "true"
         return query, timeout
 
     async def _read_events(self, stream: Stream, first: dict[str, Any], put_sent: float) -> None:
         self._on_event(first)
-        if first.get("event") == "contends" and "grant" in self._features and "valid_ms" in first:
+        if first.get("event") == "contends" and "valid_ms" in first:
             self._on_event({**first, "event": "elected"})
             self._renew(put_sent, first)
             self._check_now = self._is_short()
@@ -366,7 +351,6 @@ class Candidacy:
     async def _send_checks(self, port: Port) -> None:
         sent = clock()
         timeouts = 0
-        any_succeeded = False
         while True:
             # Recomputed after each wait, since an event may have changed the interval.
             while not self._check_now and (left := sent + self._check_interval() - clock()) > 0:
@@ -385,15 +369,11 @@ class Candidacy:
                 timeouts += 1
                 if isinstance(error, RequestTimeout) and self._tolerates(timeouts):
                     continue
-                code = error.code if isinstance(error, Refused) else None
-                if code == "wrong_port":
-                    self._selector.warn_once(code, str(error))
-                elif code == "no_candidate" and not any_succeeded and self._port_id is None:
-                    self._selector.warn_once(code, f"{error}; {BALANCER_HINT}")
+                if isinstance(error, Refused) and error.code == "wrong_port":
+                    self._selector.warn_once(error.code, str(error))
                 # If the error is permanent, the next PUT gets it too.
                 raise Unavailable(str(error)) from None
             timeouts = 0
-            any_succeeded = True
             if token is not None and not self.lost:
                 if response.get("leads") is True:
                     self._renew(sent, response)
@@ -447,16 +427,6 @@ async def _wait_for_id(
         with timeout_after(timeout, port):
             line = parse_json(await stream.line() or b"{}", port)
     return line
-
-
-async def _get_features(port: Port) -> list[Any]:
-    try:
-        features = (await port.call("GET", "/v1")).get("can")
-    except Refused as refused:
-        if refused.status != 404:
-            raise
-        return []
-    return features if isinstance(features, list) else []
 
 
 def _process_identity() -> dict[str, object]:

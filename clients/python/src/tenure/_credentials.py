@@ -24,7 +24,7 @@ class Credentials:
     cert: str | None
     key: str | None
 
-    def bearer(self) -> str | None:
+    def access_token(self) -> str | None:
         if self.token is not None:
             return _validate_token(self.token.strip(), "the argument `token`")
         if self.token_file is None:

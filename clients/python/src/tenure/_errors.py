@@ -31,14 +31,14 @@ class Refused(Error):
         self.code = code
         self.retryable = retryable
         self.status = status
-        #: With the code `slot_taken`: the recorded slot, unless the port is older than 0.1.4.
+        #: With the code `slot_taken`: the recorded slot.
         self.slot: str | None = None
 
 
 def is_access_error(error: Error) -> bool:
-    """Whether one port's certificate, token or address is at fault, so that another may work."""
+    """Whether one port's certificate, token, address or version is at fault: another may work."""
     if isinstance(error, Refused):
-        codes = ("unauthorized", "other_user", "other_host", "other")
+        codes = ("unauthorized", "other_user", "other_host", "other", "unsupported")
         return error.code in codes and not error.retryable
     return isinstance(error, TlsError)
 

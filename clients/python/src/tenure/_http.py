@@ -157,7 +157,7 @@ class Connection:
         self.reusable = False
         with self._translate_errors():
             try:
-                self._token = self._port.credentials.bearer()
+                self._token = self._port.credentials.access_token()
             except Unavailable:
                 if not self._writer:  # Otherwise the file is being replaced.
                     raise

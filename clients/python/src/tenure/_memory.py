@@ -13,6 +13,7 @@ from typing import Any
 from urllib.parse import parse_qsl, unquote
 
 from ._errors import Error, Refused, Unavailable
+from ._features import NEWEST_FEATURE
 from ._io_thread import RequestTimeout, log, timeout_after
 from ._notify import clock
 
@@ -250,7 +251,7 @@ class MemoryPort:
 
     async def call(self, method: str, path: str) -> dict[str, Any]:
         if path == "/v1":
-            return {"can": ["wait_ms", "slot", "lock"]}
+            return {"can": [NEWEST_FEATURE]}
         if "/runs?" in path:
             return {}
         election, rest, query = self.find(path)

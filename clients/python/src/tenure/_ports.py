@@ -68,7 +68,7 @@ class Ports:
         credentials = Credentials(token, *files)
         ports = [_port(url, credentials) for url in _split(text)]
         try:
-            credentials.bearer()
+            credentials.access_token()
             if any(port.secure for port in ports):
                 credentials.context()
         except Unavailable as error:

@@ -15,8 +15,8 @@ MAX_ERROR_LEN = 200
 # How long a caller, or the exit of the process, waits for retries.
 MAX_RETRY_WAIT = 5.0
 TIMEOUTS = {"DELETE": 2.0, "POST": 6.0}
-# The port has dropped the candidate, or is too old for the report.
-NOTHING_TO_RETRY = ("no_candidate", "token_changed", "no_page")
+# The port has dropped the candidate.
+NOTHING_TO_RETRY = ("no_candidate", "token_changed")
 
 
 def run_result(error: BaseException | str | None) -> dict[str, str]:

@@ -63,8 +63,6 @@ final class Candidacy implements Registration.Listener {
     private Deadline nextWarning = Deadline.past();
     private Deadline holdOff = Deadline.past();
     private RunResult result;
-    /** How many ports in a row have lacked a capability that this attempt needs. */
-    private int unsupported;
 
     private String lastLoggedError = "";
     /** Set once the candidacy should end. */
@@ -237,7 +235,6 @@ final class Candidacy implements Registration.Listener {
     @Override
     public void onRegistered() {
         picker.responded();
-        unsupported = 0;
     }
 
     @Override
@@ -383,8 +380,8 @@ final class Candidacy implements Registration.Listener {
 
     private void onResumeFailed(TenureException cause) {
         boolean isLate = grant.deadline.left() == 0;
-        // A single attempt must not retry forever, and an old port never reports tenure_over.
-        if (cause.is("tenure_over") || isLate && (cause.is("unsupported") || spec.singleAttempt() && running == null)) {
+        // A single attempt must not retry forever, and a store that cannot resume never reports tenure_over.
+        if (cause.is("tenure_over") || isLate && (cause.is("no_resume") || spec.singleAttempt() && running == null)) {
             lose();
         } else if (!isRetryable(cause)) {
             grant.key = null;
@@ -421,7 +418,7 @@ final class Candidacy implements Registration.Listener {
             String message = "the body of " + spec + " has not run, and perhaps no other has: an earlier request"
                     + " was cut off, and now " + cause.getMessage();
             finishWith(Outcome.SKIPPED, inDoubt ? TenureException.permanent("unknown_outcome", message) : null);
-        } else if (!picker.mayRetry(cause) || cause.is("unsupported") && ++unsupported >= ports.size()) {
+        } else if (!picker.mayRetry(cause)) {
             finishWith(Outcome.STOPPED, cause);
         } else if (exhausted) {
             finishWith(Outcome.STOPPED, Ports.allUnreachable(picker.mainCause(cause)));

@@ -26,48 +26,26 @@ record CandidateSpec(String election, String id, Options options, boolean single
         return new CandidateSpec(election, id, options.patience(Duration.ofMillis(millis)), singleAttempt, slot);
     }
 
-    boolean isService(List<?> capabilities) {
-        return !singleAttempt && capabilities.contains("service") && options.isService();
+    boolean isService() {
+        return !singleAttempt && options.isService();
     }
 
-    /** The capabilities that a port needs for this; {@code key} is a resume key, or null. */
-    List<String> requiredCapabilities(String key) {
-        if (key != null) {
-            return List.of("resume");
-        }
-        return slot != null ? List.of("wait_ms", "slot") : singleAttempt ? List.of("wait_ms") : List.of();
-    }
-
-    /** Uses only what the port lists: it rejects unknown parameters. */
-    Port.Request put(List<?> capabilities, String key, long storeTimeoutMillis) {
+    /** Contends, or resumes the tenure of {@code key} if that is not null. */
+    Port.Request put(boolean canResume, String key, long storeTimeoutMillis) {
         var query = new TreeMap<>(options.parameters());
         query.put("checks", "true");
-        query.keySet().removeAll(JOB_PARAMETERS);
-        if (capabilities.contains("jobs")) {
-            query.putAll(jobParameters());
-        }
+        query.put("grant", "true");
+        query.put("timeout_ms", Long.toString(storeTimeoutMillis));
+        query.put("hang_ms", Long.toString(Math.max(ttl(), Long.parseLong(query.get("hang_ms")))));
+        query.putAll(jobParameters());
         query.remove("service");
-        if (isService(capabilities)) {
+        if (isService()) {
             query.put("service", "true");
         }
-        if (capabilities.contains("grant")) {
-            query.put("grant", "true");
-        }
-        if (capabilities.contains("timeout_ms")) {
-            query.put("timeout_ms", Long.toString(storeTimeoutMillis));
-        }
-        if (capabilities.contains("result") && singleAttempt && options.reportsResult()) {
+        if (singleAttempt && options.reportsResult()) {
             query.put("run", "true");
         }
-        if (capabilities.contains("hang_ms")) {
-            query.put("hang_ms", Long.toString(Math.max(ttl(), Long.parseLong(query.get("hang_ms")))));
-        } else {
-            query.remove("hang_ms");
-        }
-        if (capabilities.contains("pid")
-                && options.sendsPid()
-                && ThisProcess.STARTED != null
-                && ThisProcess.HOST != null) {
+        if (options.sendsPid() && ThisProcess.STARTED != null && ThisProcess.HOST != null) {
             query.put("pid", Long.toString(ThisProcess.PID));
             query.put("pid_started", ThisProcess.STARTED);
             query.put("pid_host", ThisProcess.HOST);
@@ -79,7 +57,7 @@ record CandidateSpec(String election, String id, Options options, boolean single
         }
         if (key != null) {
             query.put("resume", key);
-        } else if (capabilities.contains("resume")) {
+        } else if (canResume) {
             query.put("resumable", "true");
         }
         return new Port.Request("PUT", List.of("elections", election, "candidates", id), query);
@@ -92,7 +70,7 @@ record CandidateSpec(String election, String id, Options options, boolean single
         return query;
     }
 
-    /** With {@code portId}, any other port rejects the request. Older ports have no id. */
+    /** With {@code portId}, any other port rejects the request. The in-memory port has no id. */
     Port.Request check(String portId) {
         Map<String, String> query = portId.isEmpty() ? Map.of() : Map.of("port", portId);
         return new Port.Request("POST", List.of("elections", election, "candidates", id, "check"), query);

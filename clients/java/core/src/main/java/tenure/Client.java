@@ -155,8 +155,8 @@ public final class Client implements AutoCloseable {
         }
 
         /** What the port's {@code --http-token-file} holds. */
-        public Builder token(String bearer) {
-            token = bearer.strip();
+        public Builder token(String accessToken) {
+            token = accessToken.strip();
             tokenFile = null;
             return this;
         }
@@ -226,8 +226,8 @@ public final class Client implements AutoCloseable {
             }
             String fixed = token;
             Path file = tokenFile;
-            Supplier<String> bearer = () -> file == null ? fixed : TextFile.token(file);
-            bearer.get();
+            Supplier<String> accessToken = () -> file == null ? fixed : TextFile.token(file);
+            accessToken.get();
             var http = HttpClient.newBuilder()
                     .version(HttpClient.Version.HTTP_1_1)
                     .proxy(HttpClient.Builder.NO_PROXY)
@@ -239,7 +239,7 @@ public final class Client implements AutoCloseable {
                     .build();
             return new Client(
                     bases.stream()
-                            .<Port>map(url -> new HttpPort(url, http, bearer))
+                            .<Port>map(url -> new HttpPort(url, http, accessToken))
                             .toList(),
                     ThisProcess.id());
         }

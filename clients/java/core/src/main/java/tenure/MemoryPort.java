@@ -74,7 +74,7 @@ final class MemoryPort implements Port {
             Connection connection =
                     path.size() < 4 ? null : election(path.get(1)).connection(path.get(3));
             if (path.isEmpty()) {
-                response.accept(new Json(Map.of("can", List.of("candidates", "wait_ms", "slot"))));
+                response.accept(new Json(Map.of("can", List.of(Registration.NEWEST_FEATURE))));
             } else if (path.size() == 2) {
                 response.accept(Json.parse(election(path.get(1)).view()));
             } else if (connection == null) {
@@ -104,7 +104,7 @@ final class MemoryPort implements Port {
                     problem(409, "duplicate", connection.id() + " is already in use", "give it an id of its own"));
         } else {
             election.candidates.add(connection);
-            connection.sendEvent("contends");
+            connection.send("{\"event\":\"contends\"}");
             election.elect();
             if (request.query().containsKey("wait_ms")) {
                 EventLoop.after(connection.number("wait_ms"), connection::onWaitTimeout);

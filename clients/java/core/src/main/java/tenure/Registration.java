@@ -33,6 +33,9 @@ final class Registration {
 
     private static final long MAX_LEASE_MILLIS = 86_400_000;
 
+    /** Ports only gain features, so one that lists this has all that do not depend on its store. */
+    static final String NEWEST_FEATURE = "died";
+
     /** The events of a registration. */
     interface Listener {
         void onRegistered();
@@ -101,17 +104,11 @@ final class Registration {
         long limit = firstPass ? FIRST_STORE_TIMEOUT : RETRY_STORE_TIMEOUT;
         long storeTimeout = urgent ? Math.min(limit, firstPass ? ttl / 5 : ttl / 2) : limit;
         long firstLine = storeTimeout + (urgent ? 500 : FIRST_LINE_TIMEOUT + spec.waitMillis());
-        Consumer<List<?>> put = can -> put(can, key, storeTimeout, firstLine);
+        Consumer<Json> put = info -> put(info, key, storeTimeout, firstLine);
+        Consumer<TenureException> onFailure =
+                cause -> fail(cause.status() == 404 ? TenureException.noApi(port) : cause);
         long millis = urgent ? Math.min(ttl / 4, REQUEST_TIMEOUT) : REQUEST_TIMEOUT;
-        timeoutTimer = EventLoop.after(
-                delay,
-                () -> port.call(Port.Request.get(), millis, info -> put.accept(info.list("can")), cause -> {
-                    if (cause.status() == 404) {
-                        put.accept(List.of()); // Tenure's first version lists no capabilities.
-                    } else {
-                        fail(cause);
-                    }
-                }));
+        timeoutTimer = EventLoop.after(delay, () -> port.call(Port.Request.get(), millis, put, onFailure));
     }
 
     /**
@@ -155,18 +152,23 @@ final class Registration {
         return stream != null;
     }
 
-    private void put(List<?> can, String key, long storeTimeout, long firstLineTimeout) {
+    private void put(Json info, String key, long storeTimeout, long firstLineTimeout) {
         if (closed) {
             return;
         }
-        if (!can.containsAll(spec.requiredCapabilities(key))) {
-            String what = port + " is too old to support " + String.join(" and ", spec.requiredCapabilities(key));
-            fail(TenureException.transientError("unsupported", what + ". Upgrade Tenure there"));
+        capabilities = info.list("can");
+        // A port whose store has no candidates lists nothing, and explains that in response to the PUT.
+        if (!capabilities.isEmpty() && !capabilities.contains(NEWEST_FEATURE)) {
+            fail(TenureException.tooOld(port, info.text("version")));
             return;
         }
-        capabilities = can;
+        boolean canResume = capabilities.contains("resume");
+        if (key != null && !canResume) {
+            fail(TenureException.transientError("no_resume", port + " has a store that cannot resume a tenure"));
+            return;
+        }
         putSent = Deadline.in(0);
-        stream = port.open(spec.put(can, key, storeTimeout), this::read, this::fail);
+        stream = port.open(spec.put(canResume, key, storeTimeout), this::read, this::fail);
         resetTimeout(firstLineTimeout);
     }
 
@@ -195,7 +197,7 @@ final class Registration {
                 portId = event.text("port");
                 scheduleCheck(hang / 4);
                 listener.onRegistered();
-                if (namedToken != null && capabilities.contains("grant")) {
+                if (namedToken != null) {
                     token = namedToken;
                     keepKey(event);
                     Deadline until = putSent.plus(millisField(event, "valid_ms", 0));
@@ -330,11 +332,10 @@ final class Registration {
             return;
         }
         Long namedToken = token;
-        boolean isRun = spec.singleAttempt() && capabilities.contains(result == RunResult.UNKNOWN ? "jobs" : "result");
         // The first DELETE carries the result of a job or a service. A retry carries only a job's, because another
         // port would record a service's result as a job's.
-        RunResult runResult = isRun ? result : null;
-        delete(spec.isService(capabilities) ? result : runResult, end, cause -> {
+        RunResult runResult = spec.singleAttempt() ? result : null;
+        delete(spec.isService() ? result : runResult, end, cause -> {
             // We were elected while the DELETE was in flight, so repeat it with the new token. Trust only a token
             // from our own stream: another process may have the same id.
             if (cause.is("token_changed") && !closed && token != null && !token.equals(namedToken)) {

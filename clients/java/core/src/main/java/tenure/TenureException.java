@@ -6,7 +6,7 @@ import java.util.Set;
 public final class TenureException extends RuntimeException {
     static final String UNREACHABLE = "unreachable";
     private static final Set<String> ACCESS_ERRORS =
-            Set.of("certificate", "settings", "unauthorized", "other_user", "other_host", "other");
+            Set.of("certificate", "settings", "unauthorized", "other_user", "other_host", "other", "unsupported");
     private static final long serialVersionUID = 1;
 
     private final String code;
@@ -33,6 +33,19 @@ public final class TenureException extends RuntimeException {
 
     static TenureException unreachable(Port port, String why) {
         return transientError(UNREACHABLE, port + ": " + why);
+    }
+
+    static TenureException tooOld(Port port, String version) {
+        String message = "the agent or node at " + port + " is too old: it runs Tenure " + version
+                + ", which lacks features that this client library needs;"
+                + " upgrade Tenure there, or use the client library of that version";
+        return new TenureException("unsupported", message, 200, false);
+    }
+
+    static TenureException noApi(Port port) {
+        String message = port + " does not serve Tenure's API: GET /v1 responded with 404;"
+                + " check the address and any proxy; if both are right, upgrade Tenure there, which is too old";
+        return new TenureException("other", message, 404, false);
     }
 
     /** A status other than 200, from a port or from a proxy. */
@@ -72,7 +85,7 @@ public final class TenureException extends RuntimeException {
         return status > 0 && !is("other");
     }
 
-    /** Whether one port's certificate, token or address is at fault, so that another may work. */
+    /** Whether one port's certificate, token, address or version is at fault, so that another may work. */
     boolean isAccessError() {
         return !retryable && ACCESS_ERRORS.contains(code);
     }

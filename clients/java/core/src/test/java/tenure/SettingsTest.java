@@ -10,7 +10,7 @@ import java.nio.charset.Charset;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
-import java.util.List;
+import java.util.HashSet;
 import java.util.Map;
 import java.util.Set;
 import org.junit.jupiter.api.Test;
@@ -75,18 +75,10 @@ class SettingsTest {
     }
 
     @Test
-    void onlyListedParametersAreSent() {
-        var application = new CandidateSpec("e", "a", Options.defaults(), false, null);
-        assertEquals(
-                Set.of("checks", "ttl_ms"),
-                application.put(List.of(), null, 1).query().keySet());
-    }
-
-    @Test
     void resumeDoesNotTakeTheSlotAgain() {
         var application = new CandidateSpec("e", "a", Options.defaults(), true, "slot");
-        var query =
-                application.put(List.of("slot", "wait_ms", "resume"), "key", 1).query();
-        assertEquals(Set.of("checks", "ttl_ms", "resume"), query.keySet());
+        var names = new HashSet<>(application.put(true, "key", 1).query().keySet());
+        names.retainAll(Set.of("slot", "wait_ms", "resumable", "resume"));
+        assertEquals(Set.of("resume"), names);
     }
 }
