@@ -34,7 +34,7 @@ final class HttpPort implements Port {
     private final String url;
     private final HttpClient http;
     private final Supplier<String> token;
-    private final ThreadPoolExecutor requestPool = EventLoop.pool("tenure-http", MAX_CONCURRENT_REQUESTS);
+    private final ThreadPoolExecutor requestPool = EventLoop.pool("tenure-request", MAX_CONCURRENT_REQUESTS);
     /** Views and releases wait for the store. They have their own pool, so that no check waits behind them. */
     private final ThreadPoolExecutor storePool = EventLoop.pool("tenure-store", 4 * MAX_CONCURRENT_REQUESTS);
 
