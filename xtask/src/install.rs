@@ -108,9 +108,6 @@ const DENY: CargoTool =
     CargoTool { subcommand: "deny", version: "0.19.0", purpose: "the check of dependencies" };
 const MUTANTS: CargoTool =
     CargoTool { subcommand: "mutants", version: "27.1.0", purpose: "mutation testing" };
-/// Must support the toolchain's format of rustdoc JSON.
-const SEMVER_CHECKS: CargoTool =
-    CargoTool { subcommand: "semver-checks", version: "0.52.0", purpose: "the check of the API" };
 
 impl CargoTool {
     fn prefix(&self) -> PathBuf {
@@ -169,11 +166,6 @@ pub fn cargo_deny() -> Outcome {
 /// Ensures that `cargo mutants` is installed.
 pub fn cargo_mutants() -> Outcome {
     MUTANTS.build()
-}
-
-/// Ensures that `cargo semver-checks` is installed.
-pub fn cargo_semver_checks() -> Outcome {
-    SEMVER_CHECKS.build()
 }
 
 /// Installs ShellCheck and returns its path. The version is pinned, because each has new warnings.
@@ -395,7 +387,12 @@ const RECIPES: Pip = Pip {
 /// A cargo command for the same toolchain, with the test tools on `PATH` and without the variables
 /// that the outer cargo set for xtask.
 pub fn cargo() -> Command {
-    let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+}
+
+/// A command with the environment of [`cargo`], for a script that runs cargo itself.
+pub fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
+    let mut command = Command::new(program);
     for (name, _) in env::vars_os() {
         let set_for_xtask = name.to_str().is_some_and(|name| {
             name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST")
@@ -407,7 +404,7 @@ pub fn cargo() -> Command {
     command.envs([NO_CLIENT_ENV]);
     let path = env::var_os("PATH").unwrap_or_default();
     let dirs = env::split_paths(&path)
-        .chain([NEXTEST, DENY, MUTANTS, SEMVER_CHECKS].map(|tool| tool.prefix().join("bin")));
+        .chain([NEXTEST, DENY, MUTANTS].map(|tool| tool.prefix().join("bin")));
     if let Ok(dirs) = env::join_paths(dirs) {
         command.env("PATH", dirs);
     }

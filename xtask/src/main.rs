@@ -36,7 +36,7 @@ enum Task {
     Setup,
     /// Check the repository's rules
     Tidy(tidy::TidyArgs),
-    /// Test a rolling upgrade from an earlier release, and compare the libraries' API with it
+    /// Check that the latest release's programs still work, and test the upgrade from it
     Released(released::ReleasedArgs),
     /// Run the simulator, with many seeds or one
     Sim(sim::SimArgs),

@@ -21,7 +21,7 @@ pub enum Tier {
     Stores,
     /// Hosts in namespaces, the manual's recipes and third-party programs
     System,
-    /// Programs and data of earlier releases
+    /// The data that earlier releases stored
     Compat,
     /// The packages for Python, TypeScript, Go and Java
     Clients,

@@ -166,8 +166,6 @@ mod doc_examples;
 mod help_layout;
 #[cfg(test)]
 mod reference;
-#[cfg(test)]
-mod released;
 
 #[cfg(test)]
 mod tests {

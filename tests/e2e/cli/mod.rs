@@ -13,6 +13,7 @@ mod lab;
 mod logs;
 mod operators;
 mod readme;
+mod scripts;
 mod settings;
 mod terminal_escapes;
 mod tutorial;

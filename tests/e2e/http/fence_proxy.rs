@@ -14,10 +14,11 @@ use crate::support::{
     DEMO,
     cluster::ClusterSpec,
     journal::Journal,
+    ports::free_address,
     process::{Process, program},
     resource::{MockUpstream, Request, begin_put, put},
     tenure,
-    web::HttpResponse,
+    web::{HttpClient, HttpResponse},
 };
 
 struct Proxy {
@@ -308,6 +309,24 @@ fn follow_rejects_former_leader_before_successor_writes() {
     let stale = put(&proxy.address, "/a", old.token, "late");
     assert_eq!(stale.json()["newest"], new.token);
     assert!(resource.bodies("/a").starts_with(&[String::from("x")]));
+}
+
+#[test]
+fn status_port_serves_probes_and_metrics() {
+    let status = HttpClient::at(&free_address());
+    let (_resource, _dir, proxy) = start_fenced_resource(&format!("--status {}", status.0));
+    assert_eq!(put(&proxy.address, "/a", 2, "x").status, 200);
+    put_fenced(&proxy, "/a", 1);
+    assert_eq!([status.get("/livez").status, status.get("/readyz").status], [200, 200]);
+    let metrics = status.get("/metrics").text;
+    for family in [
+        "newest_token gauge",
+        "rejections_total counter",
+        "requests_total counter",
+        "under_way gauge",
+    ] {
+        assert!(metrics.contains(&format!("# TYPE tenure_fence_{family}\n")), "{metrics}");
+    }
 }
 
 /// An observing proxy must not create the directory: it would own it, and the leader's writes would

@@ -3,9 +3,12 @@
 
 use std::process::Command;
 
+use serde_json::json;
+
 use crate::support::{
     DEMO,
     cluster::ClusterSpec,
+    etcd::{etcd_addr, post_ok},
     ports::free_address,
     prometheus::{MONITORING, Prometheus, poll_until, start_server},
     web::HttpClient,
@@ -83,6 +86,44 @@ fn grafana_queries_return_data_and_haproxy_routes_to_leader() {
     let expression =
         unreachable_panel["targets"][0]["expr"].as_str().unwrap().replace("$job", ".*");
     assert_eq!(prometheus.query(&expression)[0]["value"][1], "1", "{expression}");
+}
+
+/// These are the metrics that no other test names.
+#[test]
+fn node_exports_its_metrics_with_their_types() {
+    let cluster = ClusterSpec::new(1).with_args("--http=127.0.0.1:0").start();
+    cluster.leader();
+    let metrics = HttpClient::of(&cluster, "n1").get("/metrics").text;
+    for family in [
+        "process_cpu_seconds counter",
+        "process_max_fds gauge",
+        "tenure_build_info gauge",
+        "tenure_election_leader gauge",
+        "tenure_election_lease_remaining_ratio gauge",
+        "tenure_failover_seconds histogram",
+        "tenure_raft_applied_index gauge",
+        "tenure_raft_has_leader gauge",
+        "tenure_raft_leader_changes counter",
+        "tenure_raft_term gauge",
+        "tenure_renewal_seconds histogram",
+        "tenure_service_restarts gauge",
+        "tenure_service_state gauge",
+        "tenure_sessions gauge",
+        "tenure_wal_fsync_seconds histogram",
+    ] {
+        assert!(metrics.contains(&format!("# TYPE {family}\n")), "no {family} in {metrics}");
+    }
+}
+
+#[test]
+fn etcd_port_reports_its_version_member_and_term() {
+    let cluster = ClusterSpec::new(1).with_args("--etcd=127.0.0.1:0").start();
+    let address = etcd_addr(&cluster, "n1");
+    let version = HttpClient::at(&address).get("/version").ok();
+    assert!(version["etcdserver"].is_string() && version["etcdcluster"].is_string(), "{version}");
+    crate::cli::work_views::wait_for_work_reports(&|args| cluster.tenure(args));
+    let header = post_ok(&address, "kv/range", &json!({"key": "aw=="}))["header"].take();
+    assert!(header["member_id"].is_string() && header["raft_term"].is_string(), "{header}");
 }
 
 #[test]

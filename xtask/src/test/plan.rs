@@ -7,7 +7,11 @@ use xtask::install;
 use xtask::tier::Tier;
 
 use super::step::{Action, Env, Step};
-use crate::{basic::BasicTests, faults::FAULT_TESTS, released::UPGRADE_TESTS};
+use crate::{
+    basic::BasicTests,
+    faults::FAULT_TESTS,
+    released::{CHECK_SCRIPT, UPGRADE_TESTS},
+};
 
 /// The only test of the unit tier that runs `openssl`.
 pub(super) const NEEDS_OPENSSL: &str = "unsupported_key_error_names_the_curve";
@@ -42,7 +46,7 @@ pub(crate) struct TestArgs {
     /// Run only lint, basic and unit, without rustdoc and the feature checks
     #[arg(long, conflicts_with = "tier")]
     pub(super) quick: bool,
-    /// Also test the rolling upgrade, and repeat checks on other versions, stores and packages
+    /// Also compare with the latest release, and repeat checks on other versions, stores and packages
     #[arg(long, conflicts_with = "quick")]
     full: bool,
     /// Run the remaining steps after one has failed
@@ -107,8 +111,11 @@ impl Plan {
             plan.add_clients(args.full);
         }
         if args.full && tiers.contains(&Tier::Compat) {
-            let upgrade = ["xtask", "released", "--only=upgrade", "--jobs", &jobs[2..]];
-            plan.last.push(cargo("rolling upgrade", &[], &upgrade));
+            plan.last.push(cargo(
+                "latest release",
+                &[],
+                &["xtask", "released", "--jobs", &jobs[2..]],
+            ));
         }
         if args.full && tiers.contains(&Tier::Stores) {
             plan.last.push(cargo("random faults", &[], &["xtask", "faults", "--jobs", &jobs[2..]]));
@@ -136,10 +143,12 @@ impl Plan {
     fn add_clients(&mut self, is_full: bool) {
         let lint = |client: &&str| client_check(client, &["--lint"]).at_idle_priority();
         let mut lints: Vec<_> = CLIENTS.concat().iter().map(lint).collect();
-        // This benchmark is in Python, and shares the Python package's linters.
-        let path = "bench/contention/check";
-        let action = Action::Script { path: path.into(), flags: &[] };
-        lints.push(Step::new(path, path, action).at_idle_priority());
+        // These are in Python, and share the Python package's linters.
+        for (path, flags) in [("bench/contention/check", &[][..]), (CHECK_SCRIPT, &["--lint"])] {
+            let name = [&[path], flags].concat().join(" ");
+            let action = Action::Script { path: path.into(), flags };
+            lints.push(Step::new(&name, &name, action).at_idle_priority());
+        }
         match self.stages.first_mut() {
             Some(stage) => stage.extend(lints),
             None => self.stages.push(lints),
@@ -328,7 +337,7 @@ mod tests {
             assert_eq!(plan.stages[0][0].command_line.contains(REPEATED), !full);
             assert_eq!(plan.stages[2][0].name.ends_with("--full"), full);
             assert_eq!(plan.background.len() > FEATURES.len(), full);
-            assert_eq!(names(&plan.last) == ["rolling upgrade", "random faults"], full);
+            assert_eq!(names(&plan.last) == ["latest release", "random faults"], full);
         }
     }
 
