@@ -10,25 +10,27 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     thread::JoinHandle,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use rustix::process::Signal;
 use serde_json::Value;
+use tempfile::TempDir;
 use tenure_core::ledger::Versions;
-use tenure_testkit::servers::{Etcd, Postgres, Redis, ZooKeeper};
+use tenure_test_support::wait_until;
+use tenure_testkit::servers::{Etcd, Kubernetes, Postgres, Redis, ZooKeeper};
 
 use crate::stores::failover::assert_lost_grants_are_outlasted;
 use crate::support::{
-    DEMO, POLL_INTERVAL, TIMEOUT,
+    DEMO,
     cluster::{Cluster, ClusterSpec},
     exclusivity, finally,
     journal::Journal,
     process::{Process, program_at},
-    skip_test, tenure,
+    skip_test,
     wrapper::{OverlapDetector, SLEEPER, Wrapper},
 };
 
@@ -106,31 +108,59 @@ fn start_instance(
     Wrapper::with_program(program_at(program), dir, journal, &id, "work", args, &script)
 }
 
-/// Background load: a loop that campaigns, runs a command and resigns until this is dropped.
+/// Background load: each of the two programs takes one lock in a loop, until this is dropped.
 struct Load {
     stop: Arc<AtomicBool>,
-    thread: Option<JoinHandle<usize>>,
+    /// The runs of each program.
+    run_counts: Arc<[AtomicUsize; 2]>,
+    threads: Vec<JoinHandle<()>>,
+    detector: OverlapDetector,
+    /// Declared last, because the detector reads it when it is dropped.
+    _dir: TempDir,
 }
 
 impl Load {
-    fn start(url: String) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let should_stop = Arc::clone(&stop);
-        let work = move || {
-            let mut elections = 0;
-            while !should_stop.load(Ordering::Relaxed) {
-                tenure(&format!("run load {RELAXED_TIMING} -- true")).url(&url).ok();
-                elections += 1;
-            }
-            elections
+    fn start(url: &str, old: &Path) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let detector = OverlapDetector::new(dir.path());
+        let (stop, run_counts) = (Arc::<AtomicBool>::default(), Arc::<[AtomicUsize; 2]>::default());
+        let start = |(index, program): (usize, &Path)| {
+            let mut command = program_at(program);
+            command.args(["lock", "load", "--url", url]).args(RELAXED_TIMING.split(' '));
+            command.args(["--", "sh", "-c", &detector.script("true")]);
+            command.env("XDG_STATE_HOME", dir.path());
+            let (stop, run_counts) = (Arc::clone(&stop), Arc::clone(&run_counts));
+            std::thread::spawn(move || {
+                while !stop.load(Ordering::Relaxed) {
+                    let output = command.output().unwrap();
+                    assert!(output.status.success(), "{command:?}: {output:?}");
+                    run_counts[index].fetch_add(1, Ordering::Relaxed);
+                }
+            })
         };
-        Self { stop, thread: Some(std::thread::spawn(work)) }
+        let threads = [old, Path::new(CURRENT_BINARY)].into_iter().enumerate().map(start).collect();
+        Self { stop, run_counts, threads, detector, _dir: dir }
     }
 
-    /// Stops the load and returns the number of elections. Panics if any of them failed.
-    fn finish(mut self) -> usize {
+    fn run_counts(&self) -> [usize; 2] {
+        self.run_counts.each_ref().map(|count| count.load(Ordering::Relaxed))
+    }
+
+    /// Waits until both programs have had the lock again.
+    #[track_caller]
+    fn wait_for_progress(&self) {
+        let before = self.run_counts();
+        wait_until("both programs to take the lock", || {
+            self.run_counts().iter().zip(&before).all(|(now, before)| now > before)
+        });
+    }
+
+    /// Stops the load. Panics if a run has failed, or if a token has not risen.
+    fn finish(mut self) {
         self.stop.store(true, Ordering::Relaxed);
-        self.thread.take().unwrap().join().unwrap()
+        self.threads.drain(..).for_each(|thread| thread.join().unwrap());
+        println!("runs of the old and the new program: {:?}", self.run_counts());
+        self.detector.assert_sequential(self.run_counts().iter().sum());
     }
 }
 
@@ -150,36 +180,19 @@ fn restart_with_binary(cluster: &mut Cluster, nodes: &[&str], program: &Path) {
     }
 }
 
-/// A cluster cannot tell, because it raises its version only some time after its start.
-fn supports_current_cluster_version(program: &Path) -> bool {
-    const FIRST_RELEASE: [u32; 3] = [0, 1, 10];
-    assert_eq!(u64::from(Versions::SUPPORTED.most), 10, "update FIRST_RELEASE");
-    let output = program_at(program).args(["version", "--json"]).output().unwrap();
-    let release = serde_json::from_slice::<Value>(&output.stdout).unwrap()["version"].clone();
-    let numbers = release.as_str().unwrap().split('.').map(|number| number.parse::<u32>().unwrap());
-    numbers.ge(FIRST_RELEASE)
-}
-
 /// The cluster version that a node reports.
 fn version_at(cluster: &Cluster, node: &str) -> Option<u64> {
     let status = cluster.tenure_at(node, "cluster status --json").run().out;
-    // Nodes of the first release report no version.
-    Some(serde_json::from_str::<Value>(&status).ok()?["version"].as_u64().unwrap_or(0).max(1))
+    serde_json::from_str::<Value>(&status).ok()?["version"].as_u64()
 }
 
-/// Waits until `nodes` report the version that `expected` returns.
+/// Waits until all nodes report today's cluster version. The release has the same one.
 #[track_caller]
-fn wait_for_version(cluster: &Cluster, nodes: &[String], expected: impl Fn() -> Option<u64>) {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        let expected = expected();
-        let versions: Vec<_> = nodes.iter().map(|node| version_at(cluster, node)).collect();
-        if expected.is_some() && versions.iter().all(|version| *version == expected) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "not version {expected:?}: {versions:?}");
-        std::thread::sleep(POLL_INTERVAL);
-    }
+fn wait_for_current_version(cluster: &Cluster) {
+    let current = Some(Versions::SUPPORTED.most.into());
+    wait_until("today's cluster version", || {
+        cluster.names().iter().all(|node| version_at(cluster, node) == current)
+    });
 }
 
 #[test]
@@ -203,97 +216,92 @@ fn five_nodes_upgrade_and_roll_back_under_load() {
     journal.wait(0, "a leader", |line| line.is("elected", DEMO));
     let standbys = [candidate("old", &old), candidate("new", current)];
     let mut instances = Instances::start(&dir, &journal, &url, &old);
-    let load = Load::start(url.clone());
+    let load = Load::start(&url, &old);
 
-    // Rollback is possible as long as one node runs the old binary.
+    let all = ["n5", "n4", "n3", "n2", "n1"];
     let first_four = ["n1", "n2", "n3", "n4"];
-    restart_with_binary(&mut cluster, &first_four, current);
-    instances.hand_over(current, false);
-    wait_for_version(&cluster, &[String::from("n1")], || version_at(&cluster, "n5"));
-    restart_with_binary(&mut cluster, &first_four, &old);
-    instances.hand_over(&old, false);
-    restart_with_binary(&mut cluster, &["n5", "n4", "n3", "n2", "n1"], current);
-    instances.hand_over(current, false);
-    wait_for_version(&cluster, &cluster.names(), || Some(Versions::SUPPORTED.most.into()));
-    // Old and new clients that connected before the cluster had a founding id keep working.
-    cluster.founding_id();
-    instances.hand_over(&old, false);
+    // An upgrade that is abandoned, and then a whole one. It brings no new cluster version, so it
+    // can be rolled back too.
+    let steps = [(&first_four[..], current), (&first_four, &old), (&all, current), (&all, &old)];
+    for (nodes, program) in steps {
+        restart_with_binary(&mut cluster, nodes, program);
+        instances.hand_over(&old, false);
+        instances.hand_over(current, false);
+        wait_for_current_version(&cluster);
+        load.wait_for_progress();
+    }
 
-    println!("{} elections meanwhile", load.finish());
+    load.finish();
     let lines = journal.lines();
     let lost: Vec<_> = lines.iter().filter(|line| line.event == "lost").collect();
     assert!(lost.is_empty(), "{lost:?}");
     assert_eq!(lines.iter().filter(|line| line.is("elected", DEMO)).count(), 1);
     instances.finish();
     drop((leader, standbys));
-
-    if supports_current_cluster_version(&old) {
-        restart_with_binary(&mut cluster, &["n1", "n2", "n3", "n4", "n5"], &old);
-        cluster.raft_leader();
-        return;
-    }
-    // With a new cluster version, rollback is no longer possible: the old binary exits with an error
-    // and damages nothing.
-    cluster.terminate("n1", Signal::TERM);
-    cluster.spec.program = Some(old);
-    cluster.spawn("n1");
-    let (code, printed) = cluster.wait_for_exit("n1");
-    assert!(code != 0 && printed.contains("newer program"), "{code}: {printed}");
-    cluster.spec.program = None;
-    cluster.start_node("n1");
-    cluster.raft_leader();
 }
 
-/// Moves leadership between old and new instances on a store, in both directions, by SIGTERM and by
-/// SIGKILL.
-fn alternate_versions<S>(store: impl FnOnce(&Path) -> (String, S)) {
+/// Moves leadership between old and new instances on a store under load, in both directions, by
+/// SIGTERM and by SIGKILL.
+fn upgrade_and_roll_back<S>(store: impl FnOnce(&Path) -> (String, S)) {
     let Some(old) = released_binary() else { return };
     let dir = tempfile::tempdir().unwrap();
     let journal = Arc::<Journal>::default();
     let _check = finally(|| exclusivity::check(&journal));
     let (url, _server) = store(dir.path());
     let mut instances = Instances::start(dir.path(), &journal, &url, &old);
+    let load = Load::start(&url, &old);
     for kill in [false, true] {
-        instances.hand_over(Path::new(CURRENT_BINARY), kill);
-        instances.hand_over(&old, kill);
+        for program in [Path::new(CURRENT_BINARY), &old] {
+            instances.hand_over(program, kill);
+            load.wait_for_progress();
+        }
     }
+    load.finish();
     instances.finish();
 }
 
 #[test]
-fn old_and_new_instances_alternate_on_files() {
-    alternate_versions(|dir| (format!("file://{}", dir.join("elections").display()), ()));
+fn instances_on_files_upgrade_and_roll_back_under_load() {
+    upgrade_and_roll_back(|dir| (format!("file://{}", dir.join("elections").display()), ()));
 }
 
 #[test]
-fn old_and_new_instances_alternate_on_redis() {
-    alternate_versions(|dir| {
+fn instances_on_redis_upgrade_and_roll_back_under_load() {
+    upgrade_and_roll_back(|dir| {
         let redis = Redis::start(dir, &["save", ""]).unwrap();
         (redis.url(), redis)
     });
 }
 
 #[test]
-fn old_and_new_instances_alternate_on_etcd() {
-    alternate_versions(|dir| {
+fn instances_on_etcd_upgrade_and_roll_back_under_load() {
+    upgrade_and_roll_back(|dir| {
         let etcd = Etcd::start(dir, 1).unwrap();
         (etcd.url(), etcd)
     });
 }
 
 #[test]
-fn old_and_new_instances_alternate_on_zookeeper() {
-    alternate_versions(|dir| {
+fn instances_on_zookeeper_upgrade_and_roll_back_under_load() {
+    upgrade_and_roll_back(|dir| {
         let zookeeper = ZooKeeper::start(dir, 1).unwrap();
         (zookeeper.url(), zookeeper)
     });
 }
 
 #[test]
-fn old_and_new_instances_alternate_on_postgres() {
-    alternate_versions(|_| {
+fn instances_on_postgres_upgrade_and_roll_back_under_load() {
+    upgrade_and_roll_back(|_| {
         let postgres = Postgres::start(&[]).unwrap();
         (postgres.url(), postgres)
+    });
+}
+
+#[test]
+fn instances_on_kubernetes_upgrade_and_roll_back_under_load() {
+    upgrade_and_roll_back(|_| {
+        let cluster = Kubernetes::start().unwrap();
+        (cluster.url(), cluster)
     });
 }
 

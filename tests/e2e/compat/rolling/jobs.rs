@@ -32,10 +32,7 @@ fn assert_versions_share_job(old: &Path, url: &str) {
         assert_skipped(second, &job);
     }
     // Each version continues the other's attempts, and a backfill reopens nothing.
-    let has_attempts = run(old, "run --help").contains("--attempts");
-    for (slot, first, second) in
-        [("v1", new, old), ("v2", old, new)].into_iter().filter(|_| has_attempts)
-    {
+    for (slot, first, second) in [("v1", new, old), ("v2", old, new)] {
         let job = format!("run retried --once-per {slot} --ttl 3s");
         assert_eq!(start(first, &format!("{job} -- false")).status.code(), Some(1), "{url}");
         run(new, &format!("{job} --rerun v0 -- true"));
@@ -44,14 +41,15 @@ fn assert_versions_share_job(old: &Path, url: &str) {
         assert_skipped(first, &retry);
     }
     if url.starts_with("zk:") {
-        // The test server refuses the default ttl, which `ls` and `jobs` ask for.
+        // The test server refuses the default ttl, which `jobs` asks for.
         return;
     }
-    // The old program neither shows nor damages the run records.
-    assert!(!run(old, "ls").contains("runs"), "{url}");
-    let job: serde_json::Value = serde_json::from_str(&run(new, "jobs shared --json")).unwrap();
-    let last = job["runs"].as_array().unwrap().last().unwrap();
-    assert_eq!([&last["slot"], &last["result"]], ["v3", "succeeded"], "{url}");
+    for program in [old, new] {
+        let job: serde_json::Value =
+            serde_json::from_str(&run(program, "jobs shared --json")).unwrap();
+        let last = job["runs"].as_array().unwrap().last().unwrap();
+        assert_eq!([&last["slot"], &last["result"]], ["v3", "succeeded"], "{url}");
+    }
 }
 
 #[test]

@@ -31,18 +31,9 @@ fn assert_one_leader_under_every_command(old: &Path, url: &str) {
     released.wait_for_output("runs");
     let first = start(Path::new(CURRENT_BINARY), "new1");
     wait_for_standby("new1");
-    let resigned = run("resign web");
-    // Leaders read requests since 0.1.8, which also brought this flag.
-    let help = program_at(old).args(["jobs", "--help"]).output().unwrap().stdout;
-    if String::from_utf8_lossy(&help).contains("--acknowledge") {
-        resigned.expect(0);
-        wait_for_standby("old");
-        run("transfer web --to old").expect(0);
-    } else {
-        for output in [resigned, run("transfer web --to new1")] {
-            output.expect(3).assert_error(&["0.1.7 or earlier"]);
-        }
-    }
+    run("resign web").expect(0);
+    wait_for_standby("old");
+    run("transfer web --to old").expect(0);
     run("pause web").expect(0);
     run("resume web").expect(0);
 

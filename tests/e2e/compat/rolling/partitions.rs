@@ -57,7 +57,6 @@ fn partitions_run_through_an_upgrade_and_a_rollback() {
     roll(6);
 }
 
-/// Releases up to 0.1.7 do not see the seats of spare instances.
 #[test]
 fn partitions_with_spares_run_through_an_upgrade_and_a_rollback() {
     roll(2);
