@@ -65,7 +65,7 @@ pub use log::{
 };
 #[cfg(feature = "replica")]
 pub use mesh::ReachabilityTable;
-pub use proposal::{MemberRequest, Proposal, WriteRequest};
+pub use proposal::{MemberProposal, MemberRequest, Proposal, WriteRequest};
 #[cfg(feature = "replica")]
 pub use raft::RaftMessage;
 #[cfg(feature = "replica")]

@@ -101,7 +101,7 @@ impl WriteRequest {
 
 /// Content of a membership entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MemberProposal {
+pub struct MemberProposal {
     pub(crate) request: Option<RequestId>,
     pub(crate) at: WallTime,
     pub(crate) change: MemberChange,
