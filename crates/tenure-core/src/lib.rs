@@ -13,8 +13,7 @@
 //! and ids are arguments, and effects are returned as values. The crate is `no_std` so that the
 //! compiler enforces this.
 //!
-//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a hidden
-//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
+//! This is an inner crate of Tenure. Only what the `tenure` crate re-exports is stable.
 #![no_std]
 
 extern crate alloc;
@@ -23,7 +22,6 @@ pub mod backend;
 mod backoff;
 mod by_name;
 pub mod candidate;
-mod compat;
 #[doc(hidden)]
 pub mod hash;
 mod history;
@@ -50,6 +48,3 @@ pub use number::{Revision, Token};
 pub use span::Span;
 pub use time::{Moment, WallTime};
 pub use view::{Leader, Observation, View};
-
-#[doc(hidden)]
-pub use crate::compat::root::*;

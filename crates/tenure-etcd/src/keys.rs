@@ -64,7 +64,7 @@ impl Keys {
         format!("{}{election}!slot", self.0).into_bytes()
     }
 
-    /// The key of a record. Releases up to 0.1.5 list every key with a `!`, but none with a `%`.
+    /// The key of a record.
     pub(crate) fn record(&self, kind: RecordKind, election: &ElectionName) -> Vec<u8> {
         let suffix = match kind {
             RecordKind::Runs => "!runs",

@@ -4,8 +4,7 @@
 //! It uses a small client of its own. The messages are hand-written to avoid a dependency on
 //! `protoc`, and every call has a deadline and fails over to the next member.
 //!
-//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a hidden
-//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
+//! This is an inner crate of Tenure. Only what the `tenure` crate re-exports is stable.
 
 mod claims;
 mod client;

@@ -5,8 +5,7 @@
 //! write, and this crate executes them. It has its own client, because kube-rs makes every program
 //! that links it choose a Kubernetes version.
 //!
-//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a hidden
-//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
+//! This is an inner crate of Tenure. Only what the `tenure` crate re-exports is stable.
 
 mod api;
 mod clock;

@@ -6,9 +6,6 @@ use serde::Serialize;
 
 use crate::{Action, Algorithm, NodeSelector, RunConfig, RunStats, TimedAction, run};
 
-#[doc(hidden)]
-pub use crate::compat::compare::*;
-
 /// How long a fault lasts, and how long the run continues after it.
 const FAULT_DURATION_MS: u64 = 6000;
 const RECOVERY_MS: u64 = 8000;

@@ -12,13 +12,11 @@
 //! **Invariant:** this crate uses no clock, no randomness and no I/O. The same config gives a
 //! byte-identical trace, in the terminal and in the browser.
 //!
-//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a hidden
-//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
+//! This is an inner crate of Tenure. Only what the `tenure` crate re-exports is stable.
 
 mod action;
 mod algorithms;
 pub mod compare;
-mod compat;
 mod engine;
 pub mod lesson;
 pub mod picture;
@@ -29,9 +27,6 @@ pub use action::{Action, NodeSelector, ParseActionError, TimedAction, parse_acti
 pub use algorithms::{Algorithm, run};
 pub use engine::RunConfig;
 pub use trace::{Message, RunStats, StateChange, Trace, Write, WriteOutcome};
-
-#[doc(hidden)]
-pub use crate::compat::root::*;
 
 /// One millisecond in nanoseconds, the simulation's unit of time.
 pub const MS: u64 = 1_000_000;

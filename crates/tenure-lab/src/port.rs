@@ -2,9 +2,6 @@
 
 use tenure_core::Moment;
 
-#[doc(hidden)]
-pub use crate::compat::port::*;
-
 /// One node of an election, as a pure state machine.
 ///
 /// Each call passes the node's local time and collects outgoing messages through [`Context`]. After

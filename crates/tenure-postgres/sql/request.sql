@@ -2,10 +2,7 @@
 -- $1 longest wait for a lock, $2 election, $3 token, $4 request
 WITH here AS MATERIALIZED ({here})
 UPDATE {leases} AS lease
-   SET reserved_for = CASE WHEN lease.reserved_for = 'evict' THEN 'evict' ELSE $4 END,
-       -- Releases up to 0.1.7 leave the column NULL, and do not read it. Under a later session
-       -- number, their holder can neither renew nor release, and the lease runs out.
-       session = CASE WHEN lease.reserved_for IS NULL THEN 4294967295 ELSE lease.session END
+   SET reserved_for = CASE WHEN lease.reserved_for = 'evict' THEN 'evict' ELSE $4 END
   FROM here
  WHERE lease.election = $2 AND lease.token = $3 AND lease.expires_at > here.now
 RETURNING 1

@@ -4,8 +4,7 @@
 //! Grants, renewals and releases are single statements, so they need no session and survive
 //! transaction poolers.
 //!
-//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a hidden
-//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
+//! This is an inner crate of Tenure. Only what the `tenure` crate re-exports is stable.
 
 mod address;
 mod clock_jump;

@@ -21,9 +21,6 @@ use crate::{
     wire::{ClientFrame, ClientRequest, Interest, Reply},
 };
 
-#[doc(hidden)]
-pub use crate::compat::client_connection::*;
-
 /// Maximum number of elections per subscribe frame. Names are at most a few hundred bytes.
 const MAX_ELECTIONS_PER_FRAME: usize = 256;
 /// Maximum number of handovers sent together when the session closes. Each names its token, so a

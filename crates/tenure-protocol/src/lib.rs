@@ -14,11 +14,9 @@
 //!
 //! **Invariant:** no clock, no randomness, no socket and no async runtime in this crate's tree.
 //!
-//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a hidden
-//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
+//! This is an inner crate of Tenure. Only what the `tenure` crate re-exports is stable.
 
 pub mod client_connection;
-mod compat;
 pub mod finder;
 #[cfg(feature = "server")]
 pub mod rejoin;
@@ -28,6 +26,3 @@ pub mod requests;
 #[cfg(feature = "server")]
 pub mod server;
 pub mod wire;
-
-#[doc(hidden)]
-pub use crate::compat::root::*;

@@ -13,9 +13,6 @@ use tenure_replica::WriteRequest;
 
 use crate::wire::{ClientFrame, ClientRequest};
 
-#[doc(hidden)]
-pub use crate::compat::requests::*;
-
 /// A contender retransmits a request on the same connection after this long, or after twice the
 /// last response latency. If a request waits this long without any response from a quorum, the
 /// client looks for another node.

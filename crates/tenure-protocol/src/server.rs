@@ -19,9 +19,6 @@ pub use local_replica::LocalReplica;
 pub use relay::{Relay, RelayEffect, RelayTimeouts};
 pub use voter::Voter;
 
-#[doc(hidden)]
-pub use crate::compat::server::*;
-
 /// Maximum number of elections per frame. Even with the longest names, this is far below the frame
 /// size limit.
 const MAX_ELECTIONS_PER_FRAME: usize = 1024;

@@ -25,9 +25,6 @@ pub use views::{
     CertificateView, ClusterView, ElectionDetail, ElectionSummary, MemberView, WaitingCandidate,
 };
 
-#[doc(hidden)]
-pub use crate::compat::wire::*;
-
 /// A frame from a client to its node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClientFrame {
@@ -163,13 +160,6 @@ pub enum NodeFrame {
     /// election with its state ([`HolderStatus`]). A client may inherit a hundred thousand
     /// elections when another process dies.
     Contests(Vec<(ElectionName, HolderStatus)>),
-    /// Obsolete: current nodes never send this, and current clients never request it.
-    Board {
-        /// The election.
-        election: ElectionName,
-        /// A sequence number; unused.
-        seen: u64,
-    },
 }
 
 /// A response from a node.

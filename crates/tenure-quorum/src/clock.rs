@@ -4,9 +4,6 @@ pub use tenure_clock::{monotonic_nanos, now as moment, wall_time};
 #[cfg(node)]
 use tenure_replica::Now;
 
-#[doc(hidden)]
-pub use crate::compat::clock::*;
-
 /// Reads both the boot-time clock and the wall clock.
 #[cfg(node)]
 #[must_use]

@@ -3,14 +3,12 @@
 //! Without the `node` feature only the client is built, and without `tls` it rejects certificates.
 //! The client also runs on macOS and Windows, over TCP; a node needs Linux.
 //!
-//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a hidden
-//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
+//! This is an inner crate of Tenure. Only what the `tenure` crate re-exports is stable.
 // The client shares its modules with the node, and uses only a part of each.
 #![cfg_attr(not(node), allow(dead_code))]
 
 pub mod client;
 pub mod clock;
-mod compat;
 #[cfg(node)]
 pub mod node;
 pub mod secrets;

@@ -14,9 +14,6 @@ use core::time::Duration;
 pub use greeting::{DiallerKind, Hello, HelloResponse, HostIdentity, Rejected, Welcome};
 pub use tenure_protocol::wire::*;
 
-#[doc(hidden)]
-pub use crate::compat::wire::*;
-
 /// First bytes of every connection.
 pub const MAGIC: [u8; 4] = *b"TNR1";
 /// The protocol version; both ends must support it.

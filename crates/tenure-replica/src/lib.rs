@@ -8,15 +8,13 @@
 //! seeds are arguments, effects are values. The same seed and inputs produce byte-identical outputs.
 //! The `raft` library does draw a random election timeout, which we overwrite with a seeded one.
 //!
-//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a hidden
-//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
+//! This is an inner crate of Tenure. Only what the `tenure` crate re-exports is stable.
 // Without the `replica` feature, the remaining modules are only partly used.
 #![cfg_attr(not(feature = "replica"), allow(dead_code))]
 
 #[cfg(feature = "replica")]
 mod adaptive_timeout;
 mod codec;
-mod compat;
 #[cfg(feature = "replica")]
 mod contact;
 #[cfg(feature = "replica")]
@@ -81,6 +79,3 @@ pub use status::{
 };
 #[cfg(feature = "replica")]
 pub use transfer::{DecodedSnapshot, SnapshotAck, SnapshotChunk, SnapshotTransfer};
-
-#[doc(hidden)]
-pub use crate::compat::root::*;

@@ -11,8 +11,6 @@ use tenure_core::{
 };
 use tenure_quorum::wire::{ClusterView, ElectionDetail, MemberView, Push};
 
-#[doc(hidden)]
-pub use crate::compat::json::*;
 use crate::history::{Ending, downtime_before, endings};
 
 /// Merges two JSON objects.

@@ -2,12 +2,10 @@
 //!
 //! Each server is an ordinary client of its node; the node's event loop is unaware of it.
 //!
-//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a hidden
-//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
+//! This is an inner crate of Tenure. Only what the `tenure` crate re-exports is stable.
 
 #[doc(hidden)] // like `json`
 pub mod accept;
-mod compat;
 pub mod etcd;
 #[doc(hidden)] // like `json`
 pub mod health;

@@ -129,11 +129,6 @@ pub fn job(
 /// A job's name, and its record or the reason why that is unreadable.
 pub type JobEntry = (ElectionName, Result<Job, String>);
 
-/// Sorts problems first, and then by name.
-pub fn sort_jobs(jobs: &mut [JobEntry], now: WallTime) {
-    jobs.sort_by_cached_key(|(name, job)| (job_rank(job.as_ref().ok(), now), name.clone()));
-}
-
 /// The sort key in a list of jobs: unreadable records first, then problems. Running and succeeded jobs rank
 /// the same, so that a healthy job does not move each time it runs.
 pub fn job_rank(job: Option<&Job>, now: WallTime) -> Option<JobHealth> {

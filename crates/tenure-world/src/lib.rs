@@ -5,17 +5,12 @@
 //!
 //! **Invariant:** everything is determined by the seed.
 //!
-//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a hidden
-//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
+//! This is an inner crate of Tenure. Only what the `tenure` crate re-exports is stable.
 
 mod clock;
-mod compat;
 mod rng;
 mod schedule;
 
 pub use clock::Clock;
 pub use rng::{Rng, mix64};
 pub use schedule::Schedule;
-
-#[doc(hidden)]
-pub use crate::compat::root::*;

@@ -1,8 +1,7 @@
 //! The ZooKeeper backend. See `docs/stores/zookeeper.md` for its guarantees and
 //! `internals/stores.md` for the data layout.
 //!
-//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a hidden
-//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
+//! This is an inner crate of Tenure. Only what the `tenure` crate re-exports is stable.
 
 mod claims;
 mod ensemble;

@@ -154,10 +154,9 @@
 // | queries | `listing`, `settings`, `work` | further methods of those handles |
 // | programs | `task`, `job`, `partitions`, `blocking`, `testing` | ways to run work |
 //
-// `store`, `quorum` and `compat` only re-export.
+// `store` and `quorum` only re-export.
 pub mod blocking;
 mod campaign;
-mod compat;
 mod election;
 mod elector;
 mod error;
@@ -198,8 +197,6 @@ pub use task::Task;
 #[doc(hidden)]
 pub use campaign::{ServiceEnd, ServiceRecorder};
 #[doc(hidden)]
-pub use compat::root::*;
-#[doc(hidden)]
 pub use storage::pin_store;
 #[doc(hidden)]
 pub use tenure_core::candidate::Ticket;
@@ -211,12 +208,3 @@ pub use tenure_core::{
     ledger::{EndReason, PastTenure, Precedence, Refusal},
     timing::{Drift, Ttl, TtlError, adaptive::TtlRangeError},
 };
-
-/// A no-op: death detection needs no setup.
-///
-/// # Errors
-/// None.
-#[deprecated = "this is a no-op: remove the call"]
-pub fn free_memory_last() -> std::io::Result<()> {
-    Ok(())
-}

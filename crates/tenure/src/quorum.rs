@@ -40,6 +40,3 @@ pub use tenure_quorum::{
     tls::{Files, TlsError},
     wire::Rejected,
 };
-
-#[doc(hidden)]
-pub use crate::compat::quorum::*;

@@ -32,6 +32,3 @@ pub use tenure_core::{
         StoreUrl,
     },
 };
-
-#[doc(hidden)]
-pub use crate::compat::store::*;

@@ -54,8 +54,7 @@ impl Lead {
     }
 
     /// Reports on the work of this tenure. The result of a run is still accepted after the lease
-    /// was lost. External stores ignore [`WorkReport::Lock`]. A cluster with a node of
-    /// 0.1.3 drops the reason of a run, and refuses a backfill.
+    /// was lost. External stores ignore [`WorkReport::Lock`].
     ///
     /// # Errors
     /// [`Error::Work`] if the store refused or did not respond. [`Error::Lost`] once the

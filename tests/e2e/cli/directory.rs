@@ -69,7 +69,7 @@ fn read_only_commands_create_no_files() {
     let checks = doctor["store"]["checks"].as_array().unwrap().iter();
     let failed_checks: Vec<_> = checks.filter(|check| check["good"] == false).collect();
     // The latency check depends on the test host.
-    assert!(failed_checks.iter().all(|check| check["check"] == "answers"), "{failed_checks:?}");
+    assert!(failed_checks.iter().all(|check| check["check"] == "latency"), "{failed_checks:?}");
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 }
 

@@ -18,7 +18,7 @@ pub(super) fn warnings(url: &str) -> String {
         Vec::from_iter(failed.map(|check| check["check"].as_str().unwrap()))
     });
     output.expect(i32::from(!machine.is_empty() || !store.is_empty()));
-    Vec::from_iter(store.into_iter().filter(|name| *name != "answers")).join(", ")
+    Vec::from_iter(store.into_iter().filter(|name| *name != "latency")).join(", ")
 }
 
 #[track_caller]

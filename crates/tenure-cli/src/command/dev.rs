@@ -83,9 +83,9 @@ pub(crate) fn run(args: DevArgs, global: &GlobalArgs, output: Output) -> CliResu
         let config = DevConfig { dir, ..config };
         return block_on(dev::run(config, global, output)).map_err(with_dir_hint);
     };
-    // --voters is not checked, because 0.1.0 accepts it here.
     let startup_flags = [
         ("--nodes", config.nodes.is_some()),
+        ("--voters", config.voters.is_some()),
         ("--zones", config.zones.is_some()),
         ("--ttl", config.ttl.is_some()),
         ("--election", config.election.is_some()),

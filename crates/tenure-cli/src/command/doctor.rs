@@ -96,13 +96,9 @@ impl Diagnostic {
         text
     }
 
-    /// The name in text output. `name` itself appears in JSON, so it cannot be changed.
+    /// The name in text output. In JSON, a guarantee has the name by which a URL requires it.
     fn title(&self) -> &'static str {
         match self.name {
-            "proof of death" => "exit detection",
-            "answers" => "latency",
-            "sleep" => "suspend",
-            "rights" => "permissions",
             "one-holder" => "mutual exclusion",
             "monotonic-token" => "monotonic tokens",
             "push" => "notifications",

@@ -132,8 +132,7 @@ async fn show_one(
         entry = reader.read_own(name).await?.0;
     }
     let record = entry.job().ok_or_else(|| {
-        let reason =
-            "no run was recorded under this name; hosts and nodes before 0.1.3 record none";
+        let reason = "no run was recorded under this name";
         Failure::new(Exit::NotFound, format!("job {name} not found"), reason, "tenure jobs")
     })?;
     let now = clock::wall_time();

@@ -248,7 +248,7 @@ fn new_cluster(config: &DevConfig) -> io::Result<ClusterFile> {
         .zip(addresses)
         .map(|(number, addr)| LocalNode { node: node_name(number), pid: None, addr, socket: None })
         .collect();
-    let founders = nodes.iter().take(usize::from(count.min(config.voters.into())));
+    let founders = nodes.iter().take(usize::from(count.min(config.voters().into())));
     let founders =
         founders.map(|node| Founder { node: node.node.clone(), addr: node.addr.clone() });
     Ok(ClusterFile {
@@ -309,7 +309,16 @@ mod tests {
     fn config(dir: &Path, nodes: Option<u16>) -> DevConfig {
         let dir = dir.to_owned();
         let web = tenure_command::web::HttpArgs::default();
-        DevConfig { dir, nodes, voters: 5, zones: None, ttl: None, election: None, web, etcd: None }
+        DevConfig {
+            dir,
+            nodes,
+            voters: None,
+            zones: None,
+            ttl: None,
+            election: None,
+            web,
+            etcd: None,
+        }
     }
 
     #[test]

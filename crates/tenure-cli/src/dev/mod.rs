@@ -48,10 +48,9 @@ pub(crate) struct DevConfig {
     /// Number of nodes; the first five vote [default: 5, or as in the last run]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=2000))]
     pub(crate) nodes: Option<u16>,
-    /// Maximum number of voters
-    #[arg(long, value_name = "N", default_value_t = DEFAULT_VOTERS,
-          value_parser = clap::value_parser!(u8).range(1..=7))]
-    pub(crate) voters: u8,
+    /// Maximum number of voters [default: 5]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=7))]
+    pub(crate) voters: Option<u8>,
     /// Spread the nodes over this many zones: z1, z2 and so on [default: none, or as in the last
     /// run]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=26))]
@@ -68,6 +67,12 @@ pub(crate) struct DevConfig {
     /// Serve the etcd API: n1 on this loopback port, n2 on the next, and so on
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=63000))]
     pub(crate) etcd: Option<u16>,
+}
+
+impl DevConfig {
+    fn voters(&self) -> u8 {
+        self.voters.unwrap_or(DEFAULT_VOTERS)
+    }
 }
 
 /// Runs a local cluster until it is stopped.

@@ -170,7 +170,7 @@ impl Supervisor {
         let timeout = timeout.min(leader_ttl.get() / RaftTiming::TIMEOUTS_PER_LEASE);
         timing.election_timeout = timing.election_timeout.max(timeout);
         timing.heartbeat = timing.heartbeat.max(timeout / 8);
-        let voters = config.voters;
+        let voters = config.voters();
         let settings =
             NodeSettings { ttl, timing, voters, lease_events: is_interactive, etcd: config.etcd };
         let nodes = cluster_dir.file.nodes.iter();

@@ -127,17 +127,7 @@ impl Reader {
             Self::Store { elector, .. } => elector.operate(command).await,
         };
         match outcome.map_err(|error| store::to_failure(&error))? {
-            Some(Outcome::Refused(refusal)) => {
-                let mut failure = refusal_failure(&refusal);
-                if matches!(refusal, Refusal::NoSuccessor { .. } | Refusal::NoSuchCandidate { .. })
-                {
-                    failure.advice += "; a standby of Tenure 0.1.7 or earlier does not count";
-                } else if matches!(refusal, Refusal::Later { .. }) {
-                    // The leader's version is too old to be asked to hand over, so a retry would not help.
-                    failure.advice = String::from(HAND_OVER_ADVICE);
-                }
-                Err(failure)
-            }
+            Some(Outcome::Refused(refusal)) => Err(refusal_failure(&refusal)),
             Some(outcome) => Ok(outcome),
             // The store does not support the command. PostgreSQL and Redis cannot evict with a ban.
             None => Err(refusal_failure(&Refusal::Unsupported { what: String::from("bans") })),

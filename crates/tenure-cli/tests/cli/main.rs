@@ -88,9 +88,8 @@ fn no_cluster_anywhere() {
 #[test]
 fn no_local_cluster_to_do_something_to() {
     insta::assert_snapshot!(failure(&["dev", "kill", "leader"]));
-    // Since 0.1.0, scripts may pass extra flags here.
     let printed = failure(&["dev", "--voters", "3", "kill", "leader"]);
-    assert_eq!(printed, failure(&["dev", "kill", "leader"]));
+    assert!(printed.contains("--voters applies only when starting a cluster"), "{printed}");
 }
 
 #[test]
@@ -114,7 +113,7 @@ fn doctor_checks_the_host_and_the_store() {
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
     let machine = report["machine"].as_array().expect("checks of the machine");
     let names: Vec<_> = machine.iter().filter_map(|check| check["check"].as_str()).collect();
-    for name in ["proof of death", "stalls", "disk"] {
+    for name in ["exit detection", "stalls", "disk"] {
         assert!(names.contains(&name), "{name} is not in {names:?}");
     }
     assert_eq!(report["store"]["store"], "file");

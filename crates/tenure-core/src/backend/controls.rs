@@ -6,7 +6,7 @@
 //! **Invariant:** safety never depends on a mark. A mark can make a leader stop sooner, or keep a
 //! candidate from starting. It never shortens a lease.
 
-use alloc::{boxed::Box, format, string::String, vec::Vec};
+use alloc::{string::String, vec::Vec};
 use core::{fmt, time::Duration};
 
 use super::{AcquireRequest, HeldLease, StoreFuture};
@@ -53,7 +53,7 @@ pub trait Controls: Send + Sync {
     fn set_paused(&self, election: ElectionName, is_paused: bool) -> StoreFuture<'_, ()>;
 
     /// Replaces the request for the tenure with this token, unless it is evicted. Returns false if
-    /// that tenure has ended. A holder that reads no requests loses the right to renew instead.
+    /// that tenure has ended.
     fn set_request(
         &self,
         election: ElectionName,
@@ -63,13 +63,6 @@ pub trait Controls: Send + Sync {
 
     /// Lists a standby, if it is listed already or the list has room.
     fn announce(&self, announcement: Announcement) -> StoreFuture<'_, ()>;
-
-    /// Released in 0.1.10, and no longer called.
-    #[doc(hidden)]
-    fn announce_and_read(&self, announcement: Announcement) -> StoreFuture<'_, bool> {
-        let response = self.announce(announcement);
-        Box::pin(async { response.await.map(|()| false) })
-    }
 }
 
 /// What an operator wants of one tenure.
@@ -133,7 +126,7 @@ impl Announcement {
     /// announcement about every 25 s, so the entry survives one lost announcement.
     pub const USUAL_LIFETIME: Duration = Duration::from_secs(55);
     /// The lifetime that marks a place in the queue for a lock. A dead waiter holds up the others for this
-    /// long. Release 0.1.10 gives it to its own waiters too, so it cannot change.
+    /// long. The stores recognise a place by it, so it cannot change.
     pub const PLACE_LIFETIME: Duration = Duration::from_secs(3);
 
     /// An entry for this candidate.
@@ -159,13 +152,10 @@ pub struct Marks {
     pub is_paused: bool,
     /// The current tenure.
     pub holder: Option<(SessionId, Token)>,
-    /// The request for that tenure. `None` if its holder reads none, as releases up to 0.1.7 do.
+    /// The request for that tenure.
     pub request: Option<LeaderRequest>,
     /// The announcements that have not expired.
     pub announced: Vec<(SessionId, CandidateId, Value)>,
-    /// Released in 0.1.10, and now always false.
-    #[doc(hidden)]
-    pub has_slow_standby: bool,
 }
 
 /// What an operator's command writes.
@@ -251,13 +241,6 @@ impl Marks {
         election: ElectionName,
         to: Option<&CandidateId>,
     ) -> Result<(), Refusal> {
-        if self.request.is_none() {
-            let why = format!(
-                "the leader of {election} runs Tenure 0.1.7 or earlier, which cannot be asked to \
-                 hand over: upgrade it, evict it, or send it SIGTERM"
-            );
-            return Err(Refusal::Later { why });
-        }
         let is_waiting = self.standbys().any(|(id, _)| to.is_none_or(|to| id == to));
         match to {
             _ if is_waiting || self.is_full() => Ok(()),

@@ -44,9 +44,6 @@ use crate::{
     timing::{RenewalMode, Ttl},
 };
 
-#[doc(hidden)]
-pub use crate::compat::backend::*;
-
 /// The future returned by a store operation.
 ///
 /// Cancel safety: if it is dropped, the outcome is unknown, but the operation is never half
@@ -58,7 +55,7 @@ pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>>
 pub enum RecordKind {
     /// The runs of a job.
     Runs,
-    /// The state of a service. Releases up to 0.1.5 must not find it in any listing.
+    /// The state of a service.
     Service,
 }
 
@@ -201,11 +198,7 @@ pub trait Backend: fmt::Debug + Send + Sync {
         Box::pin(async move {
             let mut records = Vec::new();
             for election in self.list(prefix).await? {
-                let read = match kind {
-                    RecordKind::Runs => self.run_record(election.clone()),
-                    RecordKind::Service => self.read_record(kind, election.clone()),
-                };
-                match read.await.transpose() {
+                match self.read_record(kind, election.clone()).await.transpose() {
                     Some(Err(error @ StoreError::Unavailable { .. })) => return Err(error),
                     record => records.extend(record.map(|record| (election, record))),
                 }
@@ -228,36 +221,6 @@ pub trait Backend: fmt::Debug + Send + Sync {
     ) -> StoreFuture<'_, bool> {
         let reason = alloc::format!("{} keeps no such records", self.capabilities().store);
         Box::pin(core::future::ready(Err(StoreError::Refused { why: reason })))
-    }
-
-    /// [`Backend::read_record`] for the runs of a job.
-    fn run_record(&self, election: ElectionName) -> StoreFuture<'_, Option<Vec<u8>>> {
-        self.read_record(RecordKind::Runs, election)
-    }
-
-    /// [`Backend::list_records`] for the runs of jobs.
-    fn list_run_records(&self, prefix: String) -> StoreFuture<'_, RunRecords> {
-        self.list_records(RecordKind::Runs, prefix)
-    }
-
-    /// [`Backend::swap_record`] for the runs of a job.
-    fn replace_run_record(
-        &self,
-        election: ElectionName,
-        expected: Option<Vec<u8>>,
-        record: String,
-    ) -> StoreFuture<'_, bool> {
-        self.swap_record(RecordKind::Runs, election, expected, Some(record))
-    }
-
-    /// Removes the run record if it is still `expected`, and returns whether it did. The caller does
-    /// not hold the election. Its token and slot stay.
-    fn remove_run_record(
-        &self,
-        election: ElectionName,
-        expected: Vec<u8>,
-    ) -> StoreFuture<'_, bool> {
-        self.swap_record(RecordKind::Runs, election, Some(expected), None)
     }
 
     /// False if the store serves reads, but would not commit anyone's write. A store that knows why

@@ -69,9 +69,6 @@ use crate::{
     timing::{Drift, RenewalMode, Ttl, adaptive::TtlRange},
 };
 
-#[doc(hidden)]
-pub use crate::compat::candidate::*;
-
 /// The election state of one process.
 #[derive(Debug, Clone)]
 pub struct Contender {

@@ -18,8 +18,7 @@ pub struct LostRun {
 
 impl LostRun {
     /// How long to wait before reporting the run, in case its host is alive and delivers a result. The run
-    /// is reported as lost even with a live host, if that host stays cut off for longer or runs version
-    /// 0.1.8.
+    /// is reported as lost even with a live host, if that host stays cut off for longer.
     pub const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
     /// The lost runs that nobody may have reported, because every run since was lost too. Oldest first.

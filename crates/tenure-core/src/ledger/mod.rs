@@ -53,9 +53,6 @@ use records::Records;
 use run_index::RunIndex;
 use session::ClosedSessions;
 
-#[doc(hidden)]
-pub use crate::compat::ledger::*;
-
 /// Maximum number of open sessions.
 pub const MAX_SESSIONS: usize = 100_000;
 /// Maximum number of candidates per election.

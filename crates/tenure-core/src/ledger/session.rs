@@ -47,12 +47,6 @@ impl Session {
     pub fn elections(&self) -> impl ExactSizeIterator<Item = &ElectionName> {
         self.elections.iter()
     }
-
-    /// Whether the session leads this election or waits for it.
-    #[must_use]
-    pub fn contends_for(&self, election: &ElectionName) -> bool {
-        self.elections.contains(election)
-    }
 }
 
 /// The latest closed session of each recent process, oldest first. A delayed open request must not

@@ -24,6 +24,9 @@ impl Versions {
     pub const FIRST: Self = Self { least: 1, most: 1 };
     /// The versions that this build supports.
     pub const SUPPORTED: Self = Self { least: 1, most: 10 };
+    /// Nodes refuse a node or client that supports no version from this one on. Lower versions remain
+    /// [supported](Self::SUPPORTED), because old logs must replay.
+    pub const MIN_PEER: u16 = 10;
     /// From this version on, the ledger keeps the runs of jobs and the state of services.
     pub const WORK_REPORTS: u16 = 4;
     /// From this version on, runs have reasons and may be backfills, a job keeps its deadline, idle

@@ -34,8 +34,7 @@ impl EligibleSet {
         }
     }
 
-    /// Encodes the set as a seat's value: `weight=1 max=9 eligible=ff01`. Releases up to 0.1.4
-    /// ignore the set, but the maximum keeps them from planning a share that it cannot hold.
+    /// Encodes the set as a seat's value: `weight=1 max=9 eligible=ff01`.
     #[must_use]
     pub fn to_value(&self, capacity: Capacity) -> Value {
         let len = self.0.iter().map(|byte| byte.count_ones()).sum();

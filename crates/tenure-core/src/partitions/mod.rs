@@ -33,9 +33,6 @@ pub use sharing::{Action, PartitionBalancer};
 
 use crate::{ElectionName, NameError, Value};
 
-#[doc(hidden)]
-pub use crate::compat::partitions::*;
-
 /// Maximum number of seated participants. Further ones wait for a seat.
 pub const MAX_SEATS: u32 = 128;
 /// Maximum number of partitions per family.
@@ -72,7 +69,7 @@ pub fn count_name(family: &str) -> Result<ElectionName, NameError> {
     ElectionName::new(format!("{family}/count"))
 }
 
-/// The initial number of seats. Releases up to 0.1.7 observe no others.
+/// The initial number of seats.
 #[must_use]
 pub fn seats(partitions: u32) -> u32 {
     partitions.min(MAX_SEATS)

@@ -29,10 +29,6 @@ impl Default for Capacity {
 /// A partition goes to the highest-ranking participant that has not reached its share (rendezvous
 /// hashing: D. Thaler, C. Ravishankar, 1996), so a crashed participant's load spreads over all
 /// others.
-///
-/// Instances of 0.1.7 see only the initial seats: one per partition, up to `MAX_SEATS`. They miss the spare
-/// participants, for which seats are added. So in a rolling upgrade with spares, a partition can stay vacant
-/// for about 30 s, or 46 s if only 0.1.7 can take it.
 #[must_use]
 pub fn plan(
     participants: &BTreeMap<CandidateId, Capacity>,

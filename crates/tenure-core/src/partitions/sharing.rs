@@ -283,12 +283,6 @@ impl PartitionBalancer {
         self.partition_count.contends(no_seats_taken, now).then(|| self.partition_count.value())
     }
 
-    /// A seat that was last seen free.
-    #[must_use]
-    pub fn free_seat(&self) -> Option<u32> {
-        self.seats.free(&self.id).next()
-    }
-
     /// The participants and their capacities.
     #[must_use]
     pub fn participants(&self) -> BTreeMap<CandidateId, Capacity> {

@@ -29,9 +29,6 @@ use core::time::Duration;
 
 use super::Ttl;
 
-#[doc(hidden)]
-pub use crate::compat::timing_adaptive::*;
-
 /// Acknowledgements per bucket of the sliding window. The ttl decreases only at the end of a
 /// bucket, and by at most half.
 pub const SAMPLES_PER_BUCKET: u32 = 16;

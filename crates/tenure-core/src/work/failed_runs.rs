@@ -9,8 +9,8 @@ use crate::{Token, WallTime};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct FailedRuns {
-    /// How many there were. It falls by one if a lost run reports a success after all. While a node or
-    /// host of 0.1.6 remains, it may cover only the runs that the record keeps.
+    /// How many there were. It falls by one if a lost run reports a success after all. In a record
+    /// from 0.1.6 or earlier, it starts with the runs that the record had kept.
     pub count: u64,
     /// The token of the latest one, and its end, or its start if the end is unknown.
     pub last: Option<(Token, WallTime)>,

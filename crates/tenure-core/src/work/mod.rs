@@ -31,7 +31,7 @@ pub use job::{Deadline, Job, JobHealth, Run, RunReason, RunResult};
 pub use service::{ServiceState, ServiceStatus};
 pub use verdict::JobState;
 
-use crate::{Token, Value, WallTime};
+use crate::{Token, WallTime};
 
 /// How a process exited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,44 +108,6 @@ impl WorkReport {
             | Self::Gap(_)
             | Self::Update(_) => None,
         }
-    }
-
-    /// The report for a cluster of version 7, which knows no follow-ups. `None` for an update.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn for_version_7(mut self) -> Option<Self> {
-        if let Self::Run { run, .. } | Self::JobRun { run, .. } = &mut self {
-            run.follow_up = None;
-        }
-        (!matches!(self, Self::Update(_))).then_some(self)
-    }
-
-    /// The report for a cluster of version 5, which knows no schedules. `None` for a gap.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn for_version_5(mut self) -> Option<Self> {
-        if let Self::Run { run, .. } | Self::JobRun { run, .. } = &mut self {
-            run.schedule = None;
-        }
-        self.for_version_7().filter(|report| !matches!(report, Self::Gap(_)))
-    }
-
-    /// The report for a cluster of version 4, given the job's [`Job::expect_every`] there. The
-    /// reason is dropped. `None` for a backfill, which would count as a regular run, and for a
-    /// service failure.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn for_version_4(self, recorded: Option<Duration>) -> Option<Self> {
-        let (run, expect_every) = match self {
-            Self::Run { run, expect_every } => (run, expect_every.or(recorded)),
-            Self::JobRun { run, deadline } => (run, deadline.resolve(recorded)),
-            Self::Service(_) | Self::Lock => return Some(self),
-            Self::ServiceFailure(_) | Self::Gap(_) | Self::Update(_) => return None,
-        };
-        // Without its reason, a failed start with a slot would count as an attempt at that slot.
-        let slot = if run.took_slot() { run.slot.clone() } else { Value::default() };
-        let run = Run { slot, reason: None, schedule: None, follow_up: None, ..run };
-        (!run.is_backfill).then_some(Self::Run { run, expect_every })
     }
 
     /// Whether the tenure with this token may send the report, and its texts are within bounds.

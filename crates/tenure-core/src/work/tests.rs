@@ -179,24 +179,6 @@ fn reason_from_a_later_version_is_skipped() {
 }
 
 #[test]
-fn report_for_version_4_has_no_new_field_and_keeps_the_deadline() {
-    let run = Run { reason: Some(RunReason::StartFailed), ..run(1, FAILED) };
-    for report in [
-        WorkReport::JobRun { run: run.clone(), deadline: Deadline::Unchanged },
-        WorkReport::Run { run: run.clone(), expect_every: None },
-    ] {
-        assert_eq!(report.min_version(), 5);
-        let report = report.for_version_4(Some(HOUR)).expect("is no backfill");
-        assert_eq!(report.min_version(), 4);
-        assert!(
-            matches!(report, WorkReport::Run { run, expect_every: Some(HOUR) } if !run.took_slot())
-        );
-    }
-    let run = Run { is_backfill: true, ..run };
-    assert_eq!(WorkReport::JobRun { run, deadline: Deadline::Never }.for_version_4(None), None);
-}
-
-#[test]
 fn long_texts_are_cut_at_a_character_boundary() {
     let long = "€".repeat(100);
     let run = Run::start(&long, 1, "a\nb", Token::new(1), hours(0));
@@ -273,10 +255,4 @@ fn service_is_failing_after_three_failures_without_a_recovery() {
     assert!(!is_failing([40, 50, 58]), "it recovered in between");
     assert!(!is_failing([48, 49, 50]), "it has recovered since");
     assert_eq!(merged([4, 2, 3, 1].map(failure_report)), merged([2, 3, 4].map(failure_report)));
-}
-
-#[test]
-fn service_failure_is_never_sent_to_a_cluster_of_version_4() {
-    assert_eq!(failure_report(1).min_version(), 5);
-    assert_eq!(failure_report(1).for_version_4(None), None);
 }

@@ -167,7 +167,6 @@ impl LeaseNode {
                     .iter()
                     .for_each(|(election, seen)| contender.on_update(election, seen, now));
             }
-            NodeFrame::Board { .. } => {}
         }
     }
 

@@ -420,7 +420,6 @@ impl<O: FrameSink> Relay<O> {
         match frame {
             NodeFrame::Push(push) => self.on_push(*push, now),
             NodeFrame::Contests(states) => self.on_election_states(&states),
-            NodeFrame::Board { .. } => {}
             NodeFrame::Answer { number, reply } => self.on_response(number, reply, now),
         }
         self.send_keepalive_if_due(now);

@@ -391,7 +391,7 @@ impl Engine {
                     .into_iter()
                     .for_each(|request| self.send(SUBSCRIBE_NUMBER, request));
             }
-            NodeFrame::Answer { number: MIN_SUBSCRIBE_NUMBER.., .. } | NodeFrame::Board { .. } => {}
+            NodeFrame::Answer { number: MIN_SUBSCRIBE_NUMBER.., .. } => {}
             NodeFrame::Answer { number, reply } if number >= FIRST_INTERNAL_NUMBER => {
                 if self.pending.on_response(number, reply) {
                     self.with_finder(Finder::on_response);

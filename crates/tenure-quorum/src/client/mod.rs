@@ -81,9 +81,6 @@ use idle::IdleTracker;
 use pending::Caller;
 use watch::Scope;
 
-#[doc(hidden)]
-pub use crate::compat::client::*;
-
 /// Delay before retrying a command that the cluster is not ready for.
 const NOT_READY_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -272,7 +269,6 @@ impl Client {
             dialler,
             incarnation: process,
             host: if local_proof { this_host() } else { anonymous_host() },
-            reads_boards: false,
             reads_parts: true,
             speaks: Versions::SUPPORTED,
         };

@@ -1,9 +1,9 @@
-//! Work reports and lists of jobs, which need version 4 of the cluster.
+//! Work reports and lists of jobs, which need a certain version of the cluster.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
 use tenure_core::{
-    ElectionName, Token, View,
+    ElectionName, Token,
     ledger::{Command, Outcome, Versions},
     work::WorkReport,
 };
@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::{Client, ClientError};
 use crate::wire::{ClientRequest, ClusterView, ElectionSummary, JobQuery, Reply};
 
-/// A new cluster starts at version 1. This is how long to wait for it to raise its version.
+/// A new or restored cluster starts at a low version. This is how long to wait for it to raise that.
 const VERSION_UPGRADE_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
@@ -24,51 +24,23 @@ impl Client {
         self.report(election.clone(), Token::default(), report).await.ok()
     }
 
-    /// Records a work report for the tenure with this token. An older cluster gets the
-    /// closest report that it understands.
+    /// Records a work report for the tenure with this token.
     ///
     /// # Errors
-    /// As [`Client::write`], and [`ClientError::Refused`] if the cluster is too old for it.
+    /// As [`Client::write`], and [`ClientError::Refused`] if the cluster's version is too low for it.
     pub async fn report(
         &self,
         election: ElectionName,
         token: Token,
-        mut report: WorkReport,
+        report: WorkReport,
     ) -> Result<Outcome, ClientError> {
         if let Some(cluster) = self.cluster_below(report.min_version()).await? {
-            if cluster.status.version < Versions::WORK_REPORTS {
-                return Err(version_error(&cluster, "keeps no run records"));
-            }
-            if matches!(report, WorkReport::ServiceFailure(_)) {
-                return Err(version_error(&cluster, "records no service failures"));
-            }
-            report = report
-                .for_version_7()
-                .ok_or_else(|| version_error(&cluster, "cannot acknowledge or remove jobs"))?;
-            if cluster.status.version < Versions::SCHEDULES {
-                report = report
-                    .for_version_5()
-                    .ok_or_else(|| version_error(&cluster, "records no missed ticks"))?;
-            }
-            if cluster.status.version < Versions::JOB_RUNS {
-                let downgraded = report.for_version_4(self.recorded_deadline(&election).await?);
-                report =
-                    downgraded.ok_or_else(|| version_error(&cluster, "records no backfill"))?;
-            }
+            return Err(version_error(&cluster, report.min_version()));
         }
         self.send_command(Command::Report { election, token, report }).await
     }
 
-    async fn recorded_deadline(&self, job: &ElectionName) -> Result<Option<Duration>, ClientError> {
-        let summary = self.brief(job).await?.map(|detail| detail.line);
-        // The election has had a tenure, so a node that does not know it is probably behind.
-        let summary = summary.filter(|summary| summary.sighting.view != View::Unknown);
-        let why = format!("the node has no current record of {job}");
-        let summary = summary.ok_or(ClientError::Unavailable { why })?;
-        Ok(summary.work.and_then(|work| work.job?.expect_every()))
-    }
-
-    /// One page of jobs, and whether any were left out. An older cluster has none.
+    /// One page of jobs, and whether any were left out. A cluster whose version is too low has none.
     ///
     /// # Errors
     /// As [`Client::ask`].
@@ -82,8 +54,8 @@ impl Client {
         }
     }
 
-    /// Returns the cluster's state if its version is below `required`, and `None` if the version is high
-    /// enough. Check this before sending a newer kind of request: an older node closes the connection when
+    /// Waits for the cluster to reach the `required` version, and returns its state if it does not.
+    /// Check this before sending a newer kind of request: an older node closes the connection when
     /// it cannot decode one, and the leases of this process depend on that connection.
     async fn cluster_below(&self, required: u16) -> Result<Option<ClusterView>, ClientError> {
         let deadline = Instant::now() + VERSION_UPGRADE_TIMEOUT;
@@ -94,8 +66,7 @@ impl Client {
             if version >= required {
                 break;
             }
-            // Wait only for a cluster at the first version, which may be new and about to raise it.
-            if version > Versions::FIRST.most || Instant::now() >= deadline {
+            if Instant::now() >= deadline {
                 return Ok(Some(cluster));
             }
             sleep(POLL_INTERVAL).await;
@@ -105,14 +76,16 @@ impl Client {
 }
 
 /// The error for a cluster whose version is too low. It is temporary if the node may be behind, or
-/// if nothing keeps a new cluster from raising its version.
-fn version_error(cluster: &ClusterView, limitation: &str) -> ClientError {
+/// if nothing keeps the cluster from raising its version.
+fn version_error(cluster: &ClusterView, required: u16) -> ClientError {
     let status = &cluster.status;
-    let is_new = status.version == Versions::FIRST.most
-        && status.speaks.most >= Versions::WORK_REPORTS
-        && status.peers.iter().all(|peer| peer.reachable);
-    let why = format!("the cluster {limitation} until all its nodes are upgraded and running");
-    if is_new || status.leader.is_none() {
+    let may_rise = status.speaks.most >= required && status.peers.iter().all(|peer| peer.reachable);
+    let why = format!(
+        "the cluster cannot record this until all its nodes are upgraded and running: it has \
+         version {}, and needs {required}",
+        status.version
+    );
+    if may_rise || status.leader.is_none() {
         ClientError::Unavailable { why }
     } else {
         ClientError::Refused { why }

@@ -388,6 +388,7 @@ impl Driver {
             self.transport.set_founding(lineage.founding);
         }
         self.transport.set_starting(self.replica.ledger().revision().get() == 0);
+        self.transport.set_has_quorum(self.voter.is_fresh());
         let mut unflushed = BTreeSet::new();
         let mut flushed_early = false;
         while let Some(output) = self.replica.poll() {

@@ -62,8 +62,6 @@ use replay::Replay;
 use wal::Wal;
 
 pub use addresses::Addresses;
-#[doc(hidden)] // its name in the first release
-pub use addresses::Addresses as Place;
 pub use backup::{Backup, BackupError};
 pub use data_dir::{DataDir, ExpectedIdentity, is_in_use};
 pub use error::StorageError;
@@ -75,13 +73,6 @@ pub use peers::FoundingPeers;
 pub use recovery::{AddressChange, identity, inspect, load_address_overrides};
 pub use replaced::replaced_clusters;
 pub(crate) use snapshot::SnapshotWriter;
-
-#[doc(hidden)]
-pub use crate::compat::storage::*;
-
-/// Does nothing: a data directory is unlocked as soon as its process is known to have exited.
-#[deprecated = "it does nothing: a directory is unlocked once its process has exited"]
-pub fn wait_for_the_dead(_path: &std::path::Path) {}
 
 /// Size of a log segment; a larger batch grows its segment. Kept small because segments are read
 /// whole, and memory that was touched once stays in an idle node's RSS.

@@ -41,9 +41,6 @@ pub use tls_config::read;
 use crate::clock;
 pub(crate) use tls_config::TlsConfig;
 
-#[doc(hidden)]
-pub use crate::compat::tls::*;
-
 /// How long a connection waits for a reload before it uses the old certificates.
 const RELOAD_TIMEOUT: Duration = Duration::from_millis(250);
 

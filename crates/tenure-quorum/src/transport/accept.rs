@@ -5,7 +5,6 @@ use std::{
     time::Duration,
 };
 
-use tenure_core::ledger::Lineage;
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -43,7 +42,7 @@ enum AdmittedPeer {
 
 /// Why a connection was not admitted.
 enum AcceptError {
-    /// The peer was rejected and sent the reason.
+    /// The peer was rejected.
     Rejected(Rejected),
     /// The peer is this process.
     SelfConnect,
@@ -85,8 +84,7 @@ pub(crate) async fn handle_connection(
             peer::serve(&shared, reader, guard, pidfd).await;
         }
         Ok(Ok((AdmittedPeer::Client(mut guard, peer_user), hello, pidfd))) => {
-            guard.awaits_founding_id =
-                !welcome_has_founding_id && hello.speaks.most >= Lineage::SINCE_VERSION;
+            guard.awaits_founding_id = !welcome_has_founding_id;
             reader.set_limits(MAX_CLIENT_FRAME, CLIENT_READ_TIMEOUT);
             let _cert_guard = conn
                 .peer_certificate()
@@ -167,6 +165,14 @@ async fn handshake(
             if hello.incarnation == shared.identity.incarnation =>
         {
             reject(conn, rejection).await.or(Err(AcceptError::SelfConnect))
+        }
+        // A voter stops when it is told that it is too old, so one new node would stop a whole cluster
+        // of old ones. It is told only once this node has a quorum without it.
+        Err(rejection @ Rejected::Protocol { .. })
+            if matches!(hello.dialler, DiallerKind::Node { .. })
+                && !shared.has_quorum.load(Ordering::Relaxed) =>
+        {
+            Err(AcceptError::Rejected(rejection))
         }
         Err(rejected) => reject(conn, rejected).await,
     }

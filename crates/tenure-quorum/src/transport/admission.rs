@@ -74,7 +74,6 @@ impl NodeIdentity {
             },
             incarnation: self.incarnation,
             host: self.host.clone(),
-            reads_boards: false,
             reads_parts: false,
             speaks: Versions::SUPPORTED,
         }
@@ -94,11 +93,10 @@ impl NodeIdentity {
             clients: client_count,
             forgets: true,
             founding: None,
-            near: Vec::new(),
         }
     }
 
-    /// Checks a peer's protocol version and cluster id.
+    /// Checks a peer's versions and cluster id.
     pub(crate) fn check(
         &self,
         hello: &Hello,
@@ -113,6 +111,9 @@ impl NodeIdentity {
             {
                 let replaced = self.replaces.contains(&peer_cluster);
                 Err(Rejected::Cluster { ours: self.cluster, theirs: peer_cluster, replaced })
+            }
+            _ if hello.speaks.most < Versions::MIN_PEER => {
+                Err(Rejected::Protocol { ours: Versions::MIN_PEER, theirs: hello.speaks.most })
             }
             Some(_) | None => Ok(()),
         }

@@ -15,9 +15,6 @@ use tokio::{
 
 use crate::wire::MAGIC;
 
-#[doc(hidden)]
-pub use crate::compat::transport_framing::*;
-
 /// Size of the length prefix.
 const PREFIX_LEN: usize = 4;
 /// The minimum read size, and the buffer that an idle connection keeps.

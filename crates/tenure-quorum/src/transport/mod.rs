@@ -98,9 +98,6 @@ pub use server::*;
 
 use crate::wire::{ClientFrame, NodeFrame};
 
-#[doc(hidden)]
-pub use crate::compat::transport::*;
-
 /// The client's end of an in-process connection. Dropping it closes the connection.
 #[derive(Debug)]
 pub struct LocalClient {

@@ -25,7 +25,7 @@ pub(super) fn fallback_frame(frame: &NodeFrame, length: u32, max: u32) -> Option
             let push = Push { events: Vec::new(), ..Push::clone(push) };
             Some(NodeFrame::Push(Box::new(push)))
         }
-        NodeFrame::Contests(_) | NodeFrame::Board { .. } => None,
+        NodeFrame::Contests(_) => None,
     }
 }
 

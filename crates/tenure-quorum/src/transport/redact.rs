@@ -32,7 +32,7 @@ pub(crate) fn redact(frame: NodeFrame, process: Incarnation) -> NodeFrame {
             holders.for_each(|(session, _)| hide(session));
             NodeFrame::Contests(contests)
         }
-        frame @ (NodeFrame::Answer { .. } | NodeFrame::Board { .. }) => frame,
+        frame @ NodeFrame::Answer { .. } => frame,
     }
 }
 

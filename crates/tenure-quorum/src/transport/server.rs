@@ -30,16 +30,6 @@ pub use super::{
 };
 use crate::{clock, tls::RELOAD_INTERVAL, wire::CertificateView};
 
-/// Calls `bind`. A port is free as soon as its process is known to have exited, so there is nothing
-/// to wait for.
-///
-/// # Errors
-/// Any error from `bind`.
-#[deprecated = "it only calls `bind`: a port is free once its process has exited"]
-pub fn bind_when_free<T>(bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
-    bind()
-}
-
 /// The connections of one node. Dropping it stops listening and dialling; dropping the event
 /// receiver closes all connections.
 #[derive(Debug)]
@@ -153,6 +143,11 @@ impl Transport {
     /// to retry instead of being rejected for good.
     pub(crate) fn set_starting(&self, is_starting: bool) {
         self.shared.is_starting.store(is_starting, Ordering::Relaxed);
+    }
+
+    /// While this is not set, a node that is too old is disconnected without the reason.
+    pub(crate) fn set_has_quorum(&self, has_quorum: bool) {
+        self.shared.has_quorum.store(has_quorum, Ordering::Relaxed);
     }
 
     /// Serves a client in this process.

@@ -159,6 +159,8 @@ pub(crate) struct TransportShared {
     pub(crate) accepts_nodes: AtomicBool,
     /// The node has not heard from its cluster yet, so a founding id may exist that it does not know.
     pub(crate) is_starting: AtomicBool,
+    /// The node keeps the log, and is in contact with a quorum.
+    pub(crate) has_quorum: AtomicBool,
     pub(crate) registry: Mutex<Registry>,
     /// Wakes the diallers when a new peer connects.
     pub(crate) peer_connected: Notify,
@@ -190,6 +192,7 @@ impl TransportShared {
             client_certs: ClientCertificates::default(),
             accepts_nodes: AtomicBool::new(true),
             is_starting: AtomicBool::new(false),
+            has_quorum: AtomicBool::new(false),
             registry: Mutex::default(),
             peer_connected: Notify::new(),
             suspect_changed: Notify::new(),

@@ -65,9 +65,6 @@ pub struct Hello {
     pub incarnation: Incarnation,
     /// The sender's host.
     pub host: HostIdentity,
-    /// Always false: an older node would send [`NodeFrame::Board`](super::NodeFrame::Board) otherwise.
-    #[serde(default)]
-    pub reads_boards: bool,
     /// Whether the process understands [`Reply::Part`](super::Reply::Part).
     #[serde(default)]
     pub reads_parts: bool,
@@ -117,9 +114,6 @@ pub struct Welcome {
     /// while the node has not caught up that far; see [`Reply::Founding`](super::Reply::Founding).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founding: Option<ClusterId>,
-    /// Always empty, and ignored. Nodes of an earlier release list their neighbours' sockets here.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub near: Vec<(String, String)>,
 }
 
 /// Why a connection was refused.

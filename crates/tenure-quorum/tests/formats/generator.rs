@@ -105,7 +105,8 @@ impl<'de> Deserializer<'de> for &mut Generator {
         match self.path.last() {
             Some(&"kind") => self.event().deserialize_any(visitor),
             Some(&"reason") => {
-                let reasons = ["interrupted", "start_failed", "leftovers_killed", "outcome_unknown"];
+                let reasons =
+                    ["interrupted", "start_failed", "leftovers_killed", "outcome_unknown"];
                 visitor.visit_str(self.choose("RunReason", &reasons))
             }
             _ => Err(Error::custom(format_args!("cannot invent {}", self.path.join(".")))),

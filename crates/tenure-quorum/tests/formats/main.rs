@@ -25,7 +25,7 @@ const RECORDINGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/relea
 
 /// Keys that a recorded release writes and today's code does not, because that release also accepts
 /// the value without them.
-const DROPPED_KEYS: [&str; 0] = [];
+const DROPPED_KEYS: [&str; 1] = ["reads_boards"];
 
 /// A type that is encoded as a whole.
 struct Format {

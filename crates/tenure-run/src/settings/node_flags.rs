@@ -16,9 +16,6 @@ const MEMBER_FLAGS: [(&str, &str); 7] = [
     ("etcd_users", "--etcd-users"),
     ("etcd_certs", "--etcd-certs"),
 ];
-/// Number of leading `MEMBER_FLAGS` that are still accepted when `--url` overrides `TENURE_PEERS`,
-/// for compatibility with 0.1.0.
-const LEGACY_FLAG_COUNT: usize = 3;
 
 /// Flags for a quorum formed by the candidates themselves.
 #[derive(Debug, Clone, Args)]
@@ -75,9 +72,7 @@ impl MemberArgs {
         match precedence(url, peers) {
             StoreChoice::NoConflict => {}
             StoreChoice::Url => {
-                if let Some((_, flag)) =
-                    MEMBER_FLAGS[LEGACY_FLAG_COUNT..].iter().find(is_on_command_line)
-                {
+                if let Some((_, flag)) = MEMBER_FLAGS.iter().find(is_on_command_line) {
                     let reason =
                         "--url overrides TENURE_PEERS: this process is not a quorum member";
                     return Err(needs_peers(flag, reason));

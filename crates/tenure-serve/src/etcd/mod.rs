@@ -40,6 +40,3 @@ pub use listener::{EtcdConfig, open};
 pub use reader::{EtcdEntry, EtcdSource, read_all};
 pub use tls::Certificates;
 pub use users::Users;
-
-#[doc(hidden)]
-pub use crate::compat::etcd::*;

@@ -73,6 +73,3 @@ mod wire;
 pub use api::ServerSetup;
 pub use listener::{BindError, BoundServer, ListenConfig, ShutdownHandle, StandalonePage};
 pub use store::{Leads, StoreAccess};
-
-#[doc(hidden)]
-pub use crate::compat::http::*;

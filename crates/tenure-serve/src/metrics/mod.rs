@@ -35,9 +35,6 @@ pub use format::to_legacy_format;
 use registry::{Gauges, Labels, Scrape, label};
 use times::Latencies;
 
-#[doc(hidden)]
-pub use crate::compat::metrics::*;
-
 // Both files are symlinks into `monitoring/`, because a package can contain only files inside its
 // crate.
 /// Alerts for Prometheus.

@@ -174,12 +174,6 @@ impl<C> Candidate<C> {
         self.queueing = queueing;
         self
     }
-
-    /// The released form of [`Candidate::queueing`].
-    #[doc(hidden)]
-    pub fn take_turns(self, takes_turns: bool) -> Self {
-        self.queueing(if takes_turns { Queueing::Join } else { Queueing::Ignore })
-    }
 }
 
 impl Candidate {

@@ -31,9 +31,6 @@ use tenure_core::Token;
 pub use file::{FileGate, FileMark, FilePass};
 pub use object::{ObjectGate, ObjectStore};
 
-#[doc(hidden)]
-pub use crate::compat::fence::*;
-
 /// SQL that installs a fence in PostgreSQL: `tenure_admit(resource, token)`, to be called first in
 /// the writing transaction, and the trigger function `tenure_guard`, which rejects writes to a
 /// table without a current token. Tokens are `bigint` there: `i64::try_from(token)`.

@@ -96,7 +96,6 @@ impl QuorumConnection {
                 Some(StoreInput::Event(StoreEvent::Seen(update.into())))
             }
             NodeFrame::Contests(updates) => Some(StoreInput::ElectionBatch(updates)),
-            NodeFrame::Board { .. } => None,
             NodeFrame::Answer { number, reply } => {
                 self.on_response(number, reply).map(StoreInput::Event)
             }

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use core::time::Duration;
 use tenure_core::{
     ElectionName, Token,
-    backend::{Backend, ElectionState, StoreError},
+    backend::{Backend, ElectionState, RecordKind, StoreError},
     work::{Job, JobUpdate, RunResult, WorkReport},
 };
 use tokio::{task::JoinSet, time::timeout};
@@ -50,14 +50,15 @@ pub(crate) async fn write(
     let is_declaration = matches!(report, WorkReport::Update(JobUpdate::Declare { .. }));
     with_timeout(async {
         for _ in 0..MAX_ATTEMPTS {
-            let stored = backend.run_record(election.clone()).await?;
+            let stored = backend.read_record(RecordKind::Runs, election.clone()).await?;
             if needs_job && stored.is_some() == is_declaration {
                 // A declaration only creates a record, while a gap or any other update only changes one. So
                 // there is nothing to write if the job is declared already, or has been forgotten meanwhile.
                 return Ok(());
             }
             let record = document::merge(&election, stored.as_deref(), report.clone())?;
-            if backend.replace_run_record(election.clone(), stored, record).await? {
+            if backend.swap_record(RecordKind::Runs, election.clone(), stored, Some(record)).await?
+            {
                 return Ok(());
             }
         }
@@ -75,7 +76,9 @@ pub(crate) async fn read(
         // Read the election first. A run records its result before it releases the election, so a
         // tenure that has ended by now either has its result in the record, or was lost.
         let election_state = backend.look(vec![election.clone()]).await?.pop();
-        let Some(stored) = backend.run_record(election.clone()).await? else { return Ok(None) };
+        let Some(stored) = backend.read_record(RecordKind::Runs, election.clone()).await? else {
+            return Ok(None);
+        };
         let mut decoded = decode(&election, &stored);
         if let (Ok(job), Some(election_state)) = (&mut decoded, election_state)
             && let Some(token) = running_token(job)
@@ -106,7 +109,7 @@ pub(crate) async fn list(
 ) -> Result<Vec<(ElectionName, DecodedJob)>, StoreError> {
     let mut jobs = BTreeMap::new();
     let mut running = Vec::new();
-    for (name, record) in backend.list_run_records(prefix).await? {
+    for (name, record) in backend.list_records(RecordKind::Runs, prefix).await? {
         let job = keep_refusal(record)?.and_then(|bytes| decode(&name, &bytes));
         running
             .extend(job.as_ref().ok().and_then(running_token).map(|token| (name.clone(), token)));

@@ -124,7 +124,8 @@ async fn has_later_run(
     election: &ElectionName,
     service: &Work,
 ) -> Result<bool, StoreError> {
-    let stored = keep_refusal(backend.run_record(election.clone()).await)?.ok().flatten();
+    let stored =
+        keep_refusal(backend.read_record(RecordKind::Runs, election.clone()).await)?.ok().flatten();
     let mut work = service.clone();
     work.job = stored.and_then(|stored| runs::decode(election, &stored).ok());
     Ok(work.is_intermittent())

@@ -73,7 +73,7 @@ async fn remove_record(
     election: ElectionName,
 ) -> Result<ForgetOutcome, StoreError> {
     for attempt in 0..runs::MAX_ATTEMPTS {
-        let runs = backend.run_record(election.clone()).await?;
+        let runs = backend.read_record(RecordKind::Runs, election.clone()).await?;
         let service = backend.read_record(RecordKind::Service, election.clone()).await?;
         if runs.is_none() && service.is_none() {
             // A removal that the store's client had to retry looks like a conflict.
@@ -99,7 +99,7 @@ async fn remove_record(
         {
             backend.amend_slot(succeeded).await?;
         }
-        if backend.remove_run_record(election.clone(), stored).await? {
+        if backend.swap_record(RecordKind::Runs, election.clone(), Some(stored), None).await? {
             return Ok(ForgetOutcome::Forgotten);
         }
     }

@@ -127,7 +127,6 @@ impl Process {
                     self.on_update(update, now);
                 }
             }
-            NodeFrame::Board { .. } => unreachable!("no node sends this frame"),
         }
     }
 

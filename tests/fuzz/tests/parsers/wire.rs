@@ -64,7 +64,6 @@ fn fuzz_hello() {
         dialler,
         incarnation: PROCESS,
         host: host(),
-        reads_boards: false,
         reads_parts: true,
         speaks: Versions::SUPPORTED,
     });
@@ -86,7 +85,6 @@ fn fuzz_hello_response() {
         clients: 3,
         forgets: true,
         founding: Some(cluster),
-        near: Vec::new(),
     };
     let corpus = [
         HelloResponse::Welcome(welcome),

@@ -232,7 +232,6 @@ impl World {
             }
             NodeFrame::Push(push) => Vec::from_iter(push.seen().map(|seen| (push.election, seen))),
             NodeFrame::Contests(contests) => contests,
-            NodeFrame::Board { .. } => return,
         };
         for (election, mut seen) in contests {
             if let Some((session, token)) = &mut seen.holder {

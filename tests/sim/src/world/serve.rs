@@ -165,7 +165,6 @@ impl World {
                     invariants.views.check_consistent(now, election, seen);
                 });
             }
-            NodeFrame::Board { .. } => {}
         }
         self.transmit(from, conn, Packet::ToClient(Box::new(frame)));
     }

@@ -47,7 +47,7 @@ pub(super) fn checks(ttl: Ttl, data_dir: Option<&Path>) -> Vec<Diagnostic> {
 
 /// Checks that a pidfd reports a process's death promptly.
 fn check_pidfd() -> Diagnostic {
-    let name = "proof of death";
+    let name = "exit detection";
     let advice = "leases still expire one ttl after a crash; Linux 5.3 or later is needed, \
                   and a sandbox must allow pidfd_open";
     match measure_death_detection() {
@@ -104,11 +104,11 @@ fn check_suspend() -> Diagnostic {
     };
     let suspend_time = read_clock(ClockId::Boottime).saturating_sub(read_clock(ClockId::Monotonic));
     if suspend_time < Duration::from_secs(1) {
-        return Diagnostic::ok("sleep", "not suspended since boot");
+        return Diagnostic::ok("suspend", "not suspended since boot");
     }
     // Not a problem: a suspended holder has lost its lease and finds out before it acts.
     Diagnostic::ok(
-        "sleep",
+        "suspend",
         format!("suspended for {} since boot; leases count that time", span(suspend_time)),
     )
 }

@@ -124,7 +124,12 @@ pub(super) async fn probe(
     }
     if !missing_permissions.is_empty() {
         let finding = format!("missing permissions: {}", missing_permissions.join(", "));
-        report.checks.push(Diagnostic::warn_if(true, "rights", finding, "allow that in the Role"));
+        report.checks.push(Diagnostic::warn_if(
+            true,
+            "permissions",
+            finding,
+            "allow that in the Role",
+        ));
     }
     if let Some((named, total)) = missing_servers.filter(|(named, _)| *named < ENOUGH_SERVERS) {
         let finding = format!(
@@ -282,7 +287,7 @@ fn checks(
     let advice =
         format!("latency exceeds 5 % of the {ttl} lease: use a longer --ttl, or a faster store");
     let mut checks =
-        vec![Diagnostic::warn_if(is_risky(max_latency, ttl), "answers", finding, advice)];
+        vec![Diagnostic::warn_if(is_risky(max_latency, ttl), "latency", finding, advice)];
     checks.extend(guarantees(capabilities).map(|(name, guarantee)| {
         match guarantee {
             Guarantee::Yes => Diagnostic::ok(name, "yes"),

@@ -58,7 +58,7 @@ pub(super) async fn resign(
         None if !is_vacant => Err(Failure::new(
             Exit::Unavailable,
             format!("the leader did not stop within {}", time::span(time_limit)),
-            "the request remains in effect, but earlier releases of Tenure ignore it",
+            "the request remains in effect",
             format!("tenure watch {election}, or delete the leader's pod"),
         )),
         _ => Err(Failure::new(

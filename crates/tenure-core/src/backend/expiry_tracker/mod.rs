@@ -24,9 +24,6 @@ pub use operation::{CasAction, CasOperation, CasOutcome, CasResponse, LeaseReque
 use super::{AcquireRequest, ElectionState, Slot, StoreError};
 use crate::{CandidateId, Moment, Revision, Span, Token, timing::Ttl};
 
-#[doc(hidden)]
-pub use crate::compat::backend_expiry_tracker::*;
-
 /// Added to the holder's ttl in the duration written to the lease. client-go compares renewal times
 /// in whole seconds, so it may count from a renewal up to a second older than the latest.
 pub const LEASE_PADDING: Duration = Duration::from_secs(1);

@@ -256,8 +256,7 @@ impl StoreAdapter {
     ) {
         let election = &acquire.election;
         // After a handover, stay out of the election until the successor has polled. That can take half a
-        // lease, plus the time for the response. Releases up to 0.1.8 poll that rarely however long the lease
-        // is.
+        // lease, plus the time for the response.
         let margin = if self.policy.has_standbys { self.retry_delay } else { Duration::ZERO };
         let deferred_until = now + self.ttl / 2 + margin;
         let defers_to_successor = self.policy.defers_after_handover;

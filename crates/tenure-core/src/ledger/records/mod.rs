@@ -49,9 +49,6 @@ use changes::ChangeLog;
 use dedup::AppliedTransactions;
 pub(super) use transact::LedgerContext;
 
-#[doc(hidden)]
-pub use crate::compat::ledger_records::*;
-
 /// Maximum key length, in bytes.
 pub const MAX_KEY_LEN: usize = 1024;
 /// Maximum number of records.

@@ -15,7 +15,7 @@ use crate::{CandidateId, Moment};
 /// How long the assigned participant has to take a vacant partition. It may be banned, or run a
 /// release that computes another plan.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
-/// The same if it was the last leader. Releases up to 0.1.7 leave failing work vacant for 10 s.
+/// The same if it was the last leader.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(4);
 /// The time between the turns of two participants, and the limit for all turns together.
 const TURN: Duration = Duration::from_secs(2);

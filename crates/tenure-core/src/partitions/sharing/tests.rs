@@ -36,7 +36,7 @@ struct World {
     broken_partitions: BTreeSet<usize>,
     /// Pairs of a participant and a partition whose work fails there.
     local_failures: BTreeSet<(usize, usize)>,
-    /// Participants that ignore published sets, as releases up to 0.1.4 do.
+    /// Participants that ignore published sets, and so compute another plan.
     earlier_releases: BTreeSet<usize>,
 }
 

@@ -9,7 +9,7 @@ use std::{
 
 use tenure_core::{
     ClusterId, Incarnation, NodeName,
-    ledger::{Command, Ledger, Versions},
+    ledger::{Command, Ledger, Location, Versions},
 };
 
 use super::{
@@ -228,21 +228,64 @@ async fn members_and_unknown_higher_ids_are_admitted() {
 }
 
 #[tokio::test]
-async fn outdated_node_gets_a_rejection_that_it_can_decode() {
+async fn peers_that_are_too_old_get_a_rejection_that_they_can_decode() {
     let test_node = TestNode::start(2);
-    let mut ledger = Ledger::new(members(3, None));
-    let raise = Command::Member(ledger.members().raise_to(2));
-    ledger.apply(None, tenure_core::WallTime::from_micros(1), raise);
-    test_node.transport.set_members(ledger.members());
-    let speaks = Versions::FIRST;
-    let greeting = greeting_for(&test_node, Hello { speaks, ..node_hello(1, 1) }).await;
-    assert_eq!(greeting, HelloResponse::Rejected(Rejected::Protocol { ours: 2, theirs: 1 }));
-    wait_for_count(&test_node, Reason::Protocol, 1).await;
-    // Old clients are admitted, because nodes respond in a form that they understand.
-    for hello in [node_hello(3, 3), Hello { speaks, ..client_hello() }] {
-        let greeting = greeting_for(&test_node, hello).await;
+    test_node.transport.set_members(&members(3, None));
+    test_node.transport.set_has_quorum(true);
+    let relay = |hello: Hello| {
+        let DiallerKind::Node { id, name, directory, .. } = hello.dialler else { unreachable!() };
+        Hello {
+            dialler: DiallerKind::Member { id, name, directory, at: Location::default() },
+            ..hello
+        }
+    };
+    for hello in [node_hello(1, 1), relay(node_hello(3, 3)), client_hello()] {
+        let with = |most| Hello { speaks: Versions { least: 1, most }, ..hello.clone() };
+        let rejection = Rejected::Protocol { ours: 10, theirs: 9 };
+        assert_eq!(greeting_for(&test_node, with(9)).await, HelloResponse::Rejected(rejection));
+        let greeting = greeting_for(&test_node, with(10)).await;
         assert!(matches!(greeting, HelloResponse::Welcome(_)), "{greeting:?}");
     }
+    wait_for_count(&test_node, Reason::Protocol, 3).await;
+}
+
+/// The rejection stops a voter, whose cluster may depend on it.
+#[tokio::test]
+async fn old_voter_is_not_stopped_by_a_node_without_a_quorum_or_of_another_cluster() {
+    let test_node = TestNode::start(2);
+    let speaks = Versions { least: 1, most: 9 };
+    let address = test_node.address;
+    let response = run_blocking(move || {
+        let mut client = RawClient::connect(address);
+        client.hello(&Hello { speaks, ..node_hello(1, 1) });
+        client.wait_for_close()
+    });
+    assert_eq!(response.await, b"");
+    wait_for_count(&test_node, Reason::Protocol, 1).await;
+
+    test_node.transport.set_has_quorum(true);
+    let foreign = Hello { speaks, cluster: Some(ClusterId::new(0xbad)), ..node_hello(1, 1) };
+    let greeting = greeting_for(&test_node, foreign).await;
+    assert!(matches!(greeting, HelloResponse::Rejected(Rejected::Cluster { .. })), "{greeting:?}");
+}
+
+#[tokio::test]
+async fn node_that_cannot_read_the_log_is_rejected() {
+    let test_node = TestNode::start(2);
+    let mut ledger = Ledger::new(members(3, None));
+    let next = Versions::SUPPORTED.most + 1;
+    let raise = Command::Member(ledger.members().raise_to(next));
+    ledger.apply(None, tenure_core::WallTime::from_micros(1), raise);
+    test_node.transport.set_members(ledger.members());
+    test_node.transport.set_has_quorum(true);
+    let rejection = Rejected::Protocol { ours: next, theirs: next - 1 };
+    assert_eq!(
+        greeting_for(&test_node, node_hello(1, 1)).await,
+        HelloResponse::Rejected(rejection)
+    );
+    // A client does not read the log.
+    let greeting = greeting_for(&test_node, client_hello()).await;
+    assert!(matches!(greeting, HelloResponse::Welcome(_)), "{greeting:?}");
 }
 
 #[tokio::test]

@@ -247,7 +247,6 @@ pub(crate) fn client_hello() -> Hello {
         dialler: DiallerKind::Client,
         incarnation: Incarnation::from_random(77),
         host: this_host(),
-        reads_boards: false,
         reads_parts: true,
         speaks: tenure_core::ledger::Versions::SUPPORTED,
     }
@@ -291,12 +290,14 @@ impl RawClient {
         body
     }
 
-    /// Waits until the other end has closed the connection.
-    pub(crate) fn wait_for_close(&mut self) {
+    /// Waits until the other end has closed the connection, and returns what it sent.
+    pub(crate) fn wait_for_close(&mut self) -> Vec<u8> {
+        let mut received = Vec::new();
         // Unlike `read`, this retries after EINTR, which a socket with a timeout returns after a pause.
-        if let Err(error) = self.0.read_to_end(&mut Vec::new()) {
+        if let Err(error) = self.0.read_to_end(&mut received) {
             assert_ne!(error.kind(), ErrorKind::WouldBlock, "the connection is still open");
         }
+        received
     }
 }
 

@@ -99,7 +99,6 @@ impl From<CandidateError> for Problem {
                 ..Problem::new(
                     ErrorCode::SlotTaken,
                     format!("slot {slot} of {} is already claimed", taken.election),
-                    // The client libraries of 0.1.3 parse this sentence.
                     format!(
                         "token {} has taken {}, which is the same or later",
                         taken.token, taken.name

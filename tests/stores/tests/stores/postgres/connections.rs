@@ -8,7 +8,7 @@ use std::{
 use tenure::Elector;
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, SessionId, Value,
-    backend::{AcquireRequest, Backend, Connect, HeldLease},
+    backend::{AcquireRequest, Backend, Connect, HeldLease, RecordKind},
     timing::Ttl,
 };
 use tenure_test_support::with_timeout;
@@ -74,7 +74,9 @@ async fn block_writes(server: &Postgres, backend: &Arc<dyn Backend>, hold: &Held
     server.sql(&lock).expect("a lock");
     for _ in 0..3 {
         let (backend, election) = (Arc::clone(backend), hold.election.clone());
-        tokio::spawn(async move { backend.replace_run_record(election, None, "r".into()).await });
+        tokio::spawn(async move {
+            backend.swap_record(RecordKind::Runs, election, None, Some("r".into())).await
+        });
     }
     wait_for_connections(server, 1, "wait_event_type = 'Lock'").await;
 }
@@ -83,7 +85,7 @@ async fn block_writes(server: &Postgres, backend: &Arc<dyn Backend>, hold: &Held
 async fn second_connection_exists_only_while_a_statement_blocks_renewals() {
     let server = server();
     let (backend, hold) = acquire(&server.url(), "e").await;
-    let read = || backend.run_record(hold.election.clone());
+    let read = || backend.read_record(RecordKind::Runs, hold.election.clone());
     assert!(tokio::join!(read(), read(), renews(&*backend, &hold)).2);
     assert_eq!(server.sql(&format!("SELECT count(*) {ACTIVITY}")).expect("a count"), "1");
     block_writes(&server, &backend, &hold, "SHARE").await;

@@ -9,7 +9,9 @@ use std::{
 use tenure::{Elector, Error};
 use tenure_core::{
     Token, Value,
-    backend::{AcquireRequest, Backend, Connect, ConnectError, HeldLease, Slot, StoreError},
+    backend::{
+        AcquireRequest, Backend, Connect, ConnectError, HeldLease, RecordKind, Slot, StoreError,
+    },
 };
 use tenure_testkit::{
     assert_safe,
@@ -276,7 +278,10 @@ async fn rejected_writes_are_diagnosed() {
         let slot = Slot { election: election.clone(), name: Value::default(), token };
         for result in [
             backend.take(slot).await.map(drop),
-            backend.replace_run_record(election, None, "{}".into()).await.map(drop),
+            backend
+                .swap_record(RecordKind::Runs, election, None, Some("{}".into()))
+                .await
+                .map(drop),
         ] {
             assert!(matches!(result, Err(StoreError::Unavailable { .. })), "{result:?}");
         }
