@@ -39,7 +39,6 @@ def retries_release(fixture: Fixture) -> None:
 @case(25, "a result that cannot be delivered is logged")
 def logs_lost_result(fixture: Fixture) -> None:
     port = Scripted(fixture, STEADY)
-    port.on_can = lambda r: r.send_json(can=["wait_ms", "slot", "result"])
     port.on_delete = lambda r: r.send_problem(503, "no_quorum")
     worker = fixture.worker("a", port.url, "--slot", "1", "--steps", 1, ttl=STEADY)
     worker.wait_for_exit()
