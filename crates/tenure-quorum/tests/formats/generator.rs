@@ -1,4 +1,5 @@
 //! A deserializer that invents its input, and so builds values of any type without naming a field.
+//! Every option has a value and every list one element, so that no field is left out.
 
 use std::collections::BTreeSet;
 
@@ -7,10 +8,6 @@ use serde::de::{
     MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 use serde_json::{Error, Value, json};
-use tenure_world::Rng;
-
-/// Lists below this depth are empty, which ends the recursion of nested transactions.
-const MAX_DEPTH: usize = 12;
 
 /// A field of a struct or variant, or a variant of an enum.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,10 +22,18 @@ impl Name {
     }
 }
 
+#[derive(Default)]
 pub(crate) struct Generator {
-    rng: Rng,
+    /// Counts the values that were invented, which makes neighbouring ones differ.
+    counter: u64,
     /// The members of all containers that any value has reached.
     declared: BTreeSet<Name>,
+    /// The variants below which every variant has been built.
+    explored: BTreeSet<Name>,
+    /// How often an enum was left with a variant still to explore.
+    unfinished_count: usize,
+    /// The enums that lead to the current position.
+    enums: Vec<&'static str>,
     /// The members of the current value.
     used: Vec<Name>,
     /// The fields that lead to the current position.
@@ -36,14 +41,11 @@ pub(crate) struct Generator {
 }
 
 impl Generator {
-    pub(crate) fn new() -> Self {
-        Self { rng: Rng::new(1), declared: BTreeSet::new(), used: Vec::new(), path: Vec::new() }
-    }
-
     /// Builds the next value, and lists its members. Fails if the type rejects what was invented.
     pub(crate) fn generate<T: DeserializeOwned>(&mut self) -> Result<(T, Vec<Name>), Error> {
         self.used.clear();
         self.path.clear();
+        self.enums.clear();
         Ok((T::deserialize(&mut *self)?, self.used.clone()))
     }
 
@@ -51,11 +53,39 @@ impl Generator {
         &self.declared
     }
 
-    fn choose<'a>(&mut self, container: &str, variants: &[&'a str]) -> &'a str {
-        self.declared.extend(variants.iter().map(|variant| Name::new(container, variant)));
-        let variant = self.rng.pick(variants);
-        self.used.push(Name::new(container, variant));
-        variant
+    fn next_below(&mut self, bound: u64) -> u64 {
+        self.counter += 1;
+        self.counter % bound
+    }
+
+    /// Builds the first variant that is not explored yet, so that successive values reach all of them.
+    fn visit_variant<T>(
+        &mut self,
+        name: &'static str,
+        variants: &[&'static str],
+        build: impl FnOnce(&mut Self, &'static str) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let names = Vec::from_iter(variants.iter().map(|variant| Name::new(name, variant)));
+        self.declared.extend(names.iter().cloned());
+        // An enum that contains itself is explored at its outermost position.
+        let is_nested = self.enums.contains(&name);
+        let index = match names.iter().position(|it| !self.explored.contains(it)) {
+            _ if is_nested => 0,
+            Some(index) => index,
+            None => self.next_below(names.len() as u64) as usize,
+        };
+        self.used.push(names[index].clone());
+        let unfinished_before = self.unfinished_count;
+        self.enums.push(name);
+        let value = build(self, variants[index])?;
+        self.enums.pop();
+        if self.unfinished_count == unfinished_before {
+            self.explored.insert(names[index].clone());
+        }
+        if !is_nested && !names.iter().all(|it| self.explored.contains(it)) {
+            self.unfinished_count += 1;
+        }
+        Ok(value)
     }
 
     fn visit_fields<'de, V: Visitor<'de>>(
@@ -69,31 +99,32 @@ impl Generator {
         self.used.extend(names);
         visitor.visit_map(Fields { generator: self, fields })
     }
+}
 
-    /// Serde does not describe an enum with an internal tag, so its input is written out here. Each
-    /// variant takes the fields that it knows.
-    fn event(&mut self) -> Value {
-        let tags = "session_opened session_retimed session_closed candidate_joined candidate_left \
-            stood elected ended handover_asked handover_cancelled revoked ban_lifted proclaimed \
-            paused resumed member_added member_enrolled member_promoted member_demoted \
-            member_located member_removed member_seen version_raised recorded";
-        let tag = self.choose("EventKind", &Vec::from_iter(tags.split_whitespace()));
-        json!({
-            "event": tag, "session": { "process": 1, "number": 2 }, "ttl": 3000,
-            "reason": "expired", "election": "a", "candidate": "b", "previous": "c", "to": "d",
-            "leader": { "id": "b", "value": "e", "token": 4, "ttl": 3000, "since": 5 },
-            "token": 4, "value": "e",
-            "gap": { "secs": 6, "nanos": 7 }, "candidates": 8, "id": 9, "name": "f", "address": "g",
-            "at": { "zone": "h", "address": "g" }, "version": 10, "changes": 11,
-        })
-    }
+/// Serde does not list the variants of these two enums, because it buffers their input.
+const EVENTS: &str = "session_opened session_retimed session_closed candidate_joined \
+    candidate_left stood elected ended handover_asked handover_cancelled revoked ban_lifted \
+    proclaimed paused resumed member_added member_enrolled member_promoted member_demoted \
+    member_located member_removed member_seen version_raised recorded";
+const RUN_REASONS: [&str; 4] =
+    ["interrupted", "start_failed", "leftovers_killed", "outcome_unknown"];
+
+/// The fields of all events. Each variant takes those that it knows.
+fn event(tag: &str) -> Value {
+    json!({
+        "event": tag, "session": { "process": 1, "number": 2 }, "ttl": 3000, "reason": "closed",
+        "election": "a", "candidate": "b", "previous": "c", "to": "d", "token": 4, "value": "e",
+        "leader": { "id": "b", "value": "e", "token": 4, "ttl": 3000, "since": 5 },
+        "gap": { "secs": 6, "nanos": 7 }, "candidates": 8, "id": 9, "name": "f", "address": "g",
+        "at": { "zone": "h", "address": "g" }, "version": 10, "changes": 11,
+    })
 }
 
 /// Numbers are large enough for a lease in milliseconds, where the type has room for that.
 macro_rules! numbers {
     ($($method:ident: $min:literal,)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-            visitor.visit_u64($min + self.rng.below(100))
+            visitor.visit_u64($min + self.next_below(100))
         }
     )*};
 }
@@ -103,11 +134,12 @@ impl<'de> Deserializer<'de> for &mut Generator {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.path.last() {
-            Some(&"kind") => self.event().deserialize_any(visitor),
+            Some(&"kind") => {
+                let tags = Vec::from_iter(EVENTS.split_whitespace());
+                self.visit_variant("EventKind", &tags, |_, tag| event(tag).deserialize_any(visitor))
+            }
             Some(&"reason") => {
-                let reasons =
-                    ["interrupted", "start_failed", "leftovers_killed", "outcome_unknown"];
-                visitor.visit_str(self.choose("RunReason", &reasons))
+                self.visit_variant("RunReason", &RUN_REASONS, |_, tag| visitor.visit_str(tag))
             }
             _ => Err(Error::custom(format_args!("cannot invent {}", self.path.join(".")))),
         }
@@ -119,11 +151,11 @@ impl<'de> Deserializer<'de> for &mut Generator {
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_bool(self.rng.below(4) > 0)
+        visitor.visit_bool(true)
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_string(format!("s{}", self.rng.below(100)))
+        visitor.visit_string(format!("s{}", self.next_below(100)))
     }
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -131,7 +163,7 @@ impl<'de> Deserializer<'de> for &mut Generator {
     }
 
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_bytes(&[0xc1, self.rng.below(256) as u8])
+        visitor.visit_bytes(&[0xc1, self.next_below(256) as u8])
     }
 
     fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -139,7 +171,7 @@ impl<'de> Deserializer<'de> for &mut Generator {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if self.rng.below(8) > 0 { visitor.visit_some(self) } else { visitor.visit_none() }
+        visitor.visit_some(self)
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
@@ -151,8 +183,7 @@ impl<'de> Deserializer<'de> for &mut Generator {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let len = usize::from(self.path.len() < MAX_DEPTH);
-        self.deserialize_tuple(len, visitor)
+        self.deserialize_tuple(1, visitor)
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
@@ -178,8 +209,9 @@ impl<'de> Deserializer<'de> for &mut Generator {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let variant = self.choose(name, variants);
-        visitor.visit_enum(Variant { generator: self, name, variant })
+        self.visit_variant(name, variants, |generator, variant| {
+            visitor.visit_enum(Variant { generator, name, variant })
+        })
     }
 
     fn is_human_readable(&self) -> bool {

@@ -23,9 +23,8 @@ use tenure_replica::{DecodeError, MemberProposal, PeerFrame, Proposal, decode, e
 /// One file for each release. A line has the name of a format, and a value in Base64.
 const RECORDINGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released/formats");
 
-/// Keys that a recorded release writes and today's code does not, because that release also accepts
-/// the value without them.
-const DROPPED_KEYS: [&str; 1] = ["reads_boards"];
+/// Keys that today's code no longer writes. The last release accepts each value without them.
+const DROPPED_KEYS: [&str; 2] = ["near", "reads_boards"];
 
 /// A type that is encoded as a whole.
 struct Format {
@@ -56,11 +55,16 @@ fn parse(bytes: &[u8]) -> Value {
     rmpv::decode::read_value(&mut &bytes[1..]).unwrap()
 }
 
+fn remove_dropped_keys(value: &mut Value) {
+    if let Value::Map(fields) = value {
+        fields.retain(|(key, _)| !key.as_str().is_some_and(|key| DROPPED_KEYS.contains(&key)));
+        fields.iter_mut().for_each(|(_, value)| remove_dropped_keys(value));
+    }
+}
+
 fn without_dropped_keys(recorded: &[u8]) -> Vec<u8> {
     let mut value = parse(recorded);
-    if let Value::Map(fields) = &mut value {
-        fields.retain(|(key, _)| !key.as_str().is_some_and(|key| DROPPED_KEYS.contains(&key)));
-    }
+    remove_dropped_keys(&mut value);
     let mut bytes = vec![recorded[0]];
     rmpv::encode::write_value(&mut bytes, &value).unwrap();
     bytes

@@ -8,11 +8,11 @@ use tenure_replica::{decode, encode};
 
 use crate::{generator::Generator, parse};
 
-const MAX_ATTEMPTS: usize = 20_000;
+const MAX_ATTEMPTS: usize = 1000;
 
 /// Returns encoded values of `T`. Panics if a field or variant occurs in none of them.
 pub(crate) fn covering<T: Serialize + DeserializeOwned>() -> Vec<Vec<u8>> {
-    let mut generator = Generator::new();
+    let mut generator = Generator::default();
     let mut covered = BTreeSet::new();
     let mut samples = Vec::new();
     let mut last_error = None;
