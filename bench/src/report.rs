@@ -90,14 +90,14 @@ pub(crate) fn fresh_dir(dir: &Path, name: &str) -> Outcome<PathBuf> {
     Ok(dir)
 }
 
-/// Minimum (`least`), median, 99th percentile and maximum (`most`) of a set of samples.
+/// Minimum (`min`), median, 99th percentile and maximum (`max`) of a set of samples.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct Summary {
     pub(crate) n: usize,
-    pub(crate) least: f64,
+    pub(crate) min: f64,
     pub(crate) median: f64,
     pub(crate) p99: f64,
-    pub(crate) most: f64,
+    pub(crate) max: f64,
 }
 
 impl Summary {
@@ -110,9 +110,9 @@ impl Summary {
             let rank = (sorted.len() * percent).div_ceil(100).max(1);
             sorted.get(rank - 1).copied()
         };
-        let least = *sorted.first()?;
-        let most = *sorted.last()?;
-        Some(Self { n: sorted.len(), least, median: rank(50)?, p99: rank(99)?, most })
+        let min = *sorted.first()?;
+        let max = *sorted.last()?;
+        Some(Self { n: sorted.len(), min, median: rank(50)?, p99: rank(99)?, max })
     }
 }
 

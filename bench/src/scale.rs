@@ -166,9 +166,9 @@ fn text(sizes: &[SizeResult], rounds: usize) -> String {
             size.relay.map(percent).unwrap_or_default(),
             size.relay.map(|relay| mb(relay.own)).unwrap_or_default(),
             time(size.grant, |value| value.median),
-            time(size.grant, |value| value.most),
+            time(size.grant, |value| value.max),
             time(size.last, |value| value.median),
-            time(size.last, |value| value.most),
+            time(size.last, |value| value.max),
             time(size.quorum, |value| value.median),
         ]
     };
@@ -198,7 +198,7 @@ fn goals(sizes: &[SizeResult]) -> Vec<Goal> {
         } else {
             at_most("an idle voter, % of a core", Some(size.voter.cpu), 5.0);
             at_most("seconds to form", Some(size.form / 1e3), 60.0);
-            at_most("last node knows, ms at most", size.last.map(|value| value.most), 1000.0);
+            at_most("last node knows, ms at most", size.last.map(|value| value.max), 1000.0);
         }
     }
     goals

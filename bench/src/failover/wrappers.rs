@@ -166,7 +166,7 @@ impl Report {
                         format!("kill {title}: {name}"),
                         times.n.to_string(),
                         ms(times.median),
-                        ms(times.most),
+                        ms(times.max),
                     ]
                 }));
             }

@@ -83,7 +83,7 @@ fn text(watch_rows: &[WatchRow], cost_rows: &[LeaseCostRow], rounds: u32) -> Str
         [
             format!("{}, {} watchers", result.store, result.watchers),
             ms(result.last_ms.median),
-            ms(result.last_ms.most),
+            ms(result.last_ms.max),
             format!("{:.1} µs", result.server_cpu_us),
             format!("{:.1} µs", result.watcher_cpu_us),
         ]

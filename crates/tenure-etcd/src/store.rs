@@ -320,30 +320,30 @@ impl StoreState {
         Ok(())
     }
 
-    async fn release(&self, hold: &HeldLease) -> Result<bool, StoreError> {
-        let held = self.key_of(hold).is_some();
+    async fn release(&self, lease: &HeldLease) -> Result<bool, StoreError> {
+        let held = self.key_of(lease).is_some();
         if held {
-            self.withdraw(hold.session, &hold.election).await?;
+            self.withdraw(lease.session, &lease.election).await?;
         }
         Ok(held)
     }
 
     /// The key of a tenure that this session won.
-    fn key_of(&self, hold: &HeldLease) -> Option<Vec<u8>> {
+    fn key_of(&self, lease: &HeldLease) -> Option<Vec<u8>> {
         let claims = self.claims.lock();
-        let claim = claims.get(hold.session, &hold.election)?;
+        let claim = claims.get(lease.session, &lease.election)?;
         let create_revision = claim.confirmed?.create_revision;
-        (to_unsigned(create_revision) == hold.token.get()).then(|| claim.key.clone())
+        (to_unsigned(create_revision) == lease.token.get()).then(|| claim.key.clone())
     }
 
     /// Returns the elections of those held tenures whose keys no longer exist.
-    async fn find_lapsed(&self, holds: &[HeldLease]) -> Result<Vec<ElectionName>, StoreError> {
+    async fn find_lapsed(&self, leases: &[HeldLease]) -> Result<Vec<ElectionName>, StoreError> {
         let mut lapsed_elections = Vec::new();
         let mut pending = Vec::new();
-        for hold in holds {
-            match self.key_of(hold) {
-                Some(key) => pending.push((hold, key)),
-                None => lapsed_elections.push(hold.election.clone()),
+        for lease in leases {
+            match self.key_of(lease) {
+                Some(key) => pending.push((lease, key)),
+                None => lapsed_elections.push(lease.election.clone()),
             }
         }
         if pending.is_empty() {
@@ -351,11 +351,12 @@ impl StoreState {
         }
         let operations = pending.iter().map(|(_, key)| read_key_op(key)).collect();
         let response = self.txn(operations).await.map_err(|error| error.to_store_error())?;
-        for ((hold, key), response) in pending.iter().zip(&response.responses) {
+        for ((lease, key), response) in pending.iter().zip(&response.responses) {
             let own_kv = response.response_range.as_ref().and_then(|range| range.kvs.first());
-            if own_kv.is_none_or(|own_kv| to_unsigned(own_kv.create_revision) != hold.token.get()) {
-                self.claims.lock().remove(hold.session, &hold.election, key);
-                lapsed_elections.push(hold.election.clone());
+            if own_kv.is_none_or(|own_kv| to_unsigned(own_kv.create_revision) != lease.token.get())
+            {
+                self.claims.lock().remove(lease.session, &lease.election, key);
+                lapsed_elections.push(lease.election.clone());
             }
         }
         Ok(lapsed_elections)
@@ -417,7 +418,7 @@ impl StoreState {
         self: &Arc<Self>,
         names: &[ElectionName],
     ) -> Result<Vec<ElectionState>, StoreError> {
-        let mut holdings = Vec::new();
+        let mut states = Vec::new();
         for elections in names.chunks(MAX_TXN_OPS) {
             let operations = elections.iter().map(|election| self.read_head_op(election)).collect();
             let response = self.txn(operations).await.map_err(|error| error.to_store_error())?;
@@ -425,10 +426,10 @@ impl StoreState {
             for (election, response) in elections.iter().zip(&response.responses) {
                 let range = response.response_range.as_ref().ok_or_else(unexpected_response)?;
                 let head = QueueHead { kv: range.kvs.first(), count: range.count, revision };
-                holdings.push(self.election_state(election, &head));
+                states.push(self.election_state(election, &head));
             }
         }
-        if holdings.len() == names.len() { Ok(holdings) } else { Err(unexpected_response()) }
+        if states.len() == names.len() { Ok(states) } else { Err(unexpected_response()) }
     }
 }
 
@@ -467,10 +468,10 @@ impl Etcd {
 
     /// Picks the holds that this renewal verifies, round-robin if there are too many. The watch
     /// normally reports deleted keys; this check catches them when the watch is broken.
-    fn holds_to_check(&self, holds: &[HeldLease]) -> Vec<HeldLease> {
-        let count = holds.len().min(MAX_HOLDS_CHECKED);
+    fn holds_to_check(&self, leases: &[HeldLease]) -> Vec<HeldLease> {
+        let count = leases.len().min(MAX_HOLDS_CHECKED);
         let start = self.check_cursor.fetch_add(count, Ordering::Relaxed);
-        let rotation = holds.iter().cycle().skip(start % holds.len().max(1));
+        let rotation = leases.iter().cycle().skip(start % leases.len().max(1));
         rotation.take(count).cloned().collect()
     }
 }
@@ -505,9 +506,9 @@ impl Backend for Etcd {
     fn renew(
         &self,
         session: SessionId,
-        holds: Vec<HeldLease>,
+        leases: Vec<HeldLease>,
     ) -> StoreFuture<'_, Vec<ElectionName>> {
-        let checked_holds = self.holds_to_check(&holds);
+        let checked_holds = self.holds_to_check(&leases);
         Box::pin(async move {
             let (keep_alive_result, lapsed_elections) = tokio::join!(
                 self.shared.keep_alive(session),
@@ -521,12 +522,12 @@ impl Backend for Etcd {
         })
     }
 
-    fn release(&self, hold: HeldLease, _successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
-        Box::pin(async move { self.shared.release(&hold).await })
+    fn release(&self, lease: HeldLease, _successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
+        Box::pin(async move { self.shared.release(&lease).await })
     }
 
-    fn bury(&self, hold: HeldLease) -> StoreFuture<'_, ()> {
-        Box::pin(self.shared.close(hold.session))
+    fn bury(&self, lease: HeldLease) -> StoreFuture<'_, ()> {
+        Box::pin(self.shared.close(lease.session))
     }
 
     fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {

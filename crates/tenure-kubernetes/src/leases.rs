@@ -190,8 +190,8 @@ impl Leases {
         election: &ElectionName,
         token: Token,
     ) -> Result<bool, StoreError> {
-        let holding = self.run(&self.entry(election), LeaseRequest::Look).await?.holding;
-        Ok(holding.holder.is_some_and(|(_, leader)| leader.token == token))
+        let state = self.run(&self.entry(election), LeaseRequest::Look).await?.state;
+        Ok(state.holder.is_some_and(|(_, leader)| leader.token == token))
     }
 
     /// Parses a version of the Lease, and updates the entry from it: remembers the run record, drops our

@@ -73,7 +73,7 @@ impl Kubernetes {
         // No watch will report changes of this Lease, so ask the caller to poll.
         if !self.watches.lock().covers(election) {
             let poll_interval = self.leases.poll_interval();
-            let poll_after = &mut outcome.holding.again;
+            let poll_after = &mut outcome.state.again;
             *poll_after =
                 Some(poll_after.map_or(poll_interval, |poll_after| poll_after.min(poll_interval)));
         }
@@ -217,7 +217,7 @@ impl Backend for Kubernetes {
             let key = (acquire.session, acquire.election.clone());
             self.candidacies.lock().entry(key.clone()).or_default();
             let state =
-                self.run(&acquire.election, LeaseRequest::Acquire(acquire.clone())).await?.holding;
+                self.run(&acquire.election, LeaseRequest::Acquire(acquire.clone())).await?.state;
             if let Some(token) = state.token_of(acquire.session)
                 && self.candidacies.lock().insert(key, Some(token)) != Some(Some(token))
             {
@@ -235,41 +235,46 @@ impl Backend for Kubernetes {
         })
     }
 
-    fn renew(&self, _: SessionId, holds: Vec<HeldLease>) -> StoreFuture<'_, Vec<ElectionName>> {
+    fn renew(&self, _: SessionId, leases: Vec<HeldLease>) -> StoreFuture<'_, Vec<ElectionName>> {
         Box::pin(async move {
-            if holds.is_empty() {
+            if leases.is_empty() {
                 return self.renew_idle_session().await.map(|()| Vec::new());
             }
             let requested_at = tenure_clock::now();
-            let requests = holds.iter().map(|hold| {
-                (hold.election.clone(), LeaseRequest::Renew(hold.clone(), requested_at))
+            let requests = leases.iter().map(|lease| {
+                (lease.election.clone(), LeaseRequest::Renew(lease.clone(), requested_at))
             });
             let outcomes = self.run_all(requests.collect()).await?;
             let mut lapsed_elections = Vec::new();
-            for (hold, outcome) in holds.into_iter().zip(outcomes) {
+            for (lease, outcome) in leases.into_iter().zip(outcomes) {
                 if outcome.written {
-                    self.publishers.iter().for_each(|publisher| publisher.publish(hold.token));
+                    self.publishers.iter().for_each(|publisher| publisher.publish(lease.token));
                 } else {
-                    lapsed_elections.push(hold.election);
+                    lapsed_elections.push(lease.election);
                 }
             }
             Ok(lapsed_elections)
         })
     }
 
-    fn release(&self, hold: HeldLease, successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
-        Box::pin(self.release_candidacy(hold.session, hold.election, Some(hold.token), successor))
+    fn release(&self, lease: HeldLease, successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
+        Box::pin(self.release_candidacy(
+            lease.session,
+            lease.election,
+            Some(lease.token),
+            successor,
+        ))
     }
 
-    fn bury(&self, hold: HeldLease) -> StoreFuture<'_, ()> {
-        Box::pin(async move { self.release(hold, None).await.map(drop) })
+    fn bury(&self, lease: HeldLease) -> StoreFuture<'_, ()> {
+        Box::pin(async move { self.release(lease, None).await.map(drop) })
     }
 
     fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {
         let requests =
             elections.into_iter().map(|election| (election, LeaseRequest::Look)).collect();
         Box::pin(async move {
-            Ok(self.run_all(requests).await?.into_iter().map(|outcome| outcome.holding).collect())
+            Ok(self.run_all(requests).await?.into_iter().map(|outcome| outcome.state).collect())
         })
     }
 

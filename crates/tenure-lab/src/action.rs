@@ -48,14 +48,14 @@ pub struct TimedAction {
     /// Milliseconds since the start.
     pub at: u64,
     /// The action to apply.
-    pub deed: Action,
+    pub action: Action,
 }
 
 impl TimedAction {
     /// Creates an action at `at_ms` milliseconds.
     #[must_use]
     pub const fn new(at_ms: u64, action: Action) -> Self {
-        Self { at: at_ms, deed: action }
+        Self { at: at_ms, action }
     }
 
     pub(crate) const fn nanos(&self) -> u64 {
@@ -121,7 +121,7 @@ fn parse(text: &str) -> Option<TimedAction> {
         "lose" => Action::Lose(parts.next()?.parse().ok()?),
         _ => return None,
     };
-    parts.next().is_none().then_some(TimedAction { at: at_ms, deed: action })
+    parts.next().is_none().then_some(TimedAction { at: at_ms, action })
 }
 
 fn parse_selector(word: &str) -> Option<NodeSelector> {
@@ -144,7 +144,7 @@ impl fmt::Display for NodeSelector {
 
 impl fmt::Display for TimedAction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.deed {
+        match &self.action {
             Action::Kill(target) => write!(f, "kill.{target}"),
             Action::Start(target) => write!(f, "start.{target}"),
             Action::Leave(target) => write!(f, "leave.{target}"),

@@ -186,7 +186,7 @@ pub fn row(algorithm: Algorithm, nodes: usize, fault: Fault, seeds: u64) -> Opti
     let run_seed = |seed| {
         let actions = fault.actions(nodes, start_ms);
         let length_ms = start_ms + FAULT_DURATION_MS + RECOVERY_MS + nodes as u64 * 20;
-        run(algorithm, RunConfig { deeds: actions, ..RunConfig::new(nodes, seed, length_ms) }).tally
+        run(algorithm, RunConfig { actions, ..RunConfig::new(nodes, seed, length_ms) }).tally
     };
     let runs: Vec<RunStats> = (1..=seeds.max(1)).map(run_seed).collect();
     let median = |metric: fn(&RunStats) -> u64| {

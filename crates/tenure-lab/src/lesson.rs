@@ -112,7 +112,8 @@ pub const LESSONS: [Lesson; 9] = [
         nodes: 5,
         seed: 2,
         done: |trace, algorithm| {
-            let was_partitioned = trace.deeds.iter().any(|(_, action)| action.starts_with("cut."));
+            let was_partitioned =
+                trace.actions.iter().any(|(_, action)| action.starts_with("cut."));
             let changes = leader_sequence(trace);
             matches!(algorithm, "lease" | "fence" | "raft")
                 && was_partitioned
@@ -147,7 +148,7 @@ pub const LESSONS: [Lesson; 9] = [
         seed: 1,
         done: |trace, algorithm| {
             let killed =
-                trace.deeds.iter().filter(|(_, action)| action.starts_with("kill.")).count();
+                trace.actions.iter().filter(|(_, action)| action.starts_with("kill.")).count();
             algorithm == "ring"
                 && killed >= 2
                 && !leaders_hit_by(trace, "kill").is_empty()
@@ -185,7 +186,7 @@ pub const LESSONS: [Lesson; 9] = [
         nodes: 5,
         seed: 3,
         done: |trace, algorithm| {
-            let skewed = trace.deeds.iter().any(|(_, action)| action.starts_with("skew."));
+            let skewed = trace.actions.iter().any(|(_, action)| action.starts_with("skew."));
             // The conclusion refers to the rejected write, so wait for it.
             algorithm == "fence" && skewed && trace.tally.doubled > 0 && trace.tally.refused > 0
         },
@@ -207,7 +208,7 @@ pub const LESSONS: [Lesson; 9] = [
                 let nodes = trace.changes.iter().map(|change| change.node).max().unwrap_or(0);
                 (0..=nodes).all(|node| {
                     let expected_label = format!("{verb}.{}", node + 1);
-                    trace.deeds.iter().any(|(_, action)| *action == expected_label)
+                    trace.actions.iter().any(|(_, action)| *action == expected_label)
                 })
             };
             applied_to_all("leave")
@@ -232,7 +233,7 @@ fn leader_sequence(trace: &Trace) -> Vec<usize> {
 
 /// The nodes that were leading when the given action was applied to them.
 fn leaders_hit_by(trace: &Trace, verb: &str) -> Vec<usize> {
-    let targets = trace.deeds.iter().filter_map(|(at, action)| {
+    let targets = trace.actions.iter().filter_map(|(at, action)| {
         let node = action.strip_prefix(verb)?.strip_prefix('.')?.parse::<usize>().ok()?;
         Some((*at, node.checked_sub(1)?))
     });
@@ -285,7 +286,7 @@ mod tests {
 
     fn is_done(lesson: &Lesson, seed: u64, text: &str) -> bool {
         let config = RunConfig {
-            deeds: parse_actions(text).unwrap(),
+            actions: parse_actions(text).unwrap(),
             recorded: Some(0),
             ..RunConfig::new(lesson.nodes, seed, 12_000)
         };
@@ -312,9 +313,9 @@ mod tests {
     fn slow_clock_lesson_completes_at_the_first_rejected_write() {
         let lesson = lesson("clock").unwrap();
         let run_until = |length| {
-            let deeds = parse_actions("skew.leader.50@3000,cut.same@3100").unwrap();
+            let actions = parse_actions("skew.leader.50@3000,cut.same@3100").unwrap();
             let config =
-                RunConfig { deeds, recorded: Some(0), ..RunConfig::new(5, lesson.seed, length) };
+                RunConfig { actions, recorded: Some(0), ..RunConfig::new(5, lesson.seed, length) };
             run(Algorithm::Fence, config)
         };
         let trace = run_until(12_000);

@@ -87,7 +87,7 @@ pub fn timeline(trace: &Trace, nodes: usize, from: u64, to: u64) -> String {
         };
     }
     let bottom = TOP_MARGIN + LANE_HEIGHT * nodes as f64 + 4.0;
-    for (at, action) in trace.deeds.iter().filter(|(at, _)| (from..to).contains(at)) {
+    for (at, action) in trace.actions.iter().filter(|(at, _)| (from..to).contains(at)) {
         let x = x_of(*at);
         let action = action.replace('.', " ");
         let _ = write!(

@@ -20,7 +20,8 @@ pub struct Trace {
     /// The leaders' writes.
     pub writes: Vec<Write>,
     /// The applied actions, each with its time and resolved target.
-    pub deeds: Vec<(u64, String)>,
+    #[serde(rename = "deeds")]
+    pub actions: Vec<(u64, String)>,
     /// Summary statistics.
     pub tally: RunStats,
 }

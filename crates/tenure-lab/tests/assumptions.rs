@@ -43,7 +43,7 @@ fn crash_scenario(seed: u64) -> (RunConfig, Vec<usize>) {
     }
     actions.sort_by_key(|action| action.at);
     let alive = (0..nodes).filter(|node| is_up[*node]).collect();
-    (RunConfig { deeds: actions, ..RunConfig::new(nodes, seed, at_ms + 8000) }, alive)
+    (RunConfig { actions, ..RunConfig::new(nodes, seed, at_ms + 8000) }, alive)
 }
 
 fn assert_highest_leads(algorithm: Algorithm, seed: u64) {
@@ -93,7 +93,7 @@ fn lease_has_one_holder_despite_partitions_loss_and_pauses() {
         let actions = fault.actions(5, start_ms);
         let Trace { tally: stats, .. } = run(
             Algorithm::Fence,
-            RunConfig { deeds: actions, ..RunConfig::new(5, seed, start_ms + 16_000) },
+            RunConfig { actions, ..RunConfig::new(5, seed, start_ms + 16_000) },
         );
         assert_eq!((stats.doubled, stats.overwrote), (0, 0), "{fault}, seed {seed}: {stats:?}");
         assert!(stats.agree_since.is_some(), "{fault}, seed {seed}: {stats:?}");
@@ -105,7 +105,7 @@ fn runs_are_deterministic() {
     for algorithm in Algorithm::ALL {
         let actions =
             tenure_lab::parse_actions("pause.leader@3000,wake.same@6000,lose.10@6500").unwrap();
-        let config = RunConfig { deeds: actions, recorded: Some(0), ..RunConfig::new(5, 11, 8000) };
+        let config = RunConfig { actions, recorded: Some(0), ..RunConfig::new(5, 11, 8000) };
         let trace = run(algorithm, config.clone());
         assert!(!trace.messages.is_empty() && !trace.writes.is_empty(), "{algorithm}");
         let text = |trace: &Trace| serde_json::to_string(trace).unwrap();

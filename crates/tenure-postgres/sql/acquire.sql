@@ -74,7 +74,7 @@ WITH here AS MATERIALIZED ({here}),
          UNION ALL
          SELECT * FROM {leases} WHERE election = $3 AND NOT EXISTS (SELECT FROM granted)
      )
-SELECT {holding}, EXISTS (SELECT FROM granted WHERE granted.since = here.now) AS fresh,
+SELECT {state}, EXISTS (SELECT FROM granted WHERE granted.since = here.now) AS fresh,
        EXISTS (SELECT FROM granted) AS is_granted, NOT EXISTS (SELECT FROM may) AS in_grace_period,
        (TABLE queue) AS ahead, EXISTS (SELECT FROM paused) AS is_paused,
        EXISTS (SELECT FROM marked) OR grace.lineage <> here.lineage AS is_grace_outdated, here.lineage,

@@ -1,6 +1,6 @@
 -- $1 elections, and for a waiter for locks $2, its process
 WITH here AS MATERIALIZED (SELECT clock_timestamp() AS now)
-SELECT {holding}, {is_standby}, ({ahead})::bigint AS ahead,
+SELECT {state}, {is_standby}, ({ahead})::bigint AS ahead,
        CASE WHEN isfinite(lease.expires_at)
             THEN (extract(epoch FROM lease.expires_at) * 1000000)::bigint END AS expires_micros
   FROM here LEFT JOIN {line} AS line ON true

@@ -211,7 +211,7 @@ impl Statements {
                 .replace("{here}", CONTEXT_CTE)
                 .replace("{failover_id}", FAILOVER_ID)
                 .replace("{too_quiet}", GRACE_TOO_LONG)
-                .replace("{holding}", ELECTION_STATE_COLUMNS)
+                .replace("{state}", ELECTION_STATE_COLUMNS)
                 .replace("{floor}", FLOOR)
                 .replace("{place_ms}", &Announcement::PLACE_LIFETIME.as_millis().to_string())
                 .replace("{own}", &is_own(from_upsert))

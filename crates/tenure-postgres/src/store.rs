@@ -221,18 +221,18 @@ impl StoreState {
 
     async fn release(
         &self,
-        hold: HeldLease,
+        lease: HeldLease,
         successor: Option<CandidateId>,
     ) -> Result<bool, StoreError> {
         let successor = successor.as_ref().map(CandidateId::as_str);
-        let reservation_ms = millis(self.capabilities.reservation(hold.ttl, hold.ttl.get() / 2));
-        let names = vec![hold.election.as_str()];
+        let reservation_ms = millis(self.capabilities.reservation(lease.ttl, lease.ttl.get() / 2));
+        let names = vec![lease.election.as_str()];
         let params: &[SqlParam<'_>] = &[
             (&self.lock_timeout, Type::TEXT),
-            (&hold.election.as_str(), Type::TEXT),
-            (&process_id(hold.session), Type::INT8),
-            (&i64::from(hold.session.number), Type::INT8),
-            (&token_to_sql(hold.token), Type::INT8),
+            (&lease.election.as_str(), Type::TEXT),
+            (&process_id(lease.session), Type::INT8),
+            (&i64::from(lease.session.number), Type::INT8),
+            (&token_to_sql(lease.token), Type::INT8),
             (&successor, Type::TEXT),
             (&reservation_ms, Type::INT8),
         ];
@@ -321,11 +321,11 @@ impl Backend for Postgres {
     fn renew(
         &self,
         session: SessionId,
-        holds: Vec<HeldLease>,
+        leases: Vec<HeldLease>,
     ) -> StoreFuture<'_, Vec<ElectionName>> {
-        Box::pin(
-            async move { Ok(HeldLease::lapsed(&holds, &self.state.renew(session, &holds).await?)) },
-        )
+        Box::pin(async move {
+            Ok(HeldLease::lapsed(&leases, &self.state.renew(session, &leases).await?))
+        })
     }
 
     fn controls(&self) -> Option<&dyn Controls> {
@@ -336,16 +336,16 @@ impl Backend for Postgres {
         Some(&*self.state)
     }
 
-    fn release(&self, hold: HeldLease, successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
+    fn release(&self, lease: HeldLease, successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
         Box::pin(async move {
-            let was_held = self.state.release(hold, successor).await?;
+            let was_held = self.state.release(lease, successor).await?;
             self.releases.fetch_add(was_held.into(), Ordering::Relaxed);
             Ok(was_held)
         })
     }
 
-    fn bury(&self, hold: HeldLease) -> StoreFuture<'_, ()> {
-        Box::pin(async move { self.state.release(hold, None).await.map(drop) })
+    fn bury(&self, lease: HeldLease) -> StoreFuture<'_, ()> {
+        Box::pin(async move { self.state.release(lease, None).await.map(drop) })
     }
 
     fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {

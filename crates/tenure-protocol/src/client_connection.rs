@@ -128,7 +128,7 @@ impl ClientConnection {
         self.subscriptions.remove(election);
     }
 
-    /// Queues a write request (`Wish` on the wire). It is sent at `start`, and retried until it has
+    /// Queues a write request (`Write` on the wire). It is sent at `start`, and retried until it has
     /// an outcome.
     pub fn submit(&mut self, id: RequestId, write: WriteRequest, start: Moment) {
         if let WriteRequest::Command(Command::OpenSession { .. }) = write {
@@ -137,7 +137,7 @@ impl ClientConnection {
             // behind them.
             self.requests.forget(PendingRequest::is_campaign, start);
         }
-        self.requests.add(ClientRequest::Wish { request: id, wish: write }, (), start);
+        self.requests.add(ClientRequest::Write { request: id, write }, (), start);
     }
 
     /// Queues a renewal. It is sent once per connection, since the next one follows soon.
@@ -233,7 +233,7 @@ impl ClientConnection {
             let number = self.requests.next_number();
             let renewal = outstanding.renewal;
             let request = ClientRequest::Renew { session: renewal.session };
-            if send_frame(ClientFrame { number, question: request }).is_ok() {
+            if send_frame(ClientFrame { number, request }).is_ok() {
                 self.renewals.in_flight.insert(number, renewal);
             }
         }
@@ -252,7 +252,7 @@ impl ClientConnection {
             let elections = unsent.get()[remaining..].to_vec();
             let interest = *unsent.key();
             let request = ClientRequest::Subscribe { elections, prefix: None, interest };
-            send_frame(ClientFrame { number: self.requests.next_number(), question: request })?;
+            send_frame(ClientFrame { number: self.requests.next_number(), request })?;
             unsent.get_mut().truncate(remaining);
             if remaining == 0 {
                 unsent.remove();
@@ -290,8 +290,8 @@ impl ClientConnection {
                 return None;
             }
         };
-        match self.requests.complete(number, now)?.question {
-            ClientRequest::Wish { request: id, wish: write } => {
+        match self.requests.complete(number, now)?.request {
+            ClientRequest::Write { request: id, write } => {
                 Some(ContenderUpdate::Outcome(id, write.into(), outcome))
             }
             _ => {

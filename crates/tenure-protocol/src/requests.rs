@@ -35,7 +35,7 @@ pub(crate) const RELAY_WINDOW: usize = 1024;
 #[derive(Debug, Clone)]
 pub struct PendingRequest<T> {
     /// The request message.
-    pub question: ClientRequest,
+    pub request: ClientRequest,
     /// The caller that waits for the response.
     pub owner: T,
     /// The request was in flight when a connection closed, so a node may have applied it.
@@ -47,8 +47,8 @@ pub struct PendingRequest<T> {
 
 impl<T> PendingRequest<T> {
     pub(crate) fn command(&self) -> Option<&Command> {
-        match &self.question {
-            ClientRequest::Wish { wish: WriteRequest::Command(command), .. } => Some(command),
+        match &self.request {
+            ClientRequest::Write { write: WriteRequest::Command(command), .. } => Some(command),
             _ => None,
         }
     }
@@ -216,7 +216,7 @@ impl<T> PendingRequests<T> {
     pub fn add(&mut self, message: ClientRequest, owner: T, now: Moment) {
         let state = SendState::Queued;
         let request = PendingRequest {
-            question: message,
+            request: message,
             owner,
             maybe_applied: false,
             state,
@@ -281,7 +281,7 @@ impl<T> PendingRequests<T> {
         };
         let timeout = timeout.min(MAX_RETRANSMIT_TIMEOUT);
         (request.state, request.send_timing) = (SendState::Sent, Some((first_sent_at, timeout)));
-        let frame = ClientFrame { number, question: request.question.clone() };
+        let frame = ClientFrame { number, request: request.request.clone() };
         if self.retransmit_enabled {
             self.send_at(number, now + timeout);
         }

@@ -31,7 +31,8 @@ pub struct ClientFrame {
     /// The client's request number, which the response echoes.
     pub number: u64,
     /// The request.
-    pub question: ClientRequest,
+    #[serde(rename = "question")]
+    pub request: ClientRequest,
 }
 
 /// Why a client subscribes to elections. Each level receives everything the previous one does, and
@@ -55,11 +56,13 @@ pub enum Interest {
 pub enum ClientRequest {
     /// A write request. Resend it unchanged if the response was lost. A campaign also subscribes
     /// the connection to its election.
-    Wish {
+    #[serde(rename = "wish")]
+    Write {
         /// The idempotency key.
         request: RequestId,
         /// The write to apply.
-        wish: WriteRequest,
+        #[serde(rename = "wish")]
+        write: WriteRequest,
     },
     /// Renew a session. Answered with [`Reply::Renewed`] once a quorum has confirmed.
     Renew {
@@ -116,8 +119,8 @@ pub enum ClientRequest {
         /// If set, return only this number of elections, without pagination: the most
         /// important ones ([`tenure_core::ledger::Election::importance`]). An older node returns the
         /// first by name.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        most: Option<u32>,
+        #[serde(rename = "most", default, skip_serializing_if = "Option::is_none")]
+        limit: Option<u32>,
     },
     /// The details of one election, as far as they fit in one response.
     Detail {
@@ -237,7 +240,8 @@ pub struct Push {
     /// The election.
     pub election: ElectionName,
     /// The current leader according to this node, with the revision and age of that view.
-    pub sighting: Observation,
+    #[serde(rename = "sighting")]
+    pub observation: Observation,
     /// The leader's session.
     pub holder: Option<SessionId>,
     /// The session that was next in line at the time of the push. Older nodes omit it.
@@ -263,7 +267,7 @@ impl Push {
     pub fn of(election: ElectionName, observation: Observation) -> Self {
         Self {
             election,
-            sighting: observation,
+            observation,
             holder: None,
             next: None,
             handover: false,
@@ -277,8 +281,8 @@ impl Push {
     /// The state that contenders need. `None` if the node does not know the leader.
     #[must_use]
     pub fn seen(&self) -> Option<HolderStatus> {
-        (self.sighting.view != View::Unknown).then(|| HolderStatus {
-            revision: self.sighting.revision,
+        (self.observation.view != View::Unknown).then(|| HolderStatus {
+            revision: self.observation.revision,
             holder: self.holder.zip(self.token()),
             handover: self.handover,
             revoked: self.revoked,
@@ -288,7 +292,7 @@ impl Push {
     /// The token of the leader, when there is one.
     #[must_use]
     pub fn token(&self) -> Option<Token> {
-        self.sighting.view.leader().map(|leader| leader.token)
+        self.observation.view.leader().map(|leader| leader.token)
     }
 }
 
@@ -297,5 +301,5 @@ fn is_zero(number: &u32) -> bool {
 }
 
 fn first_version() -> u16 {
-    Versions::FIRST.least
+    Versions::FIRST.min
 }

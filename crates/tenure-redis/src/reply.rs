@@ -185,13 +185,13 @@ mod tests {
     #[test]
     fn parses_lease() {
         let reply = parse_acquire(acquire_reply(Value::Int(7), text(LEASE), 12)).unwrap();
-        let ScriptReply::Done(state) = reply else { panic!("{reply:?}") };
-        let holding = state.into_state(0);
-        let (session, leader) = holding.holder.clone().unwrap();
+        let ScriptReply::Done(reply) = reply else { panic!("{reply:?}") };
+        let state = reply.into_state(0);
+        let (session, leader) = state.holder.clone().unwrap();
         assert_eq!((session.process.get(), session.number), (u64::MAX, 3));
         assert_eq!((leader.id.as_str(), leader.value.as_str()), ("c0", "10.0.0.1:80 x"));
-        assert_eq!((leader.token.get(), holding.revision.get()), (7, 7));
-        assert_eq!((holding.again, holding.position), (Some(Duration::from_millis(12)), 3));
+        assert_eq!((leader.token.get(), state.revision.get()), (7, 7));
+        assert_eq!((state.again, state.position), (Some(Duration::from_millis(12)), 3));
     }
 
     #[test]
@@ -201,8 +201,8 @@ mod tests {
         else {
             panic!("expected an election state")
         };
-        let holding = stale_state.into_state(8);
-        assert_eq!((holding.holder, holding.revision.get()), (None, 8));
+        let state = stale_state.into_state(8);
+        assert_eq!((state.holder, state.revision.get()), (None, 8));
         let without_record = Value::Array(vec![
             Value::Int(900),
             Value::Array(vec![Value::Nil, Value::Nil, Value::Int(-1), Value::Int(1)]),

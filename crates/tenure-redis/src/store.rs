@@ -83,17 +83,17 @@ impl RedisStore {
     }
 
     /// Converts to an `ElectionState` whose revision never goes backwards.
-    fn to_state(&self, election: &ElectionName, state: ElectionReply) -> ElectionState {
+    fn to_state(&self, election: &ElectionName, reply: ElectionReply) -> ElectionState {
         let mut local_state = self.local_state.lock();
-        if let Some((_, leader)) = &state.holder {
+        if let Some((_, leader)) = &reply.holder {
             local_state.max_ttl_seen = local_state.max_ttl_seen.max(leader.ttl.get());
         }
         let Some(min_revision) = local_state.min_revisions.get_mut(election) else {
-            return state.into_state(0);
+            return reply.into_state(0);
         };
-        let holding = state.into_state(*min_revision);
-        *min_revision = holding.revision.get();
-        holding
+        let state = reply.into_state(*min_revision);
+        *min_revision = state.revision.get();
+        state
     }
 
     async fn acquire(
@@ -127,10 +127,10 @@ impl RedisStore {
         if let Some(why) = cause.filter(|_| !was_logged) {
             tracing::warn!(why, longest = ?self.max_ttl, "waiting for the grace period to end");
         }
-        let state = match reply::parse_acquire(reply)
+        let reply = match reply::parse_acquire(reply)
             .map_err(|error| self.manager.on_error(&conn, &error))?
         {
-            ScriptReply::Done(state) => state,
+            ScriptReply::Done(reply) => reply,
             ScriptReply::ServerChanged => return Err(self.manager.on_server_changed(&conn)),
             ScriptReply::GracePeriod => return Err(grace_period_error(&conn)),
             ScriptReply::MaxTtlMismatch(their_max_ttl) => {
@@ -140,12 +140,12 @@ impl RedisStore {
                 return Err(eviction_error(&policy).to_store_error());
             }
         };
-        let holding = self.to_state(election, state);
+        let state = self.to_state(election, reply);
         // A grant counts only if the sentinels or Cluster nodes still name this server as the primary.
-        if holding.token_of(request.session).is_some() {
+        if state.token_of(request.session).is_some() {
             self.manager.confirm(&conn).await?;
         }
-        Ok(holding)
+        Ok(state)
     }
 
     fn max_ttl_mismatch_error(&self, their_max_ttl: Duration) -> StoreError {
@@ -163,20 +163,20 @@ impl RedisStore {
 
     async fn release(
         &self,
-        hold: HeldLease,
+        lease: HeldLease,
         successor: Option<CandidateId>,
     ) -> Result<bool, StoreError> {
         let conn = self.manager.wait_connected().await?;
-        let election = &hold.election;
+        let election = &lease.election;
         let mut script = self.scripts.release.prepare_invoke();
         script.key(self.keys.lease(election)).key(self.keys.successor(election));
         script.key(self.keys.record(election));
-        script.arg(hold.token.get()).arg(hold.session.process.get()).arg(hold.session.number);
+        script.arg(lease.token.get()).arg(lease.session.process.get()).arg(lease.session.number);
         script.arg(successor.as_ref().map_or("", CandidateId::as_str));
-        let reservation = self.capabilities.reservation(hold.ttl, hold.ttl.get() / 4);
+        let reservation = self.capabilities.reservation(lease.ttl, lease.ttl.get() / 4);
         script.arg(millis(reservation)).arg(self.keys.channel(election));
         let reply = self.manager.run_script(&conn, &script).await?;
-        self.untrack_elections(hold.session, &BTreeSet::from([hold.election]));
+        self.untrack_elections(lease.session, &BTreeSet::from([lease.election]));
         Ok(reply == redis::Value::Int(1))
     }
 
@@ -190,8 +190,8 @@ impl RedisStore {
         if let Some((holder, leader)) = state.and_then(|state| state.holder)
             && holder == session
         {
-            let hold = HeldLease { session, election, token: leader.token, ttl: leader.ttl };
-            return self.release(hold, None).await.map(drop);
+            let lease = HeldLease { session, election, token: leader.token, ttl: leader.ttl };
+            return self.release(lease, None).await.map(drop);
         }
         self.untrack_elections(session, &BTreeSet::from([election]));
         Ok(())
@@ -382,10 +382,10 @@ impl Backend for RedisStore {
     fn renew(
         &self,
         session: SessionId,
-        holds: Vec<HeldLease>,
+        leases: Vec<HeldLease>,
     ) -> StoreFuture<'_, Vec<ElectionName>> {
-        let renewal = self.renew_and_read(session, holds.clone());
-        Box::pin(async move { Ok(HeldLease::lapsed(&holds, &renewal.await?)) })
+        let renewal = self.renew_and_read(session, leases.clone());
+        Box::pin(async move { Ok(HeldLease::lapsed(&leases, &renewal.await?)) })
     }
 
     fn controls(&self) -> Option<&dyn Controls> {
@@ -396,12 +396,12 @@ impl Backend for RedisStore {
         Some(self)
     }
 
-    fn release(&self, hold: HeldLease, successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
-        Box::pin(self.release(hold, successor))
+    fn release(&self, lease: HeldLease, successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
+        Box::pin(self.release(lease, successor))
     }
 
-    fn bury(&self, hold: HeldLease) -> StoreFuture<'_, ()> {
-        Box::pin(async move { self.release(hold, None).await.map(drop) })
+    fn bury(&self, lease: HeldLease) -> StoreFuture<'_, ()> {
+        Box::pin(async move { self.release(lease, None).await.map(drop) })
     }
 
     fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {

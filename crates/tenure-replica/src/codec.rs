@@ -28,8 +28,8 @@ pub enum DecodeError {
     /// Written by a newer build.
     #[error(
         "it was written by a newer version of tenure (format {0}, and this program reads up to \
-         {most}): start the newer program again, nothing is damaged",
-        most = Versions::SUPPORTED.most
+         {max}): start the newer program again, nothing is damaged",
+        max = Versions::SUPPORTED.max
     )]
     Version(u8),
     /// The input is not a valid encoding of the expected type.
@@ -43,7 +43,7 @@ pub const DEFAULT_BUFFER_CAPACITY: usize = 256;
 /// Encodes one of this workspace's types so that every version can read it.
 #[must_use]
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    encode_for(Versions::FIRST.least, value)
+    encode_for(Versions::FIRST.min, value)
 }
 
 /// Like [`encode`], but only readers that support this cluster version accept it.
@@ -58,7 +58,7 @@ pub(crate) fn encode_for<T: Serialize>(version: u16, value: &T) -> Vec<u8> {
 
 /// Like [`encode`], but appends to `bytes`.
 pub fn encode_into<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {
-    append(Versions::FIRST.least, value, bytes);
+    append(Versions::FIRST.min, value, bytes);
 }
 
 fn append<T: Serialize>(version: u16, value: &T, bytes: &mut Vec<u8>) {
@@ -75,7 +75,7 @@ fn append<T: Serialize>(version: u16, value: &T, bytes: &mut Vec<u8>) {
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     match bytes.split_first() {
         None => Err(DecodeError::Empty),
-        Some((&version, _)) if u16::from(version) > Versions::SUPPORTED.most => {
+        Some((&version, _)) if u16::from(version) > Versions::SUPPORTED.max => {
             Err(DecodeError::Version(version))
         }
         Some((0, _)) => Err(DecodeError::Malformed(String::from("it has no version"))),

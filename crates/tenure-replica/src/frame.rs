@@ -64,7 +64,8 @@ pub enum PeerBody {
     Ping(ReachabilityTable),
     /// To the quorum leader: write requests to propose. The sender learns the outcomes by applying
     /// them.
-    Wishes(Vec<ForwardedWrite>),
+    #[serde(rename = "wishes")]
+    Writes(Vec<ForwardedWrite>),
     /// From the quorum leader: a write request was rejected without being proposed.
     Declined {
         /// The request ID.
@@ -129,15 +130,15 @@ pub struct NodeInfo {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
     /// The cluster versions that the node supports. Older nodes omit this.
-    #[serde(default)]
-    pub speaks: Versions,
+    #[serde(rename = "speaks", default)]
+    pub versions: Versions,
 }
 
 impl NodeInfo {
     /// Combines a node's location and supported versions.
     #[must_use]
-    pub fn new(location: Location, speaks: Versions) -> Self {
-        Self { zone: location.zone, address: location.address, speaks }
+    pub fn new(location: Location, versions: Versions) -> Self {
+        Self { zone: location.zone, address: location.address, versions }
     }
 
     /// The node's zone and address.
@@ -155,5 +156,6 @@ pub struct ForwardedWrite {
     /// Wall time at the node that received the request.
     pub at: WallTime,
     /// The write request.
-    pub wish: WriteRequest,
+    #[serde(rename = "wish")]
+    pub write: WriteRequest,
 }

@@ -59,8 +59,8 @@ struct ReachabilityRow {
     hears: Vec<NodeId>,
     /// The voter's election timeout in microseconds, so that adaptive timeouts can be coordinated.
     /// `None` if the timeout is fixed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    patience_us: Option<u32>,
+    #[serde(rename = "patience_us", default, skip_serializing_if = "Option::is_none")]
+    election_timeout_us: Option<u32>,
     /// The latency of the voter's disk in milliseconds. Older nodes omit it.
     #[serde(default)]
     disk_latency_ms: u32,
@@ -322,11 +322,11 @@ impl Mesh {
         let mut hears: Vec<NodeId> = row.hears.iter().copied().filter(is_known).collect();
         hears.sort_unstable();
         hears.dedup();
-        let ReachabilityRow { version, patience_us, disk_latency_ms, clock_ns, .. } = *row;
+        let ReachabilityRow { version, election_timeout_us, disk_latency_ms, clock_ns, .. } = *row;
         let row = KnownRow {
             version,
             reachable_peers: hears,
-            election_timeout_us: patience_us,
+            election_timeout_us,
             disk_latency_ms,
             clock_ns,
             updated_at: now,
@@ -370,7 +370,7 @@ impl Mesh {
             node: self.me,
             version: self.version,
             hears,
-            patience_us: self.election_timeout_us,
+            election_timeout_us: self.election_timeout_us,
             disk_latency_ms: self.disk_latency_ms,
             clock_ns: Some(now.as_nanos()),
         });
@@ -380,7 +380,7 @@ impl Mesh {
                 node: peer.id,
                 version: row.version,
                 hears: row.reachable_peers.clone(),
-                patience_us: row.election_timeout_us,
+                election_timeout_us: row.election_timeout_us,
                 disk_latency_ms: row.disk_latency_ms,
                 clock_ns: self.fresh_row(peer.id, now).and_then(|row| {
                     row.clock_ns?

@@ -44,8 +44,8 @@ pub enum MemberRequest {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         zone: Option<Zone>,
         /// The cluster versions that the node supports. Older nodes omit this.
-        #[serde(default)]
-        speaks: Versions,
+        #[serde(rename = "speaks", default)]
+        versions: Versions,
     },
     /// An operator asks to make this node a voter. A relay first becomes a learner, and the request
     /// must be retried. [`tenure_core::ledger::Refusal::Later`] means that the node has not caught

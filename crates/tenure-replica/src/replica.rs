@@ -131,7 +131,7 @@ impl Replica {
                 .map_err(|source| StartError::Snapshot { index: snapshot.index, source })?,
             None => founding.unwrap_or_default(),
         };
-        if let Some(reason) = version::version_mismatch(config.speaks, ledger.version()) {
+        if let Some(reason) = version::version_mismatch(config.versions, ledger.version()) {
             return Err(StartError::Version { why: reason });
         }
         let ticks = |duration: Duration| {
@@ -169,7 +169,7 @@ impl Replica {
             adaptive_timeout: AdaptiveTimeout::new(
                 config.election_timeout,
                 config.heartbeat,
-                config.election_timeout_least,
+                config.min_election_timeout,
             ),
             takeover: Takeover::default(),
             leader_contact: LeaderContact::new(now.moment),
@@ -307,10 +307,10 @@ impl Replica {
 
     // Clients
 
-    /// Queues a write (`Wish`), read or transfer request, or rejects it immediately.
+    /// Queues a write (`Write`), read or transfer request, or rejects it immediately.
     fn on_request(&mut self, waiter: Waiter, client_request: ReplicaRequest, now: Now) {
         match client_request {
-            ReplicaRequest::Wish(request, write) => {
+            ReplicaRequest::Write(request, write) => {
                 // A retried membership change may already be applied: it may have removed the node
                 // that first received it, before that node could respond.
                 let cached_outcome = || self.ledger.sessionless_outcome(request);
@@ -421,7 +421,7 @@ impl Replica {
             let frame = self.build_frame(to, PeerBody::Ping(rows), now);
             self.outputs.push_back(Output::Send { to, frame });
         }
-        let timeout = self.config.patience;
+        let timeout = self.config.request_timeout;
         let expired_writes = self.requests.expire(now.moment, self.config.write_timeout());
         let expired_reads = self.reads.expire(now.moment, timeout);
         if !expired_writes.is_empty() {
@@ -527,7 +527,7 @@ impl Replica {
             if writes.is_empty() {
                 break;
             }
-            self.send_to_leader(PeerBody::Wishes(writes), now);
+            self.send_to_leader(PeerBody::Writes(writes), now);
         }
         self.propose_writes();
         // The quorum leader may delay a renewal until its next heartbeat.
@@ -553,7 +553,7 @@ impl Replica {
         let relays = &self.local_relays.0;
         let ledger_members = self.ledger.members();
         let relay_ids: BTreeSet<NodeId> = relays.keys().copied().collect();
-        let own_info = NodeInfo::new(self.config.location.clone(), self.config.speaks);
+        let own_info = NodeInfo::new(self.config.location.clone(), self.config.versions);
         let all = relays.iter().chain([(&self.config.id, &own_info)]);
         let all = all.filter(|(id, _)| ledger_members.get(**id).is_some());
         let (relocated, unchanged): (Vec<_>, Vec<_>) = all.partition(|(id, info)| {
@@ -561,7 +561,7 @@ impl Replica {
         });
         let relocated = relocated.into_iter().take(MAX_LOCATIONS_PER_REPORT);
         let mut updates: BTreeMap<_, _> = relocated.map(|(id, info)| (*id, info.clone())).collect();
-        if self.config.speaks.most > ledger_members.version() {
+        if self.config.versions.max > ledger_members.version() {
             // These nodes have not moved, so only report their versions.
             let without_address = |info: &NodeInfo| NodeInfo { address: None, ..info.clone() };
             updates.extend(unchanged.into_iter().map(|(id, info)| (*id, without_address(info))));

@@ -98,7 +98,7 @@ impl PendingWrites {
         let retry_at = now + pending.backoff.next_delay();
         pending.retry_at = Some(retry_at);
         self.in_flight.insert((retry_at, request));
-        Some(ForwardedWrite { request, at: pending.wall_time, wish: pending.write.clone() })
+        Some(ForwardedWrite { request, at: pending.wall_time, write: pending.write.clone() })
     }
 
     /// The next request to send, and when.
@@ -205,7 +205,7 @@ mod tests {
     #[test]
     fn large_writes_are_sent_in_bursts() {
         let value = Some(vec![0_u8; 1 << 20].into());
-        let put = Put { key: "a".into(), value, session: SessionBinding::Nothing, tell: false };
+        let put = Put { key: "a".into(), value, session: SessionBinding::Nothing, prev_kv: false };
         let then = vec![Operation::Put(put)];
         let write = WriteRequest::Command(Command::Transact(Transaction {
             then,

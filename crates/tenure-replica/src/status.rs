@@ -97,8 +97,8 @@ pub struct PeerStatus {
     pub matched: Option<u64>,
     /// Supported versions: the range of cluster versions that the peer last reported. Only set on
     /// the quorum leader, and only while an upgrade is pending.
-    #[serde(default)]
-    pub speaks: Option<Versions>,
+    #[serde(rename = "speaks", default)]
+    pub versions: Option<Versions>,
     /// The progress of a snapshot that is being sent to the peer. Only set on the quorum leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotProgress>,
@@ -149,13 +149,13 @@ pub struct Status {
     #[serde(default = "default_version")]
     pub version: u16,
     /// Supported versions: the range of cluster versions that this node can run.
-    #[serde(default)]
-    pub speaks: Versions,
+    #[serde(rename = "speaks", default)]
+    pub versions: Versions,
     /// The other nodes. A node also lists itself while its disk is slow, or while it hears a voter
     /// only through another one.
     pub peers: Vec<PeerStatus>,
 }
 
 fn default_version() -> u16 {
-    Versions::FIRST.least
+    Versions::FIRST.min
 }

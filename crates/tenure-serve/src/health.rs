@@ -92,7 +92,7 @@ impl Assessment {
 
     /// Who leads.
     pub fn view(&self) -> &View {
-        &self.summary.sighting.view
+        &self.summary.observation.view
     }
 
     /// `None` if the store does not report them.
@@ -182,7 +182,7 @@ fn leadership(
 ) -> Condition {
     let is_awaited = candidates(summary).is_some_and(|count| count > 0);
     let is_intermittent = work.is_some_and(WorkView::is_intermittent);
-    match (&summary.sighting.view, summary.paused) {
+    match (&summary.observation.view, summary.paused) {
         (View::Unknown, _) => Condition::Unknown,
         (View::Led(_), true) if !is_intermittent => Condition::NoFailover,
         (View::Led(_), _) => Condition::Led,
@@ -239,14 +239,7 @@ fn candidates(summary: &ElectionSummary) -> Option<u32> {
 /// The summary of an election on a store that does not report waiting candidates.
 pub fn lease_only_summary(election: ElectionName, observation: Observation) -> ElectionSummary {
     let candidates = UNKNOWN_CANDIDATES;
-    ElectionSummary {
-        election,
-        sighting: observation,
-        candidates,
-        paused: false,
-        left: None,
-        work: None,
-    }
+    ElectionSummary { election, observation, candidates, paused: false, left: None, work: None }
 }
 
 fn vacancy() -> Observation {

@@ -51,7 +51,7 @@ impl Ending<'_> {
 /// The ends of the past tenures, oldest first.
 #[must_use]
 pub fn endings(detail: &ElectionDetail) -> Vec<Ending<'_>> {
-    let current = detail.line.sighting.view.leader();
+    let current = detail.line.observation.view.leader();
     let current = current.map(|leader| (leader.token, leader.since, detail.gap));
     let successors = detail.history.iter().skip(1).map(|next| (next.token, next.started, next.gap));
     let successors = successors.chain(current).map(Some).chain(std::iter::repeat(None));

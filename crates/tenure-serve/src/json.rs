@@ -74,7 +74,7 @@ pub fn view_after(push: &Push, index: usize, previous_view: Option<&View>) -> Vi
     };
     // `change` decides the view. If it is the last change in the push, that is the push's own view.
     let Some((change, next)) = change.zip(later_changes.next()) else {
-        return push.sighting.view.clone();
+        return push.observation.view.clone();
     };
     match (&change.kind, &next.kind) {
         (EventKind::Elected { leader, .. }, _) => View::Led(leader.clone()),
@@ -116,7 +116,7 @@ pub fn succession(detail: &ElectionDetail) -> Value {
         let since = ban.since.map(rfc3339);
         json!({ "id": ban.candidate, "length_ms": millis(ban.length), "since": since })
     });
-    let token = detail.line.sighting.view.leader().map(|leader| leader.token);
+    let token = detail.line.observation.view.leader().map(|leader| leader.token);
     json!({
         "handover": detail.handover.as_ref().map(|to| json!({ "to": to })),
         "revoked": detail.revoked,

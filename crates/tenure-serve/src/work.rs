@@ -52,7 +52,7 @@ impl<'a> WorkView<'a> {
 
     /// The work of an election in a list.
     pub fn of(summary: &'a ElectionSummary, now: WallTime) -> Option<Self> {
-        Self::new(summary.work.as_deref(), &summary.sighting.view, now)
+        Self::new(summary.work.as_deref(), &summary.observation.view, now)
     }
 
     /// The job, if this work is a job.
@@ -81,7 +81,7 @@ impl<'a> WorkView<'a> {
 /// An election's job record, whatever its latest use: a job stays a job until it is forgotten.
 /// None if the record may be stale.
 pub fn job_of(summary: &ElectionSummary) -> Option<&Job> {
-    summary.work.as_ref().filter(|_| summary.sighting.view != View::Unknown)?.job.as_ref()
+    summary.work.as_ref().filter(|_| summary.observation.view != View::Unknown)?.job.as_ref()
 }
 
 /// The run that a summary shows beside the job's health: a backfill only if there is no other.

@@ -160,19 +160,19 @@ impl ZooKeeper {
     }
 
     /// Picks the holds that this renewal verifies, round-robin if there are too many.
-    fn holds_to_check(&self, holds: &[HeldLease]) -> Vec<HeldLease> {
-        let count = holds.len().min(MAX_HOLDS_CHECKED);
+    fn holds_to_check(&self, leases: &[HeldLease]) -> Vec<HeldLease> {
+        let count = leases.len().min(MAX_HOLDS_CHECKED);
         let start = self.check_cursor.fetch_add(count, Ordering::Relaxed);
-        let rotation = holds.iter().cycle().skip(start % holds.len().max(1));
+        let rotation = leases.iter().cycle().skip(start % leases.len().max(1));
         rotation.take(count).cloned().collect()
     }
 
     /// The path of a tenure that this session won.
-    fn path_of(&self, hold: &HeldLease) -> Option<String> {
+    fn path_of(&self, lease: &HeldLease) -> Option<String> {
         let claims = self.claims.lock();
-        match &claims.get(hold.session, &hold.election)?.node {
-            NodeState::Created(own_node) if to_unsigned(own_node.czxid) == hold.token.get() => {
-                Some(format!("{}/{}", self.paths.election(&hold.election), own_node.name))
+        match &claims.get(lease.session, &lease.election)?.node {
+            NodeState::Created(own_node) if to_unsigned(own_node.czxid) == lease.token.get() => {
+                Some(format!("{}/{}", self.paths.election(&lease.election), own_node.name))
             }
             _ => None,
         }
@@ -183,28 +183,28 @@ impl ZooKeeper {
     async fn find_lapsed(
         &self,
         client: &Client,
-        holds: &[HeldLease],
+        leases: &[HeldLease],
     ) -> Result<Vec<ElectionName>, StoreError> {
         let mut lapsed_elections = Vec::new();
         let owner = client.session_id().0;
         // Pipeline the requests.
         let mut pending = Vec::new();
-        for hold in holds {
-            match self.path_of(hold) {
-                Some(path) => pending.push((hold, client.check_stat(&path))),
-                None => lapsed_elections.push(hold.election.clone()),
+        for lease in leases {
+            match self.path_of(lease) {
+                Some(path) => pending.push((lease, client.check_stat(&path))),
+                None => lapsed_elections.push(lease.election.clone()),
             }
         }
-        for (hold, stat) in pending {
+        for (lease, stat) in pending {
             let stat = stat.await.map_err(|error| {
-                self.ensemble.close_if_expired(to_store_error(&error, Some(hold.session)))
+                self.ensemble.close_if_expired(to_store_error(&error, Some(lease.session)))
             })?;
             let still_held = stat.is_some_and(|stat| {
-                stat.ephemeral_owner == owner && to_unsigned(stat.czxid) == hold.token.get()
+                stat.ephemeral_owner == owner && to_unsigned(stat.czxid) == lease.token.get()
             });
             if !still_held {
-                self.claims.lock().remove(hold.session, &hold.election);
-                lapsed_elections.push(hold.election.clone());
+                self.claims.lock().remove(lease.session, &lease.election);
+                lapsed_elections.push(lease.election.clone());
             }
         }
         Ok(lapsed_elections)
@@ -213,12 +213,12 @@ impl ZooKeeper {
     async fn renew_session(
         &self,
         session: SessionId,
-        holds: &[HeldLease],
+        leases: &[HeldLease],
     ) -> Result<Vec<ElectionName>, StoreError> {
         let client = self.ensemble.client_for_renewal(session)?;
         self.confirm_session(session, &client).await?;
         // This server has applied our write, so its reads reflect all earlier deletions.
-        self.find_lapsed(&client, holds).await
+        self.find_lapsed(&client, leases).await
     }
 
     async fn leave_queue(
@@ -247,14 +247,14 @@ impl ZooKeeper {
 
     /// Deletes the node of another process's tenure. The path includes the sequence number, so a
     /// later candidacy is not affected.
-    async fn delete_tenure_node(&self, hold: &HeldLease) -> Result<(), StoreError> {
+    async fn delete_tenure_node(&self, lease: &HeldLease) -> Result<(), StoreError> {
         let client = self.ensemble.shared_client().await?;
-        let parent = self.paths.election(&hold.election);
+        let parent = self.paths.election(&lease.election);
         with_retries!(self.ensemble, None, async {
-            for name in self.session_nodes(&client, hold.session, &hold.election).await? {
+            for name in self.session_nodes(&client, lease.session, &lease.election).await? {
                 let path = format!("{parent}/{name}");
                 let stat = client.check_stat(&path).await?;
-                if stat.is_some_and(|stat| to_unsigned(stat.czxid) == hold.token.get()) {
+                if stat.is_some_and(|stat| to_unsigned(stat.czxid) == lease.token.get()) {
                     ignore_missing(client.delete(&path, None).await)?;
                 }
             }
@@ -308,24 +308,24 @@ impl Backend for ZooKeeper {
     fn renew(
         &self,
         session: SessionId,
-        holds: Vec<HeldLease>,
+        leases: Vec<HeldLease>,
     ) -> StoreFuture<'_, Vec<ElectionName>> {
-        let checked_holds = self.holds_to_check(&holds);
+        let checked_holds = self.holds_to_check(&leases);
         Box::pin(async move { self.renew_session(session, &checked_holds).await })
     }
 
-    fn release(&self, hold: HeldLease, _successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
+    fn release(&self, lease: HeldLease, _successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
         Box::pin(async move {
-            let held = self.path_of(&hold).is_some();
+            let held = self.path_of(&lease).is_some();
             if held {
-                self.leave_queue(hold.session, &hold.election).await?;
+                self.leave_queue(lease.session, &lease.election).await?;
             }
             Ok(held)
         })
     }
 
-    fn bury(&self, hold: HeldLease) -> StoreFuture<'_, ()> {
-        Box::pin(async move { self.delete_tenure_node(&hold).await })
+    fn bury(&self, lease: HeldLease) -> StoreFuture<'_, ()> {
+        Box::pin(async move { self.delete_tenure_node(&lease).await })
     }
 
     fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {

@@ -121,11 +121,11 @@ impl Backend for TableStore {
     fn renew(
         &self,
         _session: SessionId,
-        holds: Vec<HeldLease>,
+        leases: Vec<HeldLease>,
     ) -> StoreFuture<'_, Vec<ElectionName>> {
         Box::pin(async move {
             let mut expired = Vec::new();
-            for HeldLease { election, token, ttl, .. } in holds {
+            for HeldLease { election, token, ttl, .. } in leases {
                 let token = i64::try_from(token).map_err(unavailable)?;
                 let ttl = ttl.get().as_secs_f64();
                 let rows_renewed =
@@ -138,22 +138,22 @@ impl Backend for TableStore {
         })
     }
 
-    fn release(&self, hold: HeldLease, _successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
+    fn release(&self, lease: HeldLease, _successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
         Box::pin(async move {
-            let token = i64::try_from(hold.token).map_err(unavailable)?;
+            let token = i64::try_from(lease.token).map_err(unavailable)?;
             let rows_released =
-                self.client.execute(RELEASE, &[&hold.election.as_str(), &token]).await;
+                self.client.execute(RELEASE, &[&lease.election.as_str(), &token]).await;
             Ok(rows_released.map_err(unavailable)? == 1)
         })
     }
 
     fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {
         Box::pin(async move {
-            let mut holdings = Vec::new();
+            let mut states = Vec::new();
             for election in &elections {
-                holdings.push(self.read_election(election).await?);
+                states.push(self.read_election(election).await?);
             }
-            Ok(holdings)
+            Ok(states)
         })
     }
 

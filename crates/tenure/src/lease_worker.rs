@@ -326,7 +326,7 @@ impl LeaseWorker {
             return self.abandon(&election);
         }
         let value = request.value.clone();
-        let standing = request.standing;
+        let precedence = request.precedence;
         let now = system::moment();
         match self.connection.with_controls() {
             Some(store) => store.prepare_campaign(&election, request.queueing, now),
@@ -334,10 +334,10 @@ impl LeaseWorker {
         }
         self.campaigns.add(request);
         let Some((ticket, seed)) = self.resume.take() else {
-            return self.contender.campaign(election, candidate, value, standing, now);
+            return self.contender.campaign(election, candidate, value, precedence, now);
         };
         self.connection.resubscribe();
-        self.contender.resume(ticket, (election, candidate), (value, standing), seed, now);
+        self.contender.resume(ticket, (election, candidate), (value, precedence), seed, now);
     }
 
     /// Abandons the current campaign for an election. A leader keeps leading until its `Leadership` is
@@ -445,7 +445,7 @@ impl LeaseWorker {
         if let Some(state) = &update.seen {
             self.contender.on_update(&update.election, state, now);
         }
-        self.observers.notify(&update.election, &update.sighting);
+        self.observers.notify(&update.election, &update.observation);
     }
 
     /// Stops following an election unless a campaign or an observer still needs it.

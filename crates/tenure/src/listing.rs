@@ -55,7 +55,7 @@ impl Elector {
             #[cfg(has = "client")]
             StoreHandle::Quorum(client) => {
                 let elections = client.list(prefix).await?.into_iter();
-                Ok(elections.map(|summary| (summary.election, summary.sighting)).collect())
+                Ok(elections.map(|summary| (summary.election, summary.observation)).collect())
             }
             StoreHandle::Store(backend, ..) => {
                 self.run_on_worker(list_from_store(Arc::clone(backend), prefix.to_owned())).await

@@ -68,7 +68,7 @@ impl UpdateSource {
             #[cfg(has = "client")]
             Self::Quorum(watch) => loop {
                 match watch.next().await? {
-                    WatchEvent::Push(push) => return Some(push.sighting.clone()),
+                    WatchEvent::Push(push) => return Some(push.observation.clone()),
                     // The connection is lost. The election's view was already pushed as `Unknown`.
                     WatchEvent::Lost { .. } => {}
                 }

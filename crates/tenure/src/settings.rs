@@ -96,7 +96,7 @@ impl SettingObserver {
     async fn fetch(&mut self) -> Result<Option<Setting>, ClientError> {
         let keys = self.keys.clone();
         let request = match self.cursor {
-            None => RecordsRequest::Find { query: Query::of(keys), present: true },
+            None => RecordsRequest::Find { query: Query::of(keys), linearizable: true },
             Some(since) => RecordsRequest::Follow { since, keys: Some(keys) },
         };
         let reply = match self.client.ask(ClientRequest::Records(request)).await? {

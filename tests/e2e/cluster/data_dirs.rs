@@ -365,14 +365,14 @@ fn overflow_logs(cluster: &Cluster) {
                 election: ElectionName::new(format!("bulk/{number}")).unwrap(),
                 candidate: CandidateId::new("bulk").unwrap(),
                 value: Value::new("x".repeat(Value::MAX_BYTES)).unwrap(),
-                standing: Precedence::default(),
+                precedence: Precedence::default(),
             };
             let outcome = client.write(WriteRequest::Command(command)).await.unwrap();
             assert!(matches!(outcome, Outcome::Leading { .. }), "{outcome:?}");
             // Also write a record, as etcd clients do.
             let key = "bulk".into();
             let value = Some(number.to_string().into());
-            let put = Put { key, value, session: SessionBinding::Nothing, tell: false };
+            let put = Put { key, value, session: SessionBinding::Nothing, prev_kv: false };
             let then = vec![Operation::Put(put)];
             let write = LedgerCommand::Transact(Transaction { then, ..Transaction::default() });
             let outcome = client.command(write).await.unwrap();

@@ -142,7 +142,7 @@ fn response_size_is_unbounded_but_watch_size_is_limited() {
                 election: election.clone(),
                 candidate: CandidateId::new(format!("c{number}")).unwrap(),
                 value: Value::new("v".repeat(Value::MAX_BYTES)).unwrap(),
-                standing: Precedence::default(),
+                precedence: Precedence::default(),
             };
             let client = client.clone();
             tasks.spawn(async move {
@@ -177,7 +177,7 @@ fn response_size_is_unbounded_but_watch_size_is_limited() {
         }
         assert_eq!(latest_pushes.len(), MAX_ELECTIONS + 1);
         assert!(
-            latest_pushes.values().all(|push| push.sighting.reason.is_some()),
+            latest_pushes.values().all(|push| push.observation.reason.is_some()),
             "{:?}",
             latest_pushes.first_key_value()
         );

@@ -293,7 +293,7 @@ pub(crate) fn granted_pre_vote(frame: &PeerFrame) -> Option<PeerFrame> {
 
 /// Removes the session binding from a transaction's puts.
 pub(crate) fn strip_session(replica_request: &mut ReplicaRequest) {
-    let ReplicaRequest::Wish(_, WriteRequest::Command(Command::Transact(transaction))) =
+    let ReplicaRequest::Write(_, WriteRequest::Command(Command::Transact(transaction))) =
         replica_request
     else {
         return;
@@ -310,7 +310,7 @@ pub(crate) fn respond_without_quorum(
     node: &Node,
     replica_request: &ReplicaRequest,
 ) -> Option<ReplicaResponse> {
-    let ReplicaRequest::Wish(request, WriteRequest::Command(command)) = replica_request else {
+    let ReplicaRequest::Write(request, WriteRequest::Command(command)) = replica_request else {
         return None;
     };
     let replica = node.replica.as_ref().filter(|_| node.is_leader)?;

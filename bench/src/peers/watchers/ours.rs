@@ -64,7 +64,7 @@ async fn watch(
     while let Some(event) = watch.next().await {
         let WatchEvent::Push(push) = event else { continue };
         let _ = ready.send(());
-        if let Some(leader) = push.sighting.view.leader() {
+        if let Some(leader) = push.observation.view.leader() {
             receipts.record(leader.token.get(), &mut last_counted);
         }
     }

@@ -142,15 +142,15 @@ pub(crate) fn run(args: CertsArgs, output: Output) -> CliResult {
         }
         CertsCommand::Issue { names, client, dir, valid: validity, renew } => {
             let authority = Authority::open(&dir)?;
-            let bearer = |name: NodeName| {
+            let identity = |name: NodeName| {
                 if client {
                     CertIdentity::Client(String::from(name))
                 } else {
                     CertIdentity::Node(name)
                 }
             };
-            let bearers: Vec<_> = names.into_iter().map(bearer).collect();
-            issue(&authority, &bearers, now, validity, renew, output)
+            let identities: Vec<_> = names.into_iter().map(identity).collect();
+            issue(&authority, &identities, now, validity, renew, output)
         }
         CertsCommand::Show { paths } => show::run(&paths, now, output),
     }
@@ -228,13 +228,14 @@ impl Authority {
 
 fn issue(
     authority: &Authority,
-    bearers: &[CertIdentity],
+    identities: &[CertIdentity],
     now: WallTime,
     validity: Duration,
     renew: bool,
     output: Output,
 ) -> CliResult {
-    let cert_dirs: Vec<_> = bearers.iter().map(|bearer| cert_dir(&authority.dir, bearer)).collect();
+    let cert_dirs: Vec<_> =
+        identities.iter().map(|identity| cert_dir(&authority.dir, identity)).collect();
     for dir in &cert_dirs {
         let dir = dir.as_ref().map_err(Clone::clone)?;
         if !renew && dir.join("tls.crt").exists() {
@@ -246,11 +247,11 @@ fn issue(
             ));
         }
     }
-    for (bearer, dir) in bearers.iter().zip(cert_dirs) {
+    for (identity, dir) in identities.iter().zip(cert_dirs) {
         let dir = dir?;
         let ca = &authority.certificate;
         let CertifiedKey { certificate, key } =
-            authority::issue(ca, &authority.key, bearer, now, validity)
+            authority::issue(ca, &authority.key, identity, now, validity)
                 .map_err(|error| generation_failure(&error))?;
         files::create_dir(&dir)?;
         let files = Files::within(&dir);
@@ -260,7 +261,7 @@ fn issue(
         // A CA from another tool may have a subject that cannot be reproduced as the issuer name.
         let issued_cert = tls::check(&files).map_err(|error| invalid_ca(&error))?;
         if output.json {
-            let line = json!({ "for": bearer.to_string(), "dir": dir, "until": time::rfc3339(issued_cert.until) });
+            let line = json!({ "for": identity.to_string(), "dir": dir, "until": time::rfc3339(issued_cert.until) });
             output.data(&json::text(&line))?;
         } else {
             output.data(&dir.display().to_string())?;
@@ -271,8 +272,8 @@ fn issue(
 }
 
 /// The directory of a certificate, next to the CA files.
-fn cert_dir(dir: &Path, bearer: &CertIdentity) -> CliResult<PathBuf> {
-    let name = match bearer {
+fn cert_dir(dir: &Path, identity: &CertIdentity) -> CliResult<PathBuf> {
+    let name = match identity {
         CertIdentity::Node(name) => name.as_str(),
         CertIdentity::Client(name) => name,
     };

@@ -343,7 +343,7 @@ fn to_text(view: &ClusterView, styler: Styler) -> String {
             view.status.heartbeat.map(|heartbeat| format!(", heartbeat {}", time::span(heartbeat)));
         format!(", election timeout {}{}", time::span(timeout), heartbeat.unwrap_or_default())
     });
-    let upgrade = upgrade_note(view.status.speaks.most, &nodes_blocking_upgrade(view));
+    let upgrade = upgrade_note(view.status.versions.max, &nodes_blocking_upgrade(view));
     let counts = format!(
         "{}, {}{}, version {}{upgrade}",
         human::count(usize::try_from(view.elections).unwrap_or(usize::MAX), "election"),
@@ -369,12 +369,12 @@ fn is_alone(view: &ClusterView) -> bool {
 /// node supports. Only the quorum leader has this information.
 fn nodes_blocking_upgrade(view: &ClusterView) -> Vec<&str> {
     let status = &view.status;
-    if status.leader != Some(status.id) || status.speaks.most <= status.version {
+    if status.leader != Some(status.id) || status.versions.max <= status.version {
         return Vec::new();
     }
     let supports_newer_version = |id| {
         let peer = status.peers.iter().find(|peer| peer.id == id);
-        peer.and_then(|peer| peer.speaks).is_some_and(|versions| versions.most > status.version)
+        peer.and_then(|peer| peer.versions).is_some_and(|versions| versions.max > status.version)
     };
     let other_members = view.members.iter().filter(|member| member.id != status.id);
     other_members

@@ -254,7 +254,8 @@ async fn fetch_all(
     loop {
         let query = Query { limit: Some(page_size), ..Query::of(keys.clone()) };
         let reply =
-            match send_request(client, RecordsRequest::Find { query, present: needs_quorum }).await
+            match send_request(client, RecordsRequest::Find { query, linearizable: needs_quorum })
+                .await
             {
                 // The page is too large for one response.
                 Err(failure) if failure.exit == Exit::Denied && page_size > 1 => {

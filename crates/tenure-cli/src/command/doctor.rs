@@ -189,7 +189,7 @@ fn check_certificate(files: &Files) -> Diagnostic {
         Err(error) => Diagnostic::warn_if(true, name, error.to_string(), advice),
         Ok(certificate) => {
             let subject = certificate
-                .bearer
+                .identity
                 .as_ref()
                 .map_or_else(|| certificate.subject.clone(), ToString::to_string);
             let remaining = time::span(certificate.until.since(now));

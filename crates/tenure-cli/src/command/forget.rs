@@ -73,7 +73,7 @@ pub(crate) struct ForgetArgs {
 
 /// Whether an election is vacant, has no candidates and is not paused.
 fn is_unused(summary: &ElectionSummary) -> bool {
-    summary.sighting.view == View::Vacant && summary.candidates == 0 && !summary.paused
+    summary.observation.view == View::Vacant && summary.candidates == 0 && !summary.paused
 }
 
 enum Connection {

@@ -182,7 +182,7 @@ mod tests {
         let detail = ElectionDetail {
             line: ElectionSummary {
                 election,
-                sighting: observation,
+                observation,
                 candidates: 0,
                 paused: false,
                 left: None,

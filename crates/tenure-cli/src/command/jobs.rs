@@ -113,7 +113,7 @@ async fn show_all(prefix: &str, global: &GlobalArgs, output: Output) -> CliResul
 
 /// A node without a quorum may have missed runs.
 fn ensure_current(entry: &Assessment) -> CliResult<()> {
-    let reason = entry.summary.sighting.reason.as_deref().unwrap_or("no quorum");
+    let reason = entry.summary.observation.reason.as_deref().unwrap_or("no quorum");
     if *entry.view() == View::Unknown { Err(no_quorum_failure(reason)) } else { Ok(()) }
 }
 

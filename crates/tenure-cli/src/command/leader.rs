@@ -174,10 +174,10 @@ async fn watch_until_elected(
     let elected = async {
         loop {
             let push = cluster_client::next_push(&mut watch).await?;
-            if push.sighting.view.leader().is_some() {
-                return Ok(push.sighting);
+            if push.observation.view.leader().is_some() {
+                return Ok(push.observation);
             }
-            last_seen = Some(push.sighting);
+            last_seen = Some(push.observation);
         }
     };
     let Some(time_limit) = time_limit else { return elected.await };

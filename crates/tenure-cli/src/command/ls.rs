@@ -143,7 +143,7 @@ fn is_idle(entry: &Assessment) -> bool {
 
 /// Names the most recent ones, and counts the rest.
 fn idle_note(mut idle: Vec<Assessment>) -> String {
-    idle.sort_by_key(|entry| Reverse(entry.summary.sighting.revision));
+    idle.sort_by_key(|entry| Reverse(entry.summary.observation.revision));
     let more = match idle.len().saturating_sub(MAX_LISTED_NAMES) {
         0 => String::new(),
         more => format!(" and {more} more"),
@@ -156,7 +156,7 @@ fn idle_note(mut idle: Vec<Assessment>) -> String {
 pub(super) fn to_json(entry: &Assessment) -> serde_json::Value {
     let extra = json!({ "candidates": entry.candidates(), "paused": entry.summary.paused });
     let extra = json::with(extra, entry.fields(clock::wall_time()));
-    json::with(json::election(entry.name(), &entry.summary.sighting), extra)
+    json::with(json::election(entry.name(), &entry.summary.observation), extra)
 }
 
 /// The last column shows the work, if any election reports it.
@@ -196,7 +196,7 @@ mod tests {
 
     fn vacant(name: &str, revision: u64) -> Assessment {
         let mut entry = Assessment::vacant(name.parse().unwrap());
-        entry.summary.sighting.revision = Revision::new(revision);
+        entry.summary.observation.revision = Revision::new(revision);
         entry
     }
 

@@ -80,7 +80,7 @@ pub(crate) async fn run(args: &StatusArgs, global: &GlobalArgs, output: Output) 
     // has a detail for every name that it knows.
     let is_postgres = matches!(&reader, Reader::Store { profile, .. } if profile.kind == Some(StoreKind::Postgres));
     let is_unknown_name = *entry.view() == View::Vacant
-        && (is_postgres || entry.summary.sighting.revision == Revision::default())
+        && (is_postgres || entry.summary.observation.revision == Revision::default())
         && (detail.is_none() && entry.summary.work.is_none() && entry.job().is_none());
     if standalone.is_none() && is_unknown_name {
         return Err(no_election_failure(election));
@@ -133,9 +133,9 @@ pub(crate) fn to_text(
     let mut headline = format!(
         "{}   {}",
         styler.strong(&election.election),
-        human::observation(&election.sighting, now, styler)
+        human::observation(&election.observation, now, styler)
     );
-    if let Some(leader) = election.sighting.view.leader() {
+    if let Some(leader) = election.observation.view.leader() {
         headline.push_str(&format!("   lease {}", time::span(leader.ttl.get())));
     }
     let mut lines = vec![headline];
@@ -241,7 +241,7 @@ mod tests {
         ElectionDetail {
             line: ElectionSummary {
                 election,
-                sighting: observation,
+                observation,
                 candidates: 2,
                 paused: false,
                 left: None,
@@ -282,8 +282,10 @@ mod tests {
     fn an_election_fits_on_a_few_lines() {
         let now = WallTime::from_micros(NOW);
         let entry = Assessment::new(detail().line, None, now);
-        let line =
-            tenure_serve::health::lease_only_summary(entry.name().clone(), detail().line.sighting);
+        let line = tenure_serve::health::lease_only_summary(
+            entry.name().clone(),
+            detail().line.observation,
+        );
         insta::assert_snapshot!(to_text(&Assessment::new(line, None, now), None, now, Styler::default()), @r"
         billing   led by b (10.0.0.2:8080)   token 42   for 3 s   lease 5 s
           this store reports no standbys or history

@@ -139,7 +139,7 @@ impl SuccessionRequest {
     /// Whether the leader is stopping its command, which may take as long as its `--drain-timeout`.
     async fn is_draining(&self, reader: &Reader, token: Token) -> bool {
         let work = reader.summary(&self.election).await.ok().and_then(|detail| {
-            let leader = detail.line.sighting.view.leader()?;
+            let leader = detail.line.observation.view.leader()?;
             detail.line.work.filter(|_| leader.token == token)
         });
         let service = work.and_then(|work| work.service);

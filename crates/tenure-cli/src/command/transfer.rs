@@ -113,7 +113,7 @@ pub(crate) async fn run(args: &TransferArgs, global: &GlobalArgs, output: Output
 /// The current token, if its holder has reported on a service.
 fn service_token(detail: &ElectionDetail) -> Option<Token> {
     let token = detail.line.work.as_ref()?.service.as_ref()?.token;
-    (detail.line.sighting.view.leader()?.token == token).then_some(token)
+    (detail.line.observation.view.leader()?.token == token).then_some(token)
 }
 
 /// Whether this tenure ends before its service starts. A leader that never reports, such as a
@@ -124,7 +124,7 @@ async fn has_declined(reader: &Reader, election: &ElectionName, token: Token) ->
             if service_token(&detail) == Some(token) {
                 break;
             }
-            let view = &detail.line.sighting.view;
+            let view = &detail.line.observation.view;
             if *view == View::Vacant || view.leader().is_some_and(|leader| leader.token > token) {
                 return true;
             }

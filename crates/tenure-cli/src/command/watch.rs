@@ -138,7 +138,7 @@ async fn watch_quorum(
     let mut last_seen = std::collections::BTreeMap::new();
     loop {
         let push = cluster_client::next_push(&mut watch).await?;
-        let previous = last_seen.insert(push.election.clone(), push.sighting.clone());
+        let previous = last_seen.insert(push.election.clone(), push.observation.clone());
         for change in changes(&push, previous.as_ref()) {
             let line = if output.json { change.to_json() } else { change.to_text(output.styler()) };
             output.data(&line)?;
@@ -181,7 +181,7 @@ fn from_observation(
     // An external store sends no pushes. Make one up, so that its lines are built like those of a quorum.
     let push = Push {
         election: election.clone(),
-        sighting: observation.clone(),
+        observation: observation.clone(),
         holder: None,
         next: None,
         handover: false,
@@ -228,7 +228,7 @@ fn changes(push: &Push, previous: Option<&Observation>) -> Vec<WatchEvent> {
     let change = |(index, event)| {
         let view =
             tenure_serve::json::view_after(push, index, previous.map(|previous| &previous.view));
-        from_ledger_event(push, event, &Observation { view, ..push.sighting.clone() })
+        from_ledger_event(push, event, &Observation { view, ..push.observation.clone() })
     };
     push.events.iter().enumerate().map(change).collect()
 }
@@ -240,11 +240,11 @@ fn base_event(push: &Push, event: &str) -> WatchEvent {
         event: event.to_owned(),
         at: time::rfc3339(clock::wall_time()),
         election: push.election.clone(),
-        revision: push.sighting.revision.get(),
-        view: ElectionView::from(&push.sighting).view,
-        leader: push.sighting.view.leader().map(json::leader),
+        revision: push.observation.revision.get(),
+        view: ElectionView::from(&push.observation).view,
+        leader: push.observation.view.leader().map(json::leader),
         previous: None,
-        reason: push.sighting.reason.clone(),
+        reason: push.observation.reason.clone(),
         gap_ms: None,
         candidates: push.candidates,
         text: String::new(),
@@ -253,13 +253,13 @@ fn base_event(push: &Push, event: &str) -> WatchEvent {
 
 /// Reports the current state: at the first update, or when the node loses or regains its quorum.
 fn state_event(push: &Push, previous: Option<ViewKind>) -> WatchEvent {
-    let event = match (previous, &push.sighting.view) {
+    let event = match (previous, &push.observation.view) {
         (None, _) => "now",
         (_, View::Unknown) => "quorum_lost",
         (Some(ViewKind::Unknown), _) => "quorum_restored",
         (Some(_), _) => "now",
     };
-    let text = human::observation(&push.sighting, clock::wall_time(), Styler::default());
+    let text = human::observation(&push.observation, clock::wall_time(), Styler::default());
     WatchEvent { text, ..base_event(push, event) }
 }
 
@@ -316,7 +316,7 @@ fn describe(kind: &EventKind) -> String {
         }
         EventKind::CandidateJoined { candidate, .. } => format!("{candidate} joined the election"),
         EventKind::CandidateLeft { candidate, .. } => format!("{candidate} left the election"),
-        EventKind::Stood { candidate, .. } => format!("{candidate} changed its queue position"),
+        EventKind::Requeued { candidate, .. } => format!("{candidate} changed its queue position"),
         EventKind::HandoverAsked { token, to, .. } => match to {
             Some(to) => format!("handover to {to} requested (token {token})"),
             None => format!("handover requested (token {token})"),
@@ -374,7 +374,7 @@ mod tests {
         let reason = (view == View::Unknown).then(|| String::from("no quorum"));
         Push {
             election: ElectionName::new("billing").unwrap(),
-            sighting: Observation {
+            observation: Observation {
                 view,
                 revision: Revision::new(918),
                 age: Duration::ZERO,
@@ -415,7 +415,7 @@ mod tests {
     #[test]
     fn losing_and_regaining_the_quorum_are_events() {
         let event = |view, previous: Option<View>| {
-            let previous = previous.map(|view| push(view, Vec::new()).sighting);
+            let previous = previous.map(|view| push(view, Vec::new()).observation);
             changes(&push(view, Vec::new()), previous.as_ref()).pop().unwrap().event
         };
         assert_eq!(event(View::Vacant, None), "now");
@@ -447,7 +447,7 @@ mod tests {
             let lines = changes(&batch, previous).into_iter();
             lines.map(|line| line.leader.unwrap()["token"].as_u64().unwrap()).collect()
         };
-        let previous = push(View::Led(with_token(64)), Vec::new()).sighting;
+        let previous = push(View::Led(with_token(64)), Vec::new()).observation;
         assert_eq!(tokens(Some(&previous)), [64, 70, 70, 70, 76, 76]);
         assert_eq!(tokens(None), [70, 70, 70, 70, 76, 76]);
     }

@@ -99,7 +99,7 @@ fn run_query(query: &str) -> Result<String, String> {
     let nodes = number("nodes", 5, 2, algorithm.max_nodes() as u64)?;
     let text = param("do").unwrap_or_default().replace("%2C", ",").replace("%40", "@");
     let config = RunConfig {
-        deeds: parse_actions(&text).map_err(|error| error.to_string())?,
+        actions: parse_actions(&text).map_err(|error| error.to_string())?,
         recorded: Some(number("from", 0, 0, MAX_RUN_MS)?),
         ..RunConfig::new(
             usize::try_from(nodes).unwrap_or(5),

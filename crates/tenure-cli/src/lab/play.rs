@@ -38,7 +38,7 @@ pub(crate) struct PlayArgs {
     seed: u64,
     /// What to do to the nodes, like kill.leader@3000
     #[arg(long = "do", value_delimiter = ',', value_name = "DEED@MS")]
-    deeds: Vec<TimedAction>,
+    actions: Vec<TimedAction>,
     /// Length of the run, in simulated milliseconds
     #[arg(long, default_value_t = 12_000, value_name = "MS",
         value_parser = clap::value_parser!(u64).range(1..=600_000))]
@@ -61,13 +61,10 @@ pub(crate) fn run(args: PlayArgs, output: Output) -> CliResult {
             format!("--nodes {max_nodes}, or --way lease"),
         ));
     }
-    let mut actions = args.deeds;
+    let mut actions = args.actions;
     actions.sort_by_key(|action| action.at);
-    let config = RunConfig {
-        deeds: actions,
-        recorded: Some(0),
-        ..RunConfig::new(nodes, args.seed, args.length)
-    };
+    let config =
+        RunConfig { actions, recorded: Some(0), ..RunConfig::new(nodes, args.seed, args.length) };
     let trace = play(args.way, config);
     if output.json {
         output.data(&json::text(&trace))?;
@@ -85,7 +82,7 @@ pub(crate) fn run(args: PlayArgs, output: Output) -> CliResult {
 /// Summarizes a run: actions, leadership changes, and stale writes.
 fn format_trace(trace: &Trace) -> Vec<String> {
     let mut events: Vec<(u64, String)> = trace
-        .deeds
+        .actions
         .iter()
         .map(|(at, action)| (*at, format!("> {}", action.replace('.', " "))))
         .collect();

@@ -39,7 +39,7 @@ impl Views<'_> {
     /// Waits for the next view, which may equal the last one.
     pub(crate) async fn next(&mut self) -> CliResult<View> {
         match self {
-            Self::Pushed(watch) => Ok(cluster_client::next_push(watch).await?.sighting.view),
+            Self::Pushed(watch) => Ok(cluster_client::next_push(watch).await?.observation.view),
             Self::Polled(reader, election, started_at) => {
                 let (min, max) = POLL_INTERVAL_BOUNDS;
                 tokio::time::sleep((started_at.elapsed() / 20).clamp(min, max)).await;

@@ -329,7 +329,7 @@ async fn watch_views(
     let Ok(mut watch) = client.watch(elections, None).await else { return };
     let mut last_views = std::collections::BTreeMap::new();
     while let Ok(push) = cluster_client::next_push(&mut watch).await {
-        let Push { election, sighting: observation, mono_ns, .. } = push;
+        let Push { election, observation, mono_ns, .. } = push;
         let view = ElectionView::from(&observation);
         let previous = last_views.insert(election.clone(), (view.view, view.leader.clone()));
         if previous.as_ref() != last_views.get(&election) {

@@ -27,7 +27,7 @@ const MAX_LEADER_QUERY_ELECTIONS: u64 = 500;
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Row {
     pub(super) election: ElectionName,
-    pub(super) sighting: Observation,
+    pub(super) observation: Observation,
     /// `None` if the store does not report it.
     pub(super) candidates: Option<u32>,
     pub(super) paused: bool,
@@ -59,13 +59,13 @@ impl Row {
             paused: entry.summary.paused,
             lease_remaining: entry.summary.left,
             election: entry.summary.election,
-            sighting: entry.summary.sighting,
+            observation: entry.summary.observation,
         }
     }
 
     /// Whether less than a third of the lease is left. A healthy leader renews long before that.
     pub(super) fn is_renewal_late(&self) -> bool {
-        let lease = self.sighting.view.leader().zip(self.lease_remaining);
+        let lease = self.observation.view.leader().zip(self.lease_remaining);
         lease.is_some_and(|(leader, remaining)| remaining < leader.ttl.get() / 3)
     }
 

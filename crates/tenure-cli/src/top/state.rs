@@ -112,7 +112,7 @@ impl UiState {
             }
             KeyCode::Esc => (self.open_row, self.detail, self.shows_help) = (None, None, false),
             KeyCode::Char('t') => self.prompt(snapshot, |row| {
-                let token = row.sighting.view.leader()?.token;
+                let token = row.observation.view.leader()?.token;
                 Some(Action::HandOver(row.election.clone(), token))
             }),
             KeyCode::Char('p') => self.prompt(snapshot, |row| {
@@ -196,7 +196,7 @@ mod tests {
         state.fix_selection(&snapshot);
         press(&mut state, &snapshot, KeyCode::Char('t'));
         // The leader changes while the prompt is open.
-        snapshot.rows[0].sighting = snapshot.rows[2].sighting.clone();
+        snapshot.rows[0].observation = snapshot.rows[2].observation.clone();
         let action = Action::HandOver(name("billing"), Token::new(42));
         assert_eq!(action.command(), "tenure resign billing --if-token 42");
         assert_eq!(

@@ -157,7 +157,7 @@ fn draw_elections(
         widest.map(|widest| u16::try_from(widest).unwrap_or(u16::MAX))
     };
     // A truncated token would look like a different number.
-    let token_width = widest(|row| Some(row.sighting.view.leader()?.token.to_string().len()));
+    let token_width = widest(|row| Some(row.observation.view.leader()?.token.to_string().len()));
     let token_width = token_width.unwrap_or(0).max(5);
     let work_width = widest(|row| Some(row.work.as_ref()?.chars().count()));
     let work_width = work_width.map(|work_width| work_width.clamp(4, (area.width * 2 / 5).max(4)));
@@ -208,9 +208,9 @@ fn draw_elections(
 
 /// `widths` are the widths of the election, leader and work columns.
 fn cells(row: &Row, snapshot: &Snapshot, widths: [u16; 3]) -> [Cell<'static>; 8] {
-    let leader = row.sighting.view.leader();
+    let leader = row.observation.view.leader();
     let dash = || String::from("-");
-    let leader_text = match &row.sighting.view {
+    let leader_text = match &row.observation.view {
         View::Led(leader) => human::leader_name(leader),
         View::Vacant if row.is_partitioned => String::from("(partitions)"),
         View::Vacant if row.candidates.is_some_and(|count| count > 0) => {
@@ -377,7 +377,7 @@ pub(super) mod tests {
             condition,
             is_partitioned: false,
             election: name(election),
-            sighting: Observation { view, revision, age: Duration::ZERO, reason: None },
+            observation: Observation { view, revision, age: Duration::ZERO, reason: None },
             candidates,
             paused: false,
             lease_remaining: candidates.map(|_| Duration::from_millis(4200)),
@@ -446,7 +446,7 @@ pub(super) mod tests {
     #[test]
     fn long_token_is_not_truncated_and_vacant_file_election_is_idle() {
         let mut snapshot = three_elections();
-        let View::Led(leader) = &mut snapshot.rows[2].sighting.view else { panic!() };
+        let View::Led(leader) = &mut snapshot.rows[2].observation.view else { panic!() };
         leader.token = Token::new(1_798_264_217_125_865);
         snapshot.rows.push(row("done", View::Vacant, None));
         let work = String::from("timed out, 3 s ago");

@@ -43,7 +43,7 @@ pub trait Controls: Send + Sync {
     fn renew_and_read(
         &self,
         session: SessionId,
-        holds: Vec<HeldLease>,
+        leases: Vec<HeldLease>,
     ) -> StoreFuture<'_, Vec<Option<LeaderRequest>>>;
 
     /// Reads the marks of these elections, in the same order.
@@ -105,9 +105,14 @@ impl HeldLease {
     /// The elections that a response of [`Controls::renew_and_read`] reports as not held.
     #[doc(hidden)]
     #[must_use]
-    pub fn lapsed(holds: &[Self], requests: &[Option<LeaderRequest>]) -> Vec<ElectionName> {
+    pub fn lapsed(leases: &[Self], requests: &[Option<LeaderRequest>]) -> Vec<ElectionName> {
         let is_lapsed = |(index, _): &(usize, _)| requests.get(*index).is_none_or(Option::is_none);
-        holds.iter().enumerate().filter(is_lapsed).map(|(_, hold)| hold.election.clone()).collect()
+        leases
+            .iter()
+            .enumerate()
+            .filter(is_lapsed)
+            .map(|(_, lease)| lease.election.clone())
+            .collect()
     }
 }
 

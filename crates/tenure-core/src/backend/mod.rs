@@ -120,12 +120,12 @@ pub trait Backend: fmt::Debug + Send + Sync {
     fn renew(
         &self,
         session: SessionId,
-        holds: Vec<HeldLease>,
+        leases: Vec<HeldLease>,
     ) -> StoreFuture<'_, Vec<ElectionName>>;
 
     /// Releases a tenure whose work has stopped, to `successor` if the store supports that. Returns
     /// false if the session did not hold it with this token.
-    fn release(&self, hold: HeldLease, successor: Option<CandidateId>) -> StoreFuture<'_, bool>;
+    fn release(&self, lease: HeldLease, successor: Option<CandidateId>) -> StoreFuture<'_, bool>;
 
     /// Releases the tenure of another process that is proven dead. The other tenures of that
     /// session may end as well. A store without this operation does nothing, and the lease expires.
@@ -464,7 +464,7 @@ pub struct ElectionUpdate {
     /// The election.
     pub election: ElectionName,
     /// The state for observers: the view of who leads, with its revision and age.
-    pub sighting: Observation,
+    pub observation: Observation,
     /// The state for the contender. `None` if the contender must not act on this update.
     pub seen: Option<HolderStatus>,
 }

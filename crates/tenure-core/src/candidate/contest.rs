@@ -84,7 +84,7 @@ pub(super) struct Contest {
     election: ElectionName,
     candidate: CandidateId,
     value: Value,
-    standing: Precedence,
+    precedence: Precedence,
     state: State,
     /// The latest request. Responses to earlier ones are ignored.
     pending_request: Option<u64>,
@@ -106,14 +106,14 @@ impl Contest {
         election: ElectionName,
         candidate: CandidateId,
         value: Value,
-        standing: Precedence,
+        precedence: Precedence,
         last_token: Token,
     ) -> Self {
         Self {
             election,
             candidate,
             value,
-            standing,
+            precedence,
             state: State::Idle,
             pending_request: None,
             last_token,
@@ -172,7 +172,7 @@ impl Contest {
             election: self.election.clone(),
             candidate: self.candidate.clone(),
             value: self.value.clone(),
-            standing: self.standing,
+            precedence: self.precedence,
         })
     }
 

@@ -187,7 +187,7 @@ impl Contender {
 
     // Application requests
 
-    /// Starts a campaign. `standing` is the candidate's eligibility, priority and rank. Does
+    /// Starts a campaign. `precedence` is the candidate's eligibility, priority and rank. Does
     /// nothing if the contender is already in this election, or is still leaving it: wait for
     /// [`Notice::Left`] first.
     pub fn campaign(
@@ -195,7 +195,7 @@ impl Contender {
         election: ElectionName,
         candidate: CandidateId,
         value: Value,
-        standing: Precedence,
+        precedence: Precedence,
         now: Moment,
     ) {
         if self.is_closing || self.contests.contains_key(&election) {
@@ -203,7 +203,7 @@ impl Contender {
         }
         let name = election.clone();
         let last_token = self.ended_tokens.remove(&name).unwrap_or_default();
-        let contest = Contest::new(election, candidate, value, standing, last_token);
+        let contest = Contest::new(election, candidate, value, precedence, last_token);
         self.contests.insert(name.clone(), contest);
         self.join_or_open(&name, now);
     }

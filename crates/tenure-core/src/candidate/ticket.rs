@@ -62,21 +62,21 @@ impl Contender {
     /// otherwise it emits [`super::Notice::Lost`]. The caller must follow the election before
     /// sending the first renewal.
     ///
-    /// `standing` is the candidate's eligibility, priority and rank. `random` separates this
+    /// `precedence` is the candidate's eligibility, priority and rank. `random` separates this
     /// contender's request numbers from those of other contenders with the same session, because
     /// the store answers a known number with the cached outcome.
     pub fn resume(
         &mut self,
         ticket: Ticket,
         (election, candidate): (ElectionName, CandidateId),
-        (value, standing): (Value, Precedence),
+        (value, precedence): (Value, Precedence),
         random: u64,
         now: Moment,
     ) {
         // Numbers from 2^63 up are reserved for the underlying client.
         self.next_request = (random >> 2) | (1 << 32);
         self.session_state.resume(ticket.session, now);
-        let contest = Contest::new(election.clone(), candidate, value, standing, ticket.token);
+        let contest = Contest::new(election.clone(), candidate, value, precedence, ticket.token);
         self.contests.insert(election, contest.resuming());
     }
 }

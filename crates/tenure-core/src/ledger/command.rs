@@ -91,7 +91,8 @@ pub enum Command {
         /// The value published to observers.
         value: Value,
         /// The candidate's eligibility, priority and rank.
-        standing: Precedence,
+        #[serde(rename = "standing")]
+        precedence: Precedence,
     },
     /// Leaves an election that the session does not lead.
     Withdraw {
@@ -107,7 +108,8 @@ pub enum Command {
         /// The election.
         election: ElectionName,
         /// The new standing.
-        standing: Precedence,
+        #[serde(rename = "standing")]
+        precedence: Precedence,
     },
     /// The leader ends its tenure and leaves the election. Its work has stopped.
     Resign {

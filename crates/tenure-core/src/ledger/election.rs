@@ -19,7 +19,8 @@ pub struct Candidate {
     /// The value published to observers.
     pub value: Value,
     /// The candidate's eligibility, priority and rank.
-    pub standing: Precedence,
+    #[serde(rename = "standing")]
+    pub precedence: Precedence,
     /// The revision at which the candidate was queued. A leader that hands over is queued again.
     pub arrived: Revision,
     /// The creation revision of the candidate's key, if it campaigns by writing a key as etcd
@@ -236,7 +237,7 @@ impl Election {
         preferred: Option<&CandidateId>,
         last_resort: Option<SessionId>,
     ) -> Option<&Candidate> {
-        let eligible = || self.candidates.iter().filter(|candidate| candidate.standing.eligible);
+        let eligible = || self.candidates.iter().filter(|candidate| candidate.precedence.eligible);
         preferred
             .and_then(|id| eligible().find(|candidate| candidate.id == *id))
             .or_else(|| {
@@ -283,6 +284,6 @@ impl Election {
 fn succession_key(
     candidate: &Candidate,
 ) -> (bool, Option<Revision>, Reverse<Precedence>, Revision) {
-    let Candidate { key, standing, arrived, .. } = candidate;
-    (key.is_none(), *key, Reverse(*standing), *arrived)
+    let Candidate { key, precedence, arrived, .. } = candidate;
+    (key.is_none(), *key, Reverse(*precedence), *arrived)
 }

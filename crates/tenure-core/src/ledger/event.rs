@@ -37,7 +37,8 @@ pub enum EventKind {
     /// A candidate stopped contending.
     CandidateLeft { election: ElectionName, candidate: CandidateId },
     /// A candidate's eligibility, priority or rank changed.
-    Stood { election: ElectionName, candidate: CandidateId },
+    #[serde(rename = "stood")]
+    Requeued { election: ElectionName, candidate: CandidateId },
     /// A tenure began.
     Elected {
         election: ElectionName,
@@ -92,7 +93,7 @@ impl EventKind {
         match self {
             Self::CandidateJoined { election, .. }
             | Self::CandidateLeft { election, .. }
-            | Self::Stood { election, .. }
+            | Self::Requeued { election, .. }
             | Self::Elected { election, .. }
             | Self::Ended { election, .. }
             | Self::HandoverAsked { election, .. }
@@ -148,7 +149,7 @@ impl EventKind {
     pub fn can_wait(&self) -> bool {
         matches!(
             self,
-            Self::CandidateJoined { .. } | Self::CandidateLeft { .. } | Self::Stood { .. }
+            Self::CandidateJoined { .. } | Self::CandidateLeft { .. } | Self::Requeued { .. }
         )
     }
 }

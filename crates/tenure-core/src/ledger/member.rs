@@ -184,7 +184,7 @@ impl Members {
     /// The cluster version, which determines the commands that the log may contain.
     #[must_use]
     pub fn version(&self) -> u16 {
-        self.version.unwrap_or(Versions::FIRST.least)
+        self.version.unwrap_or(Versions::FIRST.min)
     }
 
     /// The change that raises the version, if no node joins before it.

@@ -14,16 +14,18 @@ use crate::work::{FailureReason, JobUpdate, Run, WorkReport};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versions {
     /// The minimum.
-    pub least: u16,
+    #[serde(rename = "least")]
+    pub min: u16,
     /// The maximum.
-    pub most: u16,
+    #[serde(rename = "most")]
+    pub max: u16,
 }
 
 impl Versions {
     /// Assumed for a peer that advertises no range. Every new cluster starts at this version.
-    pub const FIRST: Self = Self { least: 1, most: 1 };
+    pub const FIRST: Self = Self { min: 1, max: 1 };
     /// The versions that this build supports.
-    pub const SUPPORTED: Self = Self { least: 1, most: 10 };
+    pub const SUPPORTED: Self = Self { min: 1, max: 10 };
     /// Nodes refuse a node or client that supports no version from this one on. Lower versions remain
     /// [supported](Self::SUPPORTED), because old logs must replay.
     pub const MIN_PEER: u16 = 10;
@@ -56,7 +58,7 @@ impl Versions {
     /// Whether the range includes this version.
     #[must_use]
     pub fn includes(self, version: u16) -> bool {
-        (self.least..=self.most).contains(&version)
+        (self.min..=self.max).contains(&version)
     }
 }
 
@@ -126,7 +128,7 @@ impl Command {
             Self::RecordOutage(_) => Versions::WORK_REPORTS,
             // Older builds support neither leader records for leases nor reusing a lease's number.
             Self::OpenSession { session, .. } if session.is_lease() => 2,
-            _ => Versions::FIRST.least,
+            _ => Versions::FIRST.min,
         }
     }
 

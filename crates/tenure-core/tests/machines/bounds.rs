@@ -31,9 +31,9 @@ fn election(name: impl Into<String>) -> ElectionName {
 fn campaign(ledger: &mut Ledger, session: SessionId, name: &ElectionName) -> Outcome {
     let candidate = CandidateId::new(format!("c{}", session.process.get())).unwrap();
     let value = Value::default();
-    let standing = Precedence::default();
+    let precedence = Precedence::default();
     let election = name.clone();
-    apply(ledger, Command::Campaign { session, election, candidate, value, standing })
+    apply(ledger, Command::Campaign { session, election, candidate, value, precedence })
 }
 
 fn resign(ledger: &mut Ledger, session: SessionId, name: &ElectionName) -> Outcome {

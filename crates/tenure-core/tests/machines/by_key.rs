@@ -119,9 +119,9 @@ impl Fixture {
                 };
                 let candidate = CandidateId::new(format!("p{number}")).unwrap();
                 let value = Value::default();
-                let standing = Precedence::default();
+                let precedence = Precedence::default();
                 let election = election();
-                self.submit(Command::Campaign { session, election, candidate, value, standing });
+                self.submit(Command::Campaign { session, election, candidate, value, precedence });
             }
             Op::Leave(participant @ Participant::Lease(_)) => {
                 self.transact(Vec::new(), delete(&key(self.session(participant))));
@@ -159,7 +159,7 @@ impl Fixture {
                 self.ledger = restored;
             }
             Op::RaiseVersion => {
-                let raise = self.ledger.members().raise_to(Versions::SUPPORTED.most);
+                let raise = self.ledger.members().raise_to(Versions::SUPPORTED.max);
                 self.submit(Command::Member(raise));
                 let tenure =
                     self.ledger.election(&election()).and_then(|entry| entry.tenure().cloned());
@@ -196,21 +196,21 @@ fn key(session: SessionId) -> String {
     format!("{NAME}/{}{:x}", if number < 0 { "-" } else { "" }, number.unsigned_abs())
 }
 
-/// A write that does not ask for the previous value (`tell` is etcd's `prev_kv`).
+/// A write that does not ask for the previous value (`prev_kv` is etcd's `prev_kv`).
 fn put(key: &str, session: SessionBinding) -> Operation {
     let value = Some("here\nand there".into());
-    Operation::Put(Put { key: key.into(), value, session, tell: false })
+    Operation::Put(Put { key: key.into(), value, session, prev_kv: false })
 }
 
 fn delete(key: &str) -> Operation {
-    Operation::Delete { keys: KeyRange::one(key), tell: false }
+    Operation::Delete { keys: KeyRange::one(key), prev_kv: false }
 }
 
 /// etcd's comparison `create_revision(key) = 0`.
 fn key_is_absent(key: &str) -> Condition {
     let target = Property::Created(Revision::default());
     let relation = Relation::Equal;
-    Condition::Record { keys: KeyRange::one(key), with: target, is: relation }
+    Condition::Record { keys: KeyRange::one(key), target, result: relation }
 }
 
 proptest! {

@@ -92,9 +92,9 @@ impl Runner {
             "campaign" => {
                 let id = candidate(line.option("as").unwrap_or("a"));
                 let value = Value::default();
-                let standing = Precedence::default();
+                let precedence = Precedence::default();
                 self.elections.push(election.clone());
-                self.contender.campaign(election, id, value, standing, self.now);
+                self.contender.campaign(election, id, value, precedence, self.now);
             }
             "resume" => {
                 let (session, token) = holder(line.word(2));

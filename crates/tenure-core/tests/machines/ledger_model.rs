@@ -54,11 +54,11 @@ impl Op {
         let election = ElectionName::new(format!("e{}", self.election)).expect("a name");
         let session = self.session(ledger, &election);
         let token = self.token(ledger, &election, session, tokens);
-        let standing = self.standing();
+        let precedence = self.precedence();
         let other_candidate = candidate_id(u64::from(self.selector % 4));
         match self.kind {
             0..=3 => self.open(session),
-            4..=6 if self.selector > 120 => Command::Stand { session, election, standing },
+            4..=6 if self.selector > 120 => Command::Stand { session, election, precedence },
             4 => Command::CloseSession { session, reason: SessionEnd::Closed },
             5 => {
                 let silent = Duration::from_millis(u64::from(self.number) * 400);
@@ -71,14 +71,14 @@ impl Op {
             7..=14 => {
                 let candidate = candidate_id(if self.selector > 250 { 0 } else { self.process });
                 let value = Value::default();
-                Command::Campaign { session, election, candidate, value, standing }
+                Command::Campaign { session, election, candidate, value, precedence }
             }
             15 => Command::Withdraw { session, election },
             16 if self.selector > 100 => {
                 let ttl = Ttl::try_from(500 + u64::from(self.number)).expect("a ttl");
                 Command::Retime { session, ttl, number: u32::from(self.selector % 16) }
             }
-            16 => Command::Stand { session, election, standing },
+            16 => Command::Stand { session, election, precedence },
             17 | 18 => Command::Resign { session, election, token },
             19 => Command::Transfer { session, election, token, to: other_candidate },
             20 | 21 => Command::Yield { session, election, token },
@@ -166,7 +166,7 @@ impl Op {
         .unwrap_or(unissued)
     }
 
-    fn standing(self) -> Precedence {
+    fn precedence(self) -> Precedence {
         Precedence {
             eligible: !self.number.is_multiple_of(4),
             priority: i32::from(self.number % 3),
@@ -198,7 +198,7 @@ pub(crate) fn check_state(ledger: &Ledger) {
             assert_eq!(leader.id, tenure.candidate, "{name}: another candidate leads");
             assert!(tenure.token.get() <= election.revision().get());
         } else if !election.is_paused() {
-            let eligible = election.waiting().iter().any(|waiting| waiting.standing.eligible);
+            let eligible = election.waiting().iter().any(|waiting| waiting.precedence.eligible);
             assert!(!eligible, "{name} is vacant although a candidate is eligible");
         }
         check_candidates(ledger, name, &mut candidacies);
@@ -227,7 +227,7 @@ fn check_candidates(
     let all: Vec<_> = election.waiting().into_iter().chain(leader).collect();
     assert_eq!(all.len(), election.candidates());
     let next = all.iter().find(|candidate| {
-        candidate.standing.eligible && leader.is_none_or(|leads| leads != **candidate)
+        candidate.precedence.eligible && leader.is_none_or(|leads| leads != **candidate)
     });
     assert_eq!(election.next_in_line(), next.map(|next| next.session), "{name}: the next leader");
     for candidate in all {

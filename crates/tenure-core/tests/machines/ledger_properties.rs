@@ -133,7 +133,7 @@ fn duplicate_campaign_after_resignation_does_not_rejoin() {
         election: ElectionName::new(format!("e{number}")).expect("a name"),
         candidate: CandidateId::new("c").expect("a name"),
         value: Value::default(),
-        standing: Precedence::default(),
+        precedence: Precedence::default(),
     };
     let ttl = Ttl::new(Duration::from_secs(2)).expect("a valid ttl");
     submit(0, Command::OpenSession { session, ttl, supersedes: None });

@@ -139,7 +139,7 @@ impl Runner {
                 election: election(line.word(2)),
                 candidate: candidate(line.option("as").expect("a candidate")),
                 value: value(line),
-                standing: standing(line),
+                precedence: precedence(line),
             },
             "withdraw" => Command::Withdraw {
                 session: session(line.word(1)),
@@ -148,7 +148,7 @@ impl Runner {
             "stand" => Command::Stand {
                 session: session(line.word(1)),
                 election: election(line.word(2)),
-                standing: standing(line),
+                precedence: precedence(line),
             },
             "resign" | "transfer" | "yield" | "proclaim" => self.leader_command(line),
             "add" | "enrol" | "promote" | "demote" | "locate" | "remove" | "seen" => {
@@ -286,7 +286,7 @@ fn value(line: &ScriptLine<'_>) -> Value {
     Value::new(line.option("value").unwrap_or_default()).expect("a value")
 }
 
-fn standing(line: &ScriptLine<'_>) -> Precedence {
+fn precedence(line: &ScriptLine<'_>) -> Precedence {
     Precedence {
         eligible: !line.has("ineligible"),
         priority: line.number("priority"),

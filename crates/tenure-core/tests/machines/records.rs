@@ -69,7 +69,7 @@ fn blob(byte: u8) -> Blob {
 fn put(key: u8, value: u8, lease: Option<u64>) -> Operation {
     let session =
         lease.map_or(SessionBinding::Nothing, |lease| SessionBinding::To(SessionId::lease(lease)));
-    Operation::Put(Put { key: blob(key), value: Some(blob(value)), session, tell: true })
+    Operation::Put(Put { key: blob(key), value: Some(blob(value)), session, prev_kv: true })
 }
 
 fn transaction(then: Vec<Operation>) -> Transaction {
@@ -92,15 +92,15 @@ fn command(op: &Op, state: &State) -> Option<Command> {
         }
         Op::Delete { from, to } => {
             let keys = KeyRange { first: blob(*from), end: RangeEnd::Below(blob(*to)) };
-            Command::Transact(transaction(vec![Operation::Delete { keys, tell: true }]))
+            Command::Transact(transaction(vec![Operation::Delete { keys, prev_kv: true }]))
         }
         Op::ConditionalPut { key, guard_key, if_absent } => {
             let created = state.get(guard_key).map_or(Revision::default(), |item| item.0);
             let created = if *if_absent { Revision::default() } else { created };
             let condition = Condition::Record {
                 keys: KeyRange::one(blob(*guard_key)),
-                with: Property::Created(created),
-                is: Relation::Equal,
+                target: Property::Created(created),
+                result: Relation::Equal,
             };
             Command::Transact(Transaction {
                 conditions: vec![condition],
@@ -262,7 +262,7 @@ impl Fixture {
 fn plain_put(key: &str, value: Vec<u8>) -> Operation {
     let key = Blob::from(key);
     let value = Some(Blob::from(value));
-    Operation::Put(Put { key, value, session: SessionBinding::Nothing, tell: false })
+    Operation::Put(Put { key, value, session: SessionBinding::Nothing, prev_kv: false })
 }
 
 #[test]
@@ -286,7 +286,8 @@ fn oversized_transaction_is_refused_atomically_with_reason() {
     // Existing records can still be shrunk or deleted.
     fixture.transact(vec![plain_put("k0", vec![1])]).expect("shrinking is allowed");
     let keys = KeyRange::with_prefix(b"k");
-    let deleted = fixture.transact(vec![Operation::Delete { keys, tell: false }]).expect("deleted");
+    let deleted =
+        fixture.transact(vec![Operation::Delete { keys, prev_kv: false }]).expect("deleted");
     assert!(
         matches!(deleted.steps[..], [OperationResult::Deleted { count: 1000.., .. }]),
         "{deleted:?}"
@@ -341,7 +342,7 @@ fn oversized_revision_is_returned_in_parts() {
     }
     let first_change = fixture.ledger.records().next_change();
     let keys = KeyRange::with_prefix(b"k");
-    fixture.transact(vec![Operation::Delete { keys, tell: false }]).expect("deleted");
+    fixture.transact(vec![Operation::Delete { keys, prev_kv: false }]).expect("deleted");
     let records = fixture.ledger.records();
     let poll = |next, keys| {
         records.since_within(ChangeCursor::Number(next), keys, MAX_BYTES).expect("not compacted")
@@ -354,7 +355,7 @@ fn oversized_revision_is_returned_in_parts() {
     let mut parts = 0;
     loop {
         let (part, has_more) = poll(next, None);
-        assert!(part.changes.iter().map(Change::most_bytes).sum::<usize>() <= MAX_BYTES);
+        assert!(part.changes.iter().map(Change::max_bytes).sum::<usize>() <= MAX_BYTES);
         received.extend(part.changes);
         (next, parts) = (part.next, parts + 1);
         if !has_more {
@@ -392,7 +393,7 @@ fn an_election_led_by_a_lease_is_a_record_that_a_transaction_can_compare() {
         election: name.clone(),
         candidate: CandidateId::new(format!("{lease:x}")).unwrap(),
         value: Value::new(format!("at {lease}")).unwrap(),
-        standing: Precedence::default(),
+        precedence: Precedence::default(),
     };
     fixture.open(10);
     fixture.open(11);
@@ -405,7 +406,7 @@ fn an_election_led_by_a_lease_is_a_record_that_a_transaction_can_compare() {
     let write = fixture.transact(vec![plain_put("jobs/nightly/a", vec![])]);
     assert!(matches!(write, Err(RecordRefusal::Leads { .. })), "{write:?}");
     let keys = KeyRange::with_prefix(b"jobs");
-    let delete = fixture.transact(vec![Operation::Delete { keys, tell: false }]);
+    let delete = fixture.transact(vec![Operation::Delete { keys, prev_kv: false }]);
     assert!(matches!(delete, Err(RecordRefusal::Leads { .. })), "{delete:?}");
     // A write under a stale token is refused.
     let fenced = |token| {

@@ -92,8 +92,8 @@ impl LeaseNode {
         if let Ok(id) = CandidateId::new(self.me.to_string()) {
             let election = self.election.clone();
             let value = Value::default();
-            let standing = Precedence::default();
-            self.contender.campaign(election, id, value, standing, now);
+            let precedence = Precedence::default();
+            self.contender.campaign(election, id, value, precedence, now);
         }
     }
 
@@ -158,8 +158,11 @@ impl LeaseNode {
                 }
             }
             NodeFrame::Push(push) => {
-                self.leader =
-                    push.sighting.view.leader().and_then(|leader| leader.id.as_str().parse().ok());
+                self.leader = push
+                    .observation
+                    .view
+                    .leader()
+                    .and_then(|leader| leader.id.as_str().parse().ok());
                 push.seen().inspect(|seen| contender.on_update(&push.election, seen, now));
             }
             NodeFrame::Contests(contests) => {
@@ -335,7 +338,7 @@ impl Machine for LeaseNode {
     fn name(message: &Message) -> &'static str {
         match message {
             Message::Peer(peer) => peer.name(),
-            Message::Request { frame, .. } => match frame.question {
+            Message::Request { frame, .. } => match frame.request {
                 ClientRequest::Subscribe { .. } => "connects",
                 ClientRequest::Renew { .. } => "renew my lease",
                 _ => "request",

@@ -91,7 +91,7 @@ impl Service {
         frame: ClientFrame,
         ctx: &mut Context<Message>,
     ) {
-        if let ClientRequest::Subscribe { .. } = frame.question {
+        if let ClientRequest::Subscribe { .. } = frame.request {
             self.clients.insert(from, Client { connection_id, batches_sent: 0 });
             self.server.client_down(from as u64);
             self.server.client_up(from as u64, process, None);

@@ -36,7 +36,7 @@ impl PeerMessage {
         match &frame.body {
             PeerBody::Raft(message) => message.name(),
             PeerBody::Ping(_) => "ping",
-            PeerBody::Wishes(_) => "wishes",
+            PeerBody::Writes(_) => "wishes",
             PeerBody::Confirm { .. } => "do you still lead?",
             PeerBody::Confirmed { .. } => "I still lead",
             _ => "word between voters",
@@ -124,7 +124,7 @@ impl Voter {
         let config = Config {
             voters: self.voter_count,
             keepers: usize::MAX,
-            election_timeout_least: self.min_election_timeout,
+            min_election_timeout: self.min_election_timeout,
             ..Config::new(node_id(self.me), self.me as u64 + 1)
         };
         let seed = tenure_world::mix64(self.seed ^ (self.me as u64) << 32 ^ incarnation);

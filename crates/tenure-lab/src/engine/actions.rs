@@ -38,9 +38,8 @@ impl<M: Machine> World<M> {
     }
 
     pub(super) fn apply_action(&mut self, index: usize) {
-        // `deed` and `deeds` are the released names of the action fields.
-        let TimedAction { deed: action, .. } = self.config.deeds[index].clone();
-        let mut label = self.config.deeds[index].to_string();
+        let TimedAction { action, .. } = self.config.actions[index].clone();
+        let mut label = self.config.actions[index].to_string();
         let node = action.target().and_then(|target| self.resolve(target));
         match (&action, node) {
             (Action::Kill(_), Some(node)) => self.stop(node),
@@ -70,7 +69,7 @@ impl<M: Machine> World<M> {
             label = label.replace("leader", &name).replace("same", &name);
         }
         let label = label.split('@').next().unwrap_or_default().to_owned();
-        self.trace.deeds.push((self.now / 1000, label));
+        self.trace.actions.push((self.now / 1000, label));
     }
 
     fn leave(&mut self, node: usize) {

@@ -41,7 +41,7 @@ pub struct RunConfig {
     pub length: u64,
     /// The actions to apply. Every node starts within the first 100 ms, unless its first action is
     /// a start.
-    pub deeds: Vec<TimedAction>,
+    pub actions: Vec<TimedAction>,
     /// If set, records a full trace, with messages from this millisecond on. Otherwise only
     /// statistics are kept.
     pub recorded: Option<u64>,
@@ -51,7 +51,7 @@ impl RunConfig {
     /// A run without faults.
     #[must_use]
     pub const fn new(nodes: usize, seed: u64, length: u64) -> Self {
-        Self { nodes, seed, length, deeds: Vec::new(), recorded: None }
+        Self { nodes, seed, length, actions: Vec::new(), recorded: None }
     }
 }
 
@@ -140,7 +140,7 @@ impl<M: Machine> World<M> {
             // Give each clock a different offset.
             node.clock = Clock::new(0, 1_000_000 * MS + rng.below(1_000_000 * MS), 0);
         }
-        let first_action_at = config.deeds.first().map_or(config.length * MS, TimedAction::nanos);
+        let first_action_at = config.actions.first().map_or(config.length * MS, TimedAction::nanos);
         let mut world = Self {
             now: 0,
             schedule: Schedule::default(),
@@ -164,8 +164,8 @@ impl<M: Machine> World<M> {
                 world.schedule_after(delay, Event::Start(index));
             }
         }
-        for index in 0..world.config.deeds.len() {
-            let time = world.config.deeds[index].nanos();
+        for index in 0..world.config.actions.len() {
+            let time = world.config.actions[index].nanos();
             world.schedule_after(time, Event::Action(index));
         }
         world
@@ -173,9 +173,9 @@ impl<M: Machine> World<M> {
 
     fn joins_later(&self, index: usize) -> bool {
         let targets_node =
-            |action: &&TimedAction| action.deed.target() == Some(NodeSelector::Node(index));
-        let first = self.config.deeds.iter().find(targets_node);
-        first.is_some_and(|action| matches!(action.deed, Action::Start(_)))
+            |action: &&TimedAction| action.action.target() == Some(NodeSelector::Node(index));
+        let first = self.config.actions.iter().find(targets_node);
+        first.is_some_and(|action| matches!(action.action, Action::Start(_)))
     }
 
     fn schedule_after(&mut self, delay: u64, event: Event<M::Message>) {

@@ -37,9 +37,9 @@ impl Controls for StoreState {
     fn renew_and_read(
         &self,
         session: SessionId,
-        holds: Vec<HeldLease>,
+        leases: Vec<HeldLease>,
     ) -> StoreFuture<'_, Vec<Option<LeaderRequest>>> {
-        Box::pin(async move { self.renew(session, &holds).await })
+        Box::pin(async move { self.renew(session, &leases).await })
     }
 
     fn marks(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<Marks>> {

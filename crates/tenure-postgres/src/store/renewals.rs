@@ -52,9 +52,9 @@ impl StoreState {
     pub(super) async fn renew(
         &self,
         session: SessionId,
-        holds: &[HeldLease],
+        leases: &[HeldLease],
     ) -> Result<Vec<Option<LeaderRequest>>, StoreError> {
-        let ttl = holds.first().map(|hold| hold.ttl.for_intervals(true));
+        let ttl = leases.first().map(|lease| lease.ttl.for_intervals(true));
         let delay = ttl.map_or(Duration::ZERO, |ttl| ttl.renew_interval() / 4);
         let has_backlog = self.client.backlog();
         // If the renewal has no response after `delay`, send it on the spare connection too, but only if
@@ -63,22 +63,22 @@ impl StoreState {
         // be the slow statement, and a long timeout, where the work might have to stop before a dead
         // connection is replaced.
         let always_hedges = self.dialer.is_shared || self.renewer.queue.is_some();
-        let should_hedge = || !holds.is_empty() && (always_hedges || has_backlog());
+        let should_hedge = || !leases.is_empty() && (always_hedges || has_backlog());
         let renewal =
-            self.hedge(delay, should_hedge, |client| self.renew_on(client, session, holds, delay));
+            self.hedge(delay, should_hedge, |client| self.renew_on(client, session, leases, delay));
         let rows = match &self.renewer.queue {
             Some(queue) => queue.run(&self.client, renewal).await?,
             None => renewal.await?,
         };
         // The session is no longer blocked, unless this renewed a single lease: that may be a new grant,
         // which says nothing about the session's other rows.
-        if holds.len() != 1 {
+        if leases.len() != 1 {
             self.renewer.blocked_since.lock().remove(&session);
         }
         let renewed: BTreeMap<&str, Option<&str>> =
             rows.iter().map(|row| (row.get("election"), row.get("request"))).collect();
         let request = |name| Some(LeaderRequest::from_text(renewed.get(name)?.unwrap_or_default()));
-        Ok(holds.iter().map(|hold| request(hold.election.as_str())).collect())
+        Ok(leases.iter().map(|lease| request(lease.election.as_str())).collect())
     }
 
     /// Returns the renewed rows.
@@ -86,15 +86,15 @@ impl StoreState {
         &self,
         client: &ReconnectingClient,
         session: SessionId,
-        holds: &[HeldLease],
+        leases: &[HeldLease],
         retry_delay: Duration,
     ) -> Result<Vec<Row>, QueryError> {
-        match holds.len() {
-            0 | 1 => self.send_renewal(client, &self.sql.renew_one, session, holds).await,
+        match leases.len() {
+            0 | 1 => self.send_renewal(client, &self.sql.renew_one, session, leases).await,
             _ if self.dialer.is_shared => {
-                self.renew_unlocked(client, session, holds.to_vec(), retry_delay).await
+                self.renew_unlocked(client, session, leases.to_vec(), retry_delay).await
             }
-            _ => self.send_renewal(client, &self.sql.renew_many, session, holds).await,
+            _ => self.send_renewal(client, &self.sql.renew_many, session, leases).await,
         }
     }
 
@@ -104,7 +104,7 @@ impl StoreState {
         &self,
         client: &ReconnectingClient,
         session: SessionId,
-        mut holds: Vec<HeldLease>,
+        mut leases: Vec<HeldLease>,
         retry_delay: Duration,
     ) -> Result<Vec<Row>, QueryError> {
         let (mut renewed, started_at) = (Vec::new(), Instant::now());
@@ -113,23 +113,23 @@ impl StoreState {
                 tokio::time::sleep(retry_delay).await;
             }
             let mut rows =
-                self.send_renewal(client, &self.sql.renew_unlocked, session, &holds).await?;
+                self.send_renewal(client, &self.sql.renew_unlocked, session, &leases).await?;
             renewed.extend(rows.extract_if(.., |row| !row.get::<_, bool>("is_locked")));
             if rows.is_empty() {
                 return Ok(renewed);
             }
             let locked: BTreeSet<&str> = rows.iter().map(|row| row.get("election")).collect();
-            holds.retain(|hold| locked.contains(hold.election.as_str()));
+            leases.retain(|lease| locked.contains(lease.election.as_str()));
         }
         let blocked_for =
             self.renewer.blocked_since.lock().entry(session).or_insert(started_at).elapsed();
         // Fail for now if the rows have not been locked for long. Also fail if all of them are locked: an
         // earlier renewal of ours is then probably waiting for its commit.
-        if renewed.is_empty() || holds.iter().any(|hold| blocked_for < hold.ttl.get() / 4) {
+        if renewed.is_empty() || leases.iter().any(|lease| blocked_for < lease.ttl.get() / 4) {
             let why = String::from("another transaction holds a lock on a lease's row");
             return Err(StoreError::Unavailable { why }.into());
         }
-        for HeldLease { election, .. } in holds {
+        for HeldLease { election, .. } in leases {
             tracing::warn!(%election, "giving up the lease, because another transaction keeps its row locked: see pg_locks");
         }
         Ok(renewed)
@@ -140,11 +140,11 @@ impl StoreState {
         client: &ReconnectingClient,
         statement: &str,
         session: SessionId,
-        holds: &[HeldLease],
+        leases: &[HeldLease],
     ) -> Result<Vec<Row>, QueryError> {
-        let names: Vec<_> = holds.iter().map(|hold| hold.election.as_str()).collect();
-        let tokens: Vec<_> = holds.iter().map(|hold| token_to_sql(hold.token)).collect();
-        let ttls: Vec<_> = holds.iter().map(|hold| millis(hold.ttl)).collect();
+        let names: Vec<_> = leases.iter().map(|lease| lease.election.as_str()).collect();
+        let tokens: Vec<_> = leases.iter().map(|lease| token_to_sql(lease.token)).collect();
+        let ttls: Vec<_> = leases.iter().map(|lease| millis(lease.ttl)).collect();
         let params: &[SqlParam<'_>] = &[
             (&self.lock_timeout, Type::TEXT),
             (&process_id(session), Type::INT8),

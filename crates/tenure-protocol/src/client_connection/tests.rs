@@ -38,8 +38,8 @@ impl Fixture {
 
     /// The requests that are sent now.
     fn sent_requests(&mut self) -> Vec<u64> {
-        let requests = self.frames_sent().into_iter().filter_map(|frame| match frame.question {
-            ClientRequest::Wish { request, .. } => Some((request.number, frame.number)),
+        let requests = self.frames_sent().into_iter().filter_map(|frame| match frame.request {
+            ClientRequest::Write { request, .. } => Some((request.number, frame.number)),
             _ => None,
         });
         let requests: Vec<_> = requests.collect();
@@ -90,7 +90,7 @@ fn campaign(number: u64) -> Command {
         election: election(number),
         candidate: CandidateId::new("me").unwrap(),
         value: Value::default(),
-        standing: Precedence::default(),
+        precedence: Precedence::default(),
     }
 }
 
@@ -289,14 +289,14 @@ fn reconnect_subscribes_then_renews_then_resends() {
     let renewal = fixture.frames_sent()[0].number;
     fixture.reconnect();
     let frames_sent = fixture.frames_sent();
-    let requests: Vec<_> = frames_sent.iter().map(|frame| &frame.question).collect();
+    let requests: Vec<_> = frames_sent.iter().map(|frame| &frame.request).collect();
     assert!(
         matches!(
             requests[..],
             [
                 ClientRequest::Subscribe { .. },
                 ClientRequest::Renew { .. },
-                ClientRequest::Wish { .. }
+                ClientRequest::Write { .. }
             ]
         ),
         "{frames_sent:?}"
@@ -316,7 +316,7 @@ fn subscriptions_are_retried_after_full_buffer() {
     fixture.connection.send(fixture.now, |_| Err(SendBufferFull));
     assert_eq!(fixture.frames_sent(), []);
     fixture.now = fixture.connection.next_deadline().unwrap();
-    let counts = fixture.frames_sent().into_iter().map(|frame| match frame.question {
+    let counts = fixture.frames_sent().into_iter().map(|frame| match frame.request {
         ClientRequest::Subscribe { elections, .. } => elections.len(),
         other => panic!("{other:?}"),
     });
@@ -351,11 +351,11 @@ fn renewal_of_a_resumed_session_does_not_overtake_its_subscription() {
     fixture.connection.follow(&election(1), Interest::Contends);
     fixture.reconnect();
     fixture.connection.renew(SESSION, 1, fixture.now);
-    fixture.connection.send(fixture.now, |frame| match frame.question {
+    fixture.connection.send(fixture.now, |frame| match frame.request {
         ClientRequest::Subscribe { .. } => Err(SendBufferFull),
         other => panic!("{other:?}"),
     });
     fixture.now = fixture.connection.next_deadline().unwrap();
-    let requests: Vec<_> = fixture.frames_sent().into_iter().map(|frame| frame.question).collect();
+    let requests: Vec<_> = fixture.frames_sent().into_iter().map(|frame| frame.request).collect();
     assert!(matches!(requests[..], [ClientRequest::Subscribe { .. }, ClientRequest::Renew { .. }]));
 }

@@ -30,7 +30,7 @@ fn report(node: &str) -> PeerReport {
         id: a,
         reachable: false,
         matched: None,
-        speaks: None,
+        versions: None,
         snapshot: None,
         hears: None,
     };
@@ -46,8 +46,8 @@ fn report(node: &str) -> PeerReport {
         election_timeout: None,
         longest_election_timeout: None,
         heartbeat: None,
-        version: Versions::SUPPORTED.most,
-        speaks: Versions::SUPPORTED,
+        version: Versions::SUPPORTED.max,
+        versions: Versions::SUPPORTED,
         peers: vec![lost],
     };
     let members = MemberView::all(&members);

@@ -112,7 +112,7 @@ impl<O: FrameSink> Relay<O> {
         Self {
             registry: ClientRegistry::new(sink),
             clients: BTreeMap::new(),
-            request_timeout: timeouts.patience,
+            request_timeout: timeouts.request_timeout,
             requests: PendingRequests::for_relay(),
             renewals: Renewals::new(timeouts.every),
             unsubscribes: PendingUnsubscribes::default(),
@@ -139,13 +139,12 @@ impl<O: FrameSink> Relay<O> {
     pub fn into_parts(self) -> (ClientRegistry<O>, Vec<(u64, ClientFrame)>) {
         let renewals = self.renewals.into_pending().map(|renewal| {
             let request = ClientRequest::Renew { session: renewal.session };
-            (renewal.client, ClientFrame { number: renewal.number, question: request })
+            (renewal.client, ClientFrame { number: renewal.number, request })
         });
-        let pending = self.requests.into_pending().filter_map(
-            |PendingRequest { question, owner, .. }| {
-                owner.client.map(|(client, number)| (client, ClientFrame { number, question }))
-            },
-        );
+        let pending =
+            self.requests.into_pending().filter_map(|PendingRequest { request, owner, .. }| {
+                owner.client.map(|(client, number)| (client, ClientFrame { number, request }))
+            });
         let pending = pending.chain(renewals).chain(self.unsubscribes.into_deferred());
         (self.registry, pending.collect())
     }
@@ -178,7 +177,7 @@ impl<O: FrameSink> Relay<O> {
     pub fn has_pending_death_report(&self) -> bool {
         self.requests
             .iter()
-            .any(|(_, request)| matches!(request.question, ClientRequest::Died { .. }))
+            .any(|(_, request)| matches!(request.request, ClientRequest::Died { .. }))
     }
 
     /// Reports that this node has proof of a process's death.
@@ -190,7 +189,7 @@ impl<O: FrameSink> Relay<O> {
     pub fn on_request(&mut self, client: u64, frame: ClientFrame, now: Moment) {
         let Some(process) = self.registry.client(client).map(|entry| entry.process) else { return };
         let Some(frame) = self.defer_if_needed(client, frame) else { return };
-        let ClientFrame { number, question: message } = frame;
+        let ClientFrame { number, request: message } = frame;
         match message {
             ClientRequest::Ping => self.respond(client, number, Reply::Pong),
             ClientRequest::KeepAlive { .. } | ClientRequest::Died { .. } => {
@@ -202,7 +201,7 @@ impl<O: FrameSink> Relay<O> {
                 self.respond(client, number, Reply::View(observation));
             }
             ClientRequest::Renew { session } => self.on_renew(client, number, session, now),
-            ClientRequest::Wish { request, wish: write } => {
+            ClientRequest::Write { request, write } => {
                 let authorized = authorization::check(Some(process), request.process, &write);
                 let authorized =
                     authorized.map_err(|reason| Reply::Denied { why: reason.to_owned() });
@@ -210,7 +209,7 @@ impl<O: FrameSink> Relay<O> {
                     Ok(()) => {
                         self.forward(
                             Some((client, number)),
-                            ClientRequest::Wish { request, wish: write },
+                            ClientRequest::Write { request, write },
                             now,
                         );
                     }
@@ -244,7 +243,7 @@ impl<O: FrameSink> Relay<O> {
             return Ok(());
         };
         // An older voter could not even decode the command.
-        let version = self.version.unwrap_or(Versions::FIRST.least);
+        let version = self.version.unwrap_or(Versions::FIRST.min);
         command.check_version(version).map_err(|refusal| match self.version {
             Some(_) => Reply::Outcome(Outcome::Refused(refusal)),
             None => Reply::Unavailable { why: String::from(VERSION_UNKNOWN) },
@@ -371,7 +370,7 @@ impl<O: FrameSink> Relay<O> {
     /// Sends a request to the current voter, without retries. Returns its frame number.
     fn send_once(&mut self, message: ClientRequest) -> u64 {
         let number = self.requests.next_number();
-        self.effects.push_back(RelayEffect::Post(ClientFrame { number, question: message }));
+        self.effects.push_back(RelayEffect::Post(ClientFrame { number, request: message }));
         number
     }
 
@@ -481,7 +480,7 @@ impl<O: FrameSink> Relay<O> {
         }
         let request = self.requests.complete(number, now);
         self.send_due_requests(now);
-        let Some(PendingRequest { question: message, owner, .. }) = request else {
+        let Some(PendingRequest { request: message, owner, .. }) = request else {
             // The transport requests the voter addresses periodically on its own.
             if let Reply::Voters(addresses) = reply {
                 self.registry.update_voters(&addresses);
@@ -525,9 +524,7 @@ impl<O: FrameSink> Relay<O> {
                 sessions.last_renewed.insert(*session, requester.received_at);
             }
         }
-        if let (ClientRequest::Wish { wish: write, .. }, Reply::Outcome(outcome)) =
-            (message, &reply)
-        {
+        if let (ClientRequest::Write { write, .. }, Reply::Outcome(outcome)) = (message, &reply) {
             self.on_outcome(client, write, outcome);
         }
         self.respond(client, number, reply);
@@ -548,10 +545,10 @@ impl<O: FrameSink> Relay<O> {
             self.effects.push_back(RelayEffect::Late(true));
         }
         while let Some((number, _)) = self.oldest_request().filter(|(_, deadline)| *deadline <= now)
-            && let Some(PendingRequest { question, owner, .. }) = self.requests.remove(number, now)
+            && let Some(PendingRequest { request, owner, .. }) = self.requests.remove(number, now)
         {
             let reason = self.cache.unknown_reason();
-            self.complete(owner, &question, Reply::Unavailable { why: reason });
+            self.complete(owner, &request, Reply::Unavailable { why: reason });
         }
         self.send_due_requests(now);
         self.registry.flush();

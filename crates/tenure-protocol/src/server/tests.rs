@@ -131,9 +131,9 @@ impl Fixture {
         self.last_request += 1;
         let request = RequestId { process: PROCESS, number: self.last_request };
         let write = WriteRequest::Command(command);
-        self.replica.ask(REMOTE_CLIENT, 0, ReplicaRequest::Wish(request, write.clone()), self.now);
+        self.replica.ask(REMOTE_CLIENT, 0, ReplicaRequest::Write(request, write.clone()), self.now);
         self.advance(Duration::from_millis(20));
-        ClientRequest::Wish { request, wish: write }
+        ClientRequest::Write { request, write }
     }
 
     /// Sends a client request, and runs long enough for the node to respond.
@@ -141,7 +141,7 @@ impl Fixture {
         self.voter.on_request(
             &mut self.replica,
             client,
-            ClientFrame { number: 7, question: message },
+            ClientFrame { number: 7, request: message },
             self.now,
         );
         self.advance(Duration::from_millis(200));
@@ -215,7 +215,7 @@ fn campaign(election: ElectionName) -> Command {
         election,
         candidate,
         value,
-        standing: Precedence::default(),
+        precedence: Precedence::default(),
     }
 }
 
@@ -343,7 +343,7 @@ fn finished_election_unsubscribes_contenders_after_final_notification() {
 fn watcher_recovers_from_staleness_between_two_flushes() {
     let mut fixture = Fixture::new();
     let stale_now = Now { moment: fixture.now.moment + Duration::from_secs(60), ..fixture.now };
-    let frame = ClientFrame { number: 7, question: subscription(Interest::Observes) };
+    let frame = ClientFrame { number: 7, request: subscription(Interest::Observes) };
     fixture.voter.on_request(&mut fixture.replica, WATCHER, frame, stale_now);
     fixture.run_until_idle();
     let leader_known = fixture.read(WATCHER).into_iter().filter_map(|frame| match frame {

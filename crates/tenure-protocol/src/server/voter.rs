@@ -130,7 +130,7 @@ impl<O: FrameSink> Voter<O> {
         frame: ClientFrame,
         now: Now,
     ) -> bool {
-        let ClientFrame { number, question: message } = frame;
+        let ClientFrame { number, request: message } = frame;
         match self.dispatch(replica, (client, number), message, now) {
             Dispatch::ToReplica(request, kind) => {
                 self.pending.insert((client, number), (kind, now.moment));
@@ -158,7 +158,7 @@ impl<O: FrameSink> Voter<O> {
         let reader = self.reader(replica, now.moment);
         let confirm = |sessions, kind| Dispatch::ToReplica(ReplicaRequest::Confirm(sessions), kind);
         Dispatch::Respond(match message {
-            ClientRequest::Wish { request, wish: write } => {
+            ClientRequest::Write { request, write } => {
                 return self.on_write(reader, client, request, write);
             }
             ClientRequest::Renew { session } => {
@@ -175,7 +175,7 @@ impl<O: FrameSink> Voter<O> {
                 self.long_polls.add((client, number), since, keys, now.moment);
                 return Dispatch::Wait;
             }
-            ClientRequest::Records(query @ RecordsRequest::Find { present: false, .. }) => {
+            ClientRequest::Records(query @ RecordsRequest::Find { linearizable: false, .. }) => {
                 records::read(replica, &query)
             }
             ClientRequest::Records(query) => {
@@ -194,10 +194,10 @@ impl<O: FrameSink> Voter<O> {
                 Reply::Accepted
             }
             ClientRequest::View { election } => Reply::View(reader.observation(&election)),
-            ClientRequest::List { prefix, most: Some(most), .. } => {
-                reader.list_most_important(&prefix, most)
+            ClientRequest::List { prefix, limit: Some(limit), .. } => {
+                reader.list_most_important(&prefix, limit)
             }
-            ClientRequest::List { prefix, after, most: None } => {
+            ClientRequest::List { prefix, after, limit: None } => {
                 reader.list(&prefix, after.as_ref())
             }
             ClientRequest::Jobs(query) => reader.jobs(&query),
@@ -230,7 +230,7 @@ impl<O: FrameSink> Voter<O> {
             return Dispatch::Respond(denied(reason));
         }
         let WriteRequest::Command(Command::Campaign { election, .. }) = &write else {
-            return Dispatch::ToReplica(ReplicaRequest::Wish(request, write), RequestKind::Other);
+            return Dispatch::ToReplica(ReplicaRequest::Write(request, write), RequestKind::Other);
         };
         if let Err(reason) = self.check_limits(client, &Scope::of(election)) {
             return Dispatch::Respond(Reply::Denied { why: reason });
@@ -239,7 +239,7 @@ impl<O: FrameSink> Voter<O> {
         // would return the cached grant. So notify the client of the current state.
         self.contend(reader, client, election);
         let kind = RequestKind::Campaign(election.clone());
-        Dispatch::ToReplica(ReplicaRequest::Wish(request, write), kind)
+        Dispatch::ToReplica(ReplicaRequest::Write(request, write), kind)
     }
 
     fn on_subscribe(

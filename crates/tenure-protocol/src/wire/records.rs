@@ -22,7 +22,8 @@ pub enum RecordsRequest {
         query: Query,
         /// Whether the read is linearizable, that is, confirmed by a quorum. Otherwise it may be
         /// stale.
-        present: bool,
+        #[serde(rename = "present")]
+        linearizable: bool,
     },
     /// A long poll for changes. Answered with [`RecordsResult::Changed`] or
     /// [`RecordsResult::Forgotten`] as soon as there are changes, or with an empty list after a
@@ -129,6 +130,6 @@ mod tests {
         let before = Some(record.clone());
         let change = Change { revision: at, key, record: Some(record), before };
         let length = tenure_replica::encode(&change).len();
-        assert!(length <= change.most_bytes(), "{length}");
+        assert!(length <= change.max_bytes(), "{length}");
     }
 }

@@ -51,7 +51,8 @@ impl ElectionDetail {
     /// tenure. So all time between an end and the next grant is idle time, not quorum latency.
     #[must_use]
     pub fn idle_before(&self, token: Token) -> Option<Duration> {
-        let current = self.line.sighting.view.leader().map(|leader| (leader.token, leader.since));
+        let current =
+            self.line.observation.view.leader().map(|leader| (leader.token, leader.since));
         let successors = self.history.iter().skip(1).map(|past| (past.token, past.started));
         let mut pairs = self.history.iter().zip(successors.chain(current));
         let (previous, (_, started)) = pairs.find(|(_, (next, _))| *next == token)?;
@@ -61,7 +62,7 @@ impl ElectionDetail {
     /// The step timings of recent leader changes, as the responding node saw them, oldest first.
     #[must_use]
     pub fn timings(&self) -> Vec<FailoverTiming> {
-        let current = self.line.sighting.view.leader();
+        let current = self.line.observation.view.leader();
         let current = current.map(|leader| (leader.token, leader.since, self.gap));
         let past = self.history.iter().map(|past| (past.token, past.started, past.gap));
         let tenures: Vec<_> = past.chain(current).collect();

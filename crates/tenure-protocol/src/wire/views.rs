@@ -19,7 +19,8 @@ pub struct ElectionSummary {
     /// The election.
     pub election: ElectionName,
     /// The current leader, with the revision and age of that view.
-    pub sighting: Observation,
+    #[serde(rename = "sighting")]
+    pub observation: Observation,
     /// Number of candidates.
     pub candidates: u32,
     /// Whether the election is paused.

@@ -170,7 +170,7 @@ impl NodeConnection {
 
     pub(super) fn in_process(local: LocalClient) -> Self {
         let incoming = FrameSource::InProcess(local.frames);
-        let sender = RequestSender::InProcess(local.questions);
+        let sender = RequestSender::InProcess(local.requests);
         let distance = Distance::Here;
         let cert_refresh_at = None;
         Self {

@@ -23,7 +23,7 @@ pub(crate) async fn describe(
         if confirm && !has_quorum(&mut connection).await {
             return None;
         }
-        connection.sender.send(ClientFrame { number: 1, question: ClientRequest::Cluster }).ok()?;
+        connection.sender.send(ClientFrame { number: 1, request: ClientRequest::Cluster }).ok()?;
         loop {
             let frame = connection.next().await.ok()?;
             if let NodeFrame::Answer { reply: Reply::Cluster(view), .. } = frame {

@@ -401,7 +401,7 @@ impl Engine {
                 self.broadcast(ClientEvent::Frame(frame));
             }
             NodeFrame::Push(push) => {
-                self.on_view(&push.sighting.view);
+                self.on_view(&push.observation.view);
                 let push = Arc::new(*push);
                 self.watches.on_push(&push);
                 if !self.subscribers.is_empty() {
@@ -427,7 +427,7 @@ impl Engine {
 
     fn send(&self, number: u64, request: ClientRequest) {
         if let Some(connection) = &self.connection
-            && let Err(error) = connection.sender.send(ClientFrame { number, question: request })
+            && let Err(error) = connection.sender.send(ClientFrame { number, request })
         {
             tracing::warn!("failed to send a request: {error}");
         }

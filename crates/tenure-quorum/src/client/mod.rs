@@ -270,7 +270,7 @@ impl Client {
             incarnation: process,
             host: if local_proof { this_host() } else { anonymous_host() },
             reads_parts: true,
-            speaks: Versions::SUPPORTED,
+            versions: Versions::SUPPORTED,
         };
         let credentials = options.credentials.clone();
         let idle_timeout = silence * 4;
@@ -422,8 +422,8 @@ impl Client {
     /// # Errors
     /// [`ClientError`]; [`ClientError::Unknown`] if it was sent but got no response. A refusal by
     /// the ledger is not an error but [`Outcome::Refused`].
-    pub async fn write(&self, wish: WriteRequest) -> Result<Outcome, ClientError> {
-        self.write_as(self.fresh_request(), wish).await
+    pub async fn write(&self, write: WriteRequest) -> Result<Outcome, ClientError> {
+        self.write_as(self.fresh_request(), write).await
     }
 
     /// Like [`Client::write`], with a caller-chosen request id, so that it can be retried after
@@ -434,9 +434,9 @@ impl Client {
     pub async fn write_as(
         &self,
         request: RequestId,
-        wish: WriteRequest,
+        write: WriteRequest,
     ) -> Result<Outcome, ClientError> {
-        match self.ask(ClientRequest::Wish { request, wish }).await? {
+        match self.ask(ClientRequest::Write { request, write }).await? {
             Reply::Outcome(outcome) => Ok(outcome),
             reply => Err(ClientError::unexpected(&reply)),
         }

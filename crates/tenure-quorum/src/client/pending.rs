@@ -42,16 +42,16 @@ impl Caller {
 /// Whether this is a quorum leadership transfer that was already sent. Resending it would also
 /// depose the new quorum leader.
 fn cannot_resend(call: &PendingRequest<Caller>) -> bool {
-    call.owner.send_count > 0 && matches!(call.question, ClientRequest::TransferQuorum { .. })
+    call.owner.send_count > 0 && matches!(call.request, ClientRequest::TransferQuorum { .. })
 }
 
 /// Whether only a node with a quorum can respond to this request.
 fn needs_quorum(request: &ClientRequest) -> bool {
     match request {
-        ClientRequest::Wish { .. } | ClientRequest::Renew { .. } | ClientRequest::Confirm => true,
+        ClientRequest::Write { .. } | ClientRequest::Renew { .. } | ClientRequest::Confirm => true,
         ClientRequest::Records(records) => !matches!(
             records,
-            RecordsRequest::Follow { .. } | RecordsRequest::Find { present: false, .. }
+            RecordsRequest::Follow { .. } | RecordsRequest::Find { linearizable: false, .. }
         ),
         _ => false,
     }
@@ -97,7 +97,7 @@ impl PendingCalls {
     /// When the oldest call that may fail over becomes overdue. A response from a quorum restarts the wait,
     /// because it shows that the node works.
     fn overdue_at(&self) -> Option<Moment> {
-        let (_, oldest) = self.calls.iter().find(|(_, call)| self.may_fail_over(&call.question))?;
+        let (_, oldest) = self.calls.iter().find(|(_, call)| self.may_fail_over(&call.request))?;
         Some(oldest.first_sent()?.max(self.overdue_timer_started_at) + RETRANSMIT_TIMEOUT)
     }
 
@@ -130,9 +130,9 @@ impl PendingCalls {
     fn send(&mut self, sender: Option<&RequestSender>) {
         self.is_connected = sender.is_some();
         let (Some(sender), now) = (sender, self.now()) else { return };
-        while let Some(ClientFrame { number, question: request }) = self.calls.next_due(now) {
-            let send_result = sender
-                .send(ClientFrame { number: FIRST_INTERNAL_NUMBER + number, question: request });
+        while let Some(ClientFrame { number, request }) = self.calls.next_due(now) {
+            let send_result =
+                sender.send(ClientFrame { number: FIRST_INTERNAL_NUMBER + number, request });
             let Some(caller) = self.calls.owner(number) else { continue };
             match send_result {
                 Ok(()) => caller.send_count = caller.send_count.saturating_add(1),
@@ -181,7 +181,7 @@ impl PendingCalls {
         connection_error: &str,
         should_fail: impl Fn(&PendingRequest<Caller>) -> bool,
     ) {
-        for PendingRequest { question: request, owner: caller, .. } in
+        for PendingRequest { request, owner: caller, .. } in
             self.calls.forget(should_fail, self.now())
         {
             let timeout = caller.timeout;
@@ -190,7 +190,7 @@ impl PendingCalls {
                 _ if caller.send_count == 0 => {
                     ClientError::Unreachable { within: timeout, why: connection_error.to_owned() }
                 }
-                ClientRequest::Wish { .. } | ClientRequest::TransferQuorum { .. } => {
+                ClientRequest::Write { .. } | ClientRequest::TransferQuorum { .. } => {
                     ClientError::Unknown { within: timeout, why: reason }
                 }
                 _ => ClientError::Unavailable { why: reason },
@@ -203,7 +203,7 @@ impl PendingCalls {
     pub(super) fn on_response(&mut self, number: u64, reply: Reply) -> bool {
         let number = number - FIRST_INTERNAL_NUMBER;
         let is_from_quorum = !matches!(reply, Reply::Unavailable { .. } | Reply::Denied { .. })
-            && self.calls.get(number).is_some_and(|call| needs_quorum(&call.question));
+            && self.calls.get(number).is_some_and(|call| needs_quorum(&call.request));
         if is_from_quorum {
             self.overdue_timer_started_at = self.now();
         }
@@ -218,7 +218,7 @@ impl PendingCalls {
         let is_write = self
             .calls
             .get(number)
-            .is_some_and(|entry| matches!(entry.question, ClientRequest::Wish { .. }));
+            .is_some_and(|entry| matches!(entry.request, ClientRequest::Write { .. }));
         if let (true, Reply::Unavailable { why: reason }) = (is_write, &reply) {
             self.calls
                 .owner(number)

@@ -52,7 +52,7 @@ impl Client {
             // An older node would close the connection.
             Some(_)
                 if !supports_unsubscribe
-                    && matches!(frame.question, ClientRequest::Unsubscribe { .. }) =>
+                    && matches!(frame.request, ClientRequest::Unsubscribe { .. }) =>
             {
                 let reason = String::from("this node is too old to support unsubscribing");
                 Err(ClientError::Refused { why: reason })

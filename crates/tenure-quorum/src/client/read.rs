@@ -28,7 +28,7 @@ impl Client {
         self.request_list(ClientRequest::List {
             prefix: prefix.to_owned(),
             after: start_after,
-            most: None,
+            limit: None,
         })
         .await
     }
@@ -41,7 +41,7 @@ impl Client {
     pub async fn watched(&self, limit: u32) -> Result<(Vec<ElectionSummary>, bool), ClientError> {
         let prefix = String::new();
         let start_after = None;
-        self.request_list(ClientRequest::List { prefix, after: start_after, most: Some(limit) })
+        self.request_list(ClientRequest::List { prefix, after: start_after, limit: Some(limit) })
             .await
     }
 
@@ -100,7 +100,7 @@ impl Client {
             let offset = u32::try_from(detail.waiting.len()).unwrap_or(u32::MAX);
             let next = self.detail_page(election, offset).await?;
             let is_same = |next: &ElectionDetail| {
-                next.line.sighting.revision == detail.line.sighting.revision
+                next.line.observation.revision == detail.line.observation.revision
             };
             match next {
                 Some(next) if restarts_left == 0 || is_same(&next) => {

@@ -94,14 +94,14 @@ impl MockNode {
     fn requests(&self) -> Vec<ClientRequest> {
         let frames = self.frames.lock().unwrap();
         let requests = frames.iter().filter(|frame| !is_automatic(frame));
-        requests.map(|frame| frame.question.clone()).collect()
+        requests.map(|frame| frame.request.clone()).collect()
     }
 
     /// How often a client that wanted to fail over has asked whether this node has a quorum.
     fn failover_attempts(&self) -> usize {
         let frames = self.frames.lock().unwrap();
         let probes = frames.iter().filter(|frame| is_automatic(frame));
-        probes.filter(|frame| frame.question == ClientRequest::Confirm).count()
+        probes.filter(|frame| frame.request == ClientRequest::Confirm).count()
     }
 
     /// Stops the node and closes its connections.
@@ -118,14 +118,14 @@ impl MockNode {
 
 /// Whether a client sends this frame by itself. A stall can cause more of these at any time.
 fn is_automatic(frame: &ClientFrame) -> bool {
-    frame.number == u64::MAX || frame.question == ClientRequest::Voters
+    frame.number == u64::MAX || frame.request == ClientRequest::Voters
 }
 
 /// Responds successfully to pings, writes, renewals, confirmations and subscriptions.
 fn responsive() -> Behaviour {
-    Box::new(|frame, _| match frame.question {
+    Box::new(|frame, _| match frame.request {
         ClientRequest::Ping => Some(Reply::Pong),
-        ClientRequest::Wish { .. } => Some(Reply::Outcome(Outcome::Done)),
+        ClientRequest::Write { .. } => Some(Reply::Outcome(Outcome::Done)),
         ClientRequest::Renew { .. } => Some(Reply::Renewed),
         ClientRequest::Confirm => Some(Reply::Confirmed),
         ClientRequest::Subscribe { .. } => Some(Reply::Subscribed),
@@ -136,7 +136,7 @@ fn responsive() -> Behaviour {
 /// Responds to pings, and to other requests with these replies until they run out.
 fn replying(replies: impl IntoIterator<Item = Reply>) -> Behaviour {
     let mut replies: VecDeque<_> = replies.into_iter().collect();
-    Box::new(move |frame, _| match frame.question {
+    Box::new(move |frame, _| match frame.request {
         ClientRequest::Ping => Some(Reply::Pong),
         _ if is_automatic(frame) => None,
         _ => replies.pop_front(),
@@ -179,7 +179,7 @@ pub(super) fn view_with_leader(revision: u64) -> View {
 fn push(name: &str, revision: u64, view: View) -> Push {
     Push {
         election: election(name),
-        sighting: Observation {
+        observation: Observation {
             view,
             revision: Revision::new(revision),
             age: Duration::ZERO,

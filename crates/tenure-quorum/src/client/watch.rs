@@ -56,11 +56,11 @@ struct LastPush {
 
 impl LastPush {
     fn had_leader(&self) -> bool {
-        self.last_known().is_some_and(|push| push.sighting.view != View::Vacant)
+        self.last_known().is_some_and(|push| push.observation.view != View::Vacant)
     }
 
     fn last_known(&self) -> Option<Arc<Push>> {
-        match self.push.sighting.view {
+        match self.push.observation.view {
             View::Unknown => self.before_unknown.clone(),
             _ => Some(self.push.clone()),
         }
@@ -126,16 +126,16 @@ impl WatchState {
             return;
         };
         last_push.seen_on_connection = true;
-        let last_revision = last_push.push.sighting.revision;
+        let last_revision = last_push.push.observation.revision;
         clamp_unknown_revision(&mut push, last_revision);
-        if push.sighting.revision < last_revision {
+        if push.observation.revision < last_revision {
             let is_still_valid = |previous: &mut Arc<Push>| {
-                previous.sighting.revision == last_revision && previous.token() == push.token()
+                previous.observation.revision == last_revision && previous.token() == push.token()
             };
             let Some(previous) = last_push.before_unknown.take_if(is_still_valid) else { return };
             let mut restored = Arc::unwrap_or_clone(previous);
             restored.events.clear();
-            (restored.sighting.age, restored.mono_ns) = (push.sighting.age, push.mono_ns);
+            (restored.observation.age, restored.mono_ns) = (push.observation.age, push.mono_ns);
             push = Arc::new(restored);
         }
         if push.events.is_empty() && is_same_state(&last_push.push, &push) {
@@ -149,7 +149,7 @@ impl WatchState {
             events.drain(..events.len().saturating_sub(MAX_BUFFERED_EVENTS));
             Arc::make_mut(&mut push).events = events;
         }
-        let is_unknown = push.sighting.view == View::Unknown;
+        let is_unknown = push.observation.view == View::Unknown;
         let previous = if is_unknown { last_push.last_known() } else { None };
         *last_push =
             LastPush { push, before_unknown: previous, received_at, is_unread: true, ..*last_push };
@@ -310,10 +310,10 @@ impl Subscription {
                 if !*is_unread {
                     push.events.clear();
                 }
-                push.sighting.view = View::Unknown;
+                push.observation.view = View::Unknown;
                 // A node that never had a quorum reports the maximum age.
-                push.sighting.age = push.sighting.age.saturating_add(now.since(*received_at));
-                push.sighting.reason = Some(reason.to_owned());
+                push.observation.age = push.observation.age.saturating_add(now.since(*received_at));
+                push.observation.reason = Some(reason.to_owned());
                 push.mono_ns = clock::monotonic_nanos();
                 *received_at = now;
                 if !std::mem::replace(is_unread, true) {
@@ -333,9 +333,9 @@ impl Drop for Subscription {
 
 fn is_same_state(first: &Push, other: &Push) -> bool {
     let flags = |push: &Push| (push.holder, push.handover, push.revoked, push.candidates);
-    first.sighting.revision == other.sighting.revision
-        && first.sighting.view == other.sighting.view
-        && first.sighting.reason == other.sighting.reason
+    first.observation.revision == other.observation.revision
+        && first.observation.view == other.observation.view
+        && first.observation.reason == other.observation.reason
         && flags(first) == flags(other)
 }
 
@@ -344,10 +344,10 @@ fn is_same_state(first: &Push, other: &Push) -> bool {
 /// as outdated. A push with new events keeps its revision, so that event watchers see each revision exactly
 /// once.
 fn clamp_unknown_revision(push: &mut Arc<Push>, last_revision: Revision) {
-    let Observation { view, revision, .. } = &push.sighting;
+    let Observation { view, revision, .. } = &push.observation;
     let has_new_events = !push.events.is_empty() && *revision > last_revision;
     if *view == View::Unknown && *revision != last_revision && !has_new_events {
-        Arc::make_mut(push).sighting.revision = last_revision;
+        Arc::make_mut(push).observation.revision = last_revision;
     }
 }
 
@@ -377,7 +377,7 @@ mod tests {
             Subscription::new(scope, 1, tokio::sync::mpsc::unbounded_channel().0);
         let push = |election: &str, view| {
             let mut push = unknown_push(name(election));
-            push.sighting.view = view;
+            push.observation.view = view;
             subscription.on_push(&Arc::new(push));
         };
         push("read", view_with_leader(1));

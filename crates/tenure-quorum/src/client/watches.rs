@@ -163,7 +163,7 @@ impl Watches {
         let Some(sender) = sender else { return };
         while let Some(number) = self.unsent.pop_last() {
             let Some(subscription) = self.subscriptions.get(&number) else { continue };
-            let send = |request| sender.send(ClientFrame { number, question: request });
+            let send = |request| sender.send(ClientFrame { number, request });
             let result = subscription.scope.requests().try_for_each(send);
             match result {
                 Ok(()) => {}

@@ -79,7 +79,8 @@ impl Client {
 /// if nothing keeps the cluster from raising its version.
 fn version_error(cluster: &ClusterView, required: u16) -> ClientError {
     let status = &cluster.status;
-    let may_rise = status.speaks.most >= required && status.peers.iter().all(|peer| peer.reachable);
+    let may_rise =
+        status.versions.max >= required && status.peers.iter().all(|peer| peer.reachable);
     let why = format!(
         "the cluster cannot record this until all its nodes are upgraded and running: it has \
          version {}, and needs {required}",

@@ -122,7 +122,7 @@ impl Driver {
             alone_after: bootstrap_delay(&address),
             heartbeat: config.heartbeat,
             election_timeout: config.election_timeout,
-            election_timeout_least: config.election_timeout_least,
+            min_election_timeout: config.election_timeout_least,
             drift: config.drift,
             voters: config.voters,
             keepers: config.voters,
@@ -301,7 +301,7 @@ impl Driver {
             }
             // Dropped, so that this node cannot bootstrap a second cluster: see `waiting_founder`.
             TransportEvent::PeerFrame { .. } if self.is_bootstrap_suspended() => {}
-            TransportEvent::PeerFrame { link, frame, hold: _permit } => {
+            TransportEvent::PeerFrame { link, frame, permit: _permit } => {
                 self.replica.handle(Input::Peer { link, frame }, now);
             }
             TransportEvent::PeerDown { id, proven, .. } => {
@@ -325,7 +325,7 @@ impl Driver {
                 self.voter.client_up(client, process, member.as_ref().map(|relay| relay.id));
                 self.voter.sink().add(client, member, to);
             }
-            TransportEvent::ClientFrame { client, frame, hold: _permit } => {
+            TransportEvent::ClientFrame { client, frame, permit: _permit } => {
                 self.on_request(client, frame);
             }
             TransportEvent::ClientDown { client } => {
@@ -338,7 +338,7 @@ impl Driver {
     }
 
     fn on_request(&mut self, client: u64, frame: ClientFrame) {
-        if frame.question == ClientRequest::Cluster {
+        if frame.request == ClientRequest::Cluster {
             return self.voter.respond_cluster_view(client, frame.number, self.cluster_view());
         }
         self.needs_tick |= self.voter.on_request(&mut self.replica, client, frame, clock::now());

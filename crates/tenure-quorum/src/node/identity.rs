@@ -261,9 +261,9 @@ fn credentials(config: &NodeConfig) -> Result<Option<Credentials>, NodeError> {
         Ok(credentials) => credentials,
         Err(source) => return Err(NodeError::Certificates { name, source }),
     };
-    match credentials.own().bearer {
-        Some(bearer) if bearer != CertIdentity::Node(name.clone()) => {
-            Err(NodeError::Bearer { name, bearer, path: files.cert.clone() })
+    match credentials.own().identity {
+        Some(identity) if identity != CertIdentity::Node(name.clone()) => {
+            Err(NodeError::Bearer { name, bearer: identity, path: files.cert.clone() })
         }
         _ => Ok(Some(credentials)),
     }
@@ -351,7 +351,7 @@ async fn join(
         address: address.to_owned(),
         directory: directory_id,
         zone: config.zone.clone(),
-        speaks: Versions::SUPPORTED,
+        versions: Versions::SUPPORTED,
     };
     // Retried under one request id, with a long timeout: many nodes may join at once.
     match client

@@ -247,7 +247,7 @@ impl RelayDriver {
                 self.relay.client_up(client, process);
                 self.relay.sink().add(client, member, to);
             }
-            TransportEvent::ClientFrame { client, frame, hold: _permit } => {
+            TransportEvent::ClientFrame { client, frame, permit: _permit } => {
                 self.relay.on_request(client, frame, now);
             }
             TransportEvent::ClientDown { client } => {
@@ -324,7 +324,7 @@ impl RelayDriver {
     /// the reconnect.
     fn post(&mut self, frame: ClientFrame) {
         let number = frame.number;
-        let is_unsubscribe = matches!(frame.question, ClientRequest::Unsubscribe { .. });
+        let is_unsubscribe = matches!(frame.request, ClientRequest::Unsubscribe { .. });
         let reason = match self.upstream.queue(frame) {
             Err(ClientError::Refused { why: reason }) => reason,
             // Report the failure, because clients wait for the unsubscribe before they can watch

@@ -31,9 +31,9 @@ const LOCK_FILE: &str = "lock";
 const PENDING_IDENTITY_FILE: &str = "restoring.json";
 /// The highest format that this version reads. A directory records the highest cluster version of
 /// its data, so that an older binary fails immediately with a clear error.
-const MAX_FORMAT: u64 = Versions::SUPPORTED.most as u64;
+const MAX_FORMAT: u64 = Versions::SUPPORTED.max as u64;
 /// The format of a new directory.
-pub(super) const FIRST_FORMAT: u64 = Versions::FIRST.most as u64;
+pub(super) const FIRST_FORMAT: u64 = Versions::FIRST.max as u64;
 
 /// The identity that the operator expects a directory to have. `None` fields are not checked.
 #[derive(Clone, Debug, Default)]

@@ -56,7 +56,7 @@ impl fmt::Display for CertIdentity {
 pub struct Certificate {
     /// The subject: the node or client that the certificate identifies. `None` for a CA
     /// certificate, or one that was not issued for Tenure.
-    pub bearer: Option<CertIdentity>,
+    pub identity: Option<CertIdentity>,
     /// The subject, for display.
     pub subject: String,
     /// The issuer, for display.
@@ -98,11 +98,11 @@ mod tests {
 
     #[test]
     fn identity_round_trips_through_its_uri() {
-        for bearer in [
+        for identity in [
             CertIdentity::Node(NodeName::new("eu-1/n1.example:7@x").unwrap()),
             CertIdentity::Client(String::from("ci")),
         ] {
-            assert_eq!(CertIdentity::from_uri(&bearer.uri()), Some(bearer));
+            assert_eq!(CertIdentity::from_uri(&identity.uri()), Some(identity));
         }
         for invalid in ["tenure:node:", "tenure:node:a b", "tenure:client:", "https://n1", "n1"] {
             assert_eq!(CertIdentity::from_uri(invalid), None, "{invalid}");
@@ -113,7 +113,7 @@ mod tests {
     fn certificate_expires_soon_in_the_last_fifth_or_last_month() {
         let day = |day: u64| WallTime::from_micros(day * 24 * 3600 * 1_000_000);
         let certificate = |lifetime: u64| Certificate {
-            bearer: None,
+            identity: None,
             subject: String::new(),
             issuer: String::new(),
             from: day(1000),

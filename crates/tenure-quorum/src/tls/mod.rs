@@ -193,7 +193,7 @@ impl Credentials {
         let own_cert = self.own();
         let path = &self.0.files.cert;
         let identity =
-            own_cert.bearer.as_ref().filter(|_| own_cert.expires_soon(clock::wall_time()))?;
+            own_cert.identity.as_ref().filter(|_| own_cert.expires_soon(clock::wall_time()))?;
         let mut last_warned = LAST_WARNED.lock().unwrap_or_else(PoisonError::into_inner);
         last_warned.retain(|_, warned_at| {
             now.saturating_duration_since(*warned_at) < EXPIRY_WARNING_INTERVAL
@@ -252,7 +252,7 @@ impl CredentialState {
         current.stamps = stamps;
         current.retry_at = own_cert.map(|own_cert| own_cert.from).filter(|from| now < *from);
         match loaded {
-            Ok(tls_config) if tls_config.own.bearer != current.tls_config.own.bearer => {
+            Ok(tls_config) if tls_config.own.identity != current.tls_config.own.identity => {
                 let path = self.files.cert.display();
                 tracing::error!(%path, "the new certificate names a different node or client: keeping the old one");
             }

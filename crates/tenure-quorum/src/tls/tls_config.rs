@@ -85,7 +85,7 @@ impl TlsConfig {
         let client_config = Arc::new(client_config);
         let tls_config =
             Self { own: own_cert, server_config, client_config, client_verifier, node_verifier };
-        if matches!(tls_config.own.bearer, Some(CertIdentity::Node(_))) {
+        if matches!(tls_config.own.identity, Some(CertIdentity::Node(_))) {
             // All nodes use the same CAs. A CA file without the node's own issuer would disconnect
             // it from the others, so treat that as a mistake.
             tls_config.check_own(files, now)?;
@@ -95,7 +95,7 @@ impl TlsConfig {
 
     /// Checks that this process's certificate was issued by one of the CAs.
     pub(super) fn check_own(&self, files: &Files, now: WallTime) -> Result<(), TlsError> {
-        let is_node = matches!(self.own.bearer, Some(CertIdentity::Node(_)));
+        let is_node = matches!(self.own.identity, Some(CertIdentity::Node(_)));
         let result = self.check(&read_certificates(&files.cert)?, is_node, now);
         result.map_err(|error| TlsError::File {
             path: files.cert.clone(),
@@ -202,7 +202,7 @@ fn load_identity(
     };
     let own_cert =
         Certificate::read(first).map_err(|error| file_error(&files.cert, error.to_string()))?;
-    if own_cert.bearer.is_none() {
+    if own_cert.identity.is_none() {
         return Err(file_error(&files.cert, TlsError::Nameless.to_string()));
     }
     own_cert.check_time(now).map_err(|error| file_error(&files.cert, error.to_string()))?;

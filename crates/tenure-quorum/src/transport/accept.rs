@@ -239,7 +239,7 @@ async fn admit(
     let (id, name, directory) = match &hello.dialler {
         DiallerKind::Node { id, name, directory, .. } => (id, name, directory),
         DiallerKind::Member { id, name, directory, .. } => {
-            shared.check_node(*id, name, *directory, hello.speaks)?;
+            shared.check_node(*id, name, *directory, hello.versions)?;
             return shared
                 .register_client(has_room)
                 .map(|client| AdmittedPeer::Client(client, peer_user));
@@ -250,7 +250,7 @@ async fn admit(
                 .map(|client| AdmittedPeer::Client(client, peer_user));
         }
     };
-    shared.check_node(*id, name, *directory, hello.speaks)?;
+    shared.check_node(*id, name, *directory, hello.versions)?;
     if let Ok(guard) = shared.register_peer(*id, hello.incarnation, conn, has_pidfd) {
         return Ok(AdmittedPeer::Node(guard));
     }

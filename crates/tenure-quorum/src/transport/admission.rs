@@ -75,7 +75,7 @@ impl NodeIdentity {
             incarnation: self.incarnation,
             host: self.host.clone(),
             reads_parts: false,
-            speaks: Versions::SUPPORTED,
+            versions: Versions::SUPPORTED,
         }
     }
 
@@ -112,8 +112,8 @@ impl NodeIdentity {
                 let replaced = self.replaces.contains(&peer_cluster);
                 Err(Rejected::Cluster { ours: self.cluster, theirs: peer_cluster, replaced })
             }
-            _ if hello.speaks.most < Versions::MIN_PEER => {
-                Err(Rejected::Protocol { ours: Versions::MIN_PEER, theirs: hello.speaks.most })
+            _ if hello.versions.max < Versions::MIN_PEER => {
+                Err(Rejected::Protocol { ours: Versions::MIN_PEER, theirs: hello.versions.max })
             }
             Some(_) | None => Ok(()),
         }
@@ -143,8 +143,9 @@ pub(crate) fn authorize_request(
     cert_identity: &CertIdentity,
     request: &ClientRequest,
 ) -> Result<(), String> {
-    let ClientRequest::Wish { wish: WriteRequest::Member(MemberRequest::Add { name, .. }), .. } =
-        request
+    let ClientRequest::Write {
+        write: WriteRequest::Member(MemberRequest::Add { name, .. }), ..
+    } = request
     else {
         return Ok(());
     };
@@ -160,15 +161,17 @@ pub(crate) fn authorize_request(
 /// Writes get an extra condition: they must not overwrite a key that has a lease, which could be a
 /// leader's key.
 pub(crate) fn restrict_other_user(request: &mut ClientRequest) -> Result<(), &'static str> {
-    if let ClientRequest::Wish {
-        wish: WriteRequest::Command(Command::Transact(transaction)), ..
+    if let ClientRequest::Write {
+        write: WriteRequest::Command(Command::Transact(transaction)),
+        ..
     } = request
     {
         let written_keys = leader_written_keys(transaction)
             .ok_or("others write settings only as leaders (--election), or need a certificate")?;
         let property = Property::Session(None);
         let relation = Relation::Equal;
-        let without_lease = |keys| Condition::Record { keys, with: property.clone(), is: relation };
+        let without_lease =
+            |keys| Condition::Record { keys, target: property.clone(), result: relation };
         transaction.conditions.extend(written_keys.into_iter().map(without_lease));
     }
     if requires_operator(request) { Err("others need a certificate") } else { Ok(()) }
@@ -197,16 +200,16 @@ fn leader_written_keys(transaction: &Transaction) -> Option<Vec<KeyRange>> {
 fn requires_operator(request: &ClientRequest) -> bool {
     match request {
         ClientRequest::Renew { session } => session.is_lease(),
-        ClientRequest::Wish { wish: WriteRequest::Command(command), .. }
+        ClientRequest::Write { write: WriteRequest::Command(command), .. }
             if command.session().is_some_and(|session| session.is_lease()) =>
         {
             true
         }
-        ClientRequest::Wish { wish: WriteRequest::Member(_), .. }
+        ClientRequest::Write { write: WriteRequest::Member(_), .. }
         | ClientRequest::KeepAlive { .. }
         | ClientRequest::Died { .. }
         | ClientRequest::TransferQuorum { .. } => true,
-        ClientRequest::Wish { wish: WriteRequest::Command(command), .. } => matches!(
+        ClientRequest::Write { write: WriteRequest::Command(command), .. } => matches!(
             command,
             Command::Reserve { .. }
                 | Command::CancelReserve { .. }
@@ -279,7 +282,7 @@ impl MemberTable {
         if self.version == 0 || supported.includes(self.version) {
             Ok(())
         } else {
-            Err(Rejected::Protocol { ours: self.version, theirs: supported.most })
+            Err(Rejected::Protocol { ours: self.version, theirs: supported.max })
         }
     }
 

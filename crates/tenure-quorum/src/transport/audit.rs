@@ -110,11 +110,11 @@ pub(crate) struct PendingActions(Arc<Mutex<BTreeMap<u64, OperatorAction>>>);
 
 impl PendingActions {
     pub(super) fn on_request(&self, frame: &ClientFrame, conn: &Conn) {
-        if let Some((action, subject)) = describe(&frame.question)
+        if let Some((action, subject)) = describe(&frame.request)
             && !is_own_process(conn)
         {
             let mut action = OperatorAction::begin(action, &subject, &caller(conn));
-            if let ClientRequest::Wish { request, .. } = frame.question {
+            if let ClientRequest::Write { request, .. } = frame.request {
                 action.request = Some(request);
             }
             let mut pending = self.lock();
@@ -166,7 +166,7 @@ fn describe(request: &ClientRequest) -> Option<(&'static str, String)> {
         ClientRequest::TransferQuorum { to } => {
             return Some(("cluster transfer", to.iter().map(ToString::to_string).collect()));
         }
-        ClientRequest::Wish { wish: WriteRequest::Member(change), .. } => {
+        ClientRequest::Write { write: WriteRequest::Member(change), .. } => {
             return match change {
                 MemberRequest::Add { name, .. } => Some(("join", name.to_string())),
                 MemberRequest::Vote { name, .. } => Some(("cluster promote", name.to_string())),
@@ -174,7 +174,7 @@ fn describe(request: &ClientRequest) -> Option<(&'static str, String)> {
                 _ => None,
             };
         }
-        ClientRequest::Wish { wish: WriteRequest::Command(command), .. } => command,
+        ClientRequest::Write { write: WriteRequest::Command(command), .. } => command,
         _ => return None,
     };
     Some(match command {

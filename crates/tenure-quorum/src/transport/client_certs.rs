@@ -54,7 +54,7 @@ impl ClientCertificates {
         certificate: &Certificate,
         clock: C,
     ) -> Option<CertGuard<'_, C>> {
-        let Some(CertIdentity::Client(name)) = &certificate.bearer else { return None };
+        let Some(CertIdentity::Client(name)) = &certificate.identity else { return None };
         let key = (name.clone(), certificate.until);
         let mut table = self.lock();
         table.disconnected.retain(|(other_name, expires_at), _| {
@@ -112,8 +112,8 @@ mod tests {
     fn issued_cert(name: &str, on_day: u64) -> Certificate {
         let subject = String::new();
         let issuer = String::new();
-        let bearer = Some(CertIdentity::Client(name.to_owned()));
-        Certificate { bearer, subject, issuer, from: day(on_day), until: day(on_day + 365) }
+        let identity = Some(CertIdentity::Client(name.to_owned()));
+        Certificate { identity, subject, issuer, from: day(on_day), until: day(on_day + 365) }
     }
 
     #[test]

@@ -44,7 +44,7 @@ pub(crate) async fn serve(
     let process = hello.incarnation;
     let relay = match &hello.dialler {
         DiallerKind::Member { id, at, .. } => {
-            let node_info = NodeInfo::new(at.clone(), hello.speaks);
+            let node_info = NodeInfo::new(at.clone(), hello.versions);
             Some(RelayPeer { id: *id, presence: node_info })
         }
         DiallerKind::Node { .. } | DiallerKind::Client => None,
@@ -134,7 +134,7 @@ async fn read_requests(
     loop {
         match reader.next::<ClientFrame>().await {
             Ok(Some((mut frame, bytes))) => {
-                if let Err(reason) = connected.authorize(&mut frame.question) {
+                if let Err(reason) = connected.authorize(&mut frame.request) {
                     let reply = Reply::Denied { why: reason };
                     connected.sender.send(NodeFrame::Answer { number: frame.number, reply });
                     continue;
@@ -143,7 +143,7 @@ async fn read_requests(
                     connected.sender.actions.on_request(&frame, conn);
                 }
                 let permit = flow.acquire(bytes).await;
-                shared.emit(TransportEvent::ClientFrame { client, frame, hold: permit });
+                shared.emit(TransportEvent::ClientFrame { client, frame, permit });
             }
             Ok(None) => return,
             Err(error) => {

@@ -94,7 +94,7 @@ impl Conn {
 
     /// The identity in the peer's certificate, if the peer presented one.
     pub(crate) fn cert_identity(&self) -> Option<&CertIdentity> {
-        self.peer_certificate()?.bearer.as_ref()
+        self.peer_certificate()?.identity.as_ref()
     }
 
     pub(crate) fn peer_certificate(&self) -> Option<&Certificate> {

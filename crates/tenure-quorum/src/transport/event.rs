@@ -48,7 +48,7 @@ pub enum TransportEvent {
         /// The frame, which may be addressed to another node.
         frame: PeerFrame,
         /// Drop this once the frame is processed, so that the connection keeps reading.
-        hold: FlowPermit,
+        permit: FlowPermit,
     },
     /// The last connection with this process of the node has closed. Follows all its frames.
     PeerDown {
@@ -87,7 +87,7 @@ pub enum TransportEvent {
         /// The frame.
         frame: ClientFrame,
         /// Drop this once the frame is processed, so that the connection keeps reading.
-        hold: FlowPermit,
+        permit: FlowPermit,
     },
     /// A client's connection closed. Follows all its frames.
     ClientDown {

@@ -36,7 +36,7 @@ pub struct LocalNodeEnd {
 pub fn local_pair(process: Incarnation) -> (LocalClient, LocalNodeEnd) {
     let (requests, requests_rx) = mpsc::channel(REQUEST_QUEUE_LEN);
     let (frames, frames_rx) = mpsc::channel(CLIENT_QUEUE_LIMIT.packets);
-    let client = LocalClient { process, questions: requests, frames: frames_rx };
+    let client = LocalClient { process, requests, frames: frames_rx };
     (client, LocalNodeEnd { process, requests: requests_rx, frames })
 }
 
@@ -61,7 +61,7 @@ pub(crate) async fn serve(shared: Arc<TransportShared>, node_end: LocalNodeEnd) 
         };
         let Some(frame) = frame else { break };
         let permit = flow.acquire(0).await;
-        shared.emit(TransportEvent::ClientFrame { client, frame, hold: permit });
+        shared.emit(TransportEvent::ClientFrame { client, frame, permit });
     }
     shared.emit(TransportEvent::ClientDown { client });
 }

@@ -104,7 +104,7 @@ pub struct LocalClient {
     /// The process that the client and the node share.
     pub process: Incarnation,
     /// The request channel to the node.
-    pub questions: mpsc::Sender<ClientFrame>,
+    pub requests: mpsc::Sender<ClientFrame>,
     /// Frames from the node. Closed when the node stops, or drops this client for not reading.
     pub frames: mpsc::Receiver<NodeFrame>,
 }

@@ -97,7 +97,7 @@ async fn read_frames(
         };
         guard.record_frame();
         let permit = flow.acquire(bytes).await;
-        shared.emit(TransportEvent::PeerFrame { link: guard.id, frame, hold: permit });
+        shared.emit(TransportEvent::PeerFrame { link: guard.id, frame, permit });
     }
 }
 

@@ -128,7 +128,7 @@ impl TlsConn {
         };
         let certificate = Certificate::read(der)?;
         session.peer_expiry = certificate.until;
-        certificate.bearer.as_ref().ok_or(TlsError::Nameless)?;
+        certificate.identity.as_ref().ok_or(TlsError::Nameless)?;
         self.peer_certificate.get_or_init(|| Box::new(certificate));
         Ok(())
     }

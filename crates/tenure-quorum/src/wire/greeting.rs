@@ -69,8 +69,8 @@ pub struct Hello {
     #[serde(default)]
     pub reads_parts: bool,
     /// The cluster versions that the sender supports; older versions omit this.
-    #[serde(default)]
-    pub speaks: Versions,
+    #[serde(rename = "speaks", default)]
+    pub versions: Versions,
 }
 
 /// The response to a [`Hello`].

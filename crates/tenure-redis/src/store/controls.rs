@@ -38,10 +38,10 @@ impl Controls for RedisStore {
     fn renew_and_read(
         &self,
         session: SessionId,
-        holds: Vec<HeldLease>,
+        leases: Vec<HeldLease>,
     ) -> StoreFuture<'_, Vec<Option<LeaderRequest>>> {
         match self.manager.current() {
-            Ok(conn) => Box::pin(self.renew_hedged(session, holds, conn)),
+            Ok(conn) => Box::pin(self.renew_hedged(session, leases, conn)),
             Err(error) => Box::pin(core::future::ready(Err(error))),
         }
     }

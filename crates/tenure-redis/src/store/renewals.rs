@@ -27,12 +27,12 @@ impl RedisStore {
     pub(super) async fn renew(
         &self,
         session: SessionId,
-        holds: Vec<HeldLease>,
+        leases: Vec<HeldLease>,
         conn: Arc<Connection>,
     ) -> Result<Vec<Option<LeaderRequest>>, StoreError> {
         let batches =
-            holds.chunks(RENEW_BATCH_SIZE).chain(holds.is_empty().then_some([].as_slice()));
-        let batches = batches.map(|holds| self.renew_batch(session, holds, &conn));
+            leases.chunks(RENEW_BATCH_SIZE).chain(leases.is_empty().then_some([].as_slice()));
+        let batches = batches.map(|leases| self.renew_batch(session, leases, &conn));
         let requests = try_join_all(batches).await?.concat();
         self.manager.confirm(&conn).await?;
         if requests.contains(&None) {
@@ -48,15 +48,15 @@ impl RedisStore {
     pub(super) async fn renew_hedged(
         &self,
         session: SessionId,
-        holds: Vec<HeldLease>,
+        leases: Vec<HeldLease>,
         conn: Arc<Connection>,
     ) -> Result<Vec<Option<LeaderRequest>>, StoreError> {
-        let hedged_holds = holds.clone();
+        let hedged_holds = leases.clone();
         let hedge =
             async { self.renew(session, hedged_holds, self.manager.hedge(&conn).await).await };
         tokio::select! {
             biased;
-            result = self.renew(session, holds, Arc::clone(&conn)) => result,
+            result = self.renew(session, leases, Arc::clone(&conn)) => result,
             result = hedge => result,
         }
     }
@@ -64,16 +64,16 @@ impl RedisStore {
     async fn renew_batch(
         &self,
         session: SessionId,
-        holds: &[HeldLease],
+        leases: &[HeldLease],
         conn: &Connection,
     ) -> Result<Vec<Option<LeaderRequest>>, StoreError> {
-        let ttl = holds.first().map_or(Duration::ZERO, |hold| hold.ttl.get());
+        let ttl = leases.first().map_or(Duration::ZERO, |lease| lease.ttl.get());
         let mut script = self.scripts.renew.prepare_invoke();
         script.key(self.keys.server_run());
         script.arg(&conn.server_id).arg(session.process.get()).arg(session.number).arg(millis(ttl));
-        for hold in holds {
-            script.key(self.keys.lease(&hold.election)).key(self.keys.record(&hold.election));
-            script.arg(hold.token.get());
+        for lease in leases {
+            script.key(self.keys.lease(&lease.election)).key(self.keys.record(&lease.election));
+            script.arg(lease.token.get());
         }
         let reply = self.manager.run_script(conn, &script).await?;
         match reply::parse_renew(reply).map_err(|error| self.manager.on_error(conn, &error))? {

@@ -70,7 +70,7 @@ impl Fixture {
             election: election(),
             candidate: candidate(),
             value: Value::default(),
-            standing: Precedence::default(),
+            precedence: Precedence::default(),
         };
         self.apply(campaign, now);
         let token = self.ledger.election(&election()).unwrap().tenure().unwrap().token;

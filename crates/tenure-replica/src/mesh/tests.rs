@@ -224,7 +224,7 @@ fn corrupt_rows_are_ignored() {
         version,
         hears: Vec::new(),
         disk_latency_ms: 0,
-        patience_us: None,
+        election_timeout_us: None,
     };
     let ping = |rows| ReachabilityTable(Arc::new(rows));
     mesh.on_ping(id(2), &ping(vec![row(1, u64::MAX), row(3, u64::MAX), row(7, 5)]), now);

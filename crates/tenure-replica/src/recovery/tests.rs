@@ -62,7 +62,7 @@ fn command((kind, process, number): (u8, u64, u8), ledger: &Ledger) -> Command {
             election: name,
             candidate: CandidateId::new(format!("c{process}")).expect("a name"),
             value: Value::default(),
-            standing: Precedence::default(),
+            precedence: Precedence::default(),
         },
     }
 }

@@ -31,12 +31,12 @@ pub struct Config {
     pub election_timeout: Duration,
     /// The minimum election timeout. If set, the timeout adapts to measured latency, and the
     /// heartbeat interval scales with it. Default: both are fixed.
-    pub election_timeout_least: Option<Duration>,
+    pub min_election_timeout: Option<Duration>,
     /// How much faster or slower than true time each clock may run.
     pub drift: Drift,
     /// The request timeout, after which the outcome is reported as unknown. Writes wait at least
     /// three election timeouts. Default 5 s.
-    pub patience: Duration,
+    pub request_timeout: Duration,
     /// The number of applied entries between snapshots. Default 4096.
     pub snapshot_every: u64,
     /// Entries to keep before a snapshot, so that a slightly lagging follower can catch up from the
@@ -62,7 +62,7 @@ pub struct Config {
     /// This node's zone and advertised address, if set.
     pub location: Location,
     /// The cluster versions that this node supports. Default: all that this build supports.
-    pub speaks: Versions,
+    pub versions: Versions,
 }
 
 impl Config {
@@ -77,9 +77,9 @@ impl Config {
             alone_after: Duration::ZERO,
             heartbeat: Duration::from_millis(50),
             election_timeout: Duration::from_millis(500),
-            election_timeout_least: None,
+            min_election_timeout: None,
             drift: Drift::default(),
-            patience: Duration::from_secs(5),
+            request_timeout: Duration::from_secs(5),
             snapshot_every: 4096,
             log_tail: 8192,
             piece: 64 << 10,
@@ -89,7 +89,7 @@ impl Config {
             replace_after: None,
             witness: false,
             location: Location::default(),
-            speaks: Versions::SUPPORTED,
+            versions: Versions::SUPPORTED,
         }
     }
 
@@ -101,7 +101,7 @@ impl Config {
     /// The timeout for write requests. Deciding whether a node can be removed takes two election
     /// timeouts. With a shorter timeout, the client would never see the reason for a rejection.
     pub(super) fn write_timeout(&self) -> Duration {
-        self.patience.max(self.election_timeout * 3)
+        self.request_timeout.max(self.election_timeout * 3)
     }
 
     /// A direct link is considered down after this long without a frame.

@@ -82,7 +82,7 @@ impl Input {
         match self {
             Self::Peer { frame, .. } => match &frame.body {
                 PeerBody::Raft(message) => !message.is_heartbeat(),
-                PeerBody::Wishes(_) | PeerBody::Dead { .. } => true,
+                PeerBody::Writes(_) | PeerBody::Dead { .. } => true,
                 _ => false,
             },
             Self::PeerLost { .. } | Self::Persisted(_) | Self::Died { .. } => true,
@@ -96,7 +96,7 @@ impl Input {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReplicaRequest {
     /// A write request (a Raft proposal), with the ID that deduplicates its retries.
-    Wish(RequestId, WriteRequest),
+    Write(RequestId, WriteRequest),
     /// A read-index request that also renews these sessions (a keep-alive). With no sessions, it
     /// only confirms that this node's state is current.
     Confirm(Vec<SessionId>),

@@ -97,7 +97,7 @@ impl Replica {
     pub(super) fn check_lag(&mut self, now: Moment) {
         let current_at =
             self.contact.follower_contact().unwrap_or_default().max(self.lag.leader_known_at);
-        self.lag.is_stale = now.since(current_at) > self.config.patience
+        self.lag.is_stale = now.since(current_at) > self.config.request_timeout
             && (self.leader_state.is_none() || self.contact.is_behind());
         let is_left_out =
             self.lag.is_stale && self.heard_voters(now).count() > self.voters.len() / 2;

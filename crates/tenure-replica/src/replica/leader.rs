@@ -252,7 +252,7 @@ impl Replica {
 
     pub(super) fn on_write_request(&mut self, from: NodeId, write: ForwardedWrite, now: Now) {
         let Some(leader_state) = &mut self.leader_state else { return };
-        let ForwardedWrite { request, at, wish: write } = write;
+        let ForwardedWrite { request, at, write } = write;
         let at = at.max(leader_state.available_since);
         match write {
             WriteRequest::Command(command) => {
@@ -393,8 +393,8 @@ impl Replica {
             return;
         }
         let change = match member_request.clone() {
-            MemberRequest::Add { name, address, directory, zone, speaks } => {
-                let version_check = self.check_join_version(&name, speaks);
+            MemberRequest::Add { name, address, directory, zone, versions } => {
+                let version_check = self.check_join_version(&name, versions);
                 match members.find(&name) {
                     // A retry by an existing member whose response was lost.
                     Some((known_id, member)) if member.directory == Some(directory) => {

@@ -78,7 +78,7 @@ impl Replica {
             }
             PeerBody::Diverged => self.on_diverged(from),
             PeerBody::Ping(rows) => self.mesh.on_ping(from, &rows, now.moment),
-            PeerBody::Wishes(writes) => {
+            PeerBody::Writes(writes) => {
                 for write in writes {
                     self.on_write_request(from, write, now);
                 }

@@ -104,13 +104,13 @@ impl Replica {
             longest_election_timeout: Some(self.config.election_timeout),
             heartbeat: self.leader_state.as_ref().map(|_| self.adaptive_timeout.heartbeat()),
             version: self.ledger.version(),
-            speaks: self.config.speaks,
+            versions: self.config.versions,
             peers: peers
                 .map(|(id, _)| PeerStatus {
                     id,
                     reachable: id == self.config.id || self.contact.is_reachable(id, max_age, now),
                     matched: self.consensus.matched(id),
-                    speaks: self
+                    versions: self
                         .leader_state
                         .as_ref()
                         .and_then(|leader_state| leader_state.peer_versions.get(id, now)),

@@ -122,13 +122,13 @@ impl Cluster {
     fn join(&mut self, number: u64) {
         let name = name(number);
         let address = String::from("a:1");
-        let speaks = Versions::SUPPORTED;
+        let versions = Versions::SUPPORTED;
         self.change_members(MemberRequest::Add {
             name,
             address,
             directory: number,
             zone: None,
-            speaks,
+            versions,
         });
         self.start(number, None);
     }
@@ -295,7 +295,7 @@ impl Cluster {
     fn write(&mut self, at: u64, write: WriteRequest) {
         let process = Incarnation::from_random(99);
         let request = RequestId { process, number: self.last_request + 1 };
-        self.request(at, ReplicaRequest::Wish(request, write));
+        self.request(at, ReplicaRequest::Write(request, write));
     }
 
     fn change_members(&mut self, request: MemberRequest) {
@@ -395,14 +395,14 @@ fn idle_single_voter_leads_after_its_election_timeout() {
     };
     let address = String::from("a:1");
     let second = name(2);
-    let speaks = Versions::SUPPORTED;
-    let add = MemberRequest::Add { name: second, address, directory: 2, zone: None, speaks };
+    let versions = Versions::SUPPORTED;
+    let add = MemberRequest::Add { name: second, address, directory: 2, zone: None, versions };
     let add = WriteRequest::Member(add);
     // The later writes persist a commit index that covers the change.
     let writes = [add, open(1), open(2)];
     write_all(&mut replica, &mut disk, moment);
     for (number, write) in (1..).zip(writes) {
-        let ask = ReplicaRequest::Wish(RequestId { process, number }, write);
+        let ask = ReplicaRequest::Write(RequestId { process, number }, write);
         let now = Now { moment, wall: WallTime::default() };
         replica.handle(Input::Asked { client: 1, number, ask }, now);
         write_all(&mut replica, &mut disk, moment);
@@ -481,7 +481,7 @@ fn new_leader_expires_no_lease_before_applying_ttl_changes() {
     ];
     for (number, command) in (1..).zip(commands) {
         let request = RequestId { process: session.process, number };
-        let ask = ReplicaRequest::Wish(request, WriteRequest::Command(command));
+        let ask = ReplicaRequest::Write(request, WriteRequest::Command(command));
         let now = Now { moment, wall: WallTime::default() };
         replica.handle(Input::Asked { client: 1, number, ask }, now);
         write_all(&mut replica, &mut disk, moment);

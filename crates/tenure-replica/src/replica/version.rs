@@ -63,7 +63,7 @@ impl Replica {
             return;
         }
         let peer_versions = &mut leader_state.peer_versions;
-        let max_version = |id| peer_versions.get(id, now.moment).unwrap_or_default().most;
+        let max_version = |id| peer_versions.get(id, now.moment).unwrap_or_default().max;
         let common_version =
             members.iter().map(|(id, _)| max_version(id)).min().unwrap_or_default();
         if common_version <= members.version() {
@@ -99,7 +99,7 @@ impl Replica {
 
     /// Stops this node if it cannot read the entries that the log may contain from now on.
     pub(super) fn stop_if_version_unsupported(&mut self) {
-        if let Some(reason) = version_mismatch(self.config.speaks, self.ledger.version()) {
+        if let Some(reason) = version_mismatch(self.config.versions, self.ledger.version()) {
             self.outputs.push_back(Output::Stop { why: reason, outside: false });
         }
     }
@@ -108,16 +108,16 @@ impl Replica {
 /// Returns the reason, if any, why a build that supports these versions cannot run at this cluster
 /// version.
 pub(super) fn version_mismatch(supported: Versions, version: u16) -> Option<String> {
-    let Versions { least, most } = supported;
-    if version > most {
+    let Versions { min, max } = supported;
+    if version > max {
         return Some(format!(
-            "its build supports cluster versions up to {most}, and the cluster has version \
+            "its build supports cluster versions up to {max}, and the cluster has version \
              {version}: start a newer tenure there. Its data is intact"
         ));
     }
-    (version < least).then(|| {
+    (version < min).then(|| {
         format!(
-            "its build supports cluster versions from {least} on, and the cluster has version \
+            "its build supports cluster versions from {min} on, and the cluster has version \
              {version}: upgrade every node to an intermediate release first"
         )
     })

@@ -487,7 +487,7 @@ impl Replica {
     pub(super) fn on_located(&mut self, node_infos: BTreeMap<NodeId, NodeInfo>, now: Now) {
         for (id, info) in node_infos {
             let Some(leader_state) = &mut self.leader_state else { return };
-            leader_state.peer_versions.record(id, info.speaks, self.ledger.members(), now.moment);
+            leader_state.peer_versions.record(id, info.versions, self.ledger.members(), now.moment);
             let location = info.location();
             if self.ledger.members().get(id).is_some_and(|member| !location.is_of(member)) {
                 let change = MemberChange::Locate { id, at: location };

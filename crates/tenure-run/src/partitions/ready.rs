@@ -113,7 +113,7 @@ impl ReadyCheck {
                 (self.has_logged_failure, self.has_logged_recovery) = (false, false);
                 self.answers.start_round(usage);
             }
-            if let Some(partition) = self.answers.next_question(usage) {
+            if let Some(partition) = self.answers.next_to_check(usage) {
                 let may_run = self.answers.is_ready(partition, usage);
                 let check = Arc::clone(checker).check(partition, may_run);
                 let guard = self.channel.as_ref().map(|channel| channel.begin_check(partition));

@@ -64,5 +64,5 @@ pub(super) async fn is_paused(elector: &Elector, election: &ElectionName) -> boo
     // Omit the list of waiting candidates.
     let request = ClientRequest::Detail { election: election.clone(), after: u32::MAX };
     let Ok(Reply::Detail(Some(detail))) = client.ask(request).await else { return false };
-    detail.line.paused && detail.line.sighting.view == View::Vacant
+    detail.line.paused && detail.line.observation.view == View::Vacant
 }

@@ -60,7 +60,9 @@ pub(crate) fn warn_if_both_forms_run(elector: &Elector, name: &ElectionName, has
 /// One read. [`Elector::leader`] would cost an external store a connection or a watch.
 async fn read_leader(elector: &Elector, election: ElectionName) -> Option<CandidateId> {
     if let Some(client) = elector.client() {
-        return Some(client.brief(&election).await.ok()??.line.sighting.view.leader()?.id.clone());
+        return Some(
+            client.brief(&election).await.ok()??.line.observation.view.leader()?.id.clone(),
+        );
     }
     let read = elector.with_backend(|backend| async move { backend.look(vec![election]).await });
     Some(read.await.ok()?.pop()?.holder?.1.id)

@@ -40,7 +40,7 @@ fn keys_under(name: &[u8]) -> KeyRange {
 fn has_create_revision(key: &Blob, create_revision: Revision) -> Condition {
     let keys = KeyRange::one(key.clone());
     let property = Property::Created(create_revision);
-    Condition::Record { keys, with: property, is: Relation::Equal }
+    Condition::Record { keys, target: property, result: Relation::Equal }
 }
 
 impl Port {
@@ -65,14 +65,14 @@ impl Port {
         let value = Blob::from(value);
         let equals = |property| Condition::Record {
             keys: KeyRange::one(key.clone()),
-            with: property,
-            is: Relation::Equal,
+            target: property,
+            result: Relation::Equal,
         };
         let conditions =
             vec![equals(Property::Value(value.clone())), equals(Property::Session(Some(session)))];
         let value = Some(value);
         let binding = SessionBinding::To(session);
-        let put = Put { key: key.clone(), value, session: binding, tell: false };
+        let put = Put { key: key.clone(), value, session: binding, prev_kv: false };
         // An existing key keeps its create revision, and is not rewritten if nothing would change.
         let otherwise = vec![Operation::Put(put)];
         self.transact(Transaction { conditions, otherwise, ..Transaction::default() }).await?;
@@ -113,7 +113,8 @@ impl Port {
     }
 
     async fn find_first(&self, query: Query) -> Result<(Option<Entry>, Revision), Status> {
-        let reply = self.request_records(RecordsRequest::Find { query, present: true }).await?;
+        let reply =
+            self.request_records(RecordsRequest::Find { query, linearizable: true }).await?;
         self.observe_revision(reply.revision);
         match reply.answer {
             RecordsResult::Found(found) => Ok((found.records.into_iter().next(), reply.revision)),
@@ -137,14 +138,14 @@ impl Port {
     ) -> Result<bool, Status> {
         let key = super::keys::key(leader.key)?;
         let session = SessionBinding::AsBefore;
-        let put = Put { key: key.clone(), value: Some(value.into()), session, tell: false };
+        let put = Put { key: key.clone(), value: Some(value.into()), session, prev_kv: false };
         self.apply_if_created_at(&key, leader.rev, Operation::Put(put)).await
     }
 
     /// Deletes the leader's key, unless it was already deleted or recreated.
     pub(super) async fn resign_by_key(&self, leader: LeaderKey) -> Result<bool, Status> {
         let key = super::keys::key(leader.key)?;
-        let delete = Operation::Delete { keys: KeyRange::one(key.clone()), tell: false };
+        let delete = Operation::Delete { keys: KeyRange::one(key.clone()), prev_kv: false };
         self.apply_if_created_at(&key, leader.rev, delete).await
     }
 

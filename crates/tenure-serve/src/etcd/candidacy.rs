@@ -87,9 +87,12 @@ impl PendingCampaign {
                 let keys = KeyRange::one(key);
                 let property = Property::Created(start_revision);
                 let relation = Relation::Greater;
-                let conditions =
-                    vec![Condition::Record { keys: keys.clone(), with: property, is: relation }];
-                let then = vec![Operation::Delete { keys, tell: false }];
+                let conditions = vec![Condition::Record {
+                    keys: keys.clone(),
+                    target: property,
+                    result: relation,
+                }];
+                let then = vec![Operation::Delete { keys, prev_kv: false }];
                 let delete = Transaction { conditions, then, otherwise: Vec::new() };
                 let _ = submit(Command::Transact(delete)).await;
             }

@@ -47,8 +47,8 @@ fn address_key(node: &str) -> Vec<u8> {
 /// etcd port, so clients that found those URLs in another node's member list would fail to connect.
 pub async fn withdraw(client: &Client, node: &NodeName) {
     let keys = KeyRange::one(address_key(node.as_str()));
-    let request = RecordsRequest::Find { query: Query::of(keys.clone()), present: true };
-    let then = vec![Operation::Delete { keys, tell: false }];
+    let request = RecordsRequest::Find { query: Query::of(keys.clone()), linearizable: true };
+    let then = vec![Operation::Delete { keys, prev_kv: false }];
     let delete = Command::Transact(Transaction { then, ..Transaction::default() });
     loop {
         let result = match hub::request_records(client, request.clone()).await {
@@ -74,7 +74,7 @@ impl Port {
             key: Blob::from(address_key(self.node_name.as_str())),
             value: Some(Blob::from(&*self.urls.join(URL_SEPARATOR))),
             session: SessionBinding::Nothing,
-            tell: false,
+            prev_kv: false,
         };
         let transaction = Transaction { then: vec![Operation::Put(put)], ..Transaction::default() };
         while let Err(status) = self.transact(transaction.clone()).await {
@@ -91,13 +91,14 @@ impl Port {
         let key = Blob::from([&[RESERVED_PREFIX][..], b"etcd-secret"].concat());
         let keys = KeyRange::one(key.clone());
         let value = Some(Blob::from(&random[..]));
-        let put = Operation::Put(Put { key, value, session: SessionBinding::Nothing, tell: false });
+        let put =
+            Operation::Put(Put { key, value, session: SessionBinding::Nothing, prev_kv: false });
         let read = Operation::Read(Query::of(keys.clone()));
         // A create revision of 0 means that the key does not exist.
         let property = Property::Created(Revision::default());
         let relation = Relation::Equal;
         let transaction = Transaction {
-            conditions: vec![Condition::Record { keys, with: property, is: relation }],
+            conditions: vec![Condition::Record { keys, target: property, result: relation }],
             then: vec![put, read.clone()],
             otherwise: vec![read],
         };
@@ -120,7 +121,8 @@ impl Port {
     /// Lists the nodes that have an etcd port.
     pub(super) async fn member_list(&self) -> Result<MemberListResponse, Status> {
         let query = Query::of(KeyRange::with_prefix(&address_key("")));
-        let reply = self.request_records(RecordsRequest::Find { query, present: false }).await?;
+        let reply =
+            self.request_records(RecordsRequest::Find { query, linearizable: false }).await?;
         let RecordsResult::Found(found) = reply.answer else {
             return Err(Status::new(Code::Unknown, "tenure: unexpected response"));
         };
@@ -175,7 +177,7 @@ impl Port {
     /// A cheap read, used only for the metadata that every reply carries.
     async fn read_own_address(&self, linearizable: bool) -> Result<RecordsReply, Status> {
         let query = Query::of(KeyRange::one(address_key(self.node_name.as_str())));
-        self.request_records(RecordsRequest::Find { query, present: linearizable }).await
+        self.request_records(RecordsRequest::Find { query, linearizable }).await
     }
 
     pub(super) async fn render_metrics(&self) -> Result<String, Status> {

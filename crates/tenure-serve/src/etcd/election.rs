@@ -87,7 +87,7 @@ impl Port {
             election: election.clone(),
             candidate: candidate.clone(),
             value: value.clone(),
-            standing: Precedence::default(),
+            precedence: Precedence::default(),
         };
         if !matches!(self.submit(campaign.clone()).await?, Outcome::Leading { .. }) {
             tokio::select! {
@@ -134,7 +134,7 @@ impl Port {
     ) -> Result<(), Status> {
         while let Some(update) = watch.next().await {
             let WatchEvent::Push(push) = update else { continue };
-            match &push.sighting.view {
+            match &push.observation.view {
                 View::Led(leader) if leader.id == *candidate && push.holder == Some(session) => {
                     return Ok(());
                 }
@@ -251,7 +251,8 @@ impl Port {
 
     pub(super) async fn find_one(&self, key: Vec<u8>) -> Result<Option<Entry>, Status> {
         let query = Query::of(KeyRange::one(key));
-        let reply = self.request_records(RecordsRequest::Find { query, present: true }).await?;
+        let reply =
+            self.request_records(RecordsRequest::Find { query, linearizable: true }).await?;
         match reply.answer {
             RecordsResult::Found(found) => Ok(found.records.into_iter().next()),
             _ => Ok(None),
@@ -312,7 +313,7 @@ impl Port {
         let mut last_sent = None;
         while let Some(update) = watch.next().await {
             let WatchEvent::Push(push) = update else { continue };
-            let View::Led(leader) = &push.sighting.view else { continue };
+            let View::Led(leader) = &push.observation.view else { continue };
             let current = Some((leader.token, leader.value.clone()));
             if std::mem::replace(&mut last_sent, current.clone()) == current {
                 continue;

@@ -390,7 +390,7 @@ impl WatchHub {
         if keys.end != RangeEnd::Alone {
             return None;
         }
-        let request = RecordsRequest::Find { query: Query::of(keys.clone()), present: false };
+        let request = RecordsRequest::Find { query: Query::of(keys.clone()), linearizable: false };
         let reply = request_records(client, request).await.ok()?;
         let RecordsResult::Found(found) = reply.answer else { return None };
         let is_unchanged =

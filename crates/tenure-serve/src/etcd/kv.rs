@@ -27,8 +27,7 @@ impl Port {
         // 0 or less asks for the latest state.
         let past_revision = request.revision;
         let query = parse_query(&request)?;
-        let find =
-            |linearizable| RecordsRequest::Find { query: query.clone(), present: linearizable };
+        let find = |linearizable| RecordsRequest::Find { query: query.clone(), linearizable };
         let mut reply = self.request_records(find(!request.serializable)).await?;
         if past_revision > to_i64(reply.revision.get()) && request.serializable {
             // The client may have seen a revision on another node that this one has not applied
@@ -77,7 +76,7 @@ impl Port {
     ) -> Result<QueryResult, Status> {
         let whole_range = Query::of(query.keys.clone());
         let reply = self
-            .request_records(RecordsRequest::Find { query: whole_range, present: true })
+            .request_records(RecordsRequest::Find { query: whole_range, linearizable: true })
             .await?;
         self.hub.wait_for_change(reply.next).await;
         let RecordsResult::Found(found) = reply.answer else {
@@ -257,13 +256,13 @@ fn parse_put(request: PutRequest) -> Result<Operation, Status> {
         lease => SessionBinding::To(session_of(lease)),
     };
     let value = (!ignore_value).then(|| value.into());
-    Ok(Operation::Put(Put { key: key(name)?, value, session, tell: prev_kv }))
+    Ok(Operation::Put(Put { key: key(name)?, value, session, prev_kv }))
 }
 
 fn parse_delete(request: &DeleteRangeRequest) -> Result<Operation, Status> {
     Ok(Operation::Delete {
         keys: parse_range(&request.key, &request.range_end)?,
-        tell: request.prev_kv,
+        prev_kv: request.prev_kv,
     })
 }
 
@@ -317,8 +316,8 @@ fn parse_condition(compare: Compare) -> Result<Condition, Status> {
     };
     Ok(Condition::Record {
         keys: parse_range(&compare.key, &compare.range_end)?,
-        with: property,
-        is: relation,
+        target: property,
+        result: relation,
     })
 }
 

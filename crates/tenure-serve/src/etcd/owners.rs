@@ -52,7 +52,7 @@ impl Port {
         let Some(owner) = self.owner_id(caller) else { return Ok(()) };
         let key = owner_key(session);
         let session = SessionBinding::To(session);
-        let put = Operation::Put(Put { key, value: Some(owner), session, tell: false });
+        let put = Operation::Put(Put { key, value: Some(owner), session, prev_kv: false });
         let transaction = Transaction { then: vec![put], ..Transaction::default() };
         self.transact(transaction).await.map(drop)
     }
@@ -89,8 +89,9 @@ impl Port {
             let mut conditions = Vec::new();
             for keys in &keys {
                 let query = Query { keys_only: true, ..Query::of(keys.clone()) };
-                let reply =
-                    self.request_records(RecordsRequest::Find { query, present: true }).await?;
+                let reply = self
+                    .request_records(RecordsRequest::Find { query, linearizable: true })
+                    .await?;
                 if let RecordsResult::Found(found) = reply.answer {
                     sessions.extend(found.records.iter().filter_map(|entry| entry.record.session));
                 }
@@ -99,7 +100,7 @@ impl Port {
                 let next_revision = Revision::new(reply.revision.get() + 1);
                 let property = Property::Changed(next_revision);
                 let relation = Relation::Less;
-                conditions.push(Condition::Record { keys, with: property, is: relation });
+                conditions.push(Condition::Record { keys, target: property, result: relation });
             }
             sessions.sort_unstable();
             sessions.dedup();

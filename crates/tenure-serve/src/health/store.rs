@@ -125,7 +125,7 @@ pub async fn read_with_detail(
 }
 
 fn detail(mut line: ElectionSummary, marks: &Marks) -> ElectionDetail {
-    let leader = line.sighting.view.leader();
+    let leader = line.observation.view.leader();
     let is_current = marks.holder.map(|(_, token)| token) == leader.map(|leader| leader.token);
     let request = marks.request.as_ref().filter(|_| is_current);
     let (history, gap) = line.work.as_mut().map(|it| it.take_history(leader)).unwrap_or_default();
@@ -136,7 +136,7 @@ fn detail(mut line: ElectionSummary, marks: &Marks) -> ElectionDetail {
             None
         },
         revoked: request == Some(&LeaderRequest::Evict),
-        waiting: waiting(marks, &line.sighting.view),
+        waiting: waiting(marks, &line.observation.view),
         more: marks.is_full(),
         banned: Vec::new(),
         bans: Vec::new(),
@@ -197,7 +197,7 @@ fn assess(
     let (work, error) = with_job(service, job);
     let mut summary = ElectionSummary { work, ..lease_only_summary(name, observation) };
     if let Some(marks) = marks {
-        let view = &summary.sighting.view;
+        let view = &summary.observation.view;
         let count = waiting(marks, view).len() + usize::from(view.leader().is_some());
         (summary.candidates, summary.paused) = (u32::try_from(count).unwrap_or(0), marks.is_paused);
     }

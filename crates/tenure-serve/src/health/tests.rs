@@ -32,10 +32,10 @@ fn election(name: &str, state: &str) -> Assessment {
             "paused" => summary.paused = true,
             "awaited" => summary.candidates = 1,
             "successor" => {
-                let View::Led(leader) = &mut summary.sighting.view else { panic!("no leader") };
+                let View::Led(leader) = &mut summary.observation.view else { panic!("no leader") };
                 leader.token = Token::new(8);
             }
-            "unknown" => summary.sighting.view = View::Unknown,
+            "unknown" => summary.observation.view = View::Unknown,
             "lock" => work.apply(WorkReport::Lock, 0),
             "service" => work.apply(service(ServiceState::Running, 0), 0),
             "restarted" => work.apply(service(ServiceState::Running, 1), 0),
@@ -43,7 +43,7 @@ fn election(name: &str, state: &str) -> Assessment {
             "succeeded" => add_run(work, 5, RunResult::Succeeded),
             "failed" => add_run(work, 5, RunResult::Failed(None)),
             led => {
-                summary.sighting.view = View::Led(Leader {
+                summary.observation.view = View::Led(Leader {
                     id: CandidateId::new("a").unwrap(),
                     value: led.strip_prefix('=').unwrap().parse().unwrap(),
                     token,

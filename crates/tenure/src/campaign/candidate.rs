@@ -55,7 +55,7 @@ pub struct Candidate<C = Elector> {
     pub(crate) id: String,
     value: String,
     /// The candidate's sort key in the order of succession.
-    standing: Precedence,
+    precedence: Precedence,
     /// `None` means zero, or `DEFAULT_BLOCKING_GRACE` for blocking work.
     grace: Option<Duration>,
     pub(crate) stall_after: Option<Duration>,
@@ -71,7 +71,7 @@ impl<C> Candidate<C> {
             election: election.to_owned(),
             id,
             value: String::new(),
-            standing: Precedence::default(),
+            precedence: Precedence::default(),
             grace: None,
             stall_after: None,
             is_service: None,
@@ -81,14 +81,14 @@ impl<C> Candidate<C> {
 
     pub(crate) fn with_elector(self, elector: Elector) -> Candidate {
         let Self {
-            election, id, value, standing, grace, stall_after, is_service, queueing, ..
+            election, id, value, precedence, grace, stall_after, is_service, queueing, ..
         } = self;
         Candidate {
             elector,
             election,
             id,
             value,
-            standing,
+            precedence,
             grace,
             stall_after,
             is_service,
@@ -119,7 +119,7 @@ impl<C> Candidate<C> {
     /// Sets the priority. A candidate with a higher priority is preferred as successor. Default 0.
     /// Only a Tenure quorum honours it. On other stores, [`Candidate::start`] logs a warning.
     pub fn priority(mut self, priority: i32) -> Self {
-        self.standing.priority = priority;
+        self.precedence.priority = priority;
         self
     }
 
@@ -127,7 +127,7 @@ impl<C> Candidate<C> {
     /// preferred. The rank is fixed when the campaign starts. Like the priority, it counts only at
     /// a Tenure quorum.
     pub fn rank(mut self, rank: u64) -> Self {
-        self.standing.rank = rank;
+        self.precedence.rank = rank;
         self
     }
 
@@ -189,7 +189,7 @@ impl Candidate {
     pub fn start(self) -> Result<Campaign, Error> {
         let (election, candidate, value) = self.parse_names()?;
         if let StoreHandle::Store(backend, ..) = self.elector.store()
-            && self.standing != Precedence::default()
+            && self.precedence != Precedence::default()
             && !self.elector.shared().has_warned_of_precedence.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(
@@ -205,7 +205,7 @@ impl Candidate {
             election: election.clone(),
             candidate,
             value,
-            standing: self.standing,
+            precedence: self.precedence,
             stall_after: self.stall_after,
             queueing: self.queueing,
             updates: updates_tx,

@@ -159,7 +159,7 @@ async fn try_read_view(elector: &Elector, election: ElectionName) -> Result<JobV
             client.ask(tenure_quorum::wire::ClientRequest::Confirm).await?;
             let detail = client.brief(&election).await?;
             Ok(detail.map_or_else(JobView::default, |detail| JobView {
-                holder: detail.line.sighting.view.leader().map(|leader| leader.token),
+                holder: detail.line.observation.view.leader().map(|leader| leader.token),
                 is_paused: detail.line.paused,
                 slot: detail.slot.map(|(name, token)| Slot { election, name, token }),
                 job: detail.line.work.and_then(|work| work.job),

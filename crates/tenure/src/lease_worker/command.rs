@@ -112,7 +112,7 @@ pub(crate) struct CampaignRequest {
     pub(crate) candidate: CandidateId,
     pub(crate) value: Value,
     /// The candidate's sort key in the order of succession.
-    pub(crate) standing: Precedence,
+    pub(crate) precedence: Precedence,
     pub(crate) stall_after: Option<Duration>,
     pub(crate) queueing: Queueing,
     pub(crate) updates: UnboundedSender<Box<CampaignUpdate>>,

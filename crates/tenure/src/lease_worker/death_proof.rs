@@ -69,12 +69,12 @@ impl HolderDeathWatcher {
         Ok(())
     }
 
-    /// Watches the holder of a followed election. Returns `hold`, the held tenure, if its process
+    /// Watches the holder of a followed election. Returns `lease`, the held tenure, if its process
     /// is already dead.
-    pub(super) fn watch_holder(&mut self, hold: HeldLease) -> Option<HeldLease> {
-        let process = hold.session.process;
+    pub(super) fn watch_holder(&mut self, lease: HeldLease) -> Option<HeldLease> {
+        let process = lease.session.process;
         if process == self.own_process {
-            self.watched_tenures.remove(&hold.election);
+            self.watched_tenures.remove(&lease.election);
             return None;
         }
         let status = self.peers.get(&process).copied();
@@ -86,9 +86,9 @@ impl HolderDeathWatcher {
             self.watchers.spawn(async move { (process, watch_process(process).await) });
         }
         if status == Some(PeerStatus::Dead) {
-            return Some(hold);
+            return Some(lease);
         }
-        self.watched_tenures.insert(hold.election.clone(), hold);
+        self.watched_tenures.insert(lease.election.clone(), lease);
         None
     }
 
@@ -104,14 +104,14 @@ impl HolderDeathWatcher {
                 Some(Ok((process, status))) => {
                     self.peers.insert(process, status);
                     if status == PeerStatus::Dead {
-                        let is_dead = |hold: &HeldLease| hold.session.process == process;
+                        let is_dead = |lease: &HeldLease| lease.session.process == process;
                         let dead_tenures = self
                             .watched_tenures
                             .values()
-                            .filter(|hold| is_dead(hold))
+                            .filter(|lease| is_dead(lease))
                             .cloned()
                             .collect();
-                        self.watched_tenures.retain(|_, hold| !is_dead(hold));
+                        self.watched_tenures.retain(|_, lease| !is_dead(lease));
                         return dead_tenures;
                     }
                 }

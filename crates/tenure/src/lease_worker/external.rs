@@ -156,7 +156,7 @@ impl StoreConnection {
                 Some(completion) = self.operation_tasks.join_next() => self.on_operation_done(completion),
                 Some(released) = self.dead_holder_releases.join_next() => self.on_dead_holder_released(released.ok()),
                 Some(_) = self.announcement_tasks.join_next() => {}
-                holds = self.death_watcher.next_death() => holds.into_iter().for_each(|hold| self.release_dead_holder(hold)),
+                leases = self.death_watcher.next_death() => leases.into_iter().for_each(|lease| self.release_dead_holder(lease)),
                 change = self.backend.changed() => self.on_change(change),
             }
             self.process_effects();
@@ -179,8 +179,13 @@ impl StoreConnection {
     fn on_operation_done(&mut self, completion: Result<Completion, tokio::task::JoinError>) {
         match completion {
             Ok(Completion { number, kind, result, requests, round_trip }) => {
-                for (hold, request) in requests {
-                    self.adapter.on_request(&hold.election, hold.token, request, system::moment());
+                for (lease, request) in requests {
+                    self.adapter.on_request(
+                        &lease.election,
+                        lease.token,
+                        request,
+                        system::moment(),
+                    );
                 }
                 self.acquire_round_trip =
                     matches!(kind, OperationKind::Acquire(_)).then_some(round_trip);
@@ -304,7 +309,9 @@ impl StoreConnection {
             _ => None,
         };
         let end = match &operation {
-            StoreOperation::Release { hold, .. } => self.tenure_ends.get_key_value(&hold.election),
+            StoreOperation::Release { lease, .. } => {
+                self.tenure_ends.get_key_value(&lease.election)
+            }
             _ => None,
         };
         let end = end.map(|(election, end)| (election.clone(), *end));
@@ -332,13 +339,13 @@ impl StoreConnection {
     /// Watches the holder of a followed election, if it runs on this host.
     fn watch_holder(&mut self, update: &ElectionUpdate) {
         let current_holder =
-            update.seen.as_ref().and_then(|seen| seen.holder).zip(update.sighting.view.leader());
+            update.seen.as_ref().and_then(|seen| seen.holder).zip(update.observation.view.leader());
         let election = update.election.clone();
         match current_holder {
             Some(((session, token), leader)) => {
-                let hold = HeldLease { session, election, token, ttl: leader.ttl };
-                if let Some(hold) = self.death_watcher.watch_holder(hold) {
-                    self.release_dead_holder(hold);
+                let lease = HeldLease { session, election, token, ttl: leader.ttl };
+                if let Some(lease) = self.death_watcher.watch_holder(lease) {
+                    self.release_dead_holder(lease);
                 }
             }
             None => self.death_watcher.forget(&election),
@@ -347,22 +354,22 @@ impl StoreConnection {
 
     /// Ends a tenure whose holder is proved dead, if this process contends for the election.
     /// Observers never modify the store.
-    fn release_dead_holder(&mut self, hold: HeldLease) {
-        if !self.contended_elections.contains_key(&hold.election) {
+    fn release_dead_holder(&mut self, lease: HeldLease) {
+        if !self.contended_elections.contains_key(&lease.election) {
             return;
         }
         let backend = Arc::clone(&self.backend);
         let timeout = self.timeout;
-        tracing::info!(election = %hold.election, token = %hold.token, "lease holder's process exited");
+        tracing::info!(election = %lease.election, token = %lease.token, "lease holder's process exited");
         self.dead_holder_releases.spawn(async move {
             // If this times out, the lease still expires normally.
             let release = tokio::time::timeout(timeout, async {
-                while backend.bury(hold.clone()).await.is_err() {
+                while backend.bury(lease.clone()).await.is_err() {
                     tokio::time::sleep(timeout / 16).await;
                 }
             });
             let _ = release.await;
-            hold.election
+            lease.election
         });
     }
 

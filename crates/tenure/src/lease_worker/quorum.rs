@@ -92,7 +92,7 @@ impl QuorumConnection {
             NodeFrame::Push(push) => {
                 let seen = push.seen();
                 let update =
-                    ElectionUpdate { election: push.election, sighting: push.sighting, seen };
+                    ElectionUpdate { election: push.election, observation: push.observation, seen };
                 Some(StoreInput::Event(StoreEvent::Seen(update.into())))
             }
             NodeFrame::Contests(updates) => Some(StoreInput::ElectionBatch(updates)),
@@ -160,7 +160,7 @@ impl QuorumConnection {
         spawn_request(reply, async move {
             let SettingWrite { name: key, value, tenure: (election, token) } = setting;
             let put =
-                Put { key, value: Some(value), session: SessionBinding::Nothing, tell: false };
+                Put { key, value: Some(value), session: SessionBinding::Nothing, prev_kv: false };
             let transaction = Transaction {
                 conditions: vec![Condition::Leads { election: election.clone(), token }],
                 then: vec![Operation::Put(put)],
@@ -272,7 +272,7 @@ mod tests {
         connection.flush_transfers(now);
         connection.tick(now, || true);
         assert_eq!(
-            connection.client.post(ClientFrame { number: 0, question: ClientRequest::Ping }),
+            connection.client.post(ClientFrame { number: 0, request: ClientRequest::Ping }),
             Ok(())
         );
     }

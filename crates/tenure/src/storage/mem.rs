@@ -198,11 +198,12 @@ impl MemStore {
 
     /// Whether a renewal extends this tenure. A revoked tenure is never extended, because the
     /// eviction only waits for the deadline that the lease had when it was revoked.
-    fn is_renewable(&self, hold: &HeldLease) -> bool {
+    fn is_renewable(&self, lease: &HeldLease) -> bool {
         let state = self.state();
-        let tenure = state.ledger.election(&hold.election).and_then(|entry| entry.tenure());
+        let tenure = state.ledger.election(&lease.election).and_then(|entry| entry.tenure());
         tenure.is_some_and(|tenure| {
-            (tenure.session, tenure.token) == (hold.session, hold.token) && tenure.revoked.is_none()
+            (tenure.session, tenure.token) == (lease.session, lease.token)
+                && tenure.revoked.is_none()
         })
     }
 
@@ -307,7 +308,7 @@ impl Backend for MemBackend {
             election: election.clone(),
             candidate,
             value,
-            standing: Precedence::default(),
+            precedence: Precedence::default(),
         };
         let extended = self.store.extend(session, None);
         let applied = extended.and_then(|()| check_refusal(self.store.apply(command)));
@@ -322,17 +323,17 @@ impl Backend for MemBackend {
     fn renew(
         &self,
         session: SessionId,
-        holds: Vec<HeldLease>,
+        leases: Vec<HeldLease>,
     ) -> StoreFuture<'_, Vec<ElectionName>> {
         let renewed = self.store.extend(session, None).map(|()| {
-            let lost = holds.into_iter().filter(|hold| !self.store.is_renewable(hold));
-            lost.map(|hold| hold.election).collect()
+            let lost = leases.into_iter().filter(|lease| !self.store.is_renewable(lease));
+            lost.map(|lease| lease.election).collect()
         });
         ready(renewed)
     }
 
-    fn release(&self, hold: HeldLease, successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
-        let HeldLease { session, election, token, .. } = hold;
+    fn release(&self, lease: HeldLease, successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
+        let HeldLease { session, election, token, .. } = lease;
         // First try the transfer, if there is a successor.
         let outcome = match successor {
             Some(to) => {

@@ -18,14 +18,12 @@ pub(crate) async fn read_views(
     names.dedup();
     let mut elections = Vec::new();
     for names in names.chunks(READ_BATCH_SIZE) {
-        let holdings = backend.look(names.to_vec()).await?;
-        elections.extend(names.iter().cloned().zip(holdings.into_iter().map(|holding| {
-            Observation {
-                view: holding.holder.map_or(View::Vacant, |(_, leader)| View::Led(leader)),
-                revision: holding.revision,
-                age: Duration::ZERO,
-                reason: None,
-            }
+        let states = backend.look(names.to_vec()).await?;
+        elections.extend(names.iter().cloned().zip(states.into_iter().map(|state| Observation {
+            view: state.holder.map_or(View::Vacant, |(_, leader)| View::Led(leader)),
+            revision: state.revision,
+            age: Duration::ZERO,
+            reason: None,
         })));
     }
     Ok(elections)

@@ -199,7 +199,7 @@ async fn subscribers_receive_updates_matching_their_interest() {
     let elections = vec![demo.clone()];
     let interest = Interest::Contends;
     let request = ClientRequest::Subscribe { elections, prefix: None, interest };
-    contender_client.post(ClientFrame { number: 1, question: request }).unwrap();
+    contender_client.post(ClientFrame { number: 1, request }).unwrap();
     let mut observer_watch = observer_client.watch(vec![demo.clone()], None).await.unwrap();
     let mut recorder_watch =
         recorder_client.record(Vec::new(), Some(String::from("de"))).await.unwrap();
@@ -209,7 +209,7 @@ async fn subscribers_receive_updates_matching_their_interest() {
     let leadership = with_timeout(campaign.elected()).await.unwrap();
     let token = leadership.token();
     let shows_leader =
-        |push: &Push| push.sighting.view.leader().is_some_and(|leader| leader.token == token);
+        |push: &Push| push.observation.view.leader().is_some_and(|leader| leader.token == token);
     let holder = loop {
         match with_timeout(raw.recv()).await.unwrap() {
             ClientEvent::Frame(NodeFrame::Contests(batch)) => {
@@ -251,7 +251,7 @@ async fn subscribers_receive_updates_matching_their_interest() {
     let WatchEvent::Push(next) = with_timeout(observer_watch.next()).await.unwrap() else {
         panic!("expected a push, but the connection was lost")
     };
-    let leader = next.sighting.view.leader().filter(|leader| leader.id.as_str() == "two");
+    let leader = next.observation.view.leader().filter(|leader| leader.id.as_str() == "two");
     assert_safe!(leader.expect("the successor").token > token, "{next:?}");
     let ClientEvent::Frame(NodeFrame::Contests(next)) = with_timeout(raw.recv()).await.unwrap()
     else {
@@ -327,7 +327,7 @@ async fn renewal_response_follows_updates_for_campaigns_on_other_nodes() {
     let session = SessionId { process, number: 1 };
     let write_request = |number, command| {
         let request = RequestId { process, number };
-        ClientRequest::Wish { request, wish: WriteRequest::Command(command) }
+        ClientRequest::Write { request, write: WriteRequest::Command(command) }
     };
     let ttl = Ttl::new(Duration::from_secs(10)).unwrap();
     let open = write_request(1, Command::OpenSession { session, ttl, supersedes: None });
@@ -340,7 +340,7 @@ async fn renewal_response_follows_updates_for_campaigns_on_other_nodes() {
     let mut updates_before_renewal = async || {
         number += 1;
         renewal_client
-            .post(ClientFrame { number, question: ClientRequest::Renew { session } })
+            .post(ClientFrame { number, request: ClientRequest::Renew { session } })
             .unwrap();
         let mut updates = Vec::new();
         loop {
@@ -360,7 +360,7 @@ async fn renewal_response_follows_updates_for_campaigns_on_other_nodes() {
         election: ElectionName::new("demo").unwrap(),
         candidate: CandidateId::new("one").unwrap(),
         value: Value::default(),
-        standing: Precedence::default(),
+        precedence: Precedence::default(),
     };
     let outcome = with_timeout(campaign_client.ask(write_request(2, campaign))).await.unwrap();
     let Reply::Outcome(Outcome::Leading { token }) = outcome else { panic!("{outcome:?}") };
@@ -404,7 +404,7 @@ async fn many_observers_see_each_leader_and_quorum_loss() {
 async fn wait_for_all(watchers: &mut [(Client, Watch)], predicate: impl Fn(&View) -> bool) {
     for (_, watch) in watchers {
         while !matches!(with_timeout(watch.next()).await.unwrap(),
-            WatchEvent::Push(push) if predicate(&push.sighting.view))
+            WatchEvent::Push(push) if predicate(&push.observation.view))
         {}
     }
 }
@@ -464,7 +464,7 @@ async fn long_election_list_is_paginated() {
     let mut pages = 0;
     loop {
         let after = names.last().cloned();
-        let request = ClientRequest::List { prefix: String::from("jobs/"), after, most: None };
+        let request = ClientRequest::List { prefix: String::from("jobs/"), after, limit: None };
         let Reply::List { lines: summaries, more } =
             with_timeout(client.ask(request)).await.unwrap()
         else {
@@ -501,11 +501,16 @@ async fn large_deletion_is_delivered_in_one_response() {
     for number in 0..COUNT {
         let key = format!("k{number}").into();
         let value = Some(vec![0_u8; 60_000].into());
-        transact(Operation::Put(Put { key, value, session: SessionBinding::Nothing, tell: false }))
-            .await;
+        transact(Operation::Put(Put {
+            key,
+            value,
+            session: SessionBinding::Nothing,
+            prev_kv: false,
+        }))
+        .await;
     }
     let keys = KeyRange::with_prefix(b"k");
-    let deleted = transact(Operation::Delete { keys: keys.clone(), tell: false }).await;
+    let deleted = transact(Operation::Delete { keys: keys.clone(), prev_kv: false }).await;
     let since = ChangeCursor::Revision(deleted);
     let keys = Some(keys);
     let request = ClientRequest::Records(RecordsRequest::Follow { since, keys });

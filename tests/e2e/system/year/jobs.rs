@@ -119,11 +119,11 @@ fn fill_ledger(file: &Path) {
         let election = format!("old-{number}").parse().unwrap();
         let candidate = "job".parse().unwrap();
         let value = Value::default();
-        let standing = Precedence::default();
+        let precedence = Precedence::default();
         ledger.apply(
             None,
             backup.at,
-            LedgerCommand::Campaign { session, election, candidate, value, standing },
+            LedgerCommand::Campaign { session, election, candidate, value, precedence },
         );
     }
     backup.state.data = tenure_replica::encode(&ledger).into();
@@ -139,7 +139,7 @@ fn finished_migration_is_retained_when_the_election_table_is_full() {
     fleet.tenure("run cleanup -- true").ok();
     // For about a second a new cluster runs the first ledger version, which evicts by age alone.
     poll_until("the present version", || {
-        (fleet.wait_for_voters()["version"] == tenure_core::ledger::Versions::SUPPORTED.most)
+        (fleet.wait_for_voters()["version"] == tenure_core::ledger::Versions::SUPPORTED.max)
             .then_some(())
     });
     fleet.stop("n1");

@@ -227,7 +227,7 @@ impl System {
             }
         };
         candidate.token = match operation.purpose {
-            Purpose::Acquire => outcome.holding.token_of(session(index)),
+            Purpose::Acquire => outcome.state.token_of(session(index)),
             Purpose::Renew(token) if candidate.token == Some(token) => {
                 outcome.written.then_some(token)
             }

@@ -164,7 +164,7 @@ impl<'a> Cluster<'a> {
     /// Whether the process's next request is a write.
     pub(crate) fn is_writing(&self, index: usize) -> bool {
         let next = self.links[index].requests.front();
-        next.is_some_and(|frame| matches!(frame.question, ClientRequest::Wish { .. }))
+        next.is_some_and(|frame| matches!(frame.request, ClientRequest::Write { .. }))
     }
 
     /// Whether the election has a holder that is not being evicted, and does not know that it leads.
@@ -292,8 +292,8 @@ impl<'a> Cluster<'a> {
     fn connect(&mut self, index: usize) {
         let old_link = self.links[index].clone();
         for frame in &old_link.requests {
-            if let ClientRequest::Wish { request, wish: WriteRequest::Command(command) } =
-                &frame.question
+            if let ClientRequest::Write { request, write: WriteRequest::Command(command) } =
+                &frame.request
             {
                 self.late_writes.make_mut().push((*request, command.clone()));
             }
@@ -333,7 +333,7 @@ impl<'a> Cluster<'a> {
         voter.on_request(replica, link.client, frame, now);
         if let Some((key, request)) = replica.request.take() {
             let response = match request {
-                ReplicaRequest::Wish(id, WriteRequest::Command(command)) => {
+                ReplicaRequest::Write(id, WriteRequest::Command(command)) => {
                     ReplicaResponse::Outcome(self.commit(Some(id), command))
                 }
                 ReplicaRequest::Confirm(_) if self.has_bug(Bug::RenewalNotRecorded) => {

@@ -44,12 +44,12 @@ fn campaign(session: SessionId, election: &str, candidate: &str) -> Command {
         election: election.parse().unwrap(),
         candidate: candidate.parse().unwrap(),
         value: "10.0.0.1".parse().unwrap(),
-        standing: Precedence::default(),
+        precedence: Precedence::default(),
     }
 }
 
 fn put(key: &[u8], session: SessionBinding) -> Operation {
-    Operation::Put(Put { key: key.into(), value: Some(b"v"[..].into()), session, tell: true })
+    Operation::Put(Put { key: key.into(), value: Some(b"v"[..].into()), session, prev_kv: true })
 }
 
 fn transaction(then: Vec<Operation>) -> Transaction {
@@ -86,13 +86,13 @@ pub(crate) fn commands(ledger: &Ledger) -> Vec<Command> {
         conditions: vec![
             Condition::Record {
                 keys: all_keys(),
-                with: Property::Version(0),
-                is: Relation::Greater,
+                target: Property::Version(0),
+                result: Relation::Greater,
             },
             Condition::Leads { election: job(), token },
         ],
         then: vec![Operation::Read(Query::of(all_keys())), put(b"key", SessionBinding::AsBefore)],
-        otherwise: vec![Operation::Delete { keys: all_keys(), tell: true }],
+        otherwise: vec![Operation::Delete { keys: all_keys(), prev_kv: true }],
     };
     let service = ServiceStatus {
         token,
@@ -103,7 +103,7 @@ pub(crate) fn commands(ledger: &Ledger) -> Vec<Command> {
         failures: 1,
         last_exit: Some(ExitStatus::Signal(9)),
     };
-    let standing = Precedence { eligible: true, priority: 5, rank: 7 };
+    let precedence = Precedence { eligible: true, priority: 5, rank: 7 };
     let inner = Operation::Within(transaction(vec![Operation::Within(nested.clone())]));
     vec![
         Command::Retime { session, ttl: Ttl::new(2 * TTL).unwrap(), number: 1 },
@@ -116,7 +116,7 @@ pub(crate) fn commands(ledger: &Ledger) -> Vec<Command> {
         Command::Transact(transaction(vec![inner])),
         Command::LimitRecords(Limits::default()),
         Command::RecordOutage(Outage { since: WALL_TIME.before(TTL), until: WALL_TIME }),
-        Command::Stand { session: WAITER, election: job(), standing },
+        Command::Stand { session: WAITER, election: job(), precedence },
         Command::Preempt { election: job(), candidate: waiter() },
         Command::CancelReserve { election: job() },
         Command::Reserve { election: job(), to: Some(waiter()), if_token: Some(token) },
@@ -143,7 +143,7 @@ pub(crate) fn join(number: u64) -> WriteRequest {
         address: format!("n{number}:7001"),
         directory: number,
         zone: Some("east".parse().unwrap()),
-        speaks: Versions::SUPPORTED,
+        versions: Versions::SUPPORTED,
     })
 }
 
@@ -172,14 +172,17 @@ pub(crate) fn client_requests(ledger: &Ledger) -> Vec<ClientRequest> {
         },
         ClientRequest::Unsubscribe { elections: vec![job()], prefix: prefix() },
         ClientRequest::View { election: job() },
-        ClientRequest::List { prefix: String::new(), after: Some(job()), most: None },
-        ClientRequest::List { prefix: String::new(), after: None, most: Some(1) },
+        ClientRequest::List { prefix: String::new(), after: Some(job()), limit: None },
+        ClientRequest::List { prefix: String::new(), after: None, limit: Some(1) },
         ClientRequest::Detail { election: job(), after: 0 },
         ClientRequest::Detail { election: job(), after: 1 },
         ClientRequest::Cluster,
         ClientRequest::Voters,
         ClientRequest::TransferQuorum { to: Some("n2".parse().unwrap()) },
-        ClientRequest::Records(RecordsRequest::Find { query: Query::of(keys()), present: true }),
+        ClientRequest::Records(RecordsRequest::Find {
+            query: Query::of(keys()),
+            linearizable: true,
+        }),
         ClientRequest::Records(RecordsRequest::Follow {
             since: ChangeCursor::Revision(tenure_core::Revision::new(1)),
             keys: Some(keys()),
@@ -193,7 +196,7 @@ pub(crate) fn client_requests(ledger: &Ledger) -> Vec<ClientRequest> {
     ];
     let request = RequestId { process: PROCESS, number: 1000 };
     requests.extend(
-        write_requests(ledger).into_iter().map(|wish| ClientRequest::Wish { request, wish }),
+        write_requests(ledger).into_iter().map(|write| ClientRequest::Write { request, write }),
     );
     requests
 }

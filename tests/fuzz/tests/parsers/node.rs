@@ -64,9 +64,9 @@ impl Node {
             Self { replica, voter, disk, peer_frames: Vec::new(), now, has_stopped: false };
         node.handle(Input::PeerUp(node_id(LEADER + LEARNER - id)));
         let prefix = Some(String::new());
-        let question =
+        let request =
             ClientRequest::Subscribe { elections: Vec::new(), prefix, interest: Interest::Records };
-        node.on_client_frame(WATCHER_CLIENT, ClientFrame { number: 1, question });
+        node.on_client_frame(WATCHER_CLIENT, ClientFrame { number: 1, request });
         Ok(node)
     }
 
@@ -110,7 +110,7 @@ impl Node {
 
     /// Submits a write request without authorization.
     pub(crate) fn write(&mut self, number: u64, write: WriteRequest) {
-        let ask = ReplicaRequest::Wish(RequestId { process: PROCESS, number }, write);
+        let ask = ReplicaRequest::Write(RequestId { process: PROCESS, number }, write);
         self.handle(Input::Asked { client: 0, number, ask });
     }
 
@@ -147,7 +147,7 @@ pub(crate) fn initial_state() -> RecoveredState {
     let mut learner = Node::start(LEARNER, Restored::default()).unwrap();
     leader.write(1, corpus::join(LEARNER));
     exchange(&mut leader, &mut learner, Duration::from_secs(3));
-    assert_eq!(leader.replica.ledger().version(), Versions::SUPPORTED.most);
+    assert_eq!(leader.replica.ledger().version(), Versions::SUPPORTED.max);
     for (number, command) in (2..).zip(corpus::setup_commands()) {
         leader.write(number, WriteRequest::Command(command));
     }

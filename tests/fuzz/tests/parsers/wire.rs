@@ -65,7 +65,7 @@ fn fuzz_hello() {
         incarnation: PROCESS,
         host: host(),
         reads_parts: true,
-        speaks: Versions::SUPPORTED,
+        versions: Versions::SUPPORTED,
     });
     fuzz_frames(&corpus, MAX_HELLO, 500, drop);
 }
@@ -105,7 +105,7 @@ fn fuzz_client_frame() {
     let snapshot = state.snapshot();
     let requests = corpus::client_requests(state.ledger());
     let corpus: Vec<_> =
-        (0..).zip(requests).map(|(number, question)| ClientFrame { number, question }).collect();
+        (0..).zip(requests).map(|(number, request)| ClientFrame { number, request }).collect();
     fuzz_frames(&corpus, MAX_CLIENT_FRAME, 1000, |frame| {
         let mut node = Node::start(LEADER, disk_with(&snapshot)).unwrap();
         // A relay may send more than a process, so it sends what the process was denied.
@@ -122,11 +122,11 @@ fn fuzz_client_frame() {
 fn fuzz_node_frame() {
     let state = node::initial_state();
     let mut node = Node::start(LEADER, disk_with(&state.snapshot())).unwrap();
-    for (number, mut question) in (1000..).zip(corpus::client_requests(state.ledger())) {
-        if let ClientRequest::Wish { request, .. } = &mut question {
-            request.number = number;
+    for (number, mut request) in (1000..).zip(corpus::client_requests(state.ledger())) {
+        if let ClientRequest::Write { request: id, .. } = &mut request {
+            id.number = number;
         }
-        node.on_client_frame(RELAY_CLIENT, ClientFrame { number, question });
+        node.on_client_frame(RELAY_CLIENT, ClientFrame { number, request });
     }
     fuzz_frames::<NodeFrame>(&node.voter.sink().0, MAX_CLIENT_FRAME, 1000, drop);
 }
@@ -144,15 +144,15 @@ fn fuzz_peer_frame() {
     let mut corpus = settle(&mut start(LEADER), &mut start_empty());
     assert!(corpus.iter().any(|frame| matches!(frame.body, PeerBody::Piece(_))));
     // Each request starts from the same state, so that its frames are valid for a new receiver.
-    for question in corpus::client_requests(state.ledger()) {
-        if !matches!(question, ClientRequest::Wish { .. } | ClientRequest::KeepAlive { .. }) {
+    for request in corpus::client_requests(state.ledger()) {
+        if !matches!(request, ClientRequest::Write { .. } | ClientRequest::KeepAlive { .. }) {
             continue;
         }
         let mut leader = start(LEADER);
         let mut learner = start(LEARNER);
-        let relay = NodeInfo { speaks: Versions::SUPPORTED, ..NodeInfo::default() };
+        let relay = NodeInfo { versions: Versions::SUPPORTED, ..NodeInfo::default() };
         learner.handle(Input::Members(BTreeMap::from([(node_id(9), relay)])));
-        learner.on_client_frame(RELAY_CLIENT, ClientFrame { number: 1, question });
+        learner.on_client_frame(RELAY_CLIENT, ClientFrame { number: 1, request });
         for frame in settle(&mut leader, &mut learner) {
             if !corpus.contains(&frame) {
                 corpus.push(frame);

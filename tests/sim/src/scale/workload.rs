@@ -170,7 +170,7 @@ impl Workload {
                     election: ElectionName::new(format!("e{election}")).map_err(to_message)?,
                     candidate: CandidateId::new(format!("c{number}")).map_err(to_message)?,
                     value: Value::default(),
-                    standing: Precedence::default(),
+                    precedence: Precedence::default(),
                 };
                 member.queued.push_back((process, campaign));
             }
@@ -287,7 +287,7 @@ impl Workload {
             member.in_flight += 1;
             self.requests += 1;
             let request = RequestId { process, number: self.requests };
-            let write = ReplicaRequest::Wish(request, WriteRequest::Command(command));
+            let write = ReplicaRequest::Write(request, WriteRequest::Command(command));
             self.cluster.ask(voter_of(number), u64::from(number), write);
         }
     }

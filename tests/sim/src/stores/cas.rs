@@ -76,22 +76,22 @@ impl CasClient {
 
 impl PendingOperation {
     fn response(&self) -> StoreResponse {
-        let state_of = |election| self.results[election].holding.clone();
+        let state_of = |election| self.results[election].state.clone();
         match &self.store_operation {
             StoreOperation::Acquire(acquire) => {
-                StoreResponse::Stood(vec![state_of(&acquire.election)])
+                StoreResponse::States(vec![state_of(&acquire.election)])
             }
             StoreOperation::Look(elections) => {
-                StoreResponse::Stood(elections.iter().map(state_of).collect())
+                StoreResponse::States(elections.iter().map(state_of).collect())
             }
-            StoreOperation::Renew { holds, .. } => {
-                let elections = holds.iter().map(|hold| hold.election.clone());
+            StoreOperation::Renew { leases, .. } => {
+                let elections = leases.iter().map(|lease| lease.election.clone());
                 StoreResponse::Lapsed(
                     elections.filter(|name| !self.results[name].written).collect(),
                 )
             }
-            StoreOperation::Release { hold, .. } => {
-                StoreResponse::Released(self.results[&hold.election].written)
+            StoreOperation::Release { lease, .. } => {
+                StoreResponse::Released(self.results[&lease.election].written)
             }
             StoreOperation::Open { .. }
             | StoreOperation::Close { .. }
@@ -125,17 +125,17 @@ impl World {
             StoreOperation::Acquire(acquire) => {
                 vec![(acquire.election.clone(), LeaseRequest::Acquire(acquire))]
             }
-            StoreOperation::Renew { holds, .. } if holds.is_empty() => {
+            StoreOperation::Renew { leases, .. } if leases.is_empty() => {
                 vec![(self.elections[0].clone(), LeaseRequest::Look)]
             }
-            StoreOperation::Renew { holds, .. } => holds
+            StoreOperation::Renew { leases, .. } => leases
                 .into_iter()
-                .map(|hold| (hold.election.clone(), LeaseRequest::Renew(hold, sent_at)))
+                .map(|lease| (lease.election.clone(), LeaseRequest::Renew(lease, sent_at)))
                 .collect(),
-            StoreOperation::Release { hold, successor } => {
+            StoreOperation::Release { lease, successor } => {
                 vec![(
-                    hold.election,
-                    LeaseRequest::Release(hold.session, Some(hold.token), successor),
+                    lease.election,
+                    LeaseRequest::Release(lease.session, Some(lease.token), successor),
                 )]
             }
             StoreOperation::Look(elections) => {

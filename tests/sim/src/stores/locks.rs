@@ -100,7 +100,7 @@ impl World {
         operation: &StoreOperation,
         response: &Result<StoreResponse, StoreError>,
     ) {
-        let (StoreOperation::Acquire(request), Ok(StoreResponse::Stood(states))) =
+        let (StoreOperation::Acquire(request), Ok(StoreResponse::States(states))) =
             (operation, response)
         else {
             return;

@@ -63,14 +63,14 @@ impl LeaseStore {
         operation: &StoreOperation,
         now: Moment,
     ) -> Vec<(HeldLease, LeaderRequest)> {
-        let StoreOperation::Renew { holds, .. } = operation else { return Vec::new() };
-        let request = |hold: &HeldLease| {
-            let marks = self.read_marks(&hold.election, now);
+        let StoreOperation::Renew { leases, .. } = operation else { return Vec::new() };
+        let request = |lease: &HeldLease| {
+            let marks = self.read_marks(&lease.election, now);
             let request =
-                marks.request.filter(|_| marks.holder == Some((hold.session, hold.token)));
-            Some((hold.clone(), request?))
+                marks.request.filter(|_| marks.holder == Some((lease.session, lease.token)));
+            Some((lease.clone(), request?))
         };
-        holds.iter().filter_map(request).collect()
+        leases.iter().filter_map(request).collect()
     }
 
     /// The position of a process among the places, as in `ahead.sql`.

@@ -73,7 +73,7 @@ impl LeaseStore {
     ) -> Result<StoreResponse, StoreError> {
         let is_in_turn = waiter.is_some() && !self.has_mutant(StoreMutant::QueueIgnored);
         let mut response = self.apply(operation.clone(), is_in_turn, now)?;
-        if let (Some(waiter), StoreResponse::Stood(states)) = (waiter, &mut response) {
+        if let (Some(waiter), StoreResponse::States(states)) = (waiter, &mut response) {
             self.add_positions(operation, waiter, states, now);
         }
         Ok(response)
@@ -101,26 +101,26 @@ impl LeaseStore {
             }
             StoreOperation::Acquire(request) => self
                 .acquire(request, is_in_turn, now)
-                .map(|state| StoreResponse::Stood(vec![state])),
+                .map(|state| StoreResponse::States(vec![state])),
             StoreOperation::Withdraw { .. } => Ok(StoreResponse::Done),
-            StoreOperation::Renew { session, holds } => {
+            StoreOperation::Renew { session, leases } => {
                 self.extend_session(session, now)?;
-                let holds = holds.into_iter();
-                let lapsed = holds.filter(|hold| !self.renew(hold, now));
-                Ok(StoreResponse::Lapsed(lapsed.map(|hold| hold.election).collect()))
+                let leases = leases.into_iter();
+                let lapsed = leases.filter(|lease| !self.renew(lease, now));
+                Ok(StoreResponse::Lapsed(lapsed.map(|lease| lease.election).collect()))
             }
-            StoreOperation::Release { hold, successor } => {
-                let is_released = self.release(&hold, now);
+            StoreOperation::Release { lease, successor } => {
+                let is_released = self.release(&lease, now);
                 if let Some(successor) = successor.filter(|_| is_released) {
                     // As `Capabilities::reservation` for a successor that is not notified.
-                    let until = now + hold.ttl.get() * 5 / 8;
-                    self.marks_mut(&hold.election).reserved = Some((successor, until));
+                    let until = now + lease.ttl.get() * 5 / 8;
+                    self.marks_mut(&lease.election).reserved = Some((successor, until));
                 }
                 Ok(StoreResponse::Released(is_released))
             }
             StoreOperation::Look(elections) => {
                 let read_state = |election: &ElectionName| self.election_state(election, now);
-                Ok(StoreResponse::Stood(elections.iter().map(read_state).collect()))
+                Ok(StoreResponse::States(elections.iter().map(read_state).collect()))
             }
         }
     }

@@ -151,16 +151,16 @@ impl World {
                     self.processes[index].contender.on_renewed(session, renewal, now);
                 }
                 if let Some((session, renewal)) = self.processes[index].last_renewal
-                    && matches!(&result, Ok(StoreResponse::Stood(_)))
+                    && matches!(&result, Ok(StoreResponse::States(_)))
                     && self.processes[index].held_tenures.is_empty()
                     && self.has_mutant(StoreMutant::GrantCountsFromResponse)
                 {
                     self.processes[index].contender.on_renewed(session, renewal, now);
                 }
-                for (hold, request) in requests {
+                for (lease, request) in requests {
                     self.processes[index].adapter.on_request(
-                        &hold.election,
-                        hold.token,
+                        &lease.election,
+                        lease.token,
                         request,
                         now,
                     );
@@ -310,7 +310,7 @@ impl World {
             }
             StoreEvent::Gone(session) => process.contender.on_session_gone(session, now),
             StoreEvent::Seen(update) => {
-                let leader_token = match &update.sighting.view {
+                let leader_token = match &update.observation.view {
                     View::Led(leader) => Some(leader.token),
                     View::Vacant | View::Unknown => None,
                 };
@@ -320,9 +320,9 @@ impl World {
                 {
                     process.contender.on_update(&update.election, seen, now);
                 }
-                self.check_view(index, &update.election, update.sighting.revision);
+                self.check_view(index, &update.election, update.observation.revision);
                 let name = hash_bytes(update.election.as_str().as_bytes());
-                let revision = update.sighting.revision.get();
+                let revision = update.observation.revision.get();
                 self.trace.mix(&[2, self.now, index as u64, name, revision]);
             }
         }

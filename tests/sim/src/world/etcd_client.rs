@@ -52,12 +52,12 @@ impl EtcdCandidate {
             // A late retry must not delete the key of a newer lease with the same id.
             let same_revision = Condition::Record {
                 keys: KeyRange::one(key.clone()),
-                with: Property::Created(Revision::new(token.get())),
-                is: Relation::Equal,
+                target: Property::Created(Revision::new(token.get())),
+                result: Relation::Equal,
             };
             return Command::Transact(Transaction {
                 conditions: vec![same_revision],
-                then: vec![Operation::Delete { keys: KeyRange::one(key), tell: false }],
+                then: vec![Operation::Delete { keys: KeyRange::one(key), prev_kv: false }],
                 otherwise: Vec::new(),
             });
         }
@@ -68,12 +68,12 @@ impl EtcdCandidate {
             key: key.clone(),
             value: Some(number.to_string().into()),
             session: SessionBinding::To(lease),
-            tell: false,
+            prev_kv: false,
         };
         let is_new = Condition::Record {
             keys: KeyRange::one(key),
-            with: Property::Created(Revision::default()),
-            is: Relation::Equal,
+            target: Property::Created(Revision::default()),
+            result: Relation::Equal,
         };
         Command::Transact(Transaction {
             conditions: vec![is_new],

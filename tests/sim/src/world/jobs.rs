@@ -88,8 +88,8 @@ impl World {
         }
         let reply = match reply {
             wire::Reply::Confirmed => {
-                let question = ClientRequest::Detail { election: self.job_name(), after: 0 };
-                self.send_frame(index, ClientFrame { number, question });
+                let request = ClientRequest::Detail { election: self.job_name(), after: 0 };
+                self.send_frame(index, ClientFrame { number, request });
                 return true;
             }
             wire::Reply::Detail(None) => Reply::Records(Box::default()),
@@ -182,10 +182,10 @@ impl JobWorld for World {
         let election = self.job_name();
         let process = &mut self.processes[host];
         let (generation, number) = (process.generation, process.client.number());
-        let request =
-            RequestId { process: process.incarnation, number: FIRST_REQUEST_NUMBER + number };
-        let write = |command| ClientRequest::Wish { request, wish: WriteRequest::Command(command) };
-        let question = match operation {
+        let id = RequestId { process: process.incarnation, number: FIRST_REQUEST_NUMBER + number };
+        let write =
+            |command| ClientRequest::Write { request: id, write: WriteRequest::Command(command) };
+        let request = match operation {
             Operation::Read => ClientRequest::Detail { election, after: 0 },
             Operation::ReadLatest => ClientRequest::Confirm,
             Operation::Take(token, text) => {
@@ -201,7 +201,7 @@ impl JobWorld for World {
             self.job_port().events.push_back(JobEvent::Reply(host, number, reply));
         }
         self.job_port().pending.insert(host, (generation, number));
-        self.send_frame(host, ClientFrame { number, question });
+        self.send_frame(host, ClientFrame { number, request });
         number
     }
 

@@ -177,7 +177,7 @@ impl World {
                 }
                 return false;
             }
-            NodeFrame::Push(push) => self.on_view(index, &push.sighting.view),
+            NodeFrame::Push(push) => self.on_view(index, &push.observation.view),
             _ => {}
         }
         true
@@ -247,7 +247,7 @@ impl World {
             self.send_frame_on(
                 index,
                 conn,
-                ClientFrame { number: PROBE_REQUEST_ID, question: ClientRequest::Confirm },
+                ClientFrame { number: PROBE_REQUEST_ID, request: ClientRequest::Confirm },
             );
             self.schedule(self.setup.idle_timeout_ns(), timeout);
         } else {
@@ -330,7 +330,7 @@ impl World {
         let election = self.setup.elections[0].clone();
         self.send_frame(
             index,
-            ClientFrame { number: PROBE_REQUEST_ID, question: ClientRequest::View { election } },
+            ClientFrame { number: PROBE_REQUEST_ID, request: ClientRequest::View { election } },
         );
         if self.processes[index].link.conn.is_some()
             && self.rng.permille(self.faults.late_disconnect_rate)
@@ -351,14 +351,14 @@ impl World {
         let never_retries = self.has_mutant(Mutant::NeverRetries);
         let link = &mut self.processes[index].link;
         let latest_revision = self.invariants.latest_revision();
-        match &frame.question {
+        match &frame.request {
             ClientRequest::Confirm => {
                 self.invariants.linearizable_reads.on_request(conn, frame.number, latest_revision);
             }
             ClientRequest::Renew { .. } | ClientRequest::KeepAlive { .. } => {
                 self.invariants.confirmed_renewals.on_request(conn, frame.number, latest_revision);
             }
-            ClientRequest::Wish { request, .. }
+            ClientRequest::Write { request, .. }
                 if never_retries && !link.sent_requests.insert(*request) =>
             {
                 return;
@@ -378,7 +378,7 @@ impl World {
         }
         let is_full = !self.faults_stopped && self.now < self.processes[index].link.full_until;
         let mut client: ClientConnection = std::mem::take(&mut self.processes[index].client);
-        client.send(now, |frame| match frame.question {
+        client.send(now, |frame| match frame.request {
             ClientRequest::Subscribe { .. } if is_full => Err(SendBufferFull),
             _ => {
                 self.send_frame(index, frame);
@@ -405,6 +405,6 @@ impl World {
     /// Sends a request without retries.
     pub(crate) fn send_once(&mut self, index: usize, request: ClientRequest) {
         let number = self.processes[index].client.number();
-        self.send_frame(index, ClientFrame { number, question: request });
+        self.send_frame(index, ClientFrame { number, request });
     }
 }

@@ -131,17 +131,17 @@ impl World {
             heartbeat: setup.heartbeat,
             election_timeout: setup.election_timeout,
             // Some runs use an adaptive election timeout.
-            election_timeout_least: (setup.snapshot_every == 100)
+            min_election_timeout: (setup.snapshot_every == 100)
                 .then_some(setup.election_timeout / 8),
             drift,
-            patience: setup.request_timeout,
+            request_timeout: setup.request_timeout,
             snapshot_every: setup.snapshot_every,
             log_tail: setup.log_tail,
             // Some runs apply every large change in chunks.
             changes_at_once: if setup.snapshot_every == 5 { 8 } else { 2048 },
             asks_founders: self.founder_check,
             founders: node.founders.clone(),
-            speaks: node.versions,
+            versions: node.versions,
             // Some runs split a snapshot into many chunks.
             piece: if setup.log_tail == 0 { 500 } else { 64 << 10 },
             // Every simulated node keeps the log.

@@ -196,7 +196,7 @@ impl World {
             address: String::from("a:1"),
             directory,
             zone: None,
-            speaks: Versions::SUPPORTED,
+            versions: Versions::SUPPORTED,
         }));
     }
 
@@ -247,7 +247,7 @@ impl World {
                 address,
                 directory,
                 zone,
-                speaks: versions,
+                versions,
             }));
         }
     }

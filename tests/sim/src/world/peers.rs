@@ -260,7 +260,7 @@ mod tests {
         let name = world.nodes[removed].name.clone();
         let request = RequestId { process: world.new_incarnation(), number: 1 };
         let remove =
-            ReplicaRequest::Wish(request, WriteRequest::Member(MemberRequest::Remove { name }));
+            ReplicaRequest::Write(request, WriteRequest::Member(MemberRequest::Remove { name }));
         world.feed_replica(leader, Input::Asked { client: u64::MAX, number: 0, ask: remove });
         world.drive_node(leader);
         // Too short for the idle timeout to close a connection.

@@ -303,10 +303,10 @@ impl World {
         let (revision, token, is_known) = view;
         // From a node that lags behind the previous one, accept "unknown", but accept an older view
         // only if it matches the current one.
-        if push.sighting.view == View::Unknown {
+        if push.observation.view == View::Unknown {
             *is_known = false;
-        } else if push.sighting.revision >= *revision {
-            *view = (push.sighting.revision, push.token(), true);
+        } else if push.observation.revision >= *revision {
+            *view = (push.observation.revision, push.token(), true);
         } else if push.token() == *token {
             *is_known = true;
         }

@@ -138,7 +138,7 @@ impl World {
             let (request, write, sent_at) =
                 unanswered_writes[rng.index(unanswered_writes.len())].clone();
             clients.pending.insert(number, PendingRequest::Write(request, write.clone(), sent_at));
-            return Some(ReplicaRequest::Wish(request, write));
+            return Some(ReplicaRequest::Write(request, write));
         }
         if is_open && rng.percent(40) {
             clients.pending.insert(number, PendingRequest::Renewal(lease, self.now));
@@ -158,18 +158,18 @@ impl World {
                 Command::OpenSession { session, ttl, supersedes: None }
             }
             0 => Command::Transact(Transaction {
-                then: vec![Operation::Delete { keys: KeyRange::with_prefix(b"k"), tell: false }],
+                then: vec![Operation::Delete { keys: KeyRange::with_prefix(b"k"), prev_kv: false }],
                 ..Transaction::default()
             }),
             _ => {
                 let session =
                     if is_open { SessionBinding::To(lease) } else { SessionBinding::Nothing };
                 let value = Some(Blob::from(number.to_string()));
-                let put = Put { key: key(rng.index(KEY_COUNT)), value, session, tell: false };
+                let put = Put { key: key(rng.index(KEY_COUNT)), value, session, prev_kv: false };
                 let key_is_absent = Condition::Record {
                     keys: KeyRange::one(key(rng.index(KEY_COUNT))),
-                    with: Property::Created(Revision::default()),
-                    is: Relation::Equal,
+                    target: Property::Created(Revision::default()),
+                    result: Relation::Equal,
                 };
                 let conditions = if rng.percent(30) { vec![key_is_absent] } else { Vec::new() };
                 let then = vec![Operation::Put(put)];
@@ -179,7 +179,7 @@ impl World {
         let request = RequestId { process: clients.process, number };
         let write = WriteRequest::Command(command);
         clients.pending.insert(number, PendingRequest::Write(request, write.clone(), self.now));
-        Some(ReplicaRequest::Wish(request, write))
+        Some(ReplicaRequest::Write(request, write))
     }
 
     pub(super) fn on_record_response(&mut self, number: u64, response: &ReplicaResponse) {

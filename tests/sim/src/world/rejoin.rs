@@ -91,8 +91,8 @@ impl World {
         }
         self.fault_counts.add(Kind::WipedRejoined);
         let directory = self.rng.draw();
-        let speaks = Versions::SUPPORTED;
-        let request = MemberRequest::Add { name, address, directory, zone: None, speaks };
+        let versions = Versions::SUPPORTED;
+        let request = MemberRequest::Add { name, address, directory, zone: None, versions };
         self.submit_as_operator(WriteRequest::Member(request));
     }
 

@@ -58,7 +58,7 @@ impl World {
             }
             ActorInput::Received { conn, packet: Packet::FromClient(frame) } => {
                 let number = frame.number;
-                let is_renewal = matches!(frame.question, ClientRequest::Renew { .. });
+                let is_renewal = matches!(frame.request, ClientRequest::Renew { .. });
                 relay.machine.on_request(conn, *frame, now);
                 if is_renewal && mutant == Some(Mutant::RelayRenewsAlone) {
                     let response = NodeFrame::Answer { number, reply: Reply::Renewed };

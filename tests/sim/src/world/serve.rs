@@ -111,7 +111,7 @@ impl World {
         {
             return;
         }
-        self.update_muted(index, conn, &frame.question);
+        self.update_muted(index, conn, &frame.request);
         let mut has_work = false;
         self.with_voter(index, |voter, replica, now| {
             has_work = voter.on_request(replica, conn, frame, now);
@@ -180,8 +180,8 @@ impl World {
     /// Lets the active mutant respond without the voter. Returns whether it did.
     fn respond_as_mutant(&mut self, index: usize, conn: u64, frame: &ClientFrame) -> bool {
         let number = frame.number;
-        let reply = match (self.mutant, &frame.question) {
-            (Some(Mutant::AckBeforeCommit), ClientRequest::Wish { .. }) if self.rng.percent(5) => {
+        let reply = match (self.mutant, &frame.request) {
+            (Some(Mutant::AckBeforeCommit), ClientRequest::Write { .. }) if self.rng.percent(5) => {
                 Reply::Outcome(Outcome::Done)
             }
             (Some(Mutant::RenewedWithoutRound), ClientRequest::Renew { session })
@@ -226,8 +226,8 @@ impl World {
         let muted_until = self.revision(index);
         let muted = &mut self.nodes[index].muted_until;
         match request {
-            ClientRequest::Wish {
-                wish: WriteRequest::Command(Command::Campaign { election, .. }),
+            ClientRequest::Write {
+                write: WriteRequest::Command(Command::Campaign { election, .. }),
                 ..
             } => {
                 if is_mutant {
@@ -272,7 +272,7 @@ impl World {
             NodeFrame::Push(push) if mutant == Mutant::RevocationWithheld && push.revoked => None,
             NodeFrame::Push(mut push) => {
                 if mutant == Mutant::WatchGoesBack && self.rng.percent(5) {
-                    push.sighting.revision = Revision::new(push.sighting.revision.get() / 2);
+                    push.observation.revision = Revision::new(push.observation.revision.get() / 2);
                 }
                 Some(NodeFrame::Push(push))
             }
@@ -316,7 +316,7 @@ impl World {
     pub(crate) fn propose_on_node(&mut self, index: usize, command: Command) {
         let process = self.new_incarnation();
         let request = RequestId { process, number: 1 };
-        let replica_request = ReplicaRequest::Wish(request, WriteRequest::Command(command));
+        let replica_request = ReplicaRequest::Write(request, WriteRequest::Command(command));
         self.feed_replica(
             index,
             Input::Asked { client: u64::MAX, number: 0, ask: replica_request },

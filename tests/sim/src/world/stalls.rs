@@ -92,7 +92,7 @@ impl World {
         let write = WriteRequest::Command(Command::LiftBan { election, candidate });
         // Reuse one request id, so that other clients' cached responses are not evicted.
         let process = Incarnation::from_random(u64::MAX - 1);
-        let request = ReplicaRequest::Wish(RequestId { process, number: 1 }, write);
+        let request = ReplicaRequest::Write(RequestId { process, number: 1 }, write);
         self.feed_replica(index, Input::Asked { client: u64::MAX, number: 0, ask: request });
         self.drive_node(index);
     }

@@ -45,7 +45,7 @@ impl World {
     /// reader version.
     pub(crate) fn check_readable(&mut self, index: usize, batch: &Persist) {
         let node = &self.nodes[index];
-        let max_version = node.versions.most;
+        let max_version = node.versions.max;
         let entries = batch.entries.iter().filter_map(|entry| entry.data.first());
         let snapshot = batch.snapshot.iter().filter_map(|snapshot| snapshot.data.first());
         let required_version = entries.chain(snapshot).copied().max().map_or(0, u16::from);

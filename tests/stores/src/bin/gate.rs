@@ -1,6 +1,6 @@
 //! Passes a `FileGate` from a separate process: `testkit-candidate gate FILE TOKEN [hold]`.
 //!
-//! Exits with 0 if the token is admitted and 1 otherwise. With `hold`, it prints `entered` and
+//! Exits with 0 if the token is admitted and 1 otherwise. With `lease`, it prints `entered` and
 //! holds the gate until it is killed.
 
 use tenure::{Token, fence::FileGate};

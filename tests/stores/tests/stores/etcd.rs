@@ -153,11 +153,11 @@ async fn late_key_of_withdrawn_candidate_does_not_block_election() {
     write_late(etcd.port(), &key);
     let acquired = async {
         loop {
-            let holding = backend.acquire(two.clone()).await.unwrap();
-            if holding.token_of(two.session).is_some() {
+            let state = backend.acquire(two.clone()).await.unwrap();
+            if state.token_of(two.session).is_some() {
                 return;
             }
-            let never = holding.token_of(one.session);
+            let never = state.token_of(one.session);
             assert_safe_eq!(never, None, "a candidacy that is over leads");
         }
     };

@@ -167,8 +167,8 @@ async fn tokens_increase_when_election_is_recreated() {
     backend.open(request.session, request.ttl).await.unwrap();
     let mut last = None;
     for _ in 0..3 {
-        let holding = backend.acquire(request.clone()).await.unwrap();
-        let token = holding.token_of(request.session);
+        let state = backend.acquire(request.clone()).await.unwrap();
+        let token = state.token_of(request.session);
         assert_safe!(token > last, "{token:?} after {last:?}");
         last = token;
         backend.withdraw(request.session, request.election.clone()).await.unwrap();

@@ -33,12 +33,12 @@ pub(super) fn create_ca(
     Ok(CertifiedKey { certificate: certificate.pem(), key: key.serialize_pem() })
 }
 
-/// Issues a certificate for `bearer`, which is a node or a client. The certificate does not outlive
+/// Issues a certificate for `identity`, which is a node or a client. The certificate does not outlive
 /// its CA.
 pub(super) fn issue(
     ca: &Certificate,
     ca_key: &str,
-    bearer: &CertIdentity,
+    identity: &CertIdentity,
     now: WallTime,
     validity: Duration,
 ) -> Result<CertifiedKey, Error> {
@@ -46,15 +46,15 @@ pub(super) fn issue(
     // An issuer needs only a name and a key.
     let name = ca.subject.strip_prefix("CN=").unwrap_or(&ca.subject);
     let issuer = Issuer::new(params(name, now, validity), ca_key);
-    let name = match bearer {
+    let name = match identity {
         CertIdentity::Node(name) => name.as_str(),
         CertIdentity::Client(name) => name,
     };
     let mut params = params(name, now, validity.min(ca.until.since(now)));
-    params.subject_alt_names = vec![SanType::URI(bearer.uri().try_into()?)];
+    params.subject_alt_names = vec![SanType::URI(identity.uri().try_into()?)];
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     // A node is also a TLS client of other nodes.
-    params.extended_key_usages = match bearer {
+    params.extended_key_usages = match identity {
         CertIdentity::Node(_) => {
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
         }

@@ -113,7 +113,7 @@ fn to_json(reports: &[CertReport]) -> String {
         .map(|CertReport { path, certificate, problem }| {
             json!({
                 "file": path,
-                "for": certificate.bearer.as_ref().map(ToString::to_string),
+                "for": certificate.identity.as_ref().map(ToString::to_string),
                 "subject": certificate.subject,
                 "issuer": certificate.issuer,
                 "from": time::rfc3339(certificate.from),
@@ -128,8 +128,8 @@ fn to_json(reports: &[CertReport]) -> String {
 fn to_table(reports: &[CertReport], now: WallTime, output: Output) -> String {
     let styler = output.styler();
     let row = |CertReport { path, certificate, problem }: &CertReport| {
-        let subject = match &certificate.bearer {
-            Some(bearer) => bearer.to_string(),
+        let subject = match &certificate.identity {
+            Some(identity) => identity.to_string(),
             None => certificate.subject.trim_start_matches("CN=").to_owned(),
         };
         let remaining = time::span(certificate.until.since(now));

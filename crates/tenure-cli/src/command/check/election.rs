@@ -189,7 +189,7 @@ fn describe_leader(entry: &Assessment, now: WallTime) -> String {
     let name = entry.name();
     match (entry.view(), entry.condition) {
         (View::Unknown, _) => {
-            let reason = entry.summary.sighting.reason.as_deref();
+            let reason = entry.summary.observation.reason.as_deref();
             format!(
                 "leader of {name} is unknown: {}",
                 reason.unwrap_or("no response from a quorum")

@@ -50,7 +50,7 @@ pub(super) async fn put(
     let keys = KeyRange::one(key);
     let key = Blob::from(key);
     let value = Some(value.into());
-    let put = Put { key, value, session: SessionBinding::Nothing, tell: false };
+    let put = Put { key, value, session: SessionBinding::Nothing, prev_kv: false };
     let (revision, _) = transact(client, keys, Operation::Put(put), precondition).await?;
     Ok(revision)
 }
@@ -61,7 +61,7 @@ pub(super) async fn delete(
     keys: KeyRange,
     precondition: &Precondition,
 ) -> CliResult<(Revision, u64)> {
-    let delete = Operation::Delete { keys: keys.clone(), tell: false };
+    let delete = Operation::Delete { keys: keys.clone(), prev_kv: false };
     match transact(client, keys, delete, precondition).await? {
         (revision, OperationResult::Deleted { count, .. }) => Ok((revision, count)),
         _ => Err(unexpected_response()),
@@ -81,7 +81,7 @@ async fn transact(
     if let Some(revision) = precondition.revision {
         let property = Property::Changed(revision);
         let relation = Relation::Equal;
-        conditions.push(Condition::Record { keys, with: property, is: relation });
+        conditions.push(Condition::Record { keys, target: property, result: relation });
     }
     let transaction = Transaction { conditions, then: vec![operation], otherwise: Vec::new() };
     match client.command(Command::Transact(transaction)).await? {

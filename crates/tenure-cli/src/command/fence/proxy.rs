@@ -78,8 +78,9 @@ pub(crate) struct ProxyArgs {
     #[arg(long, value_name = "DUR", value_parser = args::duration, default_value = "5s")]
     drain: Duration,
     /// Idle timeout for the upstream, and for a client that is sending a request
-    #[arg(long, value_name = "DUR", value_parser = args::positive_duration, default_value = "30s")]
-    patience: Duration,
+    #[arg(long = "patience", value_name = "DUR", value_parser = args::positive_duration,
+          default_value = "30s")]
+    idle_timeout: Duration,
     /// Maximum size of a request body. Bodies are streamed, not buffered
     #[arg(long, value_name = "SIZE", value_parser = args::size, default_value = "1GiB")]
     max_body: u64,
@@ -133,7 +134,7 @@ pub(crate) fn run(args: ProxyArgs, global: &GlobalArgs, output: Output) -> CliRe
         follow: args.follow,
         limits: Limits {
             drain_timeout: args.drain,
-            idle_timeout: args.patience,
+            idle_timeout: args.idle_timeout,
             max_body_len: args.max_body,
             max_connections: usize::from(args.connections),
         },

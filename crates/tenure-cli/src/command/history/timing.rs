@@ -81,10 +81,10 @@ pub(super) async fn run(
 fn collect_changes(reports: &[(NodeName, ElectionDetail)]) -> Vec<LeaderChange<'_>> {
     let details = || reports.iter().map(|(_, detail)| detail);
     // Take the leaders from the node with the highest revision.
-    let Some(latest) = details().max_by_key(|detail| detail.line.sighting.revision) else {
+    let Some(latest) = details().max_by_key(|detail| detail.line.observation.revision) else {
         return Vec::new();
     };
-    let current = latest.line.sighting.view.leader();
+    let current = latest.line.observation.view.leader();
     let current = current.map(|leader| (leader.token, leader.id.as_str(), ""));
     let past = latest.history.iter();
     let past = past.map(|past| (past.token, past.candidate.as_str(), past.reason.as_str()));
@@ -228,7 +228,7 @@ mod tests {
         let detail = ElectionDetail {
             line: ElectionSummary {
                 election,
-                sighting: observation,
+                observation,
                 candidates: 1,
                 paused: false,
                 left: None,

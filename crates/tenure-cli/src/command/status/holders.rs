@@ -48,7 +48,7 @@ impl<'a> Holders<'a> {
     pub(super) fn to_json(&self) -> serde_json::Value {
         let holders = self.held().map(|it| {
             json::with(
-                json::election(it.name(), &it.summary.sighting),
+                json::election(it.name(), &it.summary.observation),
                 json!({ "health": it.to_json() }),
             )
         });
@@ -72,7 +72,7 @@ impl<'a> Holders<'a> {
         for entry in &self.shown {
             let problem = work::styled(entry, now, styler).filter(|_| entry.is_problem());
             let problem = problem.map(|text| format!("   {text}")).unwrap_or_default();
-            let observation = human::observation(&entry.summary.sighting, now, styler);
+            let observation = human::observation(&entry.summary.observation, now, styler);
             lines.push(format!("  {}   {observation}{problem}", entry.name()));
         }
         lines.push(format!("for details: tenure ls {name}/"));

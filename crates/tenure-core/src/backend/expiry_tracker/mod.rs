@@ -262,6 +262,6 @@ impl<T> ExpiryTracker<T> {
     }
 
     fn outcome(&self, written: bool, now: Moment) -> CasOutcome {
-        CasOutcome { written, holding: self.election_state(now), slot: self.slot() }
+        CasOutcome { written, state: self.election_state(now), slot: self.slot() }
     }
 }

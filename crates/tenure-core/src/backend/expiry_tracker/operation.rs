@@ -81,7 +81,7 @@ pub struct CasOutcome {
     /// Whether the requested write was made.
     pub written: bool,
     /// The election's state.
-    pub holding: ElectionState,
+    pub state: ElectionState,
     /// The recorded slot.
     pub slot: Option<Slot>,
 }
@@ -106,9 +106,9 @@ impl CasOperation {
     pub fn next<T: Clone>(&mut self, tracker: &ExpiryTracker<T>, now: Moment) -> CasAction<T> {
         // One write satisfies all renewals requested before it was sent, so a slow store gets fewer
         // writes instead of more.
-        if let (LeaseRequest::Renew(hold, requested_at), Some((token, sent_at))) =
+        if let (LeaseRequest::Renew(held, requested_at), Some((token, sent_at))) =
             (&self.request, tracker.last_renewal)
-            && token == hold.token
+            && token == held.token
             && *requested_at < sent_at
         {
             self.progress = Progress::Written;
@@ -161,8 +161,8 @@ impl CasOperation {
                 }
             }
             CasResponse::Written(lease) => {
-                if let LeaseRequest::Renew(hold, _) = &self.request {
-                    tracker.last_renewal = tracker.last_renewal.max(Some((hold.token, sent_at)));
+                if let LeaseRequest::Renew(held, _) = &self.request {
+                    tracker.last_renewal = tracker.last_renewal.max(Some((held.token, sent_at)));
                 }
                 tracker.on_response(Some(lease), sent_at, now);
                 // Creating or repairing the lease only prepares the requested write.
@@ -198,8 +198,8 @@ impl CasOperation {
             LeaseRequest::Acquire(acquire) => tracker
                 .acquirable_token(acquire, now)?
                 .map(|token| LeaseEdit::Grant(acquire.clone(), token)),
-            LeaseRequest::Renew(hold, _) => {
-                (valid_token(hold.session) == Some(hold.token)).then_some(LeaseEdit::Renew)
+            LeaseRequest::Renew(held, _) => {
+                (valid_token(held.session) == Some(held.token)).then_some(LeaseEdit::Renew)
             }
             LeaseRequest::Release(session, token, successor) => {
                 let held_token = lease.holder.token_of(*session);

@@ -87,8 +87,8 @@ fn abandoned_lease_is_shown_vacant_but_still_waited_out() {
     let abandoned = |version| Lease { looks_abandoned: true, ..held_lease(version, version) };
     let tracker = &mut ExpiryTracker::new(ttl(10));
     assert_eq!(granted_token(&contend(tracker, Some(abandoned(10)), 1_000)), None);
-    let holding = tracker.election_state(at(1_000));
-    assert_eq!((holding.holder, holding.again), (None, Some(Duration::from_secs(10))));
+    let state = tracker.election_state(at(1_000));
+    assert_eq!((state.holder, state.again), (None, Some(Duration::from_secs(10))));
     // The holder renews: only the wall clocks made the lease look abandoned.
     tracker.on_watch_event(abandoned(11), at(2_000));
     assert!(tracker.election_state(at(2_000)).holder.is_some());
@@ -137,9 +137,9 @@ fn acquire_is_refused_if_foreign_lease_duration_is_too_short() {
 fn one_write_satisfies_all_earlier_renewals() {
     let election = ElectionName::new("x").unwrap();
     let token = Token::new(7);
-    let hold = HeldLease { session: session(2), election, token, ttl: ttl(10) };
+    let lease = HeldLease { session: session(2), election, token, ttl: ttl(10) };
     let [mut first, mut second, mut third] = [1_100, 1_200, 1_400].map(|requested_at| {
-        CasOperation::from(LeaseRequest::Renew(hold.clone(), at(requested_at)))
+        CasOperation::from(LeaseRequest::Renew(lease.clone(), at(requested_at)))
     });
     let tracker = &mut ExpiryTracker::new(ttl(10));
     tracker.on_watch_event(held_lease(10, 1), at(1_000));

@@ -100,8 +100,8 @@ impl StoreAdapter {
             Some(LeaderRequest::Handover(to)) => successor.or_else(|| to.clone()),
             _ => successor,
         };
-        let hold = HeldLease { session, election: election.clone(), token, ttl };
-        entry.candidacy.pending_end = Some(PendingEnd::Release { request, hold, successor });
+        let lease = HeldLease { session, election: election.clone(), token, ttl };
+        entry.candidacy.pending_end = Some(PendingEnd::Release { request, lease, successor });
         self.process_now(&election, now);
     }
 
@@ -177,7 +177,7 @@ impl StoreAdapter {
             // Stop renewing this waiter's place. A free lock is then no longer reported as kept for others.
             self.set_position(election, None, now);
         }
-        let Ok(StoreResponse::Stood(mut states)) = result else {
+        let Ok(StoreResponse::States(mut states)) = result else {
             return self.retry_later(election, now);
         };
         let Some(state) = states.pop() else { return self.retry_later(election, now) };
@@ -240,9 +240,9 @@ impl StoreAdapter {
             return self.process_now(&election, now);
         }
         self.entry(&election).is_in_flight = true;
-        let holds = Vec::from([HeldLease { session, election, token, ttl }]);
+        let leases = Vec::from([HeldLease { session, election, token, ttl }]);
         self.start_operation(
-            StoreOperation::Renew { session, holds },
+            StoreOperation::Renew { session, leases },
             PendingOperation::Confirm(acquire, grant),
         );
     }
@@ -273,14 +273,14 @@ impl StoreAdapter {
         }
         let (request, outcome) = match ending {
             PendingEnd::Withdraw { request } => (request, Outcome::Done),
-            PendingEnd::Release { request, hold, successor } => {
+            PendingEnd::Release { request, lease, successor } => {
                 entry.candidacy.held_tenure = None;
                 entry.reports.mark_outdated();
                 let should_defer = (successor.is_some() && defers_to_successor)
-                    || entry.request_for(hold.token).is_some();
+                    || entry.request_for(lease.token).is_some();
                 entry.candidacy.deferred_until =
-                    should_defer.then_some((deferred_until, hold.session));
-                let given = hold.token;
+                    should_defer.then_some((deferred_until, lease.session));
+                let given = lease.token;
                 let election = election.clone();
                 match response {
                     StoreResponse::Released(false) => (

@@ -18,7 +18,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub(super) enum PendingEnd {
     Withdraw { request: RequestId },
-    Release { request: RequestId, hold: HeldLease, successor: Option<CandidateId> },
+    Release { request: RequestId, lease: HeldLease, successor: Option<CandidateId> },
 }
 
 /// The next operation for an election.
@@ -112,8 +112,8 @@ impl ElectionEntry {
         {
             return Some(match pending_end {
                 PendingEnd::Withdraw { .. } => Task::Withdraw(acquire.clone()),
-                PendingEnd::Release { hold, successor, .. } => {
-                    Task::Release(hold.clone(), successor.clone())
+                PendingEnd::Release { lease, successor, .. } => {
+                    Task::Release(lease.clone(), successor.clone())
                 }
             });
         }
@@ -224,7 +224,11 @@ impl ElectionEntry {
         let own_tenure = holder.filter(|(holder, _)| Some(*holder) == session);
         let is_confirmed = own_tenure.is_none_or(|(_, token)| self.held_token() == Some(token));
         let seen = is_confirmed.then(|| self.holder_status(report.state.revision, holder));
-        Some(ElectionUpdate { election: election.clone(), sighting: report.observation(now), seen })
+        Some(ElectionUpdate {
+            election: election.clone(),
+            observation: report.observation(now),
+            seen,
+        })
     }
 
     fn holder_status(
@@ -267,15 +271,15 @@ impl ElectionEntry {
         now: Moment,
     ) -> ElectionUpdate {
         let observation = self.reports.unknown_observation(reason, now);
-        ElectionUpdate { election: election.clone(), sighting: observation, seen: None }
+        ElectionUpdate { election: election.clone(), observation, seen: None }
     }
 
     /// The release operation, if the contender has given up this tenure.
     pub(super) fn pending_release(&self) -> Option<StoreOperation> {
-        let Some(PendingEnd::Release { hold, successor, .. }) = &self.candidacy.pending_end else {
+        let Some(PendingEnd::Release { lease, successor, .. }) = &self.candidacy.pending_end else {
             return None;
         };
-        Some(StoreOperation::Release { hold: hold.clone(), successor: successor.clone() })
+        Some(StoreOperation::Release { lease: lease.clone(), successor: successor.clone() })
     }
 
     /// The queue position last reported by the store.

@@ -165,9 +165,9 @@ impl StoreAdapter {
                 self.open(request, session, ttl, supersedes, now);
             }
             Command::CloseSession { session, .. } => self.close(request, session, now),
-            Command::Campaign { session, election, candidate, value, standing } => {
+            Command::Campaign { session, election, candidate, value, precedence } => {
                 let Some(ttl) = self.require_session(request, session) else { return };
-                if !standing.eligible {
+                if !precedence.eligible {
                     return self.refuse(request, unsupported("a candidate that is not eligible"));
                 }
                 self.campaign(
@@ -217,15 +217,15 @@ impl StoreAdapter {
             return;
         }
         let entries = self.entries.iter();
-        let holds: Vec<_> =
+        let leases: Vec<_> =
             entries.filter_map(|(name, entry)| entry.tenure_to_renew(name, ttl)).collect();
-        let is_skipped = holds.is_empty() && self.may_skip_renewal(ttl);
+        let is_skipped = leases.is_empty() && self.may_skip_renewal(ttl);
         self.renewals.record(self.next_operation_id, renewal, is_skipped);
         if is_skipped {
             return;
         }
-        let operation = StoreOperation::Renew { session, holds: holds.clone() };
-        self.start_operation(operation, PendingOperation::Renew { session, holds });
+        let operation = StoreOperation::Renew { session, leases: leases.clone() };
+        self.start_operation(operation, PendingOperation::Renew { session, leases });
     }
 
     /// Starts reporting an election, beginning with its last known state. A state that is older
@@ -355,9 +355,9 @@ impl StoreAdapter {
             PendingOperation::Close { request, operation: step, expires_at } => {
                 self.on_close_result(request, step, expires_at, &result, now);
             }
-            PendingOperation::Renew { session, holds } => {
+            PendingOperation::Renew { session, leases } => {
                 if let Ok(StoreResponse::Lapsed(lapsed)) = result {
-                    self.on_renew_result(operation_id, session, &holds, &lapsed, now);
+                    self.on_renew_result(operation_id, session, &leases, &lapsed, now);
                 }
             }
             PendingOperation::Acquire(acquire) => {
@@ -372,7 +372,7 @@ impl StoreAdapter {
             PendingOperation::Confirm(acquire, grant) => {
                 let is_held = result == Ok(StoreResponse::Lapsed(Vec::new()));
                 let result =
-                    result.map(|_| StoreResponse::Stood(Vec::from_iter(is_held.then_some(grant))));
+                    result.map(|_| StoreResponse::States(Vec::from_iter(is_held.then_some(grant))));
                 // Extend a grant only once. On a slow store, each extension would be late as well.
                 self.on_acquire_result(operation_id, &acquire, result, false, now);
             }
@@ -494,11 +494,11 @@ impl StoreAdapter {
                 };
                 self.start_operation(operation, PendingOperation::EndCandidacy(acquire));
             }
-            Task::Release(hold, successor) => {
+            Task::Release(lease, successor) => {
                 debug_assert!(entry.candidacy.acquire.is_some(), "only a candidate releases");
                 let Some(acquire) = self.entry(election).candidacy.acquire.clone() else { return };
                 self.start_operation(
-                    StoreOperation::Release { hold, successor },
+                    StoreOperation::Release { lease, successor },
                     PendingOperation::EndCandidacy(acquire),
                 );
             }

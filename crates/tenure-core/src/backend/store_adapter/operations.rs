@@ -43,7 +43,7 @@ pub enum StoreOperation {
         session: SessionId,
     },
     /// Acquires an election: [`super::super::Backend::acquire`]. The response is
-    /// [`StoreResponse::Stood`] with one election state.
+    /// [`StoreResponse::States`] with one election state.
     Acquire(AcquireRequest),
     /// [`super::super::Backend::withdraw`], reported with [`StoreResponse::Done`].
     Withdraw {
@@ -57,17 +57,17 @@ pub enum StoreOperation {
         /// The session.
         session: SessionId,
         /// The tenures that the session holds.
-        holds: Vec<HeldLease>,
+        leases: Vec<HeldLease>,
     },
     /// [`super::super::Backend::release`], reported with [`StoreResponse::Released`].
     Release {
         /// The tenure that ends.
-        hold: HeldLease,
+        lease: HeldLease,
         /// The next leader, if the store supports transfers.
         successor: Option<CandidateId>,
     },
     /// Reads the state of these elections: [`super::super::Backend::look`], reported with
-    /// [`StoreResponse::Stood`].
+    /// [`StoreResponse::States`].
     Look(Vec<ElectionName>),
 }
 
@@ -77,7 +77,7 @@ pub enum StoreResponse {
     /// The operation completed.
     Done,
     /// The state of the elections, in request order.
-    Stood(Vec<ElectionState>),
+    States(Vec<ElectionState>),
     /// The elections in the renewal that the session does not hold.
     Lapsed(Vec<ElectionName>),
     /// Whether the election was held with the token that was to be released.
@@ -99,7 +99,7 @@ pub(super) enum PendingOperation {
     },
     Renew {
         session: SessionId,
-        holds: Vec<HeldLease>,
+        leases: Vec<HeldLease>,
     },
     Acquire(AcquireRequest),
     /// The renewal of a grant that the contender has not been told of yet.

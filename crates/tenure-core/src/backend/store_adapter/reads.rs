@@ -69,7 +69,7 @@ impl StoreAdapter {
         self.reads.in_flight -= 1;
         self.start_reads();
         let mut states = match result {
-            Ok(StoreResponse::Stood(states)) => states.into_iter().map(Some).collect(),
+            Ok(StoreResponse::States(states)) => states.into_iter().map(Some).collect(),
             _ => Vec::<Option<ElectionState>>::new(),
         };
         states.resize(elections.len(), None);

@@ -150,8 +150,7 @@ impl StoreAdapter {
         result: &Result<StoreResponse, StoreError>,
         now: Moment,
     ) {
-        // `Stood` is the response with the states of elections.
-        let Ok(StoreResponse::Stood(states)) = result else { return };
+        let Ok(StoreResponse::States(states)) = result else { return };
         let token = states.first().and_then(|state| state.token_of(acquire.session));
         // If the request belongs to the current session, that session may be contending for the
         // election again.
@@ -160,8 +159,8 @@ impl StoreAdapter {
             let session = acquire.session;
             let election = acquire.election.clone();
             let ttl = acquire.ttl;
-            let hold = HeldLease { session, election, token, ttl };
-            let operation = StoreOperation::Release { hold, successor: None };
+            let lease = HeldLease { session, election, token, ttl };
+            let operation = StoreOperation::Release { lease, successor: None };
             self.send_close(None, operation, now + self.ttl);
         }
     }
@@ -230,14 +229,15 @@ impl StoreAdapter {
         &mut self,
         operation_id: u64,
         session: SessionId,
-        holds: &[HeldLease],
+        leases: &[HeldLease],
         lost_elections: &[ElectionName],
         now: Moment,
     ) {
         if !self.is_current(session) {
             return;
         }
-        let holds: BTreeMap<_, _> = holds.iter().map(|hold| (&hold.election, hold.token)).collect();
+        let leases: BTreeMap<_, _> =
+            leases.iter().map(|lease| (&lease.election, lease.token)).collect();
         // A set, because all tenures are lost at once if the store has lost its data.
         let lost_elections: BTreeSet<_> = lost_elections.iter().collect();
         let mut updates = Vec::new();
@@ -247,7 +247,7 @@ impl StoreAdapter {
                 confirmed_by >= self.renewals.acknowledged_operation(),
                 "every held tenure lasts as long as the last acknowledged renewal promises"
             );
-            let was_included = holds.get(election) == Some(&token);
+            let was_included = leases.get(election) == Some(&token);
             if was_included && lost_elections.contains(election) && confirmed_by < operation_id {
                 updates.push(entry.mark_lost(election, token, now));
             } else if was_included {

@@ -48,7 +48,7 @@ fn unrequested_tenure_is_hidden_from_the_contender() {
         find_operation(&effects(&mut adapter), |step| matches!(step, StoreOperation::Look(_)));
     adapter.on_result(
         read,
-        Ok(StoreResponse::Stood(Vec::from([held_state(session, Token::new(39))]))),
+        Ok(StoreResponse::States(Vec::from([held_state(session, Token::new(39))]))),
         now,
     );
     let updates = effects(&mut adapter).into_iter().filter_map(|effect| match effect {
@@ -57,7 +57,7 @@ fn unrequested_tenure_is_hidden_from_the_contender() {
     });
     let updates: Vec<_> = updates.collect();
     assert_eq!(updates.len(), 1);
-    assert!(updates[0].sighting.view.leader().is_some(), "observers are notified");
+    assert!(updates[0].observation.view.leader().is_some(), "observers are notified");
     assert_eq!(updates[0].seen, None);
 }
 
@@ -75,7 +75,7 @@ fn follower_gets_unknown_with_reason_if_store_never_responds() {
         for effect in &effects {
             match effect {
                 AdapterEffect::Say(StoreEvent::Seen(update)) => {
-                    updates.push(update.sighting.clone());
+                    updates.push(update.observation.clone());
                 }
                 AdapterEffect::Run { number, step: StoreOperation::Look(_) } => {
                     let reason = String::from("the disk hangs");
@@ -103,7 +103,7 @@ fn campaign(session: SessionId, election: &ElectionName) -> Command {
         election: election.clone(),
         candidate: CandidateId::new("p").expect("a name of letters"),
         value: Value::default(),
-        standing: Precedence::default(),
+        precedence: Precedence::default(),
     }
 }
 
@@ -159,7 +159,7 @@ fn in_flight_release_answers_a_later_leave_request() {
     let token = Token::new(5);
     adapter.on_result(
         acquire,
-        Ok(StoreResponse::Stood(Vec::from([held_state(session, token)]))),
+        Ok(StoreResponse::States(Vec::from([held_state(session, token)]))),
         now,
     );
     effects(&mut adapter);
@@ -179,10 +179,10 @@ fn in_flight_release_answers_a_later_leave_request() {
 /// The election and token of each release.
 fn releases(effects: &[AdapterEffect]) -> Vec<(&str, u64)> {
     let steps = effects.iter().filter_map(|effect| match effect {
-        AdapterEffect::Run { step: StoreOperation::Release { hold, .. }, .. } => Some(hold),
+        AdapterEffect::Run { step: StoreOperation::Release { lease, .. }, .. } => Some(lease),
         _ => None,
     });
-    steps.map(|hold| (hold.election.as_str(), hold.token.get())).collect()
+    steps.map(|lease| (lease.election.as_str(), lease.token.get())).collect()
 }
 
 /// Regression: a process was paused while leaving one election and releasing another, with work for
@@ -201,8 +201,8 @@ fn former_session_releases_late_grants_and_pending_releases() {
         let acquire = find_operation(&effects(&mut adapter), |step| {
             matches!(step, StoreOperation::Acquire(_))
         });
-        let holding = held_state(old_session, Token::new(number));
-        adapter.on_result(acquire, Ok(StoreResponse::Stood(Vec::from([holding]))), now);
+        let state = held_state(old_session, Token::new(number));
+        adapter.on_result(acquire, Ok(StoreResponse::States(Vec::from([state]))), now);
     }
     // The release is queued behind a request for the same election.
     adapter.changed(Change::Elections(Vec::from([resigned.clone()])), now);
@@ -217,7 +217,7 @@ fn former_session_releases_late_grants_and_pending_releases() {
     assert_eq!(releases(&effects(&mut adapter)), [("given-up", 3)]);
     adapter.on_result(
         acquire,
-        Ok(StoreResponse::Stood(Vec::from([held_state(old_session, Token::new(7))]))),
+        Ok(StoreResponse::States(Vec::from([held_state(old_session, Token::new(7))]))),
         now,
     );
     assert_eq!(releases(&effects(&mut adapter)), [("left", 7)]);
@@ -295,16 +295,16 @@ fn leases_are_kept_while_a_thousand_elections_are_granted_one_by_one() {
         now = now + SERVICE_TIME;
         adapter.tick(now);
         let Some((number, step)) = queue.pop_front() else { continue };
-        let mut holding = || {
+        let mut state = || {
             last_token += 1;
             held_state(session, Token::new(last_token))
         };
         let response = match step {
             StoreOperation::Renew { .. } => StoreResponse::Lapsed(Vec::new()),
             StoreOperation::Look(elections) => {
-                StoreResponse::Stood(elections.iter().map(|_| holding()).collect())
+                StoreResponse::States(elections.iter().map(|_| state()).collect())
             }
-            _ => StoreResponse::Stood(Vec::from([holding()])),
+            _ => StoreResponse::States(Vec::from([state()])),
         };
         adapter.on_result(number, Ok(response), now);
     }
@@ -325,7 +325,7 @@ fn a_new_observer_does_not_see_a_tenure_that_was_released() {
         find_operation(&effects(&mut adapter), |step| matches!(step, StoreOperation::Acquire(_)));
     adapter.on_result(
         acquire,
-        Ok(StoreResponse::Stood(Vec::from([held_state(session, token)]))),
+        Ok(StoreResponse::States(Vec::from([held_state(session, token)]))),
         now,
     );
     adapter.follow(&election, now);
@@ -341,9 +341,9 @@ fn a_new_observer_does_not_see_a_tenure_that_was_released() {
     adapter.follow(&election, now);
     let vacant =
         ElectionState { holder: None, revision: Revision::new(6), position: 1, again: None };
-    adapter.on_result(read, Ok(StoreResponse::Stood(Vec::from([vacant]))), now);
+    adapter.on_result(read, Ok(StoreResponse::States(Vec::from([vacant]))), now);
     let views = effects(&mut adapter).into_iter().filter_map(|effect| match effect {
-        AdapterEffect::Say(StoreEvent::Seen(update)) => Some(update.sighting.view),
+        AdapterEffect::Say(StoreEvent::Seen(update)) => Some(update.observation.view),
         _ => None,
     });
     assert_eq!(views.collect::<Vec<_>>(), [View::Vacant]);
@@ -352,7 +352,7 @@ fn a_new_observer_does_not_see_a_tenure_that_was_released() {
 /// The views that followers were given.
 fn views(effects: &[AdapterEffect]) -> Vec<View> {
     let views = effects.iter().filter_map(|effect| match effect {
-        AdapterEffect::Say(StoreEvent::Seen(update)) => Some(update.sighting.view.clone()),
+        AdapterEffect::Say(StoreEvent::Seen(update)) => Some(update.observation.view.clone()),
         _ => None,
     });
     views.collect()
@@ -365,13 +365,13 @@ fn following_adapter(
 ) -> (StoreAdapter, SessionId, ElectionState) {
     let (mut adapter, session) = open_adapter(Ttl::DEFAULT, now);
     let other = SessionId { process: Incarnation::from_random(2), number: 1 };
-    let holding = held_state(other, Token::new(5));
+    let state = held_state(other, Token::new(5));
     adapter.follow(election, now);
     let read =
         find_operation(&effects(&mut adapter), |step| matches!(step, StoreOperation::Look(_)));
-    adapter.on_result(read, Ok(StoreResponse::Stood(Vec::from([holding.clone()]))), now);
+    adapter.on_result(read, Ok(StoreResponse::States(Vec::from([state.clone()]))), now);
     effects(&mut adapter);
-    (adapter, session, holding)
+    (adapter, session, state)
 }
 
 /// Regression: `Unknown` came only when a request failed, and only once: every later follower got
@@ -400,7 +400,7 @@ fn a_view_expires_after_one_lease_for_present_and_later_followers() {
 fn a_candidate_whose_acquisitions_are_refused_still_knows_who_leads() {
     let start = Moment::from_nanos(1);
     let election = ElectionName::new("x").expect("a name of letters");
-    let (mut adapter, session, holding) = following_adapter(&election, start);
+    let (mut adapter, session, state) = following_adapter(&election, start);
     let request = RequestId { process: session.process, number: 2 };
     adapter.submit(request, campaign(session, &election), start);
     let mut now = start;
@@ -409,7 +409,7 @@ fn a_candidate_whose_acquisitions_are_refused_still_knows_who_leads() {
             assert_ne!(views(core::slice::from_ref(&effect)), [View::Unknown]);
             let AdapterEffect::Run { number, step } = effect else { continue };
             let result = match step {
-                StoreOperation::Look(_) => Ok(StoreResponse::Stood(Vec::from([holding.clone()]))),
+                StoreOperation::Look(_) => Ok(StoreResponse::States(Vec::from([state.clone()]))),
                 _ => Err(StoreError::Refused { why: String::from("the ttl is too long") }),
             };
             adapter.on_result(number, result, now);
@@ -434,7 +434,7 @@ fn store_that_stays_behind_ends_the_session_and_is_followed_again() {
             match effect {
                 AdapterEffect::Run { number, .. } => {
                     let states = Vec::from([restored.clone()]);
-                    adapter.on_result(number, Ok(StoreResponse::Stood(states)), now);
+                    adapter.on_result(number, Ok(StoreResponse::States(states)), now);
                 }
                 AdapterEffect::Say(StoreEvent::Gone(gone)) if gone == session => gone_at.push(now),
                 _ => {}
@@ -453,13 +453,13 @@ fn store_that_stays_behind_ends_the_session_and_is_followed_again() {
 fn unannounced_tenure_is_not_renewed_forever() {
     let start = Moment::from_nanos(1);
     let election = ElectionName::new("x").expect("a name of letters");
-    let (mut adapter, session, holding) = following_adapter(&election, start);
+    let (mut adapter, session, state) = following_adapter(&election, start);
     adapter.submit(
         RequestId { process: session.process, number: 2 },
         campaign(session, &election),
         start,
     );
-    let mut before_restore = Some(holding);
+    let mut before_restore = Some(state);
     for renewal in 0..12 {
         let now = start + Ttl::DEFAULT.get() / 4 * renewal;
         adapter.renew(session, renewal.into());
@@ -471,7 +471,7 @@ fn unannounced_tenure_is_not_renewed_forever() {
                 }
                 AdapterEffect::Run { number, .. } => {
                     let state = before_restore.take().unwrap_or(held_state(session, Token::new(2)));
-                    adapter.on_result(number, Ok(StoreResponse::Stood(Vec::from([state]))), now);
+                    adapter.on_result(number, Ok(StoreResponse::States(Vec::from([state]))), now);
                 }
                 AdapterEffect::Say(StoreEvent::Gone(_)) => return,
                 _ => {}
@@ -486,11 +486,11 @@ fn unannounced_tenure_is_not_renewed_forever() {
 fn view_goes_back_only_to_a_revision_that_the_store_reports() {
     let now = Moment::from_nanos(1);
     let election = ElectionName::new("x").expect("a name of letters");
-    let (mut adapter, _, holding) = following_adapter(&election, now);
+    let (mut adapter, _, state) = following_adapter(&election, now);
     let entry = adapter.entry(&election);
     entry.reports.on_restored();
-    assert_eq!(entry.unknown_update(&election, "", now).sighting.revision, holding.revision);
-    let older = |revision| ElectionState { revision: Revision::new(revision), ..holding.clone() };
+    assert_eq!(entry.unknown_update(&election, "", now).observation.revision, state.revision);
+    let older = |revision| ElectionState { revision: Revision::new(revision), ..state.clone() };
     assert!(entry.record_state(older(2), now));
     assert!(!entry.record_state(older(1), now));
 }

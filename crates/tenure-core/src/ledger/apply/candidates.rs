@@ -16,7 +16,7 @@ impl Applier<'_> {
         name: ElectionName,
         id: CandidateId,
         value: Value,
-        standing: Precedence,
+        precedence: Precedence,
     ) -> CommandResult {
         if !self.ledger.sessions.contains_key(&session) {
             return Err(Refusal::NoSession { session });
@@ -36,7 +36,7 @@ impl Applier<'_> {
             if election.candidates.len() >= MAX_CANDIDATES {
                 return Err(limit_refusal("candidates of one election", MAX_CANDIDATES));
             }
-            self.join(session, &name, id, value, standing);
+            self.join(session, &name, id, value, precedence);
         }
         self.elect_if_vacant(&name, None, None);
         Ok(self.campaign_outcome(session, &name))
@@ -76,7 +76,7 @@ impl Applier<'_> {
         name: &ElectionName,
         id: CandidateId,
         value: Value,
-        standing: Precedence,
+        precedence: Precedence,
     ) {
         self.emit(EventKind::CandidateJoined { election: name.clone(), candidate: id.clone() });
         let arrival_revision = self.ledger.revision;
@@ -86,7 +86,7 @@ impl Applier<'_> {
             id,
             session,
             value,
-            standing,
+            precedence,
             arrived: arrival_revision,
             key: None,
         });
@@ -123,7 +123,7 @@ impl Applier<'_> {
         &mut self,
         session: SessionId,
         name: &ElectionName,
-        standing: Precedence,
+        precedence: Precedence,
     ) -> CommandResult {
         self.require_session(session)?;
         let election = self.election(name)?;
@@ -132,10 +132,10 @@ impl Applier<'_> {
             .iter_mut()
             .find(|candidate| candidate.session == session)
             .ok_or_else(|| Refusal::NotCandidate { election: name.clone() })?;
-        if candidate.standing != standing {
-            candidate.standing = standing;
+        if candidate.precedence != precedence {
+            candidate.precedence = precedence;
             let candidate = candidate.id.clone();
-            self.emit(EventKind::Stood { election: name.clone(), candidate });
+            self.emit(EventKind::Requeued { election: name.clone(), candidate });
             self.elect_if_vacant(name, None, None);
         }
         Ok(self.campaign_outcome(session, name))
@@ -236,14 +236,14 @@ mod tests {
             for election in ["web", "done", "a", "b", "more"].map(name) {
                 let candidate = CandidateId::new("c").expect("a name");
                 let value = Value::default();
-                let standing = Precedence::default();
+                let precedence = Precedence::default();
                 let slot = Value::new("v1").expect("a text");
                 let campaign = Command::Campaign {
                     session,
                     election: election.clone(),
                     candidate,
                     value,
-                    standing,
+                    precedence,
                 };
                 let Outcome::Leading { token } = apply(campaign) else {
                     panic!("the only candidate should lead")

@@ -44,12 +44,12 @@ impl<'a> Applier<'a> {
                 self.close_session(session, reason);
                 Ok(Outcome::Done)
             }
-            Command::Campaign { session, election, candidate, value, standing } => {
-                self.campaign(session, election, candidate, value, standing)
+            Command::Campaign { session, election, candidate, value, precedence } => {
+                self.campaign(session, election, candidate, value, precedence)
             }
             Command::Withdraw { session, election } => self.withdraw(session, &election),
-            Command::Stand { session, election, standing } => {
-                self.update_precedence(session, &election, standing)
+            Command::Stand { session, election, precedence } => {
+                self.update_precedence(session, &election, precedence)
             }
             Command::Resign { session, election, token } => self.resign(session, &election, token),
             Command::Transfer { session, election, token, to } => {
@@ -185,7 +185,7 @@ impl<'a> Applier<'a> {
     ) -> Result<(), Refusal> {
         let mut other_candidates =
             self.ledger.elections.get(name).into_iter().flat_map(|election| {
-                election.candidates.iter().filter(|c| c.session != leader && c.standing.eligible)
+                election.candidates.iter().filter(|c| c.session != leader && c.precedence.eligible)
             });
         match to {
             Some(to) if !other_candidates.any(|candidate| candidate.id == *to) => {

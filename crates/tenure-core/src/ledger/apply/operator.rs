@@ -34,7 +34,7 @@ impl Applier<'_> {
         let (session, token) = self.require_tenure(name, None)?;
         self.require_successor(session, name, Some(candidate))?;
         let election = self.election(name)?;
-        let priority = |entry: Option<&Candidate>| entry.map(|entry| entry.standing.priority);
+        let priority = |entry: Option<&Candidate>| entry.map(|entry| entry.precedence.priority);
         let has_higher_priority =
             priority(election.candidate_named(candidate)) > priority(election.candidate(session));
         let handover_pending = election.tenure.as_ref().is_some_and(|t| t.handover.is_some());

@@ -206,7 +206,8 @@ impl ElectionMut<'_> {
             // The service's successor has passed the election on without starting.
             election.history.as_slice().last().is_some_and(|last| last.token == service_token)
         };
-        let can_follow = |other: &Candidate| other.standing.eligible && other.id != past.candidate;
+        let can_follow =
+            |other: &Candidate| other.precedence.eligible && other.id != past.candidate;
         is_involuntary && election.expects_leader() && !election.candidates.iter().any(can_follow)
     }
 

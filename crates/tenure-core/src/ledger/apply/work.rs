@@ -142,7 +142,7 @@ mod tests {
             election: name(election),
             candidate: "a".parse().expect("a valid id"),
             value: Value::default(),
-            standing: Precedence::default(),
+            precedence: Precedence::default(),
         };
         let Outcome::Leading { token } = ledger.apply(None, NOW, campaign).outcome else {
             panic!("{election} is held");

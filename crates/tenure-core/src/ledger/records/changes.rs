@@ -31,7 +31,7 @@ impl Change {
 
     /// An upper bound on the encoded size, including both records' field names and numbers.
     #[must_use]
-    pub fn most_bytes(&self) -> usize {
+    pub fn max_bytes(&self) -> usize {
         self.bytes() + 176
     }
 }
@@ -155,7 +155,7 @@ impl ChangeLog {
                 }
                 revision_start = (changes.len(), sequence);
             }
-            bytes += change.most_bytes();
+            bytes += change.max_bytes();
             if bytes > max_bytes && !changes.is_empty() {
                 let (earlier_count, next) = revision_start;
                 if earlier_count == 0 {

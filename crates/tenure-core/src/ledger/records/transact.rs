@@ -77,7 +77,7 @@ impl Records {
             Condition::Leads { election, token } => {
                 context.elections.get(election).and_then(Election::token) == Some(*token)
             }
-            Condition::Record { keys, with: target, is: relation } => {
+            Condition::Record { keys, target, result: relation } => {
                 let mut records = keys.select(&self.by_key).peekable();
                 if records.peek().is_none() {
                     return target.matches(None, *relation);
@@ -101,13 +101,13 @@ impl Records {
             match step {
                 PlannedOp::Nested(plan) => self.check(plan, usage, context)?,
                 PlannedOp::Single(Operation::Put(put)) => self.check_put(put, usage, context)?,
-                PlannedOp::Single(Operation::Delete { keys, tell: return_previous }) => {
+                PlannedOp::Single(Operation::Delete { keys, prev_kv }) => {
                     for (key, record) in keys.select(&self.by_key) {
                         if record.leads {
                             return Err(RecordRefusal::Leads { key: key.clone() });
                         }
                         usage.read_bytes +=
-                            if *return_previous { record_size(key, &record.value) } else { 0 };
+                            if *prev_kv { record_size(key, &record.value) } else { 0 };
                     }
                     usage.deleted_ranges.push(keys.clone());
                 }
@@ -142,7 +142,7 @@ impl Records {
         usage: &mut Usage,
         context: &LedgerContext<'_>,
     ) -> Result<(), RecordRefusal> {
-        let Put { key, value, session, tell: return_previous } = put;
+        let Put { key, value, session, prev_kv } = put;
         let existing = self.by_key.get(key);
         if existing.is_none() && (value.is_none() || *session == SessionBinding::AsBefore) {
             return Err(RecordRefusal::Absent { key: key.clone() });
@@ -163,7 +163,7 @@ impl Records {
         check_length("the value", value.as_ref().map_or(0, |value| value.len()), max_value_len)?;
         let old_size = existing.map_or(0, |record| record_size(key, &record.value));
         let new_size = value.as_ref().map_or(old_size, |value| record_size(key, value));
-        usage.read_bytes += if *return_previous { old_size } else { 0 };
+        usage.read_bytes += if *prev_kv { old_size } else { 0 };
         usage.written_bytes += new_size;
         usage.growth_bytes += new_size.saturating_sub(old_size) as u64;
         usage.new_records += usize::from(existing.is_none());
@@ -180,13 +180,13 @@ impl Records {
         let steps = plan.operations.into_iter().map(|step| match step {
             PlannedOp::Nested(plan) => OperationResult::Within(self.execute(plan, revision)),
             PlannedOp::Single(Operation::Put(put)) => self.write(put, revision),
-            PlannedOp::Single(Operation::Delete { keys, tell: return_previous }) => {
+            PlannedOp::Single(Operation::Delete { keys, prev_kv }) => {
                 let matching_keys: Vec<_> =
                     keys.select(&self.by_key).map(|(key, _)| key.clone()).collect();
                 let count = matching_keys.len() as u64;
                 let mut previous = Vec::new();
                 for key in matching_keys {
-                    if let Some(record) = self.by_key.get(&key).filter(|_| return_previous) {
+                    if let Some(record) = self.by_key.get(&key).filter(|_| prev_kv) {
                         previous.push(Entry { key: key.clone(), record: record.clone() });
                     }
                     self.apply_change(key, None, revision);
@@ -204,7 +204,7 @@ impl Records {
     }
 
     fn write(&mut self, put: Put, revision: Revision) -> OperationResult {
-        let Put { key, value, session, tell: return_previous } = put;
+        let Put { key, value, session, prev_kv } = put;
         let old = self.by_key.get(&key).cloned();
         debug_assert!(value.is_some() || old.is_some(), "`check_put` found the value to keep");
         debug_assert!(
@@ -223,8 +223,7 @@ impl Records {
             },
             leads: false,
         };
-        let previous =
-            old.filter(|_| return_previous).map(|record| Entry { key: key.clone(), record });
+        let previous = old.filter(|_| prev_kv).map(|record| Entry { key: key.clone(), record });
         self.apply_change(key, Some(record), revision);
         OperationResult::Put { before: previous }
     }

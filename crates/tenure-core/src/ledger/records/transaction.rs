@@ -74,7 +74,7 @@ impl Transaction {
     #[must_use]
     pub fn bytes(&self) -> usize {
         let conditions = self.conditions.iter().map(|condition| match condition {
-            Condition::Record { keys, with: Property::Value(value), .. } => {
+            Condition::Record { keys, target: Property::Value(value), .. } => {
                 keys.bytes() + value.len()
             }
             Condition::Record { keys, .. } => keys.bytes(),
@@ -112,9 +112,11 @@ pub enum Condition {
         /// comparison of its value fails.
         keys: KeyRange,
         /// The comparison target: the property to compare and the value to compare it with.
-        with: Property,
+        #[serde(rename = "with")]
+        target: Property,
         /// The comparison operator, with the record's property on the left.
-        is: Relation,
+        #[serde(rename = "is")]
+        result: Relation,
     },
     /// A fencing check: this token is the election's current one.
     Leads {
@@ -201,8 +203,8 @@ pub enum Operation {
         /// The key range.
         keys: KeyRange,
         /// Whether to return the deleted records (etcd's `prev_kv`).
-        #[serde(default)]
-        tell: bool,
+        #[serde(rename = "tell", default)]
+        prev_kv: bool,
     },
     /// A nested transaction. Its conditions see the state before the outermost transaction.
     Within(Transaction),
@@ -218,8 +220,8 @@ pub struct Put {
     /// The session to bind the record to.
     pub session: SessionBinding,
     /// Whether to return the previous record (etcd's `prev_kv`).
-    #[serde(default)]
-    pub tell: bool,
+    #[serde(rename = "tell", default)]
+    pub prev_kv: bool,
 }
 
 /// Binds a record's lifetime to a session.

@@ -74,7 +74,7 @@ impl ElectionCache {
         self.retain(is_observed);
         self.unconfirmed = ByName::default();
         for (election, _) in
-            self.entries.iter().filter(|(_, push)| push.sighting.view != View::Vacant)
+            self.entries.iter().filter(|(_, push)| push.observation.view != View::Vacant)
         {
             self.unconfirmed.insert(election.clone(), ());
         }
@@ -97,8 +97,9 @@ impl ElectionCache {
         if self.entries.len() >= 2 * MAX_ELECTIONS
             && self.entries.len().is_multiple_of(MAX_ELECTIONS)
         {
-            self.entries
-                .retain(|election, push| push.sighting.view != View::Vacant || is_needed(election));
+            self.entries.retain(|election, push| {
+                push.observation.view != View::Vacant || is_needed(election)
+            });
         }
     }
 
@@ -143,26 +144,27 @@ impl ElectionCache {
     /// the set of candidates has changed since.
     pub(super) fn update(&mut self, push: Push, now: Moment) -> Push {
         self.unconfirmed.remove(&push.election);
-        let is_known = push.sighting.view != View::Unknown;
+        let is_known = push.observation.view != View::Unknown;
         if let Some(cached) = self.entries.get_mut(&push.election) {
-            if push.sighting.revision < cached.sighting.revision {
+            if push.observation.revision < cached.observation.revision {
                 if is_known && push.token() == cached.token() {
-                    cached.sighting.reason = None;
+                    cached.observation.reason = None;
                 }
                 return self.push(&push.election, now);
             }
             if !is_known {
-                cached.sighting.age = push.sighting.age;
-                cached.sighting.reason = Some(push.sighting.reason.clone().unwrap_or_default());
+                cached.observation.age = push.observation.age;
+                cached.observation.reason =
+                    Some(push.observation.reason.clone().unwrap_or_default());
                 return push;
             }
         }
         let mut cached = Push { events: Vec::new(), ..push.clone() };
         if is_known {
-            self.confirm(now - push.sighting.age);
+            self.confirm(now - push.observation.age);
         } else {
             // The revision is unconfirmed: a voter with a current view may have applied less.
-            cached.sighting.revision = Revision::default();
+            cached.observation.revision = Revision::default();
         }
         self.entries.insert(push.election.clone(), cached);
         push
@@ -202,7 +204,7 @@ impl ElectionCache {
     }
 
     pub(super) fn observation(&self, election: &ElectionName, now: Moment) -> Observation {
-        let cached = self.entries.get(election).map(|push| &push.sighting);
+        let cached = self.entries.get(election).map(|push| &push.observation);
         match (cached, self.age(now)) {
             // If the voter last reported the election as unknown, so does this node.
             (Some(cached), Some(age)) if age < self.max_staleness => match cached.reason {
@@ -222,7 +224,7 @@ impl ElectionCache {
     fn push(&self, election: &ElectionName, now: Moment) -> Push {
         let observation = self.observation(election, now);
         match self.entries.get(election) {
-            Some(cached) => Push { sighting: observation, ..cached.clone() },
+            Some(cached) => Push { observation, ..cached.clone() },
             None => Push::of(election.clone(), observation),
         }
     }

@@ -32,7 +32,7 @@ impl KeepAlive {
         let mut sessions: Vec<_> = self.renewals.iter().map(|renewal| renewal.session).collect();
         sessions.sort_unstable();
         sessions.dedup();
-        ClientFrame { number: self.number, question: ClientRequest::KeepAlive { sessions } }
+        ClientFrame { number: self.number, request: ClientRequest::KeepAlive { sessions } }
     }
 }
 

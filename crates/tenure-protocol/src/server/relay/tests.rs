@@ -44,7 +44,7 @@ const MS: Duration = Duration::from_millis(1);
 const TIMEOUTS: RelayTimeouts = RelayTimeouts {
     every: Duration::from_millis(500),
     limit: Duration::from_secs(2),
-    patience: Duration::from_secs(5),
+    request_timeout: Duration::from_secs(5),
 };
 
 struct Fixture {
@@ -78,7 +78,7 @@ impl Fixture {
     }
 
     fn request(&mut self, client: u64, number: u64, message: ClientRequest) -> Vec<Output> {
-        self.relay.on_request(client, ClientFrame { number, question: message }, self.now);
+        self.relay.on_request(client, ClientFrame { number, request: message }, self.now);
         self.effects()
     }
 
@@ -142,7 +142,7 @@ fn leader_push(revision: u64) -> Push {
     let revision = Revision::new(revision);
     Push {
         election: demo_election(),
-        sighting: Observation { view, revision, age: Duration::ZERO, reason: None },
+        observation: Observation { view, revision, age: Duration::ZERO, reason: None },
         holder: None,
         next: None,
         handover: false,
@@ -178,7 +178,7 @@ fn responses(effects: &[Output]) -> Vec<(u64, u64, &Reply)> {
 
 fn pushed_to(effects: &[Output]) -> Vec<(Vec<u64>, Revision)> {
     let pushed = |effect: &Output| match effect {
-        Output::Push { clients, push } => Some((clients.clone(), push.sighting.revision)),
+        Output::Push { clients, push } => Some((clients.clone(), push.observation.revision)),
         _ => None,
     };
     effects.iter().filter_map(pushed).collect()
@@ -192,13 +192,13 @@ fn renewals_are_batched_while_keepalive_is_in_flight() {
     fixture.ack_keepalive(Vec::new());
     let first = fixture.request(1, 7, ClientRequest::Renew { session: session(1) });
     let Output::Send(frame) = &first[0] else { panic!("{first:?}") };
-    assert_eq!(frame.question, ClientRequest::KeepAlive { sessions: vec![session(1)] });
+    assert_eq!(frame.request, ClientRequest::KeepAlive { sessions: vec![session(1)] });
     assert_eq!(fixture.request(2, 8, ClientRequest::Renew { session: session(2) }), []);
     assert_eq!(fixture.request(1, 9, ClientRequest::Renew { session: session(1) }), []);
     let effects = fixture.ack_keepalive(Vec::new());
     assert_eq!(responses(&effects), [(1, 7, &Reply::Renewed)]);
     let Some(Output::Send(frame)) = effects.last() else { panic!("{effects:?}") };
-    let ClientRequest::KeepAlive { sessions } = &frame.question else { panic!("{frame:?}") };
+    let ClientRequest::KeepAlive { sessions } = &frame.request else { panic!("{frame:?}") };
     assert_eq!(sessions.len(), 2);
     let effects = fixture.ack_keepalive(vec![session(2)]);
     assert_eq!(responses(&effects), [(2, 8, &Reply::Gone), (1, 9, &Reply::Renewed)]);
@@ -243,7 +243,7 @@ fn pending_requests_are_resent_on_reconnect() {
     let sent: Vec<_> = fixture.effects();
     let was_sent = |expected: &ClientRequest| {
         sent.iter()
-            .any(|output| matches!(output, Output::Send(frame) if frame.question == *expected))
+            .any(|output| matches!(output, Output::Send(frame) if frame.request == *expected))
     };
     assert!(
         was_sent(&ClientRequest::Subscribe {
@@ -285,8 +285,11 @@ fn stale_cache_is_reported_as_unknown_with_reason() {
     assert_eq!(fixture.advance(1900 * MS), []);
     let effects = fixture.advance(200 * MS);
     let [Output::Push { push, .. }] = &effects[..] else { panic!("{effects:?}") };
-    assert_eq!((&push.sighting.view, push.sighting.revision), (&View::Unknown, Revision::new(9)));
-    assert!(push.sighting.reason.as_ref().unwrap().contains("no route"));
+    assert_eq!(
+        (&push.observation.view, push.observation.revision),
+        (&View::Unknown, Revision::new(9))
+    );
+    assert!(push.observation.reason.as_ref().unwrap().contains("no route"));
     let outputs = fixture.request(2, 2, ClientRequest::View { election: demo_election() });
     let [(2, 2, Reply::View(observation))] = responses(&outputs)[..] else { panic!("{outputs:?}") };
     assert_eq!(observation.view, View::Unknown);
@@ -397,7 +400,7 @@ fn lagging_voter_with_same_token_revalidates_cache() {
     fixture.subscribe(1, Interest::Observes);
     let push_frame = |revision, view, reason| {
         let observation = Observation { view, revision: Revision::new(revision), age: MS, reason };
-        NodeFrame::Push(Box::new(Push { sighting: observation, ..leader_push(4) }))
+        NodeFrame::Push(Box::new(Push { observation, ..leader_push(4) }))
     };
     let view = |fixture: &mut Fixture| {
         let outputs = fixture.request(1, 2, ClientRequest::View { election: demo_election() });
@@ -406,7 +409,7 @@ fn lagging_voter_with_same_token_revalidates_cache() {
         };
         observation.view.clone()
     };
-    let led_view = leader_push(4).sighting.view;
+    let led_view = leader_push(4).observation.view;
     fixture.receive(push_frame(9, led_view.clone(), None));
     fixture.receive(push_frame(12, View::Unknown, Some(String::from("no quorum"))));
     assert_eq!(view(&mut fixture), View::Unknown);
@@ -424,7 +427,7 @@ fn requests_for_another_process_are_denied() {
         supersedes: None,
     };
     let request = RequestId { process: process(1), number: 1 };
-    let message = ClientRequest::Wish { request, wish: WriteRequest::Command(open) };
+    let message = ClientRequest::Write { request, write: WriteRequest::Command(open) };
     let denied = fixture.request(1, 1, message);
     assert!(matches!(responses(&denied)[..], [(1, 1, Reply::Denied { .. })]), "{denied:?}");
     for message in [
@@ -444,7 +447,7 @@ fn write_is_not_refused_while_cluster_version_is_unknown() {
     let mut submit_write = || {
         let request = RequestId { process: process(1), number: 1 };
         let write = WriteRequest::Command(Command::Transact(Transaction::default()));
-        let effects = fixture.request(1, 1, ClientRequest::Wish { request, wish: write });
+        let effects = fixture.request(1, 1, ClientRequest::Write { request, write });
         let [(1, 1, reply)] = responses(&effects)[..] else { panic!("{effects:?}") };
         let reply = reply.clone();
         fixture.ack_keepalive(Vec::new());
@@ -482,7 +485,7 @@ fn unwatched_election_is_evicted_and_unsubscribed() {
     fixture.relay.client_down(2, fixture.now);
     let sent = fixture.effects();
     let number = sent_frame_number(&sent);
-    assert_eq!(sent, [Output::Send(ClientFrame { number, question: unsubscribe() })]);
+    assert_eq!(sent, [Output::Send(ClientFrame { number, request: unsubscribe() })]);
     // A push still in flight must not be cached: it would count as current, but get no further
     // updates.
     assert_eq!(fixture.subscribe(1, Interest::Observes), []);
@@ -491,7 +494,7 @@ fn unwatched_election_is_evicted_and_unsubscribed() {
     assert!(!fixture.relay.cache.can_serve(&demo_election()));
     let sent = fixture.respond(number, Reply::Accepted);
     let [Output::Send(frame)] = &sent[..] else { panic!("{sent:?}") };
-    assert!(matches!(frame.question, ClientRequest::Subscribe { .. }), "{frame:?}");
+    assert!(matches!(frame.request, ClientRequest::Subscribe { .. }), "{frame:?}");
     assert_eq!(pushed_to(&fixture.receive(push(11))), [(vec![1], Revision::new(11))]);
     assert!(fixture.relay.cache.can_serve(&demo_election()));
 }
@@ -517,16 +520,16 @@ fn unobserved_election_is_not_served_from_cache() {
 #[test]
 fn withdrawal_unsubscribes_unless_client_rejoins() {
     let mut fixture = Fixture::new();
-    let write = |number, command| ClientRequest::Wish {
+    let write = |number, command| ClientRequest::Write {
         request: RequestId { process: process(1), number },
-        wish: WriteRequest::Command(command),
+        write: WriteRequest::Command(command),
     };
     let campaign = || Command::Campaign {
         session: session(1),
         election: demo_election(),
         candidate: CandidateId::new("c").unwrap(),
         value: Value::default(),
-        standing: Precedence::default(),
+        precedence: Precedence::default(),
     };
     let withdraw = || Command::Withdraw { session: session(1), election: demo_election() };
     let is_subscribed =

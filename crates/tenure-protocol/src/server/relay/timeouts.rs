@@ -10,7 +10,7 @@ pub struct RelayTimeouts {
     /// Maximum staleness: older cached state is reported as unknown.
     pub limit: Duration,
     /// Request timeout.
-    pub patience: Duration,
+    pub request_timeout: Duration,
 }
 
 impl RelayTimeouts {
@@ -18,6 +18,6 @@ impl RelayTimeouts {
     #[must_use]
     pub fn of(election_timeout: Duration) -> Self {
         let every = election_timeout * 2;
-        Self { every, limit: every * 3, patience: Duration::from_secs(5) }
+        Self { every, limit: every * 3, request_timeout: Duration::from_secs(5) }
     }
 }

@@ -80,7 +80,7 @@ impl<O: FrameSink> Relay<O> {
         client: u64,
         frame: ClientFrame,
     ) -> Option<ClientFrame> {
-        if !self.unsubscribes.must_defer(client, &frame.question) {
+        if !self.unsubscribes.must_defer(client, &frame.request) {
             return Some(frame);
         }
         if self.unsubscribes.deferred.len() < MAX_DEFERRED {

@@ -177,8 +177,9 @@ impl<'a> LedgerReader<'a> {
                 * job.map_or(0, |job| {
                     1 + job.map_or(0, |job| 1 + job.runs().len() + job.gaps().len())
                 });
-            bytes += summary.sighting.view.leader().map_or(0, |leader| leader.value.as_str().len());
-            bytes += summary.sighting.reason.as_ref().map_or(0, String::len);
+            bytes +=
+                summary.observation.view.leader().map_or(0, |leader| leader.value.as_str().len());
+            bytes += summary.observation.reason.as_ref().map_or(0, String::len);
             if bytes > MAX_PAYLOAD_BYTES {
                 has_more = true;
                 break;
@@ -197,7 +198,7 @@ impl<'a> LedgerReader<'a> {
     ) -> ElectionSummary {
         ElectionSummary {
             election: name.clone(),
-            sighting: self.observation(name),
+            observation: self.observation(name),
             candidates: saturating_u32(election.candidates()),
             paused: election.is_paused(),
             left: election
@@ -215,9 +216,9 @@ impl<'a> LedgerReader<'a> {
         let waiting = election.waiting().into_iter().map(|candidate| WaitingCandidate {
             id: candidate.id.clone(),
             value: candidate.value.clone(),
-            eligible: candidate.standing.eligible,
-            priority: candidate.standing.priority,
-            rank: candidate.standing.rank,
+            eligible: candidate.precedence.eligible,
+            priority: candidate.precedence.priority,
+            rank: candidate.precedence.rank,
         });
         let mut waiting = waiting.skip(usize::try_from(after).unwrap_or(usize::MAX)).peekable();
         let mut bytes = 0;

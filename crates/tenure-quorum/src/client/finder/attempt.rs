@@ -63,7 +63,7 @@ impl Attempt {
 pub(in crate::client) async fn has_quorum(connection: &mut NodeConnection) -> bool {
     if connection
         .sender
-        .send(ClientFrame { number: u64::MAX, question: ClientRequest::Confirm })
+        .send(ClientFrame { number: u64::MAX, request: ClientRequest::Confirm })
         .is_err()
     {
         return false;

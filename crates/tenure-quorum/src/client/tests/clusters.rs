@@ -104,7 +104,7 @@ async fn client_prefers_and_returns_to_local_node() {
 
 /// Responds to pings, but to nothing that needs a quorum.
 fn partitioned() -> Behaviour {
-    Box::new(|frame, _| matches!(frame.question, ClientRequest::Ping).then_some(Reply::Pong))
+    Box::new(|frame, _| matches!(frame.request, ClientRequest::Ping).then_some(Reply::Pong))
 }
 
 #[tokio::test]

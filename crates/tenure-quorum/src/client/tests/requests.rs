@@ -82,7 +82,7 @@ async fn urgent_reconnect_skips_stagger_delay() {
     let mut respond = responsive();
     let node = MockNode::start(
         1,
-        Box::new(move |frame, to| match frame.question {
+        Box::new(move |frame, to| match frame.request {
             ClientRequest::KeepAlive { .. } => Some(busy_reply.clone()),
             _ => respond(frame, to),
         }),
@@ -164,13 +164,13 @@ async fn throttled_proxy(node: &MockNode) -> Endpoint {
 #[tokio::test]
 #[ignore = "depends on real time"]
 async fn slow_large_response_does_not_trigger_idle_timeout() {
-    let mut observation = push("e", 1, View::Vacant).sighting;
+    let mut observation = push("e", 1, View::Vacant).observation;
     observation.reason = Some("x".repeat(1 << 20));
     let large_reply = Reply::View(observation);
     let response = large_reply.clone();
     let node = MockNode::start(
         1,
-        Box::new(move |frame, _| match frame.question {
+        Box::new(move |frame, _| match frame.request {
             ClientRequest::View { .. } => Some(response.clone()),
             _ => None,
         }),
@@ -336,7 +336,7 @@ async fn relay_receives_voter_addresses_automatically() {
     let node = MockNode::start(
         1,
         Box::new(move |frame, _| {
-            matches!(frame.question, ClientRequest::Voters).then(|| scripted.clone())
+            matches!(frame.request, ClientRequest::Voters).then(|| scripted.clone())
         }),
     );
     let NodeIdentity { id, name, directory, .. } = identity(9, 9);
@@ -364,18 +364,18 @@ async fn posted_frames_are_separate_from_client_requests() {
     let mut next = async || timeout(TEST_TIMEOUT, events.recv()).await.unwrap().unwrap();
     assert!(matches!(next().await, ClientEvent::Connected(_)));
     let session = SessionId { process: client.process(), number: 1 };
-    client.post(ClientFrame { number: 7, question: ClientRequest::Renew { session } }).unwrap();
+    client.post(ClientFrame { number: 7, request: ClientRequest::Renew { session } }).unwrap();
     client.ask(ClientRequest::Confirm).await.unwrap();
     let response = NodeFrame::Answer { number: 7, reply: Reply::Renewed };
     assert_eq!(next().await, ClientEvent::Frame(response));
     node.disconnect_all();
     assert!(matches!(next().await, ClientEvent::Disconnected { .. }));
     assert!(matches!(next().await, ClientEvent::Connected(_)));
-    let reserved = ClientFrame { number: u64::MAX, question: ClientRequest::Ping };
+    let reserved = ClientFrame { number: u64::MAX, request: ClientRequest::Ping };
     assert!(matches!(client.post(reserved), Err(ClientError::Refused { .. })));
     node.stop().await;
     assert!(matches!(next().await, ClientEvent::Disconnected { .. }));
-    let error = client.post(ClientFrame { number: 8, question: ClientRequest::Ping }).unwrap_err();
+    let error = client.post(ClientFrame { number: 8, request: ClientRequest::Ping }).unwrap_err();
     assert_eq!(error.delivery_status(), DeliveryStatus::NotSent);
 }
 
@@ -402,7 +402,7 @@ async fn in_process_client_needs_no_socket() {
     });
     assert_eq!(client.ask(ClientRequest::Confirm).await.unwrap(), Reply::Confirmed);
     let mut events = client.subscribe_raw();
-    client.post(ClientFrame { number: 1, question: ClientRequest::Confirm }).unwrap();
+    client.post(ClientFrame { number: 1, request: ClientRequest::Confirm }).unwrap();
     let response = NodeFrame::Answer { number: 1, reply: Reply::Confirmed };
     assert_eq!(events.recv().await, Some(ClientEvent::Frame(response)));
     drop(node.await.unwrap());
@@ -432,7 +432,7 @@ async fn request_waits_for_in_process_node_restart() {
         };
         loop {
             if let TransportEvent::ClientFrame { frame, .. } = test_node.next().await
-                && frame.question == ClientRequest::Confirm
+                && frame.request == ClientRequest::Confirm
             {
                 to.send(NodeFrame::Answer { number: frame.number, reply: Reply::Confirmed });
                 return test_node;
@@ -484,7 +484,7 @@ async fn oversized_request_is_refused_with_limit() {
     let client = connect(&[&node], patient_options()).await;
     let prefix = "x".repeat(5 << 20);
     let error =
-        client.ask(ClientRequest::List { prefix, after: None, most: None }).await.unwrap_err();
+        client.ask(ClientRequest::List { prefix, after: None, limit: None }).await.unwrap_err();
     assert!(
         matches!(&error, ClientError::Refused { why: reason } if reason.contains("4194304")),
         "{error}"
@@ -508,6 +508,6 @@ async fn cancelled_request_is_not_resent() {
         () = eventually("the read", || node.requests().contains(&ClientRequest::Confirm)) => {}
     }
     let writes =
-        node.requests().iter().filter(|item| matches!(item, ClientRequest::Wish { .. })).count();
+        node.requests().iter().filter(|item| matches!(item, ClientRequest::Write { .. })).count();
     assert_eq!(writes, 1, "the cancelled write must not be resent");
 }

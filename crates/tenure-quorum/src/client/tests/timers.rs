@@ -27,15 +27,15 @@ impl NodeEnd {
     async fn respond(&mut self, reply: Reply) -> ClientRequest {
         let frame = timeout(HOUR * 100, self.requests.recv()).await.expect("a request").unwrap();
         self.responses.send(NodeFrame::Answer { number: frame.number, reply }).await.unwrap();
-        frame.question
+        frame.request
     }
 }
 
 fn connection() -> (LocalClient, NodeEnd) {
-    let (questions, requests) = mpsc::channel(16);
+    let (sender, requests) = mpsc::channel(16);
     let (responses, frames) = mpsc::channel(16);
     let process = Incarnation::from_random(1);
-    (LocalClient { process, questions, frames }, NodeEnd { requests, responses })
+    (LocalClient { process, requests: sender, frames }, NodeEnd { requests, responses })
 }
 
 #[tokio::test(start_paused = true)]

@@ -41,7 +41,7 @@ fn node_with_local_client(behaviour: Behaviour) -> (MockNode, Client) {
 
 /// Responds to pings, and to subscriptions with these pushes.
 fn pushing(pushes: Vec<Push>) -> Behaviour {
-    Box::new(move |frame, sender| match frame.question {
+    Box::new(move |frame, sender| match frame.request {
         ClientRequest::Ping => Some(Reply::Pong),
         ClientRequest::Subscribe { .. } => {
             for push in &pushes {
@@ -56,7 +56,7 @@ fn pushing(pushes: Vec<Push>) -> Behaviour {
 /// Like [`pushing`], for a node with a quorum.
 fn confirming(pushes: Vec<Push>) -> Behaviour {
     let mut respond = pushing(pushes);
-    Box::new(move |frame, sender| match frame.question {
+    Box::new(move |frame, sender| match frame.request {
         ClientRequest::Confirm => Some(Reply::Confirmed),
         _ => respond(frame, sender),
     })
@@ -106,14 +106,14 @@ async fn revision_never_decreases_after_reconnect() {
     let lagging_node = MockNode::start(2, pushing(vec![push("e", 4, view_with_leader(4))]));
     let client = connect(&[&leading_node, &lagging_node], patient_options()).await;
     let mut watch = client.watch(vec![election("e")], None).await.unwrap();
-    assert_eq!(next_push(&mut watch).await.sighting.revision, Revision::new(9));
+    assert_eq!(next_push(&mut watch).await.observation.revision, Revision::new(9));
     leading_node.stop().await;
     eventually("the new subscription", || lagging_node.requests().len() == 1).await;
     // The lagging node's older state is ignored, but its `Unknown` is still delivered.
     send_push(&lagging_node, push("e", 5, View::Unknown));
     let unknown = next_push(&mut watch).await;
-    assert_eq!(unknown.sighting.view, View::Unknown);
-    assert_eq!(unknown.sighting.revision, Revision::new(9));
+    assert_eq!(unknown.observation.view, View::Unknown);
+    assert_eq!(unknown.observation.revision, Revision::new(9));
     send_push(&lagging_node, push("e", 6, View::Vacant));
     send_push(&lagging_node, push("e", 9, view_with_leader(9)));
     assert_eq!(next_push(&mut watch).await, push("e", 9, view_with_leader(9)));
@@ -164,8 +164,8 @@ async fn watch_leaves_node_without_quorum() {
 #[tokio::test]
 async fn empty_prefix_watch_leaves_node_without_quorum() {
     let mut respond = pushing(Vec::new());
-    let without_quorum: Behaviour = Box::new(move |frame, sender| match frame.question {
-        ClientRequest::View { .. } => Some(Reply::View(push("e", 9, View::Unknown).sighting)),
+    let without_quorum: Behaviour = Box::new(move |frame, sender| match frame.request {
+        ClientRequest::View { .. } => Some(Reply::View(push("e", 9, View::Unknown).observation)),
         _ => respond(frame, sender),
     });
     let first = push("jobs/a", 5, view_with_leader(5));
@@ -191,7 +191,7 @@ async fn failover_backs_off_while_no_node_has_quorum() {
     let first_node = client.connected().unwrap();
     let started = Instant::now();
     let mut watch = client.watch(vec![election("e")], None).await.unwrap();
-    assert_eq!(next_push(&mut watch).await.sighting.view, View::Unknown);
+    assert_eq!(next_push(&mut watch).await.observation.view, View::Unknown);
     let attempts = || nodes.iter().map(MockNode::failover_attempts).sum::<usize>();
     eventually("four attempts", || attempts() >= 4).await;
     // Jitter at most halves the delays of 250, 500, 500 and 500 ms.
@@ -205,23 +205,23 @@ async fn watch_reports_outage_and_recovery() {
     let address = node.address.clone();
     let elections = vec![election("e"), election("never-heard-of")];
     let mut watch = client.watch(elections, None).await.unwrap();
-    assert_eq!(next_push(&mut watch).await.sighting.view, view_with_leader(3));
+    assert_eq!(next_push(&mut watch).await.observation.view, view_with_leader(3));
     let stopped_at = clock::monotonic_nanos();
     node.stop().await;
     let mut unknown = BTreeMap::new();
     for _ in 0..2 {
         let push = next_push(&mut watch).await;
-        assert_eq!(push.sighting.view, View::Unknown);
-        assert!(push.sighting.reason.as_ref().unwrap().contains("no response for"));
+        assert_eq!(push.observation.view, View::Unknown);
+        assert!(push.observation.reason.as_ref().unwrap().contains("no response for"));
         assert!(push.mono_ns > stopped_at, "the push must be newer than the node's stop");
-        unknown.insert(push.election.to_string(), push.sighting);
+        unknown.insert(push.election.to_string(), push.observation);
     }
     assert_eq!(unknown["e"].revision, Revision::new(3));
     assert!(unknown["e"].age >= IDLE_TIMEOUT * 3 / 4, "{:?}", unknown["e"].age);
     assert_eq!(unknown["never-heard-of"].revision, Revision::new(0));
     assert!(matches!(next(&mut watch).await, WatchEvent::Lost { .. }));
     let mut late_watch = client.watch(vec![election("e")], None).await.unwrap();
-    assert_eq!(next_push(&mut late_watch).await.sighting.view, View::Unknown);
+    assert_eq!(next_push(&mut late_watch).await.observation.view, View::Unknown);
     let _node = MockNode::start_at(1, &address, pushing(vec![push("e", 3, view_with_leader(3))]));
     assert_eq!(next_push(&mut watch).await, push("e", 3, view_with_leader(3)));
 }
@@ -236,7 +236,7 @@ async fn watch_reports_outage_when_node_drops_connections() {
     let node = MockNode::start(1, hang_up);
     let client = connect(&[&node], short_idle_options()).await;
     let mut watch = client.watch(vec![election("e")], None).await.unwrap();
-    assert_eq!(next_push(&mut watch).await.sighting.view, View::Unknown);
+    assert_eq!(next_push(&mut watch).await.observation.view, View::Unknown);
     assert!(matches!(next(&mut watch).await, WatchEvent::Lost { .. }));
     let connections = node.clients.lock().unwrap().len();
     assert!(connections < 50, "{connections}");
@@ -245,12 +245,12 @@ async fn watch_reports_outage_when_node_drops_connections() {
 #[tokio::test]
 async fn maximum_age_does_not_overflow_on_outage() {
     let mut never_confirmed = push("e", 0, View::Unknown);
-    never_confirmed.sighting.age = Duration::MAX;
+    never_confirmed.observation.age = Duration::MAX;
     let (node, client) = node_with_local_client(pushing(vec![never_confirmed.clone()]));
     let mut watch = client.watch(vec![election("e")], None).await.unwrap();
     assert_eq!(next_push(&mut watch).await, never_confirmed);
     node.stop().await;
-    assert_eq!(next_push(&mut watch).await.sighting.age, Duration::MAX);
+    assert_eq!(next_push(&mut watch).await.observation.age, Duration::MAX);
 }
 
 #[tokio::test]
@@ -272,7 +272,7 @@ async fn slow_reader_gets_latest_state_with_buffered_events() {
     send_push(&node, push("end", 601, View::Vacant));
     next_push(&mut other).await;
     let push = next_push(&mut watch).await;
-    assert_eq!(push.sighting.revision, Revision::new(600));
+    assert_eq!(push.observation.revision, Revision::new(600));
     let revisions: Vec<_> = push.events.iter().map(|event| event.revision.get()).collect();
     assert_eq!(revisions, (345..=600).collect::<Vec<_>>());
 }
@@ -311,7 +311,7 @@ async fn subscription_is_retried_when_queue_is_full() {
     let (requests, mut requests_rx) = mpsc::channel(1);
     let (_responses, frames) = mpsc::channel(1);
     let process = Incarnation::from_random(1);
-    let client = Client::local(LocalClient { process, questions: requests, frames });
+    let client = Client::local(LocalClient { process, requests, frames });
     let mut watches = Vec::new();
     for name in ["a", "b"] {
         watches.push(client.watch(vec![election(name)], None).await.unwrap());
@@ -319,7 +319,7 @@ async fn subscription_is_retried_when_queue_is_full() {
     for name in ["a", "b"] {
         let frame =
             timeout(TEST_TIMEOUT, requests_rx.recv()).await.expect("a request in time").unwrap();
-        let ClientRequest::Subscribe { elections, .. } = &frame.question else {
+        let ClientRequest::Subscribe { elections, .. } = &frame.request else {
             panic!("{frame:?}")
         };
         assert_eq!(*elections, [election(name)]);
@@ -349,7 +349,7 @@ async fn large_subscription_is_split_into_frames() {
 async fn denied_watch_unsubscribes_accepted_part() {
     let last = election("last");
     let mut respond = pushing(Vec::new());
-    let at_watch_limit: Behaviour = Box::new(move |frame, sender| match &frame.question {
+    let at_watch_limit: Behaviour = Box::new(move |frame, sender| match &frame.request {
         ClientRequest::Subscribe { elections, .. } if elections.contains(&last) => {
             Some(Reply::Denied { why: String::from("it follows too many") })
         }
@@ -384,7 +384,7 @@ async fn watch_reports_election_forgotten_between_connections() {
     let mut by_name = pushing(vec![push("jobs/gone", 9, View::Vacant)]);
     let second = MockNode::start(
         2,
-        Box::new(move |frame, sender| match &frame.question {
+        Box::new(move |frame, sender| match &frame.request {
             ClientRequest::Subscribe { prefix: None, .. } => by_name(frame, sender),
             _ => by_prefix(frame, sender),
         }),

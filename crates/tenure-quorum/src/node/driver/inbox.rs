@@ -142,7 +142,7 @@ impl Inbox {
 /// Whether a lease, or the client's liveness check of this node, depends on the response.
 fn is_renewal(frame: &ClientFrame) -> bool {
     matches!(
-        frame.question,
+        frame.request,
         ClientRequest::Renew { .. } | ClientRequest::KeepAlive { .. } | ClientRequest::Ping
     )
 }
@@ -160,7 +160,7 @@ fn ordered_client(event: &TransportEvent) -> Option<u64> {
 }
 
 fn is_campaign(frame: &ClientFrame) -> bool {
-    let ClientRequest::Wish { wish: write, .. } = &frame.question else { return false };
+    let ClientRequest::Write { write, .. } = &frame.request else { return false };
     matches!(write, WriteRequest::Command(Command::Campaign { .. }))
 }
 
@@ -223,9 +223,9 @@ mod tests {
             election: ElectionName::new("e").unwrap(),
             candidate: CandidateId::new("me").unwrap(),
             value: Value::default(),
-            standing: Precedence::default(),
+            precedence: Precedence::default(),
         });
-        ClientRequest::Wish { request: RequestId { process: PROCESS, number: 1 }, wish: write }
+        ClientRequest::Write { request: RequestId { process: PROCESS, number: 1 }, write }
     }
 
     fn subscription() -> ClientRequest {
@@ -240,9 +240,9 @@ mod tests {
         let (events, events_rx) = unbounded_channel();
         let mut inbox = Inbox::new(events_rx);
         for (number, (client, request)) in (1..).zip(requests) {
-            let frame = ClientFrame { number, question: request };
+            let frame = ClientFrame { number, request };
             let permit = FlowPermit::none();
-            events.send(TransportEvent::ClientFrame { client, frame, hold: permit }).unwrap();
+            events.send(TransportEvent::ClientFrame { client, frame, permit }).unwrap();
         }
         let mut order = Vec::new();
         while inbox.backlog() > 0 {
@@ -270,9 +270,9 @@ mod tests {
         let mut inbox = Inbox::new(events_rx);
         for client in 1..=100 {
             let request = ClientRequest::Renew { session: SESSION };
-            let frame = ClientFrame { number: 1, question: request };
+            let frame = ClientFrame { number: 1, request };
             let permit = FlowPermit::none();
-            events.send(TransportEvent::ClientFrame { client, frame, hold: permit }).unwrap();
+            events.send(TransportEvent::ClientFrame { client, frame, permit }).unwrap();
             events.send(TransportEvent::ClientDown { client }).unwrap();
         }
         assert_eq!(inbox.backlog(), 200);

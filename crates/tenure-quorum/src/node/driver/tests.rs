@@ -53,7 +53,7 @@ impl Fixture {
     }
 
     fn send(&mut self, number: u64, request: ClientRequest) {
-        self.driver.on_request(self.client, ClientFrame { number, question: request });
+        self.driver.on_request(self.client, ClientFrame { number, request });
     }
 
     /// Waits for the next disk or timer event.
@@ -97,10 +97,7 @@ async fn node_can_be_stopped_under_request_flood() {
     const REQUESTS: usize = 1000;
     let Fixture { mut driver, mut client_end, _directory, .. } = Fixture::new().await;
     for number in 0..REQUESTS as u64 {
-        client_end
-            .questions
-            .try_send(ClientFrame { number, question: ClientRequest::Ping })
-            .unwrap();
+        client_end.requests.try_send(ClientFrame { number, request: ClientRequest::Ping }).unwrap();
     }
     while driver.inbox.backlog() < REQUESTS {
         tokio::task::yield_now().await;
@@ -126,12 +123,12 @@ async fn write_outcome_does_not_wait_for_request_backlog() {
     let ttl = Ttl::new(Duration::from_secs(5)).unwrap();
     let open_session =
         WriteRequest::Command(Command::OpenSession { session, ttl, supersedes: None });
-    fixture.send(0, ClientRequest::Wish { request, wish: open_session });
+    fixture.send(0, ClientRequest::Write { request, write: open_session });
     let is_outcome = |frame: &NodeFrame| matches!(frame, NodeFrame::Answer { number: 0, .. });
     let frames = loop {
         for number in 1..=BACKLOG as u64 {
-            let request = ClientFrame { number, question: ClientRequest::Ping };
-            fixture.client_end.questions.try_send(request).unwrap();
+            let request = ClientFrame { number, request: ClientRequest::Ping };
+            fixture.client_end.requests.try_send(request).unwrap();
         }
         while fixture.driver.inbox.backlog() < BACKLOG {
             tokio::task::yield_now().await;
@@ -167,8 +164,8 @@ async fn replica_ticks_under_read_only_load() {
         fixture.driver.timer.set(due_at).unwrap();
         fixture.driver.timer.expired().await;
     }
-    let request = ClientFrame { number: 1, question: ClientRequest::Ping };
-    fixture.client_end.questions.send(request).await.unwrap();
+    let request = ClientFrame { number: 1, request: ClientRequest::Ping };
+    fixture.client_end.requests.send(request).await.unwrap();
     let event = fixture.driver.inbox.next().await.unwrap();
     fixture.driver.step(DriverEvent::Transport(event));
     assert!(fixture.driver.replica.next_deadline() > due_at);

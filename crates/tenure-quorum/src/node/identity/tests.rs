@@ -175,7 +175,7 @@ async fn member_without_log_retries_discovery() {
             address: old_listener.local_addr().unwrap().to_string(),
             directory,
             zone: None,
-            speaks: Versions::SUPPORTED,
+            versions: Versions::SUPPORTED,
         };
         let outcome = first.client().write(WriteRequest::Member(request)).await.unwrap();
         let Outcome::Member { id } = outcome else { panic!("{outcome:?}") };

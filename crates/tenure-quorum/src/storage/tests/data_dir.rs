@@ -200,7 +200,7 @@ fn identity_file_records_the_highest_format() {
     let (mut storage, _) = Storage::open(&directory).unwrap();
     storage.persist(&[snapshot, entries([of_version(2, 1)])]).unwrap();
     assert_eq!(format(), Some(1));
-    let latest = u8::try_from(Versions::SUPPORTED.most).unwrap();
+    let latest = u8::try_from(Versions::SUPPORTED.max).unwrap();
     storage.persist(&[entries([of_version(3, latest)])]).unwrap();
     assert_eq!(format(), Some(u64::from(latest)));
     drop((storage, directory));

@@ -41,9 +41,9 @@ impl Certificate {
             _ => None,
         });
         // A certificate with two identities is ambiguous, so it counts as having none.
-        let bearer = identities.next().filter(|_| identities.next().is_none());
+        let identity = identities.next().filter(|_| identities.next().is_none());
         Ok(Self {
-            bearer,
+            identity,
             subject: tbs.subject().to_string(),
             issuer: tbs.issuer().to_string(),
             from: to_wall_time(tbs.validity().not_before),

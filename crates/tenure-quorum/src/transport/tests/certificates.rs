@@ -134,16 +134,16 @@ async fn adding_a_node_requires_its_own_certificate() {
     let add = |number| {
         let name = NodeName::new("n4").unwrap();
         let address = String::from("a:1");
-        let speaks = tenure_core::ledger::Versions::SUPPORTED;
+        let versions = tenure_core::ledger::Versions::SUPPORTED;
         let write = WriteRequest::Member(MemberRequest::Add {
             name,
             address,
             directory: 4,
             zone: None,
-            speaks,
+            versions,
         });
         let request = RequestId { process: Incarnation::from_random(77), number };
-        ClientFrame { number, question: ClientRequest::Wish { request, wish: write } }
+        ClientFrame { number, request: ClientRequest::Write { request, write } }
     };
     for spec in [client("n4"), node("n3")] {
         let connection =

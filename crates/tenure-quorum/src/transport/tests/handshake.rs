@@ -240,7 +240,7 @@ async fn peers_that_are_too_old_get_a_rejection_that_they_can_decode() {
         }
     };
     for hello in [node_hello(1, 1), relay(node_hello(3, 3)), client_hello()] {
-        let with = |most| Hello { speaks: Versions { least: 1, most }, ..hello.clone() };
+        let with = |max| Hello { versions: Versions { min: 1, max }, ..hello.clone() };
         let rejection = Rejected::Protocol { ours: 10, theirs: 9 };
         assert_eq!(greeting_for(&test_node, with(9)).await, HelloResponse::Rejected(rejection));
         let greeting = greeting_for(&test_node, with(10)).await;
@@ -253,18 +253,18 @@ async fn peers_that_are_too_old_get_a_rejection_that_they_can_decode() {
 #[tokio::test]
 async fn old_voter_is_not_stopped_by_a_node_without_a_quorum_or_of_another_cluster() {
     let test_node = TestNode::start(2);
-    let speaks = Versions { least: 1, most: 9 };
+    let versions = Versions { min: 1, max: 9 };
     let address = test_node.address;
     let response = run_blocking(move || {
         let mut client = RawClient::connect(address);
-        client.hello(&Hello { speaks, ..node_hello(1, 1) });
+        client.hello(&Hello { versions, ..node_hello(1, 1) });
         client.wait_for_close()
     });
     assert_eq!(response.await, b"");
     wait_for_count(&test_node, Reason::Protocol, 1).await;
 
     test_node.transport.set_has_quorum(true);
-    let foreign = Hello { speaks, cluster: Some(ClusterId::new(0xbad)), ..node_hello(1, 1) };
+    let foreign = Hello { versions, cluster: Some(ClusterId::new(0xbad)), ..node_hello(1, 1) };
     let greeting = greeting_for(&test_node, foreign).await;
     assert!(matches!(greeting, HelloResponse::Rejected(Rejected::Cluster { .. })), "{greeting:?}");
 }
@@ -273,7 +273,7 @@ async fn old_voter_is_not_stopped_by_a_node_without_a_quorum_or_of_another_clust
 async fn node_that_cannot_read_the_log_is_rejected() {
     let test_node = TestNode::start(2);
     let mut ledger = Ledger::new(members(3, None));
-    let next = Versions::SUPPORTED.most + 1;
+    let next = Versions::SUPPORTED.max + 1;
     let raise = Command::Member(ledger.members().raise_to(next));
     ledger.apply(None, tenure_core::WallTime::from_micros(1), raise);
     test_node.transport.set_members(ledger.members());

@@ -49,15 +49,15 @@ async fn pushed_frames_are_sent_on_flush() {
 async fn a_connection_is_not_read_further_while_the_driver_holds_its_frames() {
     let (one, mut two) = TestNode::pair().await;
     let mut big = numbered_frame(1, 2, 0);
-    big.body = tenure_replica::PeerBody::Wishes(vec![tenure_replica::ForwardedWrite {
+    big.body = tenure_replica::PeerBody::Writes(vec![tenure_replica::ForwardedWrite {
         request: tenure_core::RequestId { process: Incarnation::from_random(1), number: 1 },
         at: WallTime::from_micros(0),
-        wish: tenure_replica::WriteRequest::Member(tenure_replica::MemberRequest::Add {
+        write: tenure_replica::WriteRequest::Member(tenure_replica::MemberRequest::Add {
             name: NodeName::new("x").unwrap(),
             address: "a".repeat(1 << 20),
             directory: 1,
             zone: None,
-            speaks: tenure_core::ledger::Versions::SUPPORTED,
+            versions: tenure_core::ledger::Versions::SUPPORTED,
         }),
     }]);
     for _ in 0..16 {

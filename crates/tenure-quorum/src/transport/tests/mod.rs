@@ -248,7 +248,7 @@ pub(crate) fn client_hello() -> Hello {
         incarnation: Incarnation::from_random(77),
         host: this_host(),
         reads_parts: true,
-        speaks: tenure_core::ledger::Versions::SUPPORTED,
+        versions: tenure_core::ledger::Versions::SUPPORTED,
     }
 }
 

@@ -29,7 +29,7 @@ async fn wait_for_client(test_node: &mut TestNode) -> (u64, ClientSender) {
 fn push(number: u64) -> NodeFrame {
     NodeFrame::Push(Box::new(Push {
         election: ElectionName::new(format!("e{number}")).unwrap(),
-        sighting: Observation {
+        observation: Observation {
             view: View::Vacant,
             revision: Revision::new(number),
             age: std::time::Duration::ZERO,
@@ -151,7 +151,7 @@ async fn invalid_frame_after_the_handshake_drops_the_client() {
         let mut raw_client = RawClient::connect(address);
         raw_client.hello(&client_hello());
         raw_client.greeting();
-        raw_client.send(&framed(&ClientFrame { number: 1, question: ClientRequest::Ping }));
+        raw_client.send(&framed(&ClientFrame { number: 1, request: ClientRequest::Ping }));
         raw_client.send(&[0xff; 8]);
         raw_client.wait_for_close();
     })
@@ -191,18 +191,18 @@ async fn a_full_link_loses_the_oldest_frames_and_keeps_the_order() {
 async fn a_snapshot_longer_than_the_queue_gets_through() {
     let (one, mut two) = TestNode::pair().await;
     let mut huge = numbered_frame(1, 2, 0);
-    huge.body = tenure_replica::PeerBody::Wishes(vec![tenure_replica::ForwardedWrite {
+    huge.body = tenure_replica::PeerBody::Writes(vec![tenure_replica::ForwardedWrite {
         request: tenure_core::RequestId {
             process: tenure_core::Incarnation::from_random(1),
             number: 1,
         },
         at: WallTime::from_micros(0),
-        wish: tenure_replica::WriteRequest::Member(tenure_replica::MemberRequest::Add {
+        write: tenure_replica::WriteRequest::Member(tenure_replica::MemberRequest::Add {
             name: NodeName::new("x").unwrap(),
             address: "a".repeat(40 << 20),
             directory: 1,
             zone: None,
-            speaks: tenure_core::ledger::Versions::SUPPORTED,
+            versions: tenure_core::ledger::Versions::SUPPORTED,
         }),
     }]);
     one.send(node_id(2), &huge);
@@ -223,8 +223,8 @@ async fn in_process_client_exchanges_the_same_frames() {
     let (mut client_end, node_end) = local_pair(test_node.transport.identity().incarnation);
     test_node.transport.attach(node_end);
     let (key, sender) = wait_for_client(&mut test_node).await;
-    let frame = ClientFrame { number: 5, question: ClientRequest::Ping };
-    client_end.questions.send(frame.clone()).await.unwrap();
+    let frame = ClientFrame { number: 5, request: ClientRequest::Ping };
+    client_end.requests.send(frame.clone()).await.unwrap();
     match test_node.next().await {
         TransportEvent::ClientFrame { client, frame: received, .. } => {
             assert_eq!((client, received), (key, frame));

@@ -246,8 +246,7 @@ async fn a_node_out_of_files_keeps_its_links_and_recovers() {
     run_blocking(move || {
         let ping = |raw_client: &mut RawClient| {
             let request = crate::wire::ClientRequest::Ping;
-            raw_client
-                .send(&super::framed(&crate::wire::ClientFrame { number: 1, question: request }));
+            raw_client.send(&super::framed(&crate::wire::ClientFrame { number: 1, request }));
             raw_client.message();
         };
         let mut first = RawClient::connect(address);

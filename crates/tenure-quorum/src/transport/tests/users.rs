@@ -91,10 +91,10 @@ async fn another_user_cannot_evict_or_see_other_sessions() {
     let own_process = client_hello().incarnation;
     let request = RequestId { process: own_process, number: 1 };
     let evict = LedgerCommand::Evict { election: election.clone(), if_token: None, ban: None };
-    let evict = ClientRequest::Wish { request, wish: WriteRequest::Command(evict) };
+    let evict = ClientRequest::Write { request, write: WriteRequest::Command(evict) };
     let mut sent = greeting(&client_hello());
-    sent.extend(framed(&ClientFrame { number: 1, question: evict }));
-    sent.extend(framed(&ClientFrame { number: 2, question: ClientRequest::Ping }));
+    sent.extend(framed(&ClientFrame { number: 1, request: evict }));
+    sent.extend(framed(&ClientFrame { number: 2, request: ClientRequest::Ping }));
     let exchange = tokio::spawn(exchange_as_other_user(test_node.address.port(), sent, 4));
     let serving = async {
         let mut sender = None;
@@ -102,7 +102,7 @@ async fn another_user_cannot_evict_or_see_other_sessions() {
             match test_node.next().await {
                 TransportEvent::ClientUp { to, .. } => sender = Some(to),
                 TransportEvent::ClientFrame { frame, .. } => {
-                    assert_eq!(frame.question, ClientRequest::Ping, "nothing else gets through");
+                    assert_eq!(frame.request, ClientRequest::Ping, "nothing else gets through");
                     break sender.unwrap();
                 }
                 _ => {}
@@ -159,7 +159,7 @@ fn another_user_cannot_revoke_or_renew_an_etcd_lease() {
         let reason = tenure_core::ledger::SessionEnd::Closed;
         let write = WriteRequest::Command(LedgerCommand::CloseSession { session, reason });
         for mut client_request in
-            [ClientRequest::Wish { request, wish: write }, ClientRequest::Renew { session }]
+            [ClientRequest::Write { request, write }, ClientRequest::Renew { session }]
         {
             assert_eq!(
                 restrict_other_user(&mut client_request).is_ok(),

@@ -26,7 +26,7 @@ fn with_apply_backlog() -> (Replica, Restored, Moment) {
         replica.ask(
             1,
             number,
-            ReplicaRequest::Wish(RequestId { process, number }, open),
+            ReplicaRequest::Write(RequestId { process, number }, open),
             now(moment),
         );
     }

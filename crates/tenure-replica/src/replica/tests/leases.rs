@@ -36,11 +36,11 @@ fn evicted_lease_loses_its_tenure_only_by_expiring() {
     let session = SessionId::lease(7);
     let ttl = Ttl::try_from(100).expect("a ttl in range");
     let value = Value::default();
-    let standing = Precedence::default();
+    let precedence = Precedence::default();
     for command in [
         Command::Member(ledger.members().raise_to(2)),
         Command::OpenSession { session, ttl, supersedes: None },
-        Command::Campaign { session, election: election.clone(), candidate, value, standing },
+        Command::Campaign { session, election: election.clone(), candidate, value, precedence },
         Command::Evict { election, if_token: None, ban: None },
     ] {
         ledger.apply(None, WallTime::default(), command);
@@ -69,8 +69,8 @@ fn renewal_does_not_wait_for_all_sessions_of_a_dead_process() {
             let election = ElectionName::new(format!("{session}-{number}")).expect("a short name");
             let candidate = CandidateId::new("c").expect("a name of letters");
             let value = Value::default();
-            let standing = Precedence::default();
-            let campaign = Command::Campaign { session, election, candidate, value, standing };
+            let precedence = Precedence::default();
+            let campaign = Command::Campaign { session, election, candidate, value, precedence };
             ledger.apply(None, WallTime::default(), campaign);
         }
     }

@@ -32,8 +32,8 @@ fn max_depth_transaction_decodes_everywhere_and_deeper_is_rejected() {
     decode::<Ledger>(&encode(replica.ledger())).expect("a state");
     let request = RequestId { process: Incarnation::from_random(1), number: 1 };
     let forwarded =
-        ForwardedWrite { request, at: WallTime::default(), wish: write(nested(MAX_STEPS)) };
-    let frame = replica.build_frame(id(1), PeerBody::Wishes(vec![forwarded]), cluster.time());
+        ForwardedWrite { request, at: WallTime::default(), write: write(nested(MAX_STEPS)) };
+    let frame = replica.build_frame(id(1), PeerBody::Writes(vec![forwarded]), cluster.time());
     decode::<PeerFrame>(&encode(&frame)).expect("a frame");
 
     // The branch that is too deep would not even run.
@@ -50,7 +50,7 @@ fn oversized_transaction_is_rejected_before_the_log() {
     let mut cluster = Cluster::new(2, MS * 50);
     cluster.run(5000);
     let value = Some(vec![0_u8; MAX_REQUEST_BYTES].into());
-    let put = Put { key: "a".into(), value, session: SessionBinding::Nothing, tell: false };
+    let put = Put { key: "a".into(), value, session: SessionBinding::Nothing, prev_kv: false };
     let otherwise = vec![Operation::Put(put)];
     let write = Command::Transact(Transaction { otherwise, ..Transaction::default() });
     cluster.write(2, WriteRequest::Command(write));
@@ -70,8 +70,8 @@ fn too_many_conditions_are_rejected_before_the_log() {
     let with_conditions = |count| {
         let condition = Condition::Record {
             keys: KeyRange::with_prefix(b""),
-            with: Property::Version(0),
-            is: Relation::Equal,
+            target: Property::Version(0),
+            result: Relation::Equal,
         };
         Transaction { conditions: vec![condition; count], ..Transaction::default() }
     };

@@ -7,9 +7,9 @@ use super::{
 use tenure_core::ledger::{MemberChange, Outcome};
 
 /// The request of a node with a new data directory.
-fn join(number: u64, speaks: Versions) -> WriteRequest {
+fn join(number: u64, versions: Versions) -> WriteRequest {
     let (name, address, directory) = (name(number), String::from("a:2"), 100 + number);
-    WriteRequest::Member(MemberRequest::Add { name, address, directory, zone: None, speaks })
+    WriteRequest::Member(MemberRequest::Add { name, address, directory, zone: None, versions })
 }
 
 /// The voters 1 to 3, the learner 4 and the relay 5, at the latest cluster version.
@@ -21,7 +21,7 @@ fn cluster_with_every_role() -> Cluster {
     let members = cluster.replicas[&id(1)].ledger().members();
     let roles: Vec<_> = members.iter().map(|(_, member)| member.role).collect();
     assert_eq!(roles, [Role::Voter, Role::Voter, Role::Voter, Role::Learner, Role::Relay]);
-    assert_eq!(members.version(), Versions::SUPPORTED.most);
+    assert_eq!(members.version(), Versions::SUPPORTED.max);
     cluster
 }
 
@@ -30,7 +30,7 @@ fn cluster_with_every_role() -> Cluster {
 #[test]
 fn refused_request_changes_nothing() {
     let (old, current) = (Versions::FIRST, Versions::SUPPORTED);
-    let future = Versions { least: current.most + 1, most: current.most + 1 };
+    let future = Versions { min: current.max + 1, max: current.max + 1 };
     let request = WriteRequest::Member;
     let remove = |number| request(MemberRequest::Remove { name: name(number) });
     let vote = |number, other: Option<u64>| {
@@ -70,7 +70,7 @@ fn refused_request_changes_nothing() {
         (None, entry(promote(3, 3)), "its own place"),
         (None, entry(MemberChange::Demote { id: id(5) }), "does not vote"),
         (None, entry(MemberChange::Seen { id: id(2), directory: 9 }), "another data directory"),
-        (None, entry(MemberChange::Raise { version: current.most, highest: 4 }), "has joined"),
+        (None, entry(MemberChange::Raise { version: current.max, highest: 4 }), "has joined"),
     ] {
         let mut cluster = cluster_with_every_role();
         cluster.partitioned.extend(down.map(id));
@@ -96,8 +96,8 @@ fn refused_request_changes_nothing() {
 #[test]
 fn version_is_not_raised_between_a_removal_and_its_join() {
     let mut cluster = Cluster::with_settings(5, MS * 50, |number, config| {
-        let speaks = if number == 1 { Versions::FIRST } else { Versions::SUPPORTED };
-        Config { voters: 5, keepers: 5, speaks, ..config }
+        let versions = if number == 1 { Versions::FIRST } else { Versions::SUPPORTED };
+        Config { voters: 5, keepers: 5, versions, ..config }
     });
     cluster.request(1, ReplicaRequest::TransferQuorum(Some(id(2))));
     cluster.run(3000);

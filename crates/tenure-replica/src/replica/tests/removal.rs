@@ -63,7 +63,7 @@ fn leader_removal_that_would_break_quorum_is_rejected() {
 fn removal_rejection_arrives_before_the_request_times_out() {
     let mut cluster = Cluster::with_settings(3, MS * 50, |_, config| Config {
         voters: 3,
-        patience: config.election_timeout,
+        request_timeout: config.election_timeout,
         ..config
     });
     cluster.partitioned.insert(id(3));
@@ -76,7 +76,10 @@ fn removal_retried_at_another_node_returns_the_original_outcome() {
     let mut cluster = three_node_cluster();
     let request = RequestId { process: Incarnation::from_random(99), number: 1000 };
     let remove_request = || {
-        ReplicaRequest::Wish(request, WriteRequest::Member(MemberRequest::Remove { name: name(2) }))
+        ReplicaRequest::Write(
+            request,
+            WriteRequest::Member(MemberRequest::Remove { name: name(2) }),
+        )
     };
     cluster.request(2, remove_request());
     cluster.run(1000);
@@ -85,13 +88,13 @@ fn removal_retried_at_another_node_returns_the_original_outcome() {
     let address = String::from("a:1");
     let directory = 4;
     let reused_name = name(2);
-    let speaks = Versions::SUPPORTED;
+    let versions = Versions::SUPPORTED;
     cluster.change_members(MemberRequest::Add {
         name: reused_name,
         address,
         directory,
         zone: None,
-        speaks,
+        versions,
     });
     for at in [1, 3] {
         let number = cluster.request(at, remove_request());
@@ -132,7 +135,7 @@ fn joining_node_replaces_member_of_same_name_only_if_it_is_down() {
         address: String::from("a:1"),
         directory,
         zone: None,
-        speaks: Versions::SUPPORTED,
+        versions: Versions::SUPPORTED,
     };
     let member_n3 = |cluster: &Cluster| {
         let (id, member) = cluster.replicas[&id(1)].ledger().members().find(&name(3)).expect("one");

@@ -24,7 +24,7 @@ impl Cluster {
     /// Sends the write request with this number again.
     fn resubmit(&mut self, number: u64, command: Command) {
         let request = RequestId { process: Incarnation::from_random(99), number };
-        self.request(1, ReplicaRequest::Wish(request, WriteRequest::Command(command)));
+        self.request(1, ReplicaRequest::Write(request, WriteRequest::Command(command)));
     }
 
     fn slow_down(&mut self) {
@@ -72,7 +72,7 @@ fn lease_expires_if_the_revocation_has_no_effect() {
         election: election.clone(),
         candidate: CandidateId::new("c").expect("a name of letters"),
         value: Value::default(),
-        standing: Precedence::default(),
+        precedence: Precedence::default(),
     });
     cluster.run(20);
     cluster.submit(Command::Evict { election: election.clone(), if_token: None, ban: None });

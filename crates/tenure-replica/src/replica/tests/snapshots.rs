@@ -59,7 +59,7 @@ impl SingleVoter {
             let ttl = Ttl::new(Duration::from_secs(1)).expect("in range");
             let write =
                 WriteRequest::Command(Command::OpenSession { session, ttl, supersedes: None });
-            let ask = ReplicaRequest::Wish(RequestId { process, number: 1 }, write);
+            let ask = ReplicaRequest::Write(RequestId { process, number: 1 }, write);
             self.input(Input::Asked { client: 1, number: self.last_request, ask });
         }
     }

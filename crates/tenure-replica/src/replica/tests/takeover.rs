@@ -65,7 +65,7 @@ fn candidate_in_two_voter_cluster_waits_for_the_other_vote() {
 fn election_succeeds_with_disks_slower_than_the_adaptive_timeout() {
     let mut cluster = Cluster::with_settings(3, MS * 50, |_, config| Config {
         voters: 3,
-        election_timeout_least: Some(config.heartbeat),
+        min_election_timeout: Some(config.heartbeat),
         ..config
     });
     cluster.run(5000);

@@ -6,8 +6,8 @@ use tenure_core::ledger::{MemberChange, Outcome, Refusal, records::Transaction};
 
 /// Node 1 runs an older build.
 fn mixed_versions(number: u64, config: Config) -> Config {
-    let speaks = if number == 1 { Versions::FIRST } else { Versions::SUPPORTED };
-    Config { voters: 3, keepers: 3, speaks, ..config }
+    let versions = if number == 1 { Versions::FIRST } else { Versions::SUPPORTED };
+    Config { voters: 3, keepers: 3, versions, ..config }
 }
 
 pub(super) fn outcome(cluster: &mut Cluster, at: u64, write: WriteRequest) -> Outcome {
@@ -19,7 +19,7 @@ pub(super) fn outcome(cluster: &mut Cluster, at: u64, write: WriteRequest) -> Ou
     outcome.clone()
 }
 
-pub(super) fn add(number: u64, speaks: Versions) -> WriteRequest {
+pub(super) fn add(number: u64, versions: Versions) -> WriteRequest {
     let name = name(number);
     let address = String::from("a:1");
     WriteRequest::Member(MemberRequest::Add {
@@ -27,14 +27,14 @@ pub(super) fn add(number: u64, speaks: Versions) -> WriteRequest {
         address,
         directory: number,
         zone: None,
-        speaks,
+        versions,
     })
 }
 
 #[test]
 fn version_is_raised_only_when_all_nodes_support_it_and_never_lowered() {
     let mut cluster = Cluster::with_settings(3, MS * 50, mixed_versions);
-    let versions = |cluster: &Cluster| -> Vec<u16> {
+    let cluster_versions = |cluster: &Cluster| -> Vec<u16> {
         cluster.replicas.values().map(|replica| replica.ledger().version()).collect()
     };
     assert_eq!(
@@ -44,10 +44,10 @@ fn version_is_raised_only_when_all_nodes_support_it_and_never_lowered() {
     cluster.request(1, ReplicaRequest::TransferQuorum(Some(id(2))));
     cluster.run(10_000);
     assert!(cluster.is_leader(2));
-    assert_eq!(versions(&cluster), [1, 1, 1], "node 1 cannot read more");
+    assert_eq!(cluster_versions(&cluster), [1, 1, 1], "node 1 cannot read more");
     let status = cluster.replicas[&id(2)].status(cluster.now);
-    let speaks: Vec<_> = status.peers.iter().map(|peer| (peer.id.get(), peer.speaks)).collect();
-    assert_eq!(speaks, [(1, None), (3, Some(Versions::SUPPORTED)), (4, None)]);
+    let versions: Vec<_> = status.peers.iter().map(|peer| (peer.id.get(), peer.versions)).collect();
+    assert_eq!(versions, [(1, None), (3, Some(Versions::SUPPORTED)), (4, None)]);
 
     // Every node rejects a command that needs a newer cluster version.
     let newer_command =
@@ -63,14 +63,14 @@ fn version_is_raised_only_when_all_nodes_support_it_and_never_lowered() {
     // The removed node's shell learns of the removal when the others reject it.
     cluster.replicas.remove(&id(1));
     cluster.run(10_000);
-    assert_eq!(versions(&cluster), [1, 1]);
-    for (speaks, version) in
-        [Versions::FIRST, Versions::SUPPORTED].map(|supported| (supported, supported.most))
+    assert_eq!(cluster_versions(&cluster), [1, 1]);
+    for (versions, version) in
+        [Versions::FIRST, Versions::SUPPORTED].map(|supported| (supported, supported.max))
     {
-        let member = NodeInfo { speaks, ..NodeInfo::default() };
+        let member = NodeInfo { versions, ..NodeInfo::default() };
         cluster.input(id(3), Input::Members(BTreeMap::from([(id(4), member)])));
         cluster.run(3000);
-        assert_eq!(versions(&cluster), [version, version]);
+        assert_eq!(cluster_versions(&cluster), [version, version]);
     }
 
     // From now on older builds cannot join.
@@ -93,8 +93,8 @@ fn restart_with_an_older_build_fails_with_a_clear_error() {
     let raise = Command::Member(ledger.members().raise_to(2));
     ledger.apply(None, WallTime::default(), raise);
     let now = Now { moment: Moment::from_nanos(1), wall: WallTime::default() };
-    let start = |speaks| {
-        let config = Config { speaks, ..Config::new(id(1), 1) };
+    let start = |versions| {
+        let config = Config { versions, ..Config::new(id(1), 1) };
         Replica::start(config, Restored::default(), Some(ledger.clone()), 1, now)
     };
     let reason = start(Versions::FIRST).expect_err("an older program").to_string();
@@ -162,10 +162,10 @@ fn lagging_node_does_not_reject_writes_for_their_version() {
     while replica.poll().is_some() {}
     let request = RequestId { process: Incarnation::from_random(99), number: 1 };
     let write = WriteRequest::Command(Command::Transact(Transaction::default()));
-    let ask = ReplicaRequest::Wish(request, write.clone());
+    let ask = ReplicaRequest::Write(request, write.clone());
     replica.handle(Input::Asked { client: 1, number: 1, ask }, now(moment));
-    let forwarded = ForwardedWrite { request, at: WallTime::default(), wish: write };
-    replica.handle(frame(2, 1, PeerBody::Wishes(vec![forwarded])), now(moment));
+    let forwarded = ForwardedWrite { request, at: WallTime::default(), write };
+    replica.handle(frame(2, 1, PeerBody::Writes(vec![forwarded])), now(moment));
     let is_message = |output: &Output| matches!(output, Output::Reply { .. } | Output::Send { .. });
     let messages: Vec<_> = std::iter::from_fn(|| replica.poll()).filter(is_message).collect();
     let [Output::Reply { answer: ReplicaResponse::Unavailable { .. }, .. }] = &messages[..] else {
@@ -181,7 +181,7 @@ fn only_the_current_leader_can_decline_a_write() {
     cluster.drop_inbound.insert(id(2));
     let request = RequestId { process: Incarnation::from_random(98), number: 1 };
     let write = WriteRequest::Member(MemberRequest::Remove { name: name(9) });
-    let number = cluster.request(2, ReplicaRequest::Wish(request, write));
+    let number = cluster.request(2, ReplicaRequest::Write(request, write));
     for (from, is_accepted) in [(3, false), (1, true)] {
         let refusal = Refusal::Member { why: String::from("no node is named n9") };
         cluster.input(id(2), frame(from, 2, PeerBody::Declined { request, refusal }));

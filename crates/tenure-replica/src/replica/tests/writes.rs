@@ -36,11 +36,11 @@ fn bytes_in_flight_to_an_unresponsive_follower_are_bounded() {
     for number in 0..100 {
         now.moment = now.moment + MS * 5;
         let value = Some(vec![0_u8; 200 << 10].into());
-        let put = Put { key: "a".into(), value, session: SessionBinding::Nothing, tell: false };
+        let put = Put { key: "a".into(), value, session: SessionBinding::Nothing, prev_kv: false };
         let transaction = Transaction { then: vec![Operation::Put(put)], ..Transaction::default() };
         let request = RequestId { process: Incarnation::from_random(1), number };
         let ask =
-            ReplicaRequest::Wish(request, WriteRequest::Command(Command::Transact(transaction)));
+            ReplicaRequest::Write(request, WriteRequest::Command(Command::Transact(transaction)));
         leader.handle(Input::Asked { client: 1, number, ask }, now);
         while let Some(output) = leader.poll() {
             match output {

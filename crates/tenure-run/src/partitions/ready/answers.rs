@@ -150,7 +150,7 @@ impl Answers {
     }
 
     /// The partition to check next, or `None` if this round is complete.
-    pub(super) fn next_question(&self, usage: &[Usage]) -> Option<u32> {
+    pub(super) fn next_to_check(&self, usage: &[Usage]) -> Option<u32> {
         let all =
             (0..).zip(&self.answers).zip(usage).map(|((it, answer), usage)| (it, answer, *usage));
         let idle = all.filter(|(.., usage)| !matches!(usage, Usage::Starting | Usage::Running));
@@ -213,7 +213,7 @@ mod tests {
     fn round(answers: &mut Answers, letters: &str, check: &str) -> usize {
         let (usage, mut count) = (usage(letters), 0);
         answers.start_round(&usage);
-        while let Some(partition) = answers.next_question(&usage) {
+        while let Some(partition) = answers.next_to_check(&usage) {
             assert!(!matches!(usage[partition as usize], Usage::Starting | Usage::Running));
             answers.record(partition, check.as_bytes()[partition as usize] == b'+');
             count += 1;
@@ -293,7 +293,7 @@ mod tests {
             }
             for _ in 0..count {
                 answers.start_round(&usage);
-                let partition = answers.next_question(&usage).unwrap();
+                let partition = answers.next_to_check(&usage).unwrap();
                 answers.record(partition, check.as_bytes()[partition as usize] == b'+');
             }
             assert_eq!(readiness(&answers, letters), expected, "{situation}");

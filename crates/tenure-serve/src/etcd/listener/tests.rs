@@ -44,7 +44,7 @@ impl TestClient {
         let (request_tx, request_rx) = mpsc::channel(10_000);
         let (frame_tx, frames) = mpsc::channel(1);
         let end =
-            LocalClient { process: Incarnation::from_random(1), questions: request_tx, frames };
+            LocalClient { process: Incarnation::from_random(1), requests: request_tx, frames };
         let identity = (NodeId::new(1).unwrap(), NodeName::new("n1").unwrap());
         let port = Port::new(
             Client::local(end),

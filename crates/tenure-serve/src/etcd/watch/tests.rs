@@ -65,7 +65,7 @@ impl FakeNode {
         let put = |key: K| {
             let key = key.into();
             let value = Some(value.clone());
-            Operation::Put(Put { key, value, session: SessionBinding::Nothing, tell: false })
+            Operation::Put(Put { key, value, session: SessionBinding::Nothing, prev_kv: false })
         };
         self.transact(keys.into_iter().map(put).collect())
     }
@@ -93,7 +93,7 @@ impl FakeNode {
         loop {
             tokio::select! {
                 frame = request_rx.recv() => match frame {
-                    Some(ClientFrame { number, question: ClientRequest::Records(request) }) => {
+                    Some(ClientFrame { number, request: ClientRequest::Records(request) }) => {
                         waiting.push((number, request));
                     }
                     Some(_) => {}
@@ -150,7 +150,7 @@ async fn port(node: &Arc<FakeNode>) -> Arc<Port> {
     let (request_tx, request_rx) = mpsc::channel(64);
     let (tx, frames) = mpsc::channel(64);
     tokio::spawn(node.clone().serve(request_rx, tx));
-    let end = LocalClient { process: Incarnation::from_random(1), questions: request_tx, frames };
+    let end = LocalClient { process: Incarnation::from_random(1), requests: request_tx, frames };
     let identity = (NodeId::new(1).unwrap(), NodeName::new("n1").unwrap());
     let port = Port::new(
         Client::local(end),
@@ -369,8 +369,8 @@ async fn large_deletion_is_served_from_the_backlog() {
     let mut client = TestClient::connect(&port).await;
     assert!(client.create(watch_prefix(b'm', 0)).await.created);
     node.is_busy.store(true, Ordering::SeqCst);
-    let revision =
-        node.transact(vec![Operation::Delete { keys: KeyRange::with_prefix(b"m"), tell: false }]);
+    let revision = node
+        .transact(vec![Operation::Delete { keys: KeyRange::with_prefix(b"m"), prev_kv: false }]);
     assert_eq!(client.changes(keys.len()).await, [vec![revision; keys.len()]]);
 }
 
@@ -387,7 +387,7 @@ async fn idle_watch_survives_a_change_larger_than_the_nodes_history() {
     // Below the wake-all threshold.
     node.write(["x"], 1);
     port.hub.wait_for_change(node.next_change()).await;
-    node.transact(vec![Operation::Delete { keys: KeyRange::with_prefix(b"m"), tell: false }]);
+    node.transact(vec![Operation::Delete { keys: KeyRange::with_prefix(b"m"), prev_kv: false }]);
     port.hub.wait_for_change(node.next_change()).await;
     for (created, key) in idle_watches.iter().zip(["a", "b/1"]) {
         node.write([key], 1);
@@ -499,7 +499,7 @@ async fn watch_on_an_unchanged_key_survives_compaction() {
     let node = Arc::new(FakeNode::default());
     let revision = node.write(["kept", "written", "deleted"], 1);
     node.write(["written"], 1);
-    node.transact(vec![Operation::Delete { keys: KeyRange::one("deleted"), tell: false }]);
+    node.transact(vec![Operation::Delete { keys: KeyRange::one("deleted"), prev_kv: false }]);
     write_unwatched(&node, 11_000);
     let mut client = TestClient::connect(&port(&node).await).await;
     for (key, start) in [("written", revision + 1), ("deleted", revision + 1), ("kept", revision)] {
@@ -524,7 +524,7 @@ fn fetch_stops_retrying_when_the_client_has_stopped() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (request_tx, _request_rx) = mpsc::channel(1);
     let (_frame_tx, frames) = mpsc::channel(1);
-    let end = LocalClient { process: Incarnation::from_random(1), questions: request_tx, frames };
+    let end = LocalClient { process: Incarnation::from_random(1), requests: request_tx, frames };
     let first = runtime();
     let client = first.block_on(async { Client::local(end) });
     drop(first);

@@ -77,7 +77,7 @@ pub(super) async fn get(
         }
     }
     let detail = client.detail(&election).await?.ok_or_else(|| Problem::no_election(&election))?;
-    let confirmed_at = clock::wall_time().before(detail.line.sighting.age);
+    let confirmed_at = clock::wall_time().before(detail.line.observation.age);
     let last_leader = last_leaders.to_json(&election, Some(confirmed_at));
     Ok(json::with(render::detail(&detail), last_leader))
 }

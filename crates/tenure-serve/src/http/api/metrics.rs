@@ -125,7 +125,7 @@ async fn read_whole_store(
     snapshot.omits_jobs = jobs::add_from_list(work, snapshot);
     // The hub follows an external store only for event streams, so a scrape has to show it the leaders.
     for entry in snapshot.elections.iter().filter(|entry| entry.is_listed) {
-        state.events.record_observation(entry.name(), &entry.summary.sighting);
+        state.events.record_observation(entry.name(), &entry.summary.observation);
     }
     Ok(())
 }

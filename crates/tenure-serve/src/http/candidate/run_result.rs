@@ -124,7 +124,7 @@ pub(crate) fn find_run(job: &Job, token: Token) -> Option<&Run> {
 
 /// When a current or recent tenure was granted.
 pub(crate) fn granted_at(detail: &ElectionDetail, token: Token) -> Option<WallTime> {
-    let current = detail.line.sighting.view.leader().filter(|leader| leader.token == token);
+    let current = detail.line.observation.view.leader().filter(|leader| leader.token == token);
     let past = detail.history.iter().find(|past| past.token == token);
     current.map(|leader| leader.since).or(past.map(|past| past.started))
 }

@@ -169,7 +169,7 @@ async fn poll_store(hub: Arc<EventHub>, own_elections: Vec<ElectionName>) {
         for summary in summaries {
             let known = hub.feed.log.lock().last_views.get(&summary.election).copied();
             // The list may be older than what was observed meanwhile.
-            if known.is_none_or(|known| known.revision <= summary.sighting.revision) {
+            if known.is_none_or(|known| known.revision <= summary.observation.revision) {
                 hub.on_summary(summary);
             }
         }
@@ -191,7 +191,7 @@ async fn read_all(hub: &EventHub, own_elections: &[ElectionName]) -> Vec<Electio
     let listed = summaries.iter().map(|summary| &summary.election);
     for (name, last) in known_except(hub, listed.chain(own_elections)) {
         if last.view != ViewKind::Vacant {
-            let observation = hub.summary_of(&name).await.sighting;
+            let observation = hub.summary_of(&name).await.observation;
             summaries.push(replacing(name, last, observation));
         }
     }

@@ -64,9 +64,9 @@ impl EventHub {
     pub(super) fn on_push(&self, push: &Arc<Push>) {
         self.metrics.count_events(&push.events);
         if is_from_external_store(push.candidates) {
-            self.record_observation(&push.election, &push.sighting);
+            self.record_observation(&push.election, &push.observation);
         } else {
-            self.last_leaders.record(&push.election, &push.sighting.view);
+            self.last_leaders.record(&push.election, &push.observation.view);
         }
         self.feed.apply(push);
     }

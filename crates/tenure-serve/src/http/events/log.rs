@@ -136,7 +136,7 @@ impl EventLog {
     /// Logs the new events and state changes in a push (an election update from the node).
     pub(super) fn apply(&mut self, push: &Arc<Push>) {
         let previous = self.last_views.get(&push.election).copied();
-        let current = LastView::of(&push.sighting);
+        let current = LastView::of(&push.observation);
         self.last_views.insert(push.election.clone(), current);
         (0..push.events.len()).for_each(|index| self.add(push, EntryKind::Event(index)));
         if let Some(event_name) = snapshot_event_name(push, previous, current) {
@@ -150,8 +150,8 @@ impl EventLog {
         if is_from_external_store(summary.candidates)
             && !self.last_views.contains(&summary.election)
         {
-            self.last_views.insert(summary.election.clone(), LastView::of(&summary.sighting));
-            self.record_token(&summary.election, &summary.sighting);
+            self.last_views.insert(summary.election.clone(), LastView::of(&summary.observation));
+            self.record_token(&summary.election, &summary.observation);
         }
     }
 
@@ -227,7 +227,7 @@ fn is_operator_action(event: &EventKind) -> bool {
 pub(super) fn summary_to_push(summary: ElectionSummary) -> Push {
     Push {
         election: summary.election,
-        sighting: summary.sighting,
+        observation: summary.observation,
         holder: None,
         next: None,
         handover: false,
@@ -258,8 +258,7 @@ mod tests {
     fn new_election_on_an_external_store_is_reported_once() {
         let mut log = EventLog::new(8);
         // This election was already sent to a reader.
-        let Push { election, sighting: observation, .. } =
-            Arc::unwrap_or_clone(vacant_push("old", 1));
+        let Push { election, observation, .. } = Arc::unwrap_or_clone(vacant_push("old", 1));
         log.insert_if_absent(&lease_only_summary(election, observation));
         for _ in 0..2 {
             log.apply(&vacant_push("old", 1));

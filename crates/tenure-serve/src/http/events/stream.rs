@@ -130,7 +130,7 @@ impl EventStream {
             Some(election) => {
                 let mut summary = self.hub.summary_of(election).await;
                 if let Some(subscription) = &self.subscription {
-                    (summary.sighting, position) = subscription.snapshot(summary.sighting);
+                    (summary.observation, position) = subscription.snapshot(summary.observation);
                 }
                 let _ = write!(text, "data: {}\n\n", snapshot_event(summary));
             }

@@ -98,7 +98,9 @@ async fn handle(
         let der = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let caller = Caller { has_client_cert: der.is_some(), ..caller };
         let name = der.and_then(|der| Certificate::read(der).ok()).map(|certificate| {
-            CertificateName(certificate.bearer.map_or(certificate.subject, |name| name.to_string()))
+            CertificateName(
+                certificate.identity.map_or(certificate.subject, |name| name.to_string()),
+            )
         });
         serve_http(stream, caller, name, listener_state, permit).await;
     }

@@ -122,8 +122,10 @@ pub(crate) async fn find_services(
 
 /// A node without a quorum may have missed reports, so its records must not be shown.
 fn ensure_current(summary: &ElectionSummary) -> Result<(), Problem> {
-    if summary.sighting.view == View::Unknown {
-        return Err(Problem::no_quorum(summary.sighting.reason.as_deref().unwrap_or("no quorum")));
+    if summary.observation.view == View::Unknown {
+        return Err(Problem::no_quorum(
+            summary.observation.reason.as_deref().unwrap_or("no quorum"),
+        ));
     }
     Ok(())
 }

@@ -69,7 +69,7 @@ impl StoreReader {
         {
             let list = self.overview.read(elector, "").await?.list.into_iter();
             let leaders =
-                list.map(|it| lease_only_summary(it.summary.election, it.summary.sighting));
+                list.map(|it| lease_only_summary(it.summary.election, it.summary.observation));
             return Ok((leaders.collect(), false));
         }
         self.page("", after).await

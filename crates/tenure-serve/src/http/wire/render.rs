@@ -37,13 +37,13 @@ pub(crate) fn summary(entry: &Assessment) -> Value {
     // A summary without a count comes from a lease alone, which does not show a pause either.
     let candidates = known_candidate_count(summary.candidates);
     let extra = json!({
-        "age_ms": age(&summary.sighting),
+        "age_ms": age(&summary.observation),
         "candidates": candidates,
         "paused": candidates.map(|_| summary.paused),
         "lease_ms": summary.left.map(millis),
     });
     let extra = with(extra, entry.fields(clock::wall_time()));
-    with(json::election(&summary.election, &summary.sighting), extra)
+    with(json::election(&summary.election, &summary.observation), extra)
 }
 
 /// `None` if the store has not reported a count.
@@ -133,7 +133,7 @@ pub(crate) fn snapshot(push: &Push, event: &str, at: WallTime) -> Value {
         "gap_ms": null,
         "candidates": known_candidate_count(push.candidates),
     });
-    with(json::election(&push.election, &push.sighting), extra)
+    with(json::election(&push.election, &push.observation), extra)
 }
 
 /// The JSON of the event with this index in a push (an election update from the node).
@@ -169,7 +169,7 @@ pub(crate) fn event_json(push: &Push, index: usize) -> Value {
         }
         EventKind::CandidateJoined { candidate, .. }
         | EventKind::CandidateLeft { candidate, .. }
-        | EventKind::Stood { candidate, .. }
+        | EventKind::Requeued { candidate, .. }
         | EventKind::BanLifted { candidate, .. } => json!({ "candidate": candidate }),
         EventKind::HandoverAsked { token, to, .. } => json!({ "token": token, "to": to }),
         EventKind::HandoverCancelled { token, .. } => json!({ "token": token }),

@@ -36,7 +36,8 @@ impl DuplicateIds {
     ) {
         let holder = update.seen.as_ref().and_then(|seen| seen.holder);
         let is_other = holder.is_some_and(|(session, _)| session.process != self.process);
-        let leader = update.sighting.view.leader().filter(|it| is_other && Some(&it.id) == own_id);
+        let leader =
+            update.observation.view.leader().filter(|it| is_other && Some(&it.id) == own_id);
         let Some(leader) = leader else { return self.forget(&update.election) };
         if self.leaders.get(&update.election).is_none_or(|known| known.token != leader.token) {
             let warn_at = Some(now + 2 * leader.ttl.get());

@@ -50,27 +50,28 @@ pub(super) async fn execute(
             backend.close(session).await.map(|()| StoreResponse::Done)?
         }
         StoreOperation::Acquire(request) if waiter.is_some() => {
-            StoreResponse::Stood(vec![backend.acquire_in_turn(request).await?])
+            StoreResponse::States(vec![backend.acquire_in_turn(request).await?])
         }
         StoreOperation::Acquire(request) => {
-            StoreResponse::Stood(vec![backend.acquire(request).await?])
+            StoreResponse::States(vec![backend.acquire(request).await?])
         }
         StoreOperation::Withdraw { session, election } => {
             backend.withdraw(session, election).await.map(|()| StoreResponse::Done)?
         }
-        StoreOperation::Renew { session, holds } => {
+        StoreOperation::Renew { session, leases } => {
             let Some(controls) = backend.controls() else {
-                return backend.renew(session, holds).await.map(StoreResponse::Lapsed);
+                return backend.renew(session, leases).await.map(StoreResponse::Lapsed);
             };
-            let read = controls.renew_and_read(session, holds.clone()).await?;
-            let lapsed = HeldLease::lapsed(&holds, &read);
-            requests.extend(holds.into_iter().zip(read).filter_map(|(hold, it)| Some((hold, it?))));
+            let read = controls.renew_and_read(session, leases.clone()).await?;
+            let lapsed = HeldLease::lapsed(&leases, &read);
+            requests
+                .extend(leases.into_iter().zip(read).filter_map(|(lease, it)| Some((lease, it?))));
             StoreResponse::Lapsed(lapsed)
         }
-        StoreOperation::Release { hold, successor } => {
-            StoreResponse::Released(backend.release(hold, successor).await?)
+        StoreOperation::Release { lease, successor } => {
+            StoreResponse::Released(backend.release(lease, successor).await?)
         }
-        StoreOperation::Look(elections) => StoreResponse::Stood(match waiter {
+        StoreOperation::Look(elections) => StoreResponse::States(match waiter {
             Some(process) => backend.look_in_turn(process, elections).await?,
             None => backend.look(elections).await?,
         }),

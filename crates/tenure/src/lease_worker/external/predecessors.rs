@@ -40,7 +40,7 @@ impl Predecessors {
     pub(super) fn on_update(&mut self, update: &ElectionUpdate, now: Moment) {
         let holder = update.seen.as_ref().and_then(|seen| seen.holder);
         let is_other = holder.is_some_and(|(session, _)| session.process != self.process);
-        if let Some(leader) = update.sighting.view.leader().filter(|_| is_other) {
+        if let Some(leader) = update.observation.view.leader().filter(|_| is_other) {
             let holder = Holder { token: leader.token, ttl: leader.ttl.get(), ended_at: None };
             self.holders.insert(update.election.clone(), holder);
         } else if let Some(holder) = self.holders.get_mut(&update.election) {

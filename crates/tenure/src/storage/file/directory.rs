@@ -140,22 +140,22 @@ impl Directory {
         &self,
         election: &ElectionName,
     ) -> Result<ElectionState, StoreError> {
-        let state = LockState::probe(&self.lock_path(election))?;
-        let mut holding = self.last_state(election)?;
-        if state == LockState::Held {
-            return Ok(holding);
+        let lock_state = LockState::probe(&self.lock_path(election))?;
+        let mut state = self.last_state(election)?;
+        if lock_state == LockState::Held {
+            return Ok(state);
         }
         // The record is that of a former leader. If the next one is about to write its own, read again soon.
-        holding.again = (state == LockState::Acquiring).then_some(GRANT_POLL_INTERVAL);
-        holding.holder = None;
+        state.again = (lock_state == LockState::Acquiring).then_some(GRANT_POLL_INTERVAL);
+        state.holder = None;
         // Nobody leads here, but a process that still uses a legacy directory may.
         for directory in &self.legacy_dirs {
             if LockState::probe(&file_in(directory, election, "lock"))? == LockState::Held {
                 let record = read_leader_record(&file_in(directory, election, "json"))?;
-                holding.holder = record.map(LeaderRecord::holder);
+                state.holder = record.map(LeaderRecord::holder);
             }
         }
-        Ok(holding)
+        Ok(state)
     }
 
     /// Lists the elections that have a file with this suffix, here or in a legacy directory. Omits
@@ -232,19 +232,19 @@ impl Directory {
 
     /// Whether the file locked for this tenure is still the one at the lock path, according to the
     /// cached record.
-    pub(super) fn is_lock_file_current(&self, hold: &HeldLease) -> bool {
-        let cached = self.cache().get(&hold.election).cloned();
-        let cached = cached.filter(|record| record.leader.token == hold.token);
+    pub(super) fn is_lock_file_current(&self, lease: &HeldLease) -> bool {
+        let cached = self.cache().get(&lease.election).cloned();
+        let cached = cached.filter(|record| record.leader.token == lease.token);
         let Some(inode) = cached.and_then(|record| record.inode) else { return true };
-        fs::metadata(self.lock_path(&hold.election)).is_ok_and(|metadata| metadata.ino() == inode)
+        fs::metadata(self.lock_path(&lease.election)).is_ok_and(|metadata| metadata.ino() == inode)
     }
 
     /// Records that this tenure's work has ended, so that a successor need not wait for its lease
     /// if the files are deleted later.
-    pub(super) fn on_tenure_ended(&self, hold: &HeldLease) {
+    pub(super) fn on_tenure_ended(&self, lease: &HeldLease) {
         let mut cache = self.cache();
-        if let Some(record) = cache.get_mut(&hold.election)
-            && record.leader.token == hold.token
+        if let Some(record) = cache.get_mut(&lease.election)
+            && record.leader.token == lease.token
         {
             record.inode = None;
         }

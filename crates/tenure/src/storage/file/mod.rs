@@ -413,7 +413,7 @@ impl Backend for FileStore {
                         true => directory.replacement_wait(election, &mut lock)?,
                         false => None,
                     };
-                    let mut holding = match lock.is_locked() {
+                    let mut election_state = match lock.is_locked() {
                         true if was_granted || replacement_wait.is_some() => {
                             directory.last_state(election)?
                         }
@@ -422,11 +422,12 @@ impl Backend for FileStore {
                     };
                     if !lock.is_granted() {
                         let legacy_poll = lock.has_legacy_locks().then_some(LEGACY_POLL_INTERVAL);
-                        let retry =
-                            was_recently_closed.then_some(RELEASE_RETRY_DELAY).or(holding.again);
-                        holding.again = replacement_wait.or(retry).or(legacy_poll);
+                        let retry = was_recently_closed
+                            .then_some(RELEASE_RETRY_DELAY)
+                            .or(election_state.again);
+                        election_state.again = replacement_wait.or(retry).or(legacy_poll);
                     }
-                    Ok(holding)
+                    Ok(election_state)
                 };
                 let mut result = try_acquire();
                 if result.is_err() {
@@ -453,49 +454,49 @@ impl Backend for FileStore {
     fn renew(
         &self,
         session: SessionId,
-        holds: Vec<HeldLease>,
+        leases: Vec<HeldLease>,
     ) -> StoreFuture<'_, Vec<ElectionName>> {
         self.run_blocking(Arc::clone(&self.queues.renewals), move |directory, open_files| {
-            let is_held = |hold: &HeldLease| {
-                let Some(entry) = open_files.get(&hold.election) else { return false };
+            let is_held = |lease: &HeldLease| {
+                let Some(entry) = open_files.get(&lease.election) else { return false };
                 match entry.state.try_lock() {
                     Ok(state) => {
                         let is_valid = state.as_ref().is_some_and(|(holder, lock)| {
-                            let in_place = lock.is_same_file(&directory.lock_path(&hold.election));
+                            let in_place = lock.is_same_file(&directory.lock_path(&lease.election));
                             *holder == session && lock.is_granted() && in_place
                         });
                         if is_valid {
-                            entry.extend(hold.ttl);
+                            entry.extend(lease.ttl);
                         }
                         is_valid
                     }
                     // This process is working on the entry, and cannot lose the lock meanwhile
                     // unless the file is deleted.
-                    Err(TryLockError::WouldBlock) => directory.is_lock_file_current(hold),
+                    Err(TryLockError::WouldBlock) => directory.is_lock_file_current(lease),
                     Err(TryLockError::Poisoned(_)) => false,
                 }
             };
-            Ok(holds
+            Ok(leases
                 .iter()
-                .filter(|hold| !is_held(hold))
-                .map(|hold| hold.election.clone())
+                .filter(|lease| !is_held(lease))
+                .map(|lease| lease.election.clone())
                 .collect())
         })
     }
 
-    fn release(&self, hold: HeldLease, _successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
+    fn release(&self, lease: HeldLease, _successor: Option<CandidateId>) -> StoreFuture<'_, bool> {
         // The token identifies the tenure, so a late release cannot end a later one.
         self.run_to_completion(
-            self.open_files.queue(&hold.election),
+            self.open_files.queue(&lease.election),
             move |directory, open_files| {
                 let matches_hold = |holder: SessionId, lock: &ElectionLock| {
-                    holder == hold.session && lock.is_granted_as(hold.token)
+                    holder == lease.session && lock.is_granted_as(lease.token)
                 };
-                let Some(lock) = open_files.remove(&hold.election, matches_hold) else {
+                let Some(lock) = open_files.remove(&lease.election, matches_hold) else {
                     return Ok(false);
                 };
-                lock.release(&directory.lock_path(&hold.election));
-                directory.on_tenure_ended(&hold);
+                lock.release(&directory.lock_path(&lease.election));
+                directory.on_tenure_ended(&lease);
                 Ok(true)
             },
         )

@@ -125,14 +125,14 @@ async fn late_release_ends_only_its_own_tenure() {
     let election = request.election.clone();
     let ttl = request.ttl;
     let is_held = || locks.duplicate_fd(&election).unwrap().is_some();
-    let hold = |granted: ElectionState| {
+    let lease = |granted: ElectionState| {
         let token = granted.token_of(session).expect("the only candidate wins");
         HeldLease { session, election: election.clone(), token, ttl }
     };
-    let first = hold(store.acquire(request.clone()).await.unwrap());
+    let first = lease(store.acquire(request.clone()).await.unwrap());
     cancel_while_stalled(&locks, &election, store.release(first.clone(), None)).await;
     assert!(!is_held());
-    let second = hold(store.acquire(request).await.unwrap());
+    let second = lease(store.acquire(request).await.unwrap());
     assert!(!store.release(first, None).await.unwrap(), "the first tenure has already ended");
     assert!(is_held());
     assert!(store.release(second, None).await.unwrap());
@@ -198,8 +198,8 @@ async fn closed_session_cannot_acquire() {
     let granted = store.acquire(AcquireRequest { session, ..request.clone() }).await.unwrap();
     let token = granted.token_of(session).expect("the only candidate wins");
     assert_eq!(store.acquire(request).await.unwrap_err(), no_session);
-    let hold = HeldLease { session, election, token, ttl };
-    assert_eq!(store.renew(session, vec![hold]).await.unwrap(), []);
+    let lease = HeldLease { session, election, token, ttl };
+    assert_eq!(store.renew(session, vec![lease]).await.unwrap(), []);
 }
 
 /// Regression: a process that lost its session and then closed the next one kept its old locks
@@ -231,8 +231,8 @@ async fn holder_in_legacy_directory_blocks_candidates() {
     let election = request.election.clone();
     let ttl = request.ttl;
     let token = granted.token_of(session).expect("the only candidate wins");
-    let hold = HeldLease { session, election: election.clone(), token, ttl };
-    assert!(first.release(hold, None).await.unwrap());
+    let lease = HeldLease { session, election: election.clone(), token, ttl };
+    assert!(first.release(lease, None).await.unwrap());
     // Move the files to where a version that did not decode `%20` would have put them.
     for file in ["demo.json", "demo.lock"] {
         std::fs::rename(current_dir.join(file), legacy_dir.join(file)).unwrap();
@@ -281,11 +281,11 @@ async fn deleted_lock_file_is_detected_during_disk_stall() {
     let ttl = request.ttl;
     let granted = store.acquire(request).await.unwrap();
     let token = granted.token_of(session).expect("the only candidate wins");
-    let holds = vec![HeldLease { session, election: election.clone(), token, ttl }];
+    let leases = vec![HeldLease { session, election: election.clone(), token, ttl }];
     let stall = StalledDisk::begin(&locks, &election);
-    assert_eq!(store.renew(session, holds.clone()).await.unwrap(), []);
+    assert_eq!(store.renew(session, leases.clone()).await.unwrap(), []);
     std::fs::remove_file(dir.path().join("demo.lock")).unwrap();
-    assert_eq!(store.renew(session, holds).await.unwrap(), [election]);
+    assert_eq!(store.renew(session, leases).await.unwrap(), [election]);
     stall.end().await;
 }
 
@@ -293,11 +293,11 @@ async fn deleted_lock_file_is_detected_during_disk_stall() {
 async fn acquire_with_retries(store: &dyn Backend, request: &AcquireRequest) -> (u64, Duration) {
     let started = std::time::Instant::now();
     loop {
-        let holding = store.acquire(request.clone()).await.unwrap();
-        if let Some(token) = holding.token_of(request.session) {
+        let state = store.acquire(request.clone()).await.unwrap();
+        if let Some(token) = state.token_of(request.session) {
             return (token.get(), started.elapsed());
         }
-        tokio::time::sleep(holding.again.expect("a retry delay")).await;
+        tokio::time::sleep(state.again.expect("a retry delay")).await;
     }
 }
 
@@ -328,8 +328,8 @@ async fn deleting_record_and_lock_preserves_lease_and_token_order() {
     delete();
     // The holder notices the deletion, and restores the record for processes that never saw it.
     let demo = vec![request.election];
-    let holding = second.look(demo.clone()).await.unwrap().remove(0);
-    assert_eq!((holding.holder, holding.revision.get()), (None, token));
+    let state = second.look(demo.clone()).await.unwrap().remove(0);
+    assert_eq!((state.holder, state.revision.get()), (None, token));
     let (third, _, third_request) = open_store(dir.path(), 3);
     let (token, waited) = acquire_with_retries(&*third, &third_request).await;
     assert!(
@@ -340,8 +340,8 @@ async fn deleting_record_and_lock_preserves_lease_and_token_order() {
     let session = third_request.session;
     let election = third_request.election.clone();
     let ttl = third_request.ttl;
-    let hold = HeldLease { session, election, token: tenure_core::Token::new(token), ttl };
-    assert!(third.release(hold, None).await.unwrap());
+    let lease = HeldLease { session, election, token: tenure_core::Token::new(token), ttl };
+    assert!(third.release(lease, None).await.unwrap());
     delete();
     for former_leader in [&second, &third] {
         assert_eq!(former_leader.look(demo.clone()).await.unwrap()[0].holder, None);

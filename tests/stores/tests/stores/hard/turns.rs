@@ -61,8 +61,8 @@ impl Queue {
         state.holder.map(drop).ok_or(state.position)
     }
 
-    async fn release(&self, hold: HeldLease, successor: Option<CandidateId>) {
-        assert!(self.own.backend.release(hold, successor).await.expect("a response"));
+    async fn release(&self, lease: HeldLease, successor: Option<CandidateId>) {
+        assert!(self.own.backend.release(lease, successor).await.expect("a response"));
     }
 }
 
@@ -105,8 +105,8 @@ async fn check_exceptions(queue: &Queue) {
         queue.own.backend.acquire_in_turn(queue.own.request.clone()).await.expect("a response");
     assert_eq!(state.token_of(session), Some(token), "a holder keeps its lease");
 
-    let hold = HeldLease { session, election: queue.election(), token, ttl };
-    queue.release(hold, Some(candidate)).await;
+    let lease = HeldLease { session, election: queue.election(), token, ttl };
+    queue.release(lease, Some(candidate)).await;
     assert_eq!(queue.try_in_turn().await, Ok(()), "a handover goes before the queue");
 
     queue.controls().set_paused(queue.election(), true).await.expect("a response");

@@ -38,9 +38,9 @@ impl Contender {
     pub(super) async fn acquire_until_elected(&self) -> HeldLease {
         let elected = async {
             loop {
-                let holding = self.backend.acquire(self.request.clone()).await.ok();
+                let state = self.backend.acquire(self.request.clone()).await.ok();
                 let AcquireRequest { session, election, ttl, .. } = self.request.clone();
-                if let Some(token) = holding.and_then(|holding| holding.token_of(session)) {
+                if let Some(token) = state.and_then(|state| state.token_of(session)) {
                     return HeldLease { session, election, token, ttl };
                 }
                 tokio::time::sleep(TTL / 64).await;
@@ -67,8 +67,8 @@ async fn check_withdrawal_releases_grant(url: &str) {
     let contender = Contender::connect_to(url, 1).await;
     contender.acquire_until_elected().await;
     contender.withdraw().await;
-    let holding = contender.backend.look(vec![contender.request.election.clone()]).await;
-    assert_eq!(holding.expect("an answer")[0].holder, None, "{url}");
+    let state = contender.backend.look(vec![contender.request.election.clone()]).await;
+    assert_eq!(state.expect("an answer")[0].holder, None, "{url}");
 }
 
 /// Regression: an unacknowledged withdrawal was retried, and the session then won again. The
@@ -80,12 +80,12 @@ async fn check_late_withdrawal_spares_later_tenure(url: &str, port: u16) {
     proxy.hold_requests();
     contender.withdraw().await;
     let mut renewed_at = Instant::now();
-    let hold = contender.acquire_until_elected().await;
+    let lease = contender.acquire_until_elected().await;
     proxy.release_held();
     for _ in 0..8 {
         tokio::time::sleep(TTL / 8).await;
         let sent_at = Instant::now();
-        let lapsed = contender.backend.renew(hold.session, vec![hold.clone()]).await;
+        let lapsed = contender.backend.renew(lease.session, vec![lease.clone()]).await;
         if !lapsed.expect("an answer").is_empty() {
             assert_expired(renewed_at, TTL);
             panic!("the lease expired");

@@ -57,11 +57,11 @@ async fn withdrawal_after_forward_clock_jump_causes_no_early_grant() {
     grant.expect_err("a grant that must not be used yet");
     backend.withdraw(request.session, request.election.clone()).await.expect("an answer");
     backend.close(request.session).await.expect("an answer");
-    let holding = backend.look(vec![request.election]).await.expect("an answer").remove(0);
-    if holding.holder.is_none() {
+    let state = backend.look(vec![request.election]).await.expect("an answer").remove(0);
+    if state.holder.is_none() {
         holder.assert_expired_by(monotonic_nanos());
     }
-    assert!(holding.token_of(request.session).is_some(), "{holding:?}");
+    assert!(state.token_of(request.session).is_some(), "{state:?}");
 }
 
 #[tokio::test]
@@ -111,10 +111,10 @@ async fn reader_sees_no_early_vacancy_after_forward_clock_jump() {
     let connect = Connect { url, process, ttl, timeout: TTL, only_looks: true };
     let reader = tenure_postgres::connect(&connect).await.expect("a database");
     let started_at = std::time::Instant::now();
-    let (_backend, hold) = super::connections::acquire(&server.url(), "held").await;
+    let (_backend, lease) = super::connections::acquire(&server.url(), "held").await;
     server.set_clock("+1h").expect("a clock");
     loop {
-        let elections = vec![hold.election.clone(), released.election.clone()];
+        let elections = vec![lease.election.clone(), released.election.clone()];
         let states = reader.look(elections).await.expect("a response");
         assert_eq!(states[1].holder, None);
         if states[0].holder.is_none() {
@@ -182,8 +182,8 @@ impl Process {
     }
 
     async fn acquire_and_release(&self, election: &str) {
-        let hold = self.acquire(election).await.unwrap_or_else(|| panic!("{election} is refused"));
-        assert!(self.backend.release(hold, None).await.expect("a release"));
+        let lease = self.acquire(election).await.unwrap_or_else(|| panic!("{election} is refused"));
+        assert!(self.backend.release(lease, None).await.expect("a release"));
     }
 }
 
@@ -202,8 +202,8 @@ async fn standby_outlasts_a_forward_jump_although_another_process_frees_the_row(
     for election in ["released", "released-twice", "released-twice"] {
         newcomer.acquire_and_release(election).await;
     }
-    let hold = newcomer.acquire("closed").await.expect("a grant");
-    newcomer.backend.close(hold.session).await.expect("a response");
+    let lease = newcomer.acquire("closed").await.expect("a grant");
+    newcomer.backend.close(lease.session).await.expect("a response");
     let old_release = "UPDATE tenure_lease SET process = 4, since = now(), expires_at = 'epoch', \
                        reserved_until = NULL WHERE election = 'released-by-0.1.10'";
     server.sql(old_release).expect("a row");
@@ -218,10 +218,10 @@ async fn lock_that_is_always_released_stays_usable_after_a_forward_jump() {
     let server = server();
     let (first, second) = (Process::start(&server, 1).await, Process::start(&server, 2).await);
     first.acquire_and_release("idle").await;
-    let hold = first.acquire("busy").await.expect("a grant");
+    let lease = first.acquire("busy").await.expect("a grant");
     assert_eq!(second.acquire("busy").await, None);
     server.set_clock("+1h").expect("a clock");
-    first.backend.release(hold, None).await.expect("a release");
+    first.backend.release(lease, None).await.expect("a release");
     let newcomer = Process::start(&server, 3).await;
     for election in ["new", "idle", "busy"] {
         for process in [&second, &second, &first, &newcomer, &second] {

@@ -64,16 +64,21 @@ pub(super) async fn acquire(url: &str, election: &str) -> (Arc<dyn Backend>, Hel
     (backend, HeldLease { session, election, token, ttl })
 }
 
-async fn renews(backend: &dyn Backend, hold: &HeldLease) -> bool {
-    backend.renew(hold.session, vec![hold.clone()]).await == Ok(Vec::new())
+async fn renews(backend: &dyn Backend, lease: &HeldLease) -> bool {
+    backend.renew(lease.session, vec![lease.clone()]).await == Ok(Vec::new())
 }
 
 /// Locks the slots table, and starts three writes that wait for it.
-async fn block_writes(server: &Postgres, backend: &Arc<dyn Backend>, hold: &HeldLease, mode: &str) {
+async fn block_writes(
+    server: &Postgres,
+    backend: &Arc<dyn Backend>,
+    lease: &HeldLease,
+    mode: &str,
+) {
     let lock = format!("BEGIN; LOCK tenure_lease_slots IN {mode} MODE; PREPARE TRANSACTION 'lock'");
     server.sql(&lock).expect("a lock");
     for _ in 0..3 {
-        let (backend, election) = (Arc::clone(backend), hold.election.clone());
+        let (backend, election) = (Arc::clone(backend), lease.election.clone());
         tokio::spawn(async move {
             backend.swap_record(RecordKind::Runs, election, None, Some("r".into())).await
         });
@@ -84,12 +89,12 @@ async fn block_writes(server: &Postgres, backend: &Arc<dyn Backend>, hold: &Held
 #[tokio::test]
 async fn second_connection_exists_only_while_a_statement_blocks_renewals() {
     let server = server();
-    let (backend, hold) = acquire(&server.url(), "e").await;
-    let read = || backend.read_record(RecordKind::Runs, hold.election.clone());
-    assert!(tokio::join!(read(), read(), renews(&*backend, &hold)).2);
+    let (backend, lease) = acquire(&server.url(), "e").await;
+    let read = || backend.read_record(RecordKind::Runs, lease.election.clone());
+    assert!(tokio::join!(read(), read(), renews(&*backend, &lease)).2);
     assert_eq!(server.sql(&format!("SELECT count(*) {ACTIVITY}")).expect("a count"), "1");
-    block_writes(&server, &backend, &hold, "SHARE").await;
-    assert_eq!(timeout(TTL / 6, renews(&*backend, &hold)).await, Ok(true));
+    block_writes(&server, &backend, &lease, "SHARE").await;
+    assert_eq!(timeout(TTL / 6, renews(&*backend, &lease)).await, Ok(true));
     wait_for_connections(&server, 2, "true").await;
     server.sql("ROLLBACK PREPARED 'lock'").expect("an unlock");
     wait_for_connections(&server, 1, "true").await;
@@ -98,12 +103,12 @@ async fn second_connection_exists_only_while_a_statement_blocks_renewals() {
 #[tokio::test]
 async fn blocked_statements_time_out_once_the_server_is_full() {
     let server = server();
-    let (backend, hold) = acquire(&limited_url(&server, 2), "e").await;
+    let (backend, lease) = acquire(&limited_url(&server, 2), "e").await;
     server.sql("ALTER ROLE app CONNECTION LIMIT 1").expect("a limit");
     wait_for_connections(&server, 1, "true").await;
-    block_writes(&server, &backend, &hold, "SHARE").await;
+    block_writes(&server, &backend, &lease, "SHARE").await;
     for _ in 0..3 {
-        assert_eq!(timeout(TTL * 3 / 8, renews(&*backend, &hold)).await, Ok(true));
+        assert_eq!(timeout(TTL * 3 / 8, renews(&*backend, &lease)).await, Ok(true));
     }
 }
 
@@ -114,10 +119,10 @@ async fn last_free_connection_is_enough_to_lead() {
     let error = Elector::connect(&format!("{url}&require=push")).await.expect_err("no probe");
     assert!(error.is_retryable(), "{error}");
     wait_for_connections(&server, 0, "true").await;
-    let (backend, hold) = acquire(&url, "e").await;
+    let (backend, lease) = acquire(&url, "e").await;
     assert!(!backend.capabilities().pushed.is_certain());
-    block_writes(&server, &backend, &hold, "ACCESS EXCLUSIVE").await;
-    assert_eq!(timeout(TTL * 3 / 8, renews(&*backend, &hold)).await, Ok(true));
+    block_writes(&server, &backend, &lease, "ACCESS EXCLUSIVE").await;
+    assert_eq!(timeout(TTL * 3 / 8, renews(&*backend, &lease)).await, Ok(true));
 }
 
 /// Regression: the release waited for the dead connection, and the process exited first.
@@ -125,9 +130,9 @@ async fn last_free_connection_is_enough_to_lead() {
 async fn release_survives_a_silently_dropped_connection() {
     let server = server();
     let proxy = Proxy::start(server.port()).expect("a proxy");
-    let (backend, hold) = acquire(&proxy.url(&server.url(), server.port()), "e").await;
+    let (backend, lease) = acquire(&proxy.url(&server.url(), server.port()), "e").await;
     proxy.hold_requests();
-    assert_eq!(timeout(TTL / 4, backend.release(hold, None)).await, Ok(Ok(true)));
+    assert_eq!(timeout(TTL / 4, backend.release(lease, None)).await, Ok(Ok(true)));
 }
 
 #[tokio::test]
@@ -142,11 +147,11 @@ async fn idle_connection_sends_heartbeats() {
 #[tokio::test]
 async fn overtaken_renewal_does_not_shorten_the_lease() {
     let server = server();
-    let (backend, hold) = acquire(&server.url(), "e").await;
+    let (backend, lease) = acquire(&server.url(), "e").await;
     server
         .sql("BEGIN; UPDATE tenure_lease SET value = ''; PREPARE TRANSACTION 'r'")
         .expect("a lock");
-    let (is_renewed, promised) = tokio::join!(renews(&*backend, &hold), async {
+    let (is_renewed, promised) = tokio::join!(renews(&*backend, &lease), async {
         wait_for_connections(&server, 1, "wait_event_type = 'Lock'").await;
         let promised = server.sql(&format!("SELECT now() + interval '{TTL:?}'")).expect("a time");
         server.sql("COMMIT PREPARED 'r'").expect("a commit");
@@ -161,7 +166,7 @@ async fn overtaken_renewal_does_not_shorten_the_lease() {
 #[tokio::test]
 async fn cancelled_wait_for_a_standby_renews_nothing() {
     let server = server();
-    let (backend, hold) = acquire(&server.url(), "e").await;
+    let (backend, lease) = acquire(&server.url(), "e").await;
     server.sql("ALTER SYSTEM SET synchronous_standby_names = 'absent'").expect("a setting");
     server.sql("SELECT pg_reload_conf()").expect("a reload");
     let cancel = async {
@@ -171,7 +176,7 @@ async fn cancelled_wait_for_a_standby_renews_nothing() {
     tokio::pin!(cancel);
     // Renewals succeed until the setting takes effect.
     loop {
-        let mut renewal = std::pin::pin!(renews(&*backend, &hold));
+        let mut renewal = std::pin::pin!(renews(&*backend, &lease));
         tokio::select! {
             biased;
             is_renewed = &mut renewal => assert!(is_renewed),

@@ -264,13 +264,13 @@ async fn late_arrival_from_the_former_primary_does_not_restart_the_grace_period(
     let mut old = server();
     let new = old.standby().expect("a standby");
     let url = new.url().replace('@', &format!("@127.0.0.1:{},", old.port()));
-    let (first, hold) = super::connections::acquire(&url, "first").await;
+    let (first, lease) = super::connections::acquire(&url, "first").await;
     let (second, _) = super::connections::acquire(&url, "second").await;
     old.stop();
     new.sql("SELECT pg_promote()").expect("a promotion");
     let mut ends = Vec::new();
     for backend in [first, second] {
-        let request = crate::acquire_request(1, "web", hold.ttl.get());
+        let request = crate::acquire_request(1, "web", lease.ttl.get());
         backend.acquire(request).await.expect("a response");
         ends.push(new.sql("SELECT quiet_until FROM tenure_lease_line").expect("a row"));
     }

@@ -94,7 +94,7 @@ impl Process {
         }
     }
 
-    fn hold(&self, election: &str, token: Token) -> HeldLease {
+    fn lease(&self, election: &str, token: Token) -> HeldLease {
         HeldLease { session: self.session, election: name(election), token, ttl: self.ttl }
     }
 
@@ -190,7 +190,8 @@ async fn repeated_acquire_returns_same_token() {
     let later = one.later();
     let next = later.elected("e").await;
     assert_safe!(next > token);
-    let gone = one.backend.renew(one.session, vec![one.hold("e", token)]).await.expect("an answer");
+    let gone =
+        one.backend.renew(one.session, vec![one.lease("e", token)]).await.expect("an answer");
     assert_safe_eq!(gone, [name("e")]);
     // A late request from the older session does not take the election back.
     one.assert_waits("e", renewed_at).await;
@@ -219,15 +220,15 @@ async fn bulk_renewal_reports_lost_elections() {
     // A hundred grants must fit between two renewals, also on a busy host.
     let ttl = Ttl::new(TTL * 5).expect("a ttl");
     let one = Process::with_ttl(&redis, 1, ttl).await;
-    let mut holds = Vec::new();
+    let mut leases = Vec::new();
     one.elected("many/0").await;
     // More elections than one script call can renew.
     for index in 0..1100 {
         let election = format!("many/{index}");
         let token = one.token(&election).await.expect("a grant");
-        holds.push(one.hold(&election, token));
+        leases.push(one.lease(&election, token));
         if index % 100 == 0 {
-            one.backend.renew(one.session, holds.clone()).await.expect("an answer");
+            one.backend.renew(one.session, leases.clone()).await.expect("an answer");
         }
     }
     let lost = [name("many/7"), name("many/1099")];
@@ -236,7 +237,7 @@ async fn bulk_renewal_reports_lost_elections() {
             ["lease", "record"].map(|kind| format!("{{tenure}}:{kind}:{election}"));
         redis.cli(&["DEL", &lease, &record]).expect("an answer");
     }
-    let named = one.backend.renew(one.session, holds.clone()).await.expect("an answer");
+    let named = one.backend.renew(one.session, leases.clone()).await.expect("an answer");
     assert_safe!(lost.iter().all(|election| named.contains(election)), "{named:?}");
     assert_eq!(named, lost);
     // All the others were extended by a full ttl.
@@ -255,9 +256,9 @@ async fn release_reserves_election_for_successor() {
     let two = Process::start(&redis, 2).await;
     let token = one.elected("e").await;
     let successor = CandidateId::new("heir").expect("an id");
-    let released = one.backend.release(one.hold("e", token), Some(successor.clone())).await;
+    let released = one.backend.release(one.lease("e", token), Some(successor.clone())).await;
     assert_eq!(released, Ok(true));
-    assert_eq!(one.backend.release(one.hold("e", token), Some(successor)).await, Ok(false));
+    assert_eq!(one.backend.release(one.lease("e", token), Some(successor)).await, Ok(false));
     let other = one.later().acquire_request("e", "other").await.expect("an answer");
     assert_eq!(other.holder, None);
     assert!(other.again.expect("when to ask again") <= TTL / 4 + Duration::from_millis(1));
@@ -266,7 +267,7 @@ async fn release_reserves_election_for_successor() {
     assert_safe!(next > token);
     // A reservation for a candidate that never arrives expires quickly.
     let nobody = CandidateId::new("nobody").expect("an id");
-    assert_eq!(two.backend.release(two.hold("e", next), Some(nobody)).await, Ok(true));
+    assert_eq!(two.backend.release(two.lease("e", next), Some(nobody)).await, Ok(true));
     let started = Instant::now();
     let last = one.later().elected("e").await;
     assert_safe!(last > next);
@@ -297,7 +298,7 @@ async fn dead_leader_is_replaced_despite_wrong_key_expiry() {
         // An observer must not be sent into a busy retry loop.
         redis.cli(&["PERSIST", lease]).expect("an answer");
         assert_eq!(one.state_of("e").await.again, None);
-        two.backend.release(two.hold("e", token), None).await.expect("an answer");
+        two.backend.release(two.lease("e", token), None).await.expect("an answer");
     }
     redis.cli(&["SET", "{tenure}:next:e", "nobody", "PX", "3600000"]).expect("an answer");
     two.elected("e").await;
@@ -312,7 +313,7 @@ async fn tokens_and_revisions_increase_after_data_loss() {
     // Put the highest token ahead of the server's clock, as after a failover to a host whose clock
     // is behind.
     let ahead = Token::new(token.get() + 3_600_000_000);
-    assert_eq!(one.backend.release(one.hold("e", token), None).await, Ok(true));
+    assert_eq!(one.backend.release(one.lease("e", token), None).await, Ok(true));
     let ahead_text = ahead.get().to_string();
     redis.cli(&["HSET", "{tenure}:record:e", "token", &ahead_text]).expect("an answer");
     assert_eq!(one.state_of("e").await.revision.get(), ahead.get());
@@ -333,15 +334,15 @@ async fn restarted_server_delays_grants_but_renews_immediately() {
     let two = Process::start(&redis, 2).await;
     let kept = one.elected("kept").await;
     let left = one.elected("left").await;
-    assert_eq!(one.backend.release(one.hold("left", left), None).await, Ok(true));
+    assert_eq!(one.backend.release(one.lease("left", left), None).await, Ok(true));
     let killed_at = Instant::now();
     redis.kill();
     redis.restart().expect("Redis again");
     let restarted = Instant::now();
     // An existing grant is renewed as soon as the connection is back.
-    let hold = one.hold("kept", kept);
+    let lease = one.lease("kept", kept);
     loop {
-        match one.backend.renew(one.session, vec![hold.clone()]).await {
+        match one.backend.renew(one.session, vec![lease.clone()]).await {
             Ok(lapsed) => break assert_eq!(lapsed, []),
             Err(_) => assert!(restarted.elapsed() < TTL, "no renewal within the lease"),
         }

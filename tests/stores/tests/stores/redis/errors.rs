@@ -144,10 +144,10 @@ async fn recommended_acl_is_sufficient() {
 /// Retries until the election is won. No attempt may fail.
 async fn elected(backend: &dyn Backend, acquire: &AcquireRequest) -> Token {
     loop {
-        let holding = backend.acquire(acquire.clone()).await.expect("an answer");
-        match holding.token_of(acquire.session) {
+        let state = backend.acquire(acquire.clone()).await.expect("an answer");
+        match state.token_of(acquire.session) {
             Some(token) => return token,
-            None => tokio::time::sleep(holding.again.expect("when")).await,
+            None => tokio::time::sleep(state.again.expect("when")).await,
         }
     }
 }
@@ -217,10 +217,10 @@ async fn a_writable_replica_renews_records_and_shows_nothing() {
     let token = elected(&*renewer, &first_request(&process, "e")).await;
     let nobody = free_port().expect("a port").to_string();
     redis.cli(&["REPLICAOF", "127.0.0.1", &nobody]).expect("an answer");
-    let hold = HeldLease { session, election: election.clone(), token, ttl };
+    let lease = HeldLease { session, election: election.clone(), token, ttl };
     let name = Value::new("monday").expect("a name");
     for result in [
-        renewer.renew(session, vec![hold]).await.map(drop),
+        renewer.renew(session, vec![lease]).await.map(drop),
         taker.take(Slot { election: election.clone(), name, token }).await.map(drop),
         reader.look(vec![election]).await.map(drop),
     ] {

@@ -27,8 +27,8 @@ async fn acquire_request(
 ) -> Result<(Option<Token>, Option<Duration>), StoreError> {
     let request = first_request(connect, "e");
     let session = request.session;
-    let holding = backend.acquire(request).await?;
-    Ok((holding.token_of(session), holding.again))
+    let state = backend.acquire(request).await?;
+    Ok((state.token_of(session), state.again))
 }
 
 async fn elected(url: &str, process: u64, ttl: Duration) -> (Arc<dyn Backend>, Token) {

@@ -40,7 +40,7 @@ impl Standby {
     fn respond(&mut self, operation: u64, is_granted: bool) -> Vec<AdapterEffect> {
         let number = if is_granted { self.session.number } else { 99 };
         let state = held_state(SessionId { number, ..self.session }, TOKEN);
-        self.adapter.on_result(operation, Ok(StoreResponse::Stood(Vec::from([state]))), self.now);
+        self.adapter.on_result(operation, Ok(StoreResponse::States(Vec::from([state]))), self.now);
         effects(&mut self.adapter)
     }
 
@@ -55,8 +55,8 @@ impl Standby {
     fn renew(&mut self, number: u64) -> Option<usize> {
         self.adapter.renew(self.session, number);
         effects(&mut self.adapter).into_iter().find_map(|effect| match effect {
-            AdapterEffect::Run { step: StoreOperation::Renew { holds, .. }, .. } => {
-                Some(holds.len())
+            AdapterEffect::Run { step: StoreOperation::Renew { leases, .. }, .. } => {
+                Some(leases.len())
             }
             _ => None,
         })
@@ -220,7 +220,7 @@ fn election_that_is_behind_ends_other_tenures_only_if_its_holder_outlasts_a_leas
             .submit(campaign(leader.session, &ElectionName::new("y").expect("a name of letters")));
         let (first, rival) = (leader.acquisition(), SessionId { number: 99, ..leader.session });
         let newer = Vec::from([held_state(rival, Token::new(9))]);
-        leader.adapter.on_result(first, Ok(StoreResponse::Stood(newer)), leader.now);
+        leader.adapter.on_result(first, Ok(StoreResponse::States(newer)), leader.now);
         leader.poll_after(3, false);
         leader.now = leader.now + Duration::from_secs(6);
         leader.adapter.tick(leader.now);
@@ -229,7 +229,7 @@ fn election_that_is_behind_ends_other_tenures_only_if_its_holder_outlasts_a_leas
         let mut older = held_state(rival, TOKEN);
         older.holder = (older.holder.zip(holder_ttl))
             .map(|((session, holder), ttl)| (session, Leader { ttl, ..holder }));
-        leader.adapter.on_result(last, Ok(StoreResponse::Stood(Vec::from([older]))), leader.now);
+        leader.adapter.on_result(last, Ok(StoreResponse::States(Vec::from([older]))), leader.now);
         assert_eq!(effects(&mut leader.adapter).contains(&end), ends, "{holder_ttl:?}");
     }
 }
@@ -258,7 +258,7 @@ fn late_grant_to_a_former_candidate_is_given_back_instead_of_adopted() {
         let (_, leader) = state.holder.as_mut().expect("a holder");
         leader.id = CandidateId::new(id).expect("a name of letters");
         leader.value = Value::new(value).expect("a short value");
-        let response = Ok(StoreResponse::Stood(Vec::from([state])));
+        let response = Ok(StoreResponse::States(Vec::from([state])));
         standby.adapter.on_result(acquisition, response, standby.now);
         let responded = effects(&mut standby.adapter);
         assert_eq!(outcomes(&responded), [], "the lock is neither won nor busy");

@@ -69,7 +69,7 @@ impl Waiter {
         let AdapterEffect::Run { number, step } = self.effects.remove(0) else { unreachable!() };
         self.adapter.on_result(
             number,
-            response.map(|it| StoreResponse::Stood([it].into())),
+            response.map(|it| StoreResponse::States([it].into())),
             self.now,
         );
         self.collect_effects();
@@ -82,8 +82,8 @@ impl Waiter {
             match effect {
                 AdapterEffect::Run { .. } => self.effects.push(effect),
                 AdapterEffect::Say(StoreEvent::Seen(update)) => {
-                    let is_vacant = update.sighting.view == View::Vacant;
-                    self.vacancy = is_vacant.then(|| update.sighting.is_kept_for_others());
+                    let is_vacant = update.observation.view == View::Vacant;
+                    self.vacancy = is_vacant.then(|| update.observation.is_kept_for_others());
                 }
                 _ => {}
             }

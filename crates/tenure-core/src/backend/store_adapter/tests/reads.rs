@@ -44,10 +44,12 @@ fn follower_is_told_that_the_store_is_behind() {
         match adapter.poll() {
             Some(AdapterEffect::Run { number, .. }) => {
                 let state = held_state(session, Token::new(tokens.next().unwrap_or(8)));
-                adapter.on_result(number, Ok(StoreResponse::Stood(Vec::from([state]))), now);
+                adapter.on_result(number, Ok(StoreResponse::States(Vec::from([state]))), now);
             }
-            Some(AdapterEffect::Say(StoreEvent::Seen(it))) if it.sighting.view == View::Unknown => {
-                break it.sighting.reason.expect("an unknown state has a reason");
+            Some(AdapterEffect::Say(StoreEvent::Seen(it)))
+                if it.observation.view == View::Unknown =>
+            {
+                break it.observation.reason.expect("an unknown state has a reason");
             }
             Some(_) => {}
             None => {

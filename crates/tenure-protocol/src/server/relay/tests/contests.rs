@@ -82,6 +82,6 @@ fn contender_stays_subscribed_after_last_observer_leaves() {
     let elections = vec![demo_election()];
     let interest = Interest::Contends;
     let contends = ClientRequest::Subscribe { elections, prefix: None, interest };
-    assert_eq!(first.question, contends);
-    assert!(matches!(second.question, ClientRequest::Unsubscribe { .. }), "{second:?}");
+    assert_eq!(first.request, contends);
+    assert!(matches!(second.request, ClientRequest::Unsubscribe { .. }), "{second:?}");
 }

@@ -20,7 +20,7 @@ fn push_for(name: &str, push: Push) -> NodeFrame {
 
 fn vacant(revision: u64) -> Push {
     let mut push = leader_push(revision);
-    push.sighting.view = View::Vacant;
+    push.observation.view = View::Vacant;
     push
 }
 
@@ -28,7 +28,7 @@ fn subscriptions(effects: Vec<Output>) -> Vec<(u64, Vec<ElectionName>)> {
     let subscription = |effect| match effect {
         Output::Send(ClientFrame {
             number,
-            question: ClientRequest::Subscribe { elections, .. },
+            request: ClientRequest::Subscribe { elections, .. },
         }) => Some((number, elections)),
         _ => None,
     };

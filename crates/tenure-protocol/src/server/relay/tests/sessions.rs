@@ -6,7 +6,7 @@ fn open_session(client: u64, number: u64) -> ClientRequest {
     let ttl = Ttl::new(Duration::from_secs(1)).unwrap();
     let open = Command::OpenSession { session: session(client), ttl, supersedes: None };
     let request = RequestId { process: process(client), number };
-    ClientRequest::Wish { request, wish: WriteRequest::Command(open) }
+    ClientRequest::Write { request, write: WriteRequest::Command(open) }
 }
 
 #[test]
@@ -14,14 +14,14 @@ fn neither_renewals_nor_new_sessions_wait_behind_a_mass_of_campaigns() {
     let mut fixture = Fixture::new();
     fixture.renew_once(1);
     fixture.ack_keepalive(Vec::new());
-    let campaign = |number| ClientRequest::Wish {
+    let campaign = |number| ClientRequest::Write {
         request: RequestId { process: process(1), number },
-        wish: WriteRequest::Command(Command::Campaign {
+        write: WriteRequest::Command(Command::Campaign {
             session: session(1),
             election: ElectionName::new(format!("e{number}")).unwrap(),
             candidate: CandidateId::new("c").unwrap(),
             value: Value::default(),
-            standing: Precedence::default(),
+            precedence: Precedence::default(),
         }),
     };
     let mut sent = Vec::new();
@@ -40,7 +40,7 @@ fn neither_renewals_nor_new_sessions_wait_behind_a_mass_of_campaigns() {
     fixture.relay.disconnected("killed");
     fixture.relay.connected(fixture.now);
     let campaigns = |effect: &Output| match effect {
-        Output::Send(ClientFrame { question: ClientRequest::Wish { wish: write, .. }, .. }) => {
+        Output::Send(ClientFrame { request: ClientRequest::Write { write, .. }, .. }) => {
             matches!(write, WriteRequest::Command(Command::Campaign { .. }))
         }
         _ => false,
@@ -58,7 +58,7 @@ fn locally_opened_session_is_batched_from_first_renewal() {
     fixture.respond(sent_frame_number(&sent), Reply::Outcome(Outcome::Done));
     let renewed = fixture.request(2, 2, ClientRequest::Renew { session: session(2) });
     let [Output::Send(frame)] = &renewed[..] else { panic!("{renewed:?}") };
-    assert_eq!(frame.question, ClientRequest::KeepAlive { sessions: vec![session(2)] });
+    assert_eq!(frame.request, ClientRequest::KeepAlive { sessions: vec![session(2)] });
     fixture.subscribe(1, Interest::Observes);
     assert_eq!(pushed_to(&fixture.receive(push(9))), [(vec![1], Revision::new(9))]);
 }

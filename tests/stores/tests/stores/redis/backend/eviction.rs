@@ -74,11 +74,11 @@ impl Server {
 /// Wins the election, and renews once with this memory limit. Returns when the lease began.
 async fn lead(server: &Server, election: &str, limit: &str) -> Instant {
     let leader = server.process(1).await;
-    let hold = leader.hold(election, leader.elected(election).await);
+    let lease = leader.lease(election, leader.elected(election).await);
     tokio::time::sleep(LEASE / 4).await;
     server.set_limit(limit);
     let renewed_at = Instant::now();
-    assert_eq!(leader.backend.renew(leader.session, vec![hold]).await, Ok(Vec::new()));
+    assert_eq!(leader.backend.renew(leader.session, vec![lease]).await, Ok(Vec::new()));
     renewed_at
 }
 
@@ -161,10 +161,10 @@ async fn evicted_lease_is_read_renewed_and_released_in_every_version() {
 
         // Redis stays full, and has nothing left to evict.
         server.set_limit("1");
-        let hold = one.hold("e", token);
-        assert_eq!(one.backend.renew(one.session, vec![hold.clone()]).await, Ok(Vec::new()));
-        assert_eq!(one.backend.release(hold.clone(), None).await, Ok(true), "{version}");
-        assert_safe_eq!(one.backend.renew(one.session, vec![hold]).await.unwrap(), [name("e")]);
+        let lease = one.lease("e", token);
+        assert_eq!(one.backend.renew(one.session, vec![lease.clone()]).await, Ok(Vec::new()));
+        assert_eq!(one.backend.release(lease.clone(), None).await, Ok(true), "{version}");
+        assert_safe_eq!(one.backend.renew(one.session, vec![lease]).await.unwrap(), [name("e")]);
         server.set_limit("1gb");
         assert_safe!(two.token("e").await.expect(version) > token, "{version}");
         server.evict();
