@@ -4,7 +4,10 @@ pub(crate) mod operator;
 
 use std::time::Duration;
 
-use tenure::{Elector, ElectorBuilder, Error};
+use tenure::{
+    Elector, ElectorBuilder, Error,
+    internal::{ElectorBuilderExt, ElectorExt},
+};
 use tenure_command::{
     cluster_client::ClusterClient,
     error::{CliResult, Exit, Failure},

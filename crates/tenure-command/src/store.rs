@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure::{Elector, ElectorBuilder, Error, Observation, Observer};
+use tenure::{Elector, ElectorBuilder, Error, Observation, Observer, internal::ElectorBuilderExt};
 use tenure_core::{
     ElectionName, View,
     backend::{ConnectError, StoreError, StoreProfile, StoreUrl},

@@ -196,13 +196,13 @@ pub fn for_job(global: &GlobalArgs) -> CliResult<Target> {
     };
     // `TENURE_ELECTIONS` may name any directory, too.
     files::refuse_remote(url.expose())?;
-    tenure::pin_store(&url);
+    tenure::internal::pin_store(&url);
     Ok(Target::Store(url))
 }
 
 /// The target of `tenure campaign` and `tenure agent`.
 pub fn for_campaign(global: &GlobalArgs) -> CliResult<Target> {
-    store_url(global).inspect(|url| tenure::pin_store(url));
+    store_url(global).inspect(|url| tenure::internal::pin_store(url));
     if let Some(target) = explicit_target(global)? {
         return Ok(target);
     }

@@ -22,7 +22,6 @@ pub mod backend;
 mod backoff;
 mod by_name;
 pub mod candidate;
-#[doc(hidden)]
 pub mod hash;
 mod history;
 mod identity;

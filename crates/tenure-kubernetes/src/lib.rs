@@ -86,7 +86,6 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
 
 /// Fixes the context, server and namespace that the URL means in this process. Errors are left to
 /// [`connect`].
-#[doc(hidden)]
 pub fn pin(url: &StoreUrl) {
     let (Ok(target), environment) = (KubernetesUrl::parse(url), Environment::current()) else {
         return;

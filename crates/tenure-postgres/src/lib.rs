@@ -30,7 +30,7 @@ use std::sync::{
 
 use core::time::Duration;
 use parking_lot::Mutex;
-use tenure_core::backend::{Backend, Connect, ConnectError, StoreUrl};
+use tenure_core::backend::{Backend, Connect, ConnectError, ConnectMode, StoreUrl};
 use tokio::runtime::Handle;
 
 use address::ConnectionSettings;
@@ -65,59 +65,18 @@ pub fn migrations(url: &str) -> Result<String, ConnectError> {
 ///
 /// # Errors
 /// [`ConnectError`], with the cause and a suggested fix.
-pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
-    Ok(Arc::new(Postgres::new(open(connect, Mode::Normal).await?, None)))
+pub async fn connect(
+    connect: &Connect,
+    mode: ConnectMode,
+) -> Result<Arc<dyn Backend>, ConnectError> {
+    if mode == ConnectMode::Shared {
+        let (state, entry) = pool::get(connect.clone()).await?;
+        return Ok(Arc::new(Postgres::new(state, Some(entry))));
+    }
+    Ok(Arc::new(Postgres::new(open(connect, mode).await?, None)))
 }
 
-/// Like [`connect`], but all candidates of this process with the same URL share a few connections.
-///
-/// # Errors
-/// As [`connect`].
-#[doc(hidden)]
-pub async fn connect_shared(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
-    let (state, entry) = pool::get(connect.clone()).await?;
-    Ok(Arc::new(Postgres::new(state, Some(entry))))
-}
-
-/// Like [`connect`], for a candidate that is usually elected at once. It probes and listens only if
-/// it has to wait. That holds up its other requests, so it should contend for one election.
-///
-/// # Errors
-/// As [`connect`].
-#[doc(hidden)]
-pub async fn connect_lazy(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
-    Ok(Arc::new(Postgres::new(open(connect, Mode::Lazy).await?, None)))
-}
-
-/// Like [`connect`], for a reader that does not wait for changes. It neither listens nor probes.
-///
-/// # Errors
-/// As [`connect`].
-#[doc(hidden)]
-pub async fn connect_one_shot(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
-    Ok(Arc::new(Postgres::new(open(connect, Mode::OneShot).await?, None)))
-}
-
-/// Like [`connect`], but rolls back the creation of missing tables.
-///
-/// # Errors
-/// As [`connect`].
-#[doc(hidden)]
-pub async fn connect_dry_run(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
-    Ok(Arc::new(Postgres::new(open(connect, Mode::DryRun).await?, None)))
-}
-
-/// Which of the functions above has opened the store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Mode {
-    Normal,
-    Shared,
-    Lazy,
-    OneShot,
-    DryRun,
-}
-
-fn new_dialer(connect: &Connect, mode: Mode) -> Result<Dialer, ConnectError> {
+fn new_dialer(connect: &Connect, mode: ConnectMode) -> Result<Dialer, ConnectError> {
     let mut settings = ConnectionSettings::parse(&connect.url, &Environment::from_process())?;
     if settings.config.get_tcp_user_timeout().is_none() {
         settings.config.tcp_user_timeout(connect.timeout);
@@ -128,12 +87,12 @@ fn new_dialer(connect: &Connect, mode: Mode) -> Result<Dialer, ConnectError> {
             let why = why + &settings.variable_notes(&["sslrootcert", "sslcert", "sslkey"]);
             ConnectError::Unusable { store: label.clone(), why }
         })?;
-    let is_shared = mode == Mode::Shared;
+    let is_shared = mode == ConnectMode::Shared;
     let notify_support = match mode {
         _ if !settings.listen => Some(NotifySupport::Disabled),
-        Mode::OneShot => Some(NotifySupport::Disabled),
-        Mode::Lazy => Some(NotifySupport::Deferred),
-        Mode::Normal | Mode::Shared | Mode::DryRun => None,
+        ConnectMode::OneShot => Some(NotifySupport::Disabled),
+        ConnectMode::Lazy => Some(NotifySupport::Deferred),
+        ConnectMode::Normal | ConnectMode::Shared | ConnectMode::DryRun => None,
     };
     Ok(Dialer {
         sql: Arc::new(Statements::new(&settings.schema, &settings.table)),
@@ -155,7 +114,7 @@ fn new_dialer(connect: &Connect, mode: Mode) -> Result<Dialer, ConnectError> {
     })
 }
 
-async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectError> {
+async fn open(connect: &Connect, mode: ConnectMode) -> Result<Arc<StoreState>, ConnectError> {
     let dialer = Arc::new(new_dialer(connect, mode)?);
     dialer.prefetch().await?;
     let should_listen = *dialer.notify_support.lock() != Some(NotifySupport::Disabled);
@@ -181,7 +140,7 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         capabilities: guarantees::capabilities(&connection.server, notify_support),
         setup_warnings,
         lock_timeout: format!("{}ms", dialer.timeouts.lock.as_millis()),
-        writer_ttl: (!connect.only_looks && mode != Mode::DryRun).then_some(connect.ttl),
+        writer_ttl: (!connect.only_looks && mode != ConnectMode::DryRun).then_some(connect.ttl),
         has_tables: AtomicBool::new(has_tables),
         surveys_in_pages: AtomicBool::new(false),
         slots: SlotsTable::new(has_tables, predates_slots),
@@ -192,7 +151,7 @@ async fn open(connect: &Connect, mode: Mode) -> Result<Arc<StoreState>, ConnectE
         notify_queue: Mutex::default(),
         dialer,
     });
-    let is_lazy = mode == Mode::Lazy;
+    let is_lazy = mode == ConnectMode::Lazy;
     if !is_lazy {
         state.warn_of_connection_usage().await;
     }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tenure_core::backend::{Connect, ConnectError};
+use tenure_core::backend::{Connect, ConnectError, ConnectMode};
 use tokio::runtime::{Builder, Handle};
 
 use crate::{reconnect::ReconnectingClient, store::StoreState};
@@ -124,7 +124,7 @@ async fn check_out(
         return Ok((state, entry));
     }
     let task = runtime().map_err(|error| unavailable(error.to_string()))?.spawn(async move {
-        let state = crate::open(&connect, crate::Mode::Shared).await?;
+        let state = crate::open(&connect, ConnectMode::Shared).await?;
         *entry.state.lock() = Some((Arc::clone(&state), Instant::now()));
         drop(guard);
         Ok((state, entry))

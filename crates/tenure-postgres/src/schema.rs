@@ -6,11 +6,10 @@ mod warnings;
 
 use std::time::Duration;
 
-use tenure_core::backend::ConnectError;
+use tenure_core::backend::{ConnectError, ConnectMode};
 use tokio_postgres::Row;
 
 use crate::{
-    Mode,
     connection::{Dialer, PgConnection},
     error,
     sql::{FORMAT_VERSION, MAX_SHARED_GRACE, Statements, on_one_line},
@@ -24,7 +23,7 @@ const READ_PRIVILEGES: &str = "SELECT";
 pub(crate) struct Tables<'a> {
     dialer: &'a Dialer,
     connection: &'a PgConnection,
-    mode: Mode,
+    mode: ConnectMode,
     /// The row of `catalog.sql`.
     catalog: Row,
 }
@@ -34,7 +33,7 @@ impl<'a> Tables<'a> {
     pub(crate) async fn find(
         dialer: &'a Dialer,
         connection: &'a PgConnection,
-        mode: Mode,
+        mode: ConnectMode,
     ) -> Result<Self, ConnectError> {
         let rows = connection.query(&dialer.sql.catalog, &[], dialer.timeout).await;
         let catalog = rows.map_err(|error| dialer.to_connect_error(error))?.pop();
@@ -83,7 +82,10 @@ impl<'a> Tables<'a> {
             return Err(self.missing_tables_error());
         }
         // Other readers wait for the first candidate. For a single read, a typo is more likely.
-        if !self.flag("has_schema") && self.mode == Mode::OneShot && settings.schema != "tenure" {
+        if !self.flag("has_schema")
+            && self.mode == ConnectMode::OneShot
+            && settings.schema != "tenure"
+        {
             return Err(self.dialer.unusable_error(format!(
                 "there is no schema {}: start a candidate, which creates it, or name another with schema=NAME",
                 settings.schema
@@ -99,7 +101,7 @@ impl<'a> Tables<'a> {
         let Self { dialer, .. } = self;
         if !self.exist() {
             self.create(former_ttl).await?;
-            if self.mode == Mode::DryRun {
+            if self.mode == ConnectMode::DryRun {
                 return Ok(false);
             }
         } else if dialer.settings.migrate && self.predate_slots() {
@@ -143,7 +145,7 @@ impl<'a> Tables<'a> {
             }
             error => error,
         })?;
-        if dialer.settings.schema == "public" && self.mode != Mode::DryRun && !is_reset {
+        if dialer.settings.schema == "public" && self.mode != ConnectMode::DryRun && !is_reset {
             tracing::info!(
                 target: "tenure::notice",
                 "created Tenure's tables in the schema public, where a migration tool may refuse or \
@@ -218,7 +220,8 @@ impl<'a> Tables<'a> {
     }
 
     async fn migrate(&self, script: &str) -> Result<(), ConnectError> {
-        let result = run_migration(self.dialer, self.connection, script, self.mode == Mode::DryRun);
+        let result =
+            run_migration(self.dialer, self.connection, script, self.mode == ConnectMode::DryRun);
         result.await.map_err(|error| error::connect_error(&error, self.dialer.label.clone()))
     }
 

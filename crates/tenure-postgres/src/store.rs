@@ -29,8 +29,9 @@ use tenure_core::{
     CandidateId, ElectionName, Incarnation, Leader, Moment, NameError, Revision, SessionId, Token,
     Value, WallTime,
     backend::{
-        AcquireRequest, Backend, Capabilities, Change, Controls, ElectionState, HeldLease, Hints,
-        RecordKind, RunRecords, Slot, StoreError, StoreFuture, Upkeep,
+        AcquireRequest, Attempt, Backend, Capabilities, Change, Controls, Diagnostics,
+        ElectionState, HeldLease, Hints, RecordKind, RunRecords, Slot, StoreError, StoreFuture,
+        Upkeep,
     },
     timing::Ttl,
 };
@@ -264,6 +265,15 @@ impl Postgres {
         let hints = state.dialer.hints.subscribe();
         Self { state, hints, acquisitions: 0.into(), releases: 0.into(), _pool_entry: pool_entry }
     }
+
+    fn attempt<'a>(
+        &'a self,
+        statement: &'a str,
+        request: AcquireRequest,
+    ) -> StoreFuture<'a, Attempt> {
+        self.acquisitions.fetch_add(1, Ordering::Relaxed);
+        Box::pin(self.state.acquire(statement, request))
+    }
 }
 
 impl Backend for Postgres {
@@ -305,13 +315,8 @@ impl Backend for Postgres {
     }
 
     fn acquire(&self, acquire: AcquireRequest) -> StoreFuture<'_, ElectionState> {
-        self.acquisitions.fetch_add(1, Ordering::Relaxed);
-        Box::pin(self.state.acquire(&self.state.sql.acquire, acquire))
-    }
-
-    fn acquire_in_turn(&self, acquire: AcquireRequest) -> StoreFuture<'_, ElectionState> {
-        self.acquisitions.fetch_add(1, Ordering::Relaxed);
-        Box::pin(self.state.acquire(&self.state.sql.acquire_in_turn, acquire))
+        let attempt = self.attempt(&self.state.sql.acquire, acquire);
+        Box::pin(async { Ok(attempt.await?.state) })
     }
 
     fn withdraw(&self, session: SessionId, election: ElectionName) -> StoreFuture<'_, ()> {
@@ -329,7 +334,11 @@ impl Backend for Postgres {
     }
 
     fn controls(&self) -> Option<&dyn Controls> {
-        Some(&*self.state)
+        Some(self)
+    }
+
+    fn diagnostics(&self) -> Option<&dyn Diagnostics> {
+        Some(self)
     }
 
     fn upkeep(&self) -> Option<&dyn Upkeep> {
@@ -350,14 +359,6 @@ impl Backend for Postgres {
 
     fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {
         Box::pin(self.state.read_elections(None, elections))
-    }
-
-    fn look_in_turn(
-        &self,
-        process: Incarnation,
-        elections: Vec<ElectionName>,
-    ) -> StoreFuture<'_, Vec<ElectionState>> {
-        Box::pin(self.state.read_elections(Some(process), elections))
     }
 
     fn list(&self, prefix: String) -> StoreFuture<'_, Vec<ElectionName>> {
@@ -386,14 +387,6 @@ impl Backend for Postgres {
         Box::pin(self.state.swap_record(kind, election, expected, record))
     }
 
-    fn setup_warnings(&self) -> &[(String, String)] {
-        &self.state.setup_warnings
-    }
-
-    fn free_connections(&self) -> StoreFuture<'_, Option<usize>> {
-        Box::pin(async move { Ok(self.state.free_connections().await) })
-    }
-
     fn accepts_writes(&self) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             self.state.client.query_in(Lane::Renewal, &self.state.sql.heartbeat, &[]).await?;
@@ -416,5 +409,15 @@ impl Backend for Postgres {
 
     fn changed(&self) -> Pin<Box<dyn Future<Output = Change> + Send + '_>> {
         Box::pin(poll_fn(|cx| self.hints.lock().poll(cx)))
+    }
+}
+
+impl Diagnostics for Postgres {
+    fn setup_warnings(&self) -> &[(String, String)] {
+        &self.state.setup_warnings
+    }
+
+    fn free_connections(&self) -> StoreFuture<'_, Option<usize>> {
+        Box::pin(async move { Ok(self.state.free_connections().await) })
     }
 }

@@ -16,10 +16,15 @@ pub(crate) struct ElectionReply {
     pub(crate) token: Option<u64>,
     pub(crate) holder: Option<(SessionId, Leader)>,
     pub(crate) retry_after: Option<Duration>,
-    pub(crate) position: u32,
+    /// From 1, or 0 if the candidate would be kept out even if it were first.
+    position: u32,
 }
 
 impl ElectionReply {
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.position == 0
+    }
+
     /// Converts to the backend's form of an election's state. `min_revision` is the
     /// highest revision seen so far: a server that has lost data may report a lease that has since
     /// ended.
@@ -29,7 +34,7 @@ impl ElectionReply {
         ElectionState {
             holder,
             revision: Revision::new(revision),
-            position: self.position,
+            position: self.position.max(1),
             again: self.retry_after,
         }
     }

@@ -14,8 +14,9 @@ use parking_lot::Mutex;
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, SessionId,
     backend::{
-        AcquireRequest, Announcement, Backend, Capabilities, Change, Controls, ElectionState,
-        HeldLease, RecordKind, RunRecords, Slot, StoreError, StoreFuture, Upkeep,
+        AcquireRequest, Announcement, Attempt, Backend, Capabilities, Change, Controls,
+        Diagnostics, ElectionState, HeldLease, RecordKind, RunRecords, Slot, StoreError,
+        StoreFuture, Upkeep,
     },
     timing::Ttl,
 };
@@ -100,7 +101,7 @@ impl RedisStore {
         &self,
         request: AcquireRequest,
         is_in_turn: bool,
-    ) -> Result<ElectionState, StoreError> {
+    ) -> Result<Attempt, StoreError> {
         let conn = self.manager.wait_connected().await?;
         // Record the acquire request before sending it, because the response may be lost.
         self.local_state.lock().record_request(&request);
@@ -140,12 +141,13 @@ impl RedisStore {
                 return Err(eviction_error(&policy).to_store_error());
             }
         };
+        let is_blocked = reply.is_blocked();
         let state = self.to_state(election, reply);
         // A grant counts only if the sentinels or Cluster nodes still name this server as the primary.
         if state.token_of(request.session).is_some() {
             self.manager.confirm(&conn).await?;
         }
-        Ok(state)
+        Ok(Attempt { state, is_blocked })
     }
 
     fn max_ttl_mismatch_error(&self, their_max_ttl: Duration) -> StoreError {
@@ -368,11 +370,7 @@ impl Backend for RedisStore {
     }
 
     fn acquire(&self, request: AcquireRequest) -> StoreFuture<'_, ElectionState> {
-        Box::pin(self.acquire(request, false))
-    }
-
-    fn acquire_in_turn(&self, request: AcquireRequest) -> StoreFuture<'_, ElectionState> {
-        Box::pin(self.acquire(request, true))
+        Box::pin(async { Ok(self.acquire(request, false).await?.state) })
     }
 
     fn withdraw(&self, session: SessionId, election: ElectionName) -> StoreFuture<'_, ()> {
@@ -392,6 +390,10 @@ impl Backend for RedisStore {
         Some(self)
     }
 
+    fn diagnostics(&self) -> Option<&dyn Diagnostics> {
+        Some(self)
+    }
+
     fn upkeep(&self) -> Option<&dyn Upkeep> {
         Some(self)
     }
@@ -406,14 +408,6 @@ impl Backend for RedisStore {
 
     fn look(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<ElectionState>> {
         Box::pin(self.read_elections(None, elections))
-    }
-
-    fn look_in_turn(
-        &self,
-        process: Incarnation,
-        elections: Vec<ElectionName>,
-    ) -> StoreFuture<'_, Vec<ElectionState>> {
-        Box::pin(self.read_elections(Some(process), elections))
     }
 
     fn list(&self, prefix: String) -> StoreFuture<'_, Vec<ElectionName>> {
@@ -466,19 +460,6 @@ impl Backend for RedisStore {
         })
     }
 
-    fn unreachable_servers(&self) -> StoreFuture<'_, Vec<String>> {
-        Box::pin(async move {
-            Ok(self
-                .manager
-                .dialer
-                .unreachable_voters()
-                .await
-                .iter()
-                .map(ToString::to_string)
-                .collect())
-        })
-    }
-
     fn missing_servers(&self) -> StoreFuture<'_, Option<(usize, usize)>> {
         Box::pin(async move {
             let mut connection = self.manager.wait_connected().await?.connection.clone();
@@ -510,6 +491,21 @@ impl Backend for RedisStore {
 
     fn changed(&self) -> Pin<Box<dyn Future<Output = Change> + Send + '_>> {
         Box::pin(self.hints.next())
+    }
+}
+
+impl Diagnostics for RedisStore {
+    fn unreachable_servers(&self) -> StoreFuture<'_, Vec<String>> {
+        Box::pin(async move {
+            Ok(self
+                .manager
+                .dialer
+                .unreachable_voters()
+                .await
+                .iter()
+                .map(ToString::to_string)
+                .collect())
+        })
     }
 }
 

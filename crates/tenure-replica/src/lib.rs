@@ -45,6 +45,7 @@ mod requests;
 #[cfg(feature = "replica")]
 mod spread;
 mod status;
+mod stop_reason;
 #[cfg(feature = "replica")]
 mod takeover;
 #[cfg(feature = "replica")]
@@ -55,7 +56,6 @@ pub use codec::{DEFAULT_BUFFER_CAPACITY, DecodeError, decode, decode_bare, encod
 pub use frame::{Checkpoint, ForwardedWrite, NodeInfo, PeerBody, PeerFrame};
 // For the exhaustive exploration.
 #[cfg(feature = "replica")]
-#[doc(hidden)]
 pub use lease_timers::LeaseTimers;
 #[cfg(feature = "replica")]
 pub use log::{
@@ -75,7 +75,8 @@ pub use replica::{
 };
 pub use status::{
     JOIN_COMMAND, KEEP_ADDRESS_ADVICE, LogPosition, PeerStatus, REJOIN_ADVICE, RaftRole, SLOW_DISK,
-    SnapshotProgress, Status, divergence_message, removal_message,
+    SnapshotProgress, Status, divergence_message,
 };
+pub use stop_reason::StopReason;
 #[cfg(feature = "replica")]
 pub use transfer::{DecodedSnapshot, SnapshotAck, SnapshotChunk, SnapshotTransfer};

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 use serde::{Deserialize, Serialize};
-use tenure_core::{NodeId, NodeName, ledger::Versions};
+use tenure_core::{NodeId, ledger::Versions};
 
 /// A voter whose disk takes longer than this for a write counts as failed in the quorum's health.
 pub const SLOW_DISK: Duration = Duration::from_secs(1);
@@ -35,13 +35,11 @@ pub const REJOIN_ADVICE: &str = "If the other nodes have a quorum, move this nod
 /// Appended to advice to start a node with `--join`. A node that took its address from `--peers` loses that
 /// address with `--join`, so `tenure node` also needs `--listen`. `tenure run` must not get `--listen`, which
 /// there is the address of its probes.
-#[doc(hidden)]
 pub const KEEP_ADDRESS_ADVICE: &str = "Give `tenure node` its own address as --listen, or it moves \
     to port 7400. To a `tenure run --peers` line, only add --join, without an address";
 
-/// The command that brings a node back, as messages quote it. `tenure run` replaces this text in the errors
-/// that it reports, but also shows the node's log unchanged. So the text must be right for both commands.
-#[doc(hidden)]
+/// The command that brings a node back. `tenure run` shows the log of its node, so this must be right for
+/// both commands.
 pub const JOIN_COMMAND: &str = "`tenure node --join`, with `--listen` to keep this host's address \
     (`tenure run` needs only `--join` added)";
 
@@ -54,15 +52,6 @@ pub fn divergence_message(name: &str, index: u64) -> String {
          Keep this data directory: it holds acknowledged changes that the quorum lacks, and \
          rejoining would lose them and let tokens fall. Stop all nodes, then run `tenure \
          cluster recover` on one whose data was not restored (docs/recovery.md)"
-    )
-}
-
-/// The message with which a removed node stops. Its ID is never reused.
-#[must_use]
-pub fn removal_message(name: &NodeName) -> String {
-    format!(
-        "{name} was removed from the cluster; its data directory can no longer be used. To bring \
-         this host back, move the directory aside and use {JOIN_COMMAND}"
     )
 }
 

@@ -21,7 +21,10 @@ use std::{
 };
 
 use rustix::process::{Signal, getpid, kill_process, set_child_subreaper};
-use tenure::{Elector, Error, ShareAction, Shares};
+use tenure::{
+    Elector, Error, ShareAction, Shares,
+    internal::{ElectorExt, SharesExt},
+};
 use tenure_command::{
     args,
     error::{CliResult, Exit, Failure},

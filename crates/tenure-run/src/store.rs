@@ -14,7 +14,7 @@ pub(crate) mod preempt;
 mod reports;
 mod siblings;
 
-use tenure::Elector;
+use tenure::{Elector, internal::ElectorBuilderExt};
 use tenure_command::{
     args,
     error::{CliResult, Failure},

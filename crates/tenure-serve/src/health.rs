@@ -16,9 +16,9 @@ use serde_json::{Value, json};
 use tenure_core::{
     ElectionName, Observation, Revision, View, WallTime,
     backend::Marks,
-    work::{Job, JobHealth, JobState, ServiceState, Work},
+    work::{Job, JobState, ServiceState, Work},
 };
-use tenure_quorum::{clock, wire::ElectionSummary};
+use tenure_quorum::wire::ElectionSummary;
 
 use crate::{
     json::with,
@@ -127,29 +127,12 @@ impl Assessment {
         with(job.unwrap_or_default(), json!({ "health": self.to_json() }))
     }
 
-    /// The condition's name in JSON and metrics, and its label. [`Condition`] is released, so it
-    /// counts a retrying job as running, and an acknowledged, removed or scheduled one as succeeded.
-    pub fn condition_names(&self, now: WallTime) -> (&'static str, &'static str) {
-        let is_healthy = matches!(self.condition, Condition::Running | Condition::Succeeded);
-        let job = self.work(now).and_then(WorkView::job).filter(|_| is_healthy);
-        match job.map(|job| job.state(now)) {
-            Some(
-                it @ (JobState::Retrying
-                | JobState::Acknowledged
-                | JobState::Removed
-                | JobState::Scheduled),
-            ) => (it.as_str(), it.as_str()),
-            _ => (self.condition.as_str(), self.condition.label()),
-        }
-    }
-
     /// The verdict.
     pub fn to_json(&self) -> Value {
-        let (condition, label) = self.condition_names(clock::wall_time());
         json!({
             "kind": self.kind.as_str(),
-            "condition": condition,
-            "label": label,
+            "condition": self.condition.as_str(),
+            "label": self.condition.label(),
             "severity": self.condition.severity().as_str(),
             "service": self.service,
             "partitions": self.kind.coverage(),
@@ -208,12 +191,17 @@ fn work_condition(
     now: WallTime,
 ) -> Condition {
     let job = work::job_of(summary).filter(|job| job.needs_attention(summary.paused, now));
-    let of_job = |job: &Job| match job.health(now) {
-        JobHealth::Failed => Condition::Failed,
-        JobHealth::Overdue if summary.paused => Condition::Paused,
-        JobHealth::Overdue => Condition::Overdue,
-        JobHealth::Running => Condition::Running,
-        JobHealth::Succeeded => Condition::Succeeded,
+    let of_job = |job: &Job| match job.state(now) {
+        JobState::Failed => Condition::Failed,
+        JobState::Overdue if summary.paused => Condition::Paused,
+        JobState::Overdue => Condition::Overdue,
+        JobState::Retrying => Condition::Retrying,
+        JobState::Running => Condition::Running,
+        JobState::Succeeded => Condition::Succeeded,
+        JobState::Acknowledged => Condition::Acknowledged,
+        JobState::Scheduled => Condition::Scheduled,
+        JobState::Removed => Condition::Removed,
+        _ => Condition::Unknown,
     };
     let current = match work {
         Some(WorkView::Job(job)) => of_job(job),

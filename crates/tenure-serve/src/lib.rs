@@ -4,20 +4,15 @@
 //!
 //! This is an inner crate of Tenure. Only what the `tenure` crate re-exports is stable.
 
-#[doc(hidden)] // like `json`
 pub mod accept;
 pub mod etcd;
-#[doc(hidden)] // like `json`
 pub mod health;
-#[doc(hidden)] // like `json`
 pub mod history;
 pub mod http;
-#[doc(hidden)] // internal to the `tenure` binary; not a stable API
 pub mod json;
 mod local_node;
 pub mod metrics;
 mod own_tenure;
-#[doc(hidden)] // like `json`
 pub mod work;
 
 /// Whether a secret read from a file is wrapped in shell or YAML quotes.

@@ -20,7 +20,9 @@ use std::sync::Arc;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tenure_core::{
     Span,
-    backend::{Backend, Capabilities, Connect, ConnectError, Guarantee, StoreError, StoreUrl},
+    backend::{
+        Backend, Capabilities, Connect, ConnectError, ConnectMode, Guarantee, StoreError, StoreUrl,
+    },
 };
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
@@ -36,20 +38,11 @@ use url::ZooKeeperConfig;
 /// [`ConnectError`], with a suggested fix, if the URL is invalid, no server responds, there is no
 /// quorum, a permission is missing, the server is not ZooKeeper, or the TTL or timeout does not fit
 /// its session limits.
-pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
-    open(connect, false).await
-}
-
-/// Like [`connect`], but only tests that missing parent nodes can be created.
-///
-/// # Errors
-/// As [`connect`].
-#[doc(hidden)]
-pub async fn connect_dry_run(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
-    open(connect, true).await
-}
-
-async fn open(connect: &Connect, is_dry_run: bool) -> Result<Arc<dyn Backend>, ConnectError> {
+pub async fn connect(
+    connect: &Connect,
+    mode: ConnectMode,
+) -> Result<Arc<dyn Backend>, ConnectError> {
+    let is_dry_run = mode == ConnectMode::DryRun;
     let config = ZooKeeperConfig::parse(&connect.url)?;
     let unusable = |reason: String| ConnectError::Unusable { store: config.label(), why: reason };
     let limits = probe_limits(&config, connect.timeout).await?;

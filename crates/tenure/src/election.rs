@@ -9,6 +9,7 @@ use tenure_core::{
 
 use crate::{
     Elector, Error, Observer,
+    internal::ElectorExt,
     storage::{StoreHandle, controls::store_error, services},
 };
 

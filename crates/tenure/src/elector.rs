@@ -18,10 +18,7 @@ use std::sync::{
 };
 
 use core::{ops::RangeInclusive, time::Duration};
-use tenure_core::{
-    ElectionName, Observation,
-    backend::{Backend, Capabilities, StoreError},
-};
+use tenure_core::{ElectionName, backend::Capabilities};
 #[cfg(has = "client")]
 use tenure_quorum::client::Client;
 use tokio::{
@@ -116,23 +113,6 @@ impl Elector {
                 Err(Error::FixedTtl { store: backend.capabilities().store.clone() })
             }
         }
-    }
-
-    /// For Tenure's agent, on an external store: like [`Elector::leader`], but asks the store even if this
-    /// elector already observes the election. Concurrent calls share a request.
-    #[doc(hidden)]
-    pub async fn read_leader(&self, election: ElectionName) -> Result<Observation, Error> {
-        let _observer = self.start_observer(election.clone()).await?;
-        let (reply, response) = tokio::sync::oneshot::channel();
-        self.send_command(WorkerCommand::Refresh { election, reply })?;
-        response.await.map_err(|_| Error::Closed)
-    }
-
-    /// For Tenure's agent: reads each observed election of an external store at least this often from now on.
-    #[doc(hidden)]
-    pub fn limit_poll_interval(&self, max: Duration) {
-        // A closed elector polls nothing.
-        let _ = self.send_command(WorkerCommand::LimitPollInterval(max));
     }
 
     /// Duplicates the descriptor of the file lock with which this process holds an election. With
@@ -262,26 +242,6 @@ impl Elector {
             Some(Ok(result)) => result,
             Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             _ => Err(Error::Closed),
-        }
-    }
-
-    /// Sends a request to an external store. At a quorum, returns the default value.
-    #[doc(hidden)]
-    pub async fn with_backend<T, F>(
-        &self,
-        request: impl FnOnce(Arc<dyn Backend>) -> F,
-    ) -> Result<T, Error>
-    where
-        T: Default + Send + 'static,
-        F: Future<Output = Result<T, StoreError>> + Send + 'static,
-    {
-        match self.store() {
-            #[cfg(has = "client")]
-            StoreHandle::Quorum(_) => Ok(T::default()),
-            StoreHandle::Store(backend, ..) => {
-                let response = request(Arc::clone(backend));
-                self.run_on_worker(async move { response.await.map_err(Error::Work) }).await
-            }
         }
     }
 

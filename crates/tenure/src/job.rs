@@ -47,8 +47,7 @@
 //! # }
 //! ```
 
-#[doc(hidden)]
-pub mod driver;
+pub(crate) mod driver;
 mod run;
 mod scheduled;
 mod scheduler;

@@ -24,6 +24,7 @@ use tokio::sync::{mpsc::UnboundedSender, oneshot};
 use crate::{
     Error, Lost,
     events::{Event, EventKind},
+    internal::{LeadExt, LeadershipExt},
     lease_worker::{ElectorState, SettingWrite, WorkerCommand},
     system,
     tenure::{Ownership, Tenure, TenureState, TenureStatus},
@@ -290,19 +291,6 @@ impl Lead {
         response.await.map_err(|_| Error::Closed)?.map_err(Error::Published)
     }
 
-    /// Returns a ticket with which another elector can resume this tenure. For Tenure's HTTP API,
-    /// whose electors have one campaign at a quorum and a fixed TTL. After this call, only
-    /// [`Leadership::resign`] releases the tenure. Anything else that would end the tenure stops
-    /// this elector without notifying the store.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn ticket(&self) -> Option<Ticket> {
-        let token = self.validate().ok()?;
-        let ttl = Ttl::new(self.ttl()).ok()?;
-        self.shared.set_ticket_issued(true);
-        Some(Ticket { session: self.tenure.session, token, ttl })
-    }
-
     /// Sends a command on behalf of this tenure.
     pub(crate) fn send_command(&self, command: WorkerCommand) -> Result<(), Error> {
         if self.tenure.state().is_given_up() {
@@ -374,16 +362,6 @@ impl Leadership {
         self.shared.set_ticket_issued(false);
     }
 
-    /// Ends the tenure as stalled, for work in another process. Call it just before the release.
-    #[doc(hidden)]
-    pub fn mark_stalled(&self) {
-        if self.tenure.mark_stalled(system::moment()) {
-            let (election, candidate) = (self.election().clone(), self.candidate().clone());
-            let (kind, token) = (EventKind::Stalled, Some(self.token()));
-            self.shared.events.emit(Event { kind, election, candidate, token });
-        }
-    }
-
     /// Transfers leadership to a candidate, and keeps this process in the queue. The work must have
     /// stopped. If that candidate is gone, the first in the order of succession takes over. After
     /// [`Lead::handover_asked`], the target of that handover takes precedence.
@@ -417,6 +395,29 @@ impl Drop for Leadership {
         // If blocking work still runs, the tenure is released when its thread ends.
         if self.tenure.give_up() == Ownership::Released {
             self.lead.shared.release(&self.lead.tenure, self.successor.take());
+        }
+    }
+}
+
+impl LeadExt for Lead {
+    fn ticket(&self) -> Option<Ticket> {
+        let token = self.validate().ok()?;
+        let ttl = Ttl::new(self.ttl()).ok()?;
+        self.shared.set_ticket_issued(true);
+        Some(Ticket { session: self.tenure.session, token, ttl })
+    }
+
+    fn set_predecessor(&self, token: Token) {
+        self.tenure.predecessor.get_or_init(|| token);
+    }
+}
+
+impl LeadershipExt for Leadership {
+    fn mark_stalled(&self) {
+        if self.tenure.mark_stalled(system::moment()) {
+            let (election, candidate) = (self.election().clone(), self.candidate().clone());
+            let (kind, token) = (EventKind::Stalled, Some(self.token()));
+            self.shared.events.emit(Event { kind, election, candidate, token });
         }
     }
 }

@@ -150,11 +150,11 @@
 // | base | `system`, `error`, `events`, `tenure`, `fence` | clocks, and the types that all layers share |
 // | store | `storage` | connecting, `file://`, `mem://`, and every record but the leases |
 // | worker | `lease_worker` | the thread that acquires and renews leases |
-// | handles | `leadership`, `observer`, `elector`, `operate`, `election`, `campaign` | what an application holds |
+// | handles | `leadership`, `observer`, `elector`, `election`, `campaign` | what an application holds |
 // | queries | `listing`, `settings`, `work` | further methods of those handles |
 // | programs | `task`, `job`, `partitions`, `blocking`, `testing` | ways to run work |
 //
-// `store` and `quorum` only re-export.
+// `store` and `quorum` only re-export. `internal` declares what only Tenure's own programs call, for all layers.
 pub mod blocking;
 mod campaign;
 mod election;
@@ -162,12 +162,13 @@ mod elector;
 mod error;
 mod events;
 pub mod fence;
+#[doc(hidden)]
+pub mod internal;
 pub mod job;
 mod leadership;
 mod lease_worker;
 mod listing;
 mod observer;
-mod operate;
 mod partitions;
 #[cfg(has = "client")]
 pub mod quorum;
@@ -194,12 +195,6 @@ pub use settings::{Setting, SettingObserver};
 pub use system::shutdown_signal;
 pub use task::Task;
 
-#[doc(hidden)]
-pub use campaign::{ServiceEnd, ServiceRecorder};
-#[doc(hidden)]
-pub use storage::pin_store;
-#[doc(hidden)]
-pub use tenure_core::candidate::Ticket;
 pub use tenure_core::{
     CandidateId, ClusterId, ElectionName, Leader, NameError, Observation, Revision, SessionId,
     Token, Value, View, WallTime,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tenure_core::{
     ElectionName, Observation,
-    backend::{Backend, Slot, Survey},
+    backend::{Backend, Slot},
 };
 
 use crate::{
@@ -61,48 +61,6 @@ impl Elector {
                 self.run_on_worker(list_from_store(Arc::clone(backend), prefix.to_owned())).await
             }
         }
-    }
-
-    /// Like [`Elector::elections`], and also counts them. If there are more than `limit`, PostgreSQL and
-    /// Redis omit most vacant ones.
-    #[doc(hidden)]
-    pub async fn survey(
-        &self,
-        prefix: &str,
-        limit: usize,
-    ) -> Result<(Vec<(ElectionName, Observation)>, usize), Error> {
-        let own_prefix = prefix.to_owned();
-        let survey = self.with_backend(|backend| async move {
-            let Some(upkeep) = backend.upkeep() else { return Ok(None) };
-            let Survey { names, total } = upkeep.survey(own_prefix, limit).await?;
-            Ok(Some((read_views(&*backend, names).await?, total)))
-        });
-        match survey.await {
-            Ok(Some(survey)) => Ok(survey),
-            Ok(None) => {
-                let elections = self.elections(prefix).await?;
-                let total = elections.len();
-                Ok((elections, total))
-            }
-            Err(Error::Work(error)) => Err(Error::List(error)),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// The first `limit` elections after `after`, to complete a [`Elector::survey`] that has omitted some.
-    #[doc(hidden)]
-    pub async fn elections_after(
-        &self,
-        prefix: &str,
-        after: Option<ElectionName>,
-        limit: usize,
-    ) -> Result<Vec<(ElectionName, Observation)>, Error> {
-        let prefix = prefix.to_owned();
-        self.with_backend(|backend| async move {
-            let Some(upkeep) = backend.upkeep() else { return Ok(Vec::new()) };
-            read_views(&*backend, upkeep.names_after(prefix, after, limit).await?).await
-        })
-        .await
     }
 }
 

@@ -229,7 +229,10 @@ mod tests {
             timeout: second,
             only_looks: false,
         };
-        let opened = crate::storage::connect(&connect, None).await.unwrap();
+        let opened =
+            crate::storage::connect(&connect, tenure_core::backend::ConnectMode::Normal, None)
+                .await
+                .unwrap();
         let store = StoreHandle::Store(opened.backend, None, watch::channel(None).1);
         let (commands, mut commands_rx) = unbounded_channel();
         let validity = SessionLease::new(connect.ttl, watch::channel(second).1);

@@ -23,7 +23,6 @@
 //! ```
 
 mod forget;
-mod service;
 
 use std::sync::Arc;
 
@@ -31,14 +30,12 @@ pub use tenure_core::work::{
     Deadline, ExitStatus, FailureHistory, FailureReason, Job, JobHealth, JobState, Run, RunReason,
     RunResult, ServiceFailure, ServiceState, ServiceStatus, Work, WorkReport,
 };
-use tenure_core::{ElectionName, backend::StoreError, work::JobUpdate};
+use tenure_core::{ElectionName, backend::StoreError};
 #[cfg(has = "client")]
 use tenure_quorum::wire::JobQuery;
 use tokio::sync::oneshot;
 
 pub use self::forget::ForgetOutcome;
-#[cfg(has = "client")]
-use crate::storage::reports::to_result;
 use crate::{
     Elector, Error, Lead,
     lease_worker::WorkerCommand,
@@ -46,13 +43,6 @@ use crate::{
 };
 
 impl Lead {
-    /// Names the tenure before this one, if this process started too late to see it. Call it before
-    /// the first report, which then counts that leader as a failure if it has vanished.
-    #[doc(hidden)]
-    pub fn set_predecessor(&self, token: tenure_core::Token) {
-        self.tenure.predecessor.get_or_init(|| token);
-    }
-
     /// Reports on the work of this tenure. The result of a run is still accepted after the lease
     /// was lost. External stores ignore [`WorkReport::Lock`].
     ///
@@ -94,35 +84,6 @@ impl Elector {
                 let backend = Arc::clone(backend);
                 let read = async move { runs::read(&*backend, election).await?.transpose() };
                 self.run_on_worker(async move { read.await.map_err(Error::Work) }).await
-            }
-        }
-    }
-
-    /// On an external store: the latest leader of an election that this process observes, unless an
-    /// outage may have cost it the lease. Pass it to [`Lead::set_predecessor`] of the next tenure.
-    #[doc(hidden)]
-    pub async fn take_predecessor(&self, election: ElectionName) -> Option<tenure_core::Token> {
-        let (reply, response) = oneshot::channel();
-        self.send_command(WorkerCommand::TakePredecessor { election, reply }).ok()?;
-        response.await.ok()?
-    }
-
-    /// Changes what is expected of a job, without leading. Safe to repeat.
-    #[doc(hidden)]
-    pub async fn update_job(&self, election: ElectionName, update: JobUpdate) -> Result<(), Error> {
-        let report = WorkReport::Update(update);
-        match self.store() {
-            #[cfg(has = "client")]
-            StoreHandle::Quorum(client) => {
-                to_result(client.report(election, crate::Token::default(), report).await)
-                    .map_err(Error::Work)
-            }
-            StoreHandle::Store(backend, ..) => {
-                let backend = Arc::clone(backend);
-                self.run_on_worker(async move {
-                    runs::write(&*backend, election, report).await.map_err(Error::Work)
-                })
-                .await
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use tenure::Elector;
+use tenure::{Elector, internal::ElectorBuilderExt};
 use tenure_test_support::with_timeout;
 use tenure_testkit::servers::Postgres;
 

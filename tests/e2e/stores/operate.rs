@@ -14,7 +14,7 @@ use std::{
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use tenure::{Elector, Loss, blocking::wait};
+use tenure::{Elector, Loss, blocking::wait, internal::ElectorExt};
 use tenure_test_support::wait_until;
 use tenure_testkit::{
     assert_safe,

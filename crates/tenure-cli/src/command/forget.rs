@@ -10,7 +10,7 @@ use std::{
 
 use clap::Args;
 use serde_json::json;
-use tenure::{Elector, Error, work::ForgetOutcome};
+use tenure::{Elector, Error, internal::ElectorBuilderExt, work::ForgetOutcome};
 use tenure_command::{
     args,
     cluster_client::ClusterClient,

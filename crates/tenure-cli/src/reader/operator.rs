@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use tenure::internal::ElectorExt;
 use tenure_command::{
     cluster_client::{self, no_election_failure, refusal_failure},
     error::{CliResult, Exit, Failure},

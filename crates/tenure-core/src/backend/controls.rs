@@ -9,9 +9,9 @@
 use alloc::{string::String, vec::Vec};
 use core::{fmt, time::Duration};
 
-use super::{AcquireRequest, HeldLease, StoreFuture};
+use super::{AcquireRequest, ElectionState, HeldLease, StoreFuture};
 use crate::{
-    CandidateId, ElectionName, SessionId, Token, Value,
+    CandidateId, ElectionName, Incarnation, SessionId, Token, Value,
     ledger::{Command, Refusal},
 };
 
@@ -38,6 +38,19 @@ pub enum Queueing {
 /// The operations of a store that keeps marks. Such a store has no sessions: each lease counts from
 /// its own grant or renewal.
 pub trait Controls: Send + Sync {
+    /// Like [`Backend::acquire`](super::Backend::acquire), for a waiter for a lock. It refuses a free lock
+    /// while another process has an older place than this one, unless a handover names this candidate. A
+    /// process without a place is last.
+    fn acquire_in_turn(&self, request: AcquireRequest) -> StoreFuture<'_, Attempt>;
+
+    /// Like [`Backend::look`](super::Backend::look), with this process's position among the places of each
+    /// election.
+    fn look_in_turn(
+        &self,
+        process: Incarnation,
+        elections: Vec<ElectionName>,
+    ) -> StoreFuture<'_, Vec<ElectionState>>;
+
     /// Like [`Backend::renew`](super::Backend::renew). For each hold, returns the request for its
     /// leader, or `None` if the session does not hold it.
     fn renew_and_read(
@@ -63,6 +76,24 @@ pub trait Controls: Send + Sync {
 
     /// Lists a standby, if it is listed already or the list has room.
     fn announce(&self, announcement: Announcement) -> StoreFuture<'_, ()>;
+}
+
+/// The result of [`Controls::acquire_in_turn`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Attempt {
+    /// The election afterwards, with the waiter's position.
+    pub state: ElectionState,
+    /// Whether a pause or a grace period would keep the waiter out even if it were first. It then has no
+    /// place, and its position is 1.
+    pub is_blocked: bool,
+}
+
+impl Attempt {
+    /// An attempt that a pause or a grace period has refused.
+    #[must_use]
+    pub fn blocked(state: ElectionState) -> Self {
+        Self { state: ElectionState { position: 1, ..state }, is_blocked: true }
+    }
 }
 
 /// What an operator wants of one tenure.
@@ -118,32 +149,46 @@ impl HeldLease {
 
 /// A candidate's entry in the list of standbys.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Announcement {
     /// The candidate.
     pub request: AcquireRequest,
-    /// How long the entry lasts. Zero removes it.
-    pub lifetime: Duration,
+    /// What becomes of its entry.
+    pub kind: AnnouncementKind,
+}
+
+/// The kinds of [`Announcement`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AnnouncementKind {
+    /// Lists a standby for this long, which must exceed [`Announcement::PLACE_LIFETIME`].
+    Standby(Duration),
+    /// Takes or renews a place in the queue for a lock.
+    Place,
+    /// Removes the entry.
+    Withdrawal,
 }
 
 impl Announcement {
     /// The lifetime of a standby's entry, to which the adapter adds two poll intervals. A standby repeats its
     /// announcement about every 25 s, so the entry survives one lost announcement.
     pub const USUAL_LIFETIME: Duration = Duration::from_secs(55);
-    /// The lifetime that marks a place in the queue for a lock. A dead waiter holds up the others for this
+    /// The lifetime of a place in the queue for a lock. A dead waiter holds up the others for this
     /// long. The stores recognise a place by it, so it cannot change.
     pub const PLACE_LIFETIME: Duration = Duration::from_secs(3);
 
-    /// An entry for this candidate.
+    /// How long the entry lasts. This is also the stored form of its kind.
     #[must_use]
-    pub fn new(request: AcquireRequest, lifetime: Duration) -> Self {
-        Self { request, lifetime }
+    pub fn lifetime(&self) -> Duration {
+        match self.kind {
+            AnnouncementKind::Standby(lifetime) => lifetime,
+            AnnouncementKind::Place => Self::PLACE_LIFETIME,
+            AnnouncementKind::Withdrawal => Duration::ZERO,
+        }
     }
 
     /// A new entry is listed only if the list has fewer than this many.
     #[must_use]
     pub fn max_listed(&self) -> usize {
-        if self.lifetime == Self::PLACE_LIFETIME { MAX_QUEUE_LEN } else { MAX_STANDBYS }
+        if self.kind == AnnouncementKind::Place { MAX_QUEUE_LEN } else { MAX_STANDBYS }
     }
 }
 

@@ -10,6 +10,7 @@
 
 mod capabilities;
 mod controls;
+mod diagnostics;
 pub mod expiry_tracker;
 mod hints;
 mod pem;
@@ -25,14 +26,15 @@ use core::{fmt, future::Future, num::NonZeroUsize, pin::Pin, time::Duration};
 pub use crate::slot::Slot;
 pub use capabilities::{Capabilities, Guarantee};
 pub use controls::{
-    Announcement, Controls, LeaderRequest, MAX_QUEUE_LEN, MAX_STANDBYS, MarkWrite, Marks, Queueing,
+    Announcement, AnnouncementKind, Attempt, Controls, LeaderRequest, MAX_QUEUE_LEN, MAX_STANDBYS,
+    MarkWrite, Marks, Queueing,
 };
+pub use diagnostics::Diagnostics;
 pub use hints::Hints;
 pub use pem::{PemKind, decode_text, normalize_pem, tls_error_hint};
 pub use profile::{StoreKind, StoreProfile};
 pub use record::Record;
 pub use store_adapter::{AdapterEffect, StoreAdapter, StoreOperation, StoreResponse};
-#[doc(hidden)]
 pub use upkeep::{Survey, Sweep, Upkeep};
 pub use url::{Host, Login, Secret, StoreUrl, UrlParts};
 
@@ -104,14 +106,6 @@ pub trait Backend: fmt::Debug + Send + Sync {
     /// session holds under another id or value. The caller then withdraws, and tries again.
     fn acquire(&self, request: AcquireRequest) -> StoreFuture<'_, ElectionState>;
 
-    /// Like [`Backend::acquire`], for a waiter for a lock. A store with [`Controls`] refuses a free lock
-    /// while another process has an older place than this one, unless a handover names this candidate. A
-    /// process without a place is last. The response has its position, or [`ElectionState::BLOCKED`].
-    #[doc(hidden)]
-    fn acquire_in_turn(&self, request: AcquireRequest) -> StoreFuture<'_, ElectionState> {
-        self.acquire(request)
-    }
-
     /// Leaves the queue of an election that this session does not hold.
     fn withdraw(&self, session: SessionId, election: ElectionName) -> StoreFuture<'_, ()>;
 
@@ -141,16 +135,6 @@ pub trait Backend: fmt::Debug + Send + Sync {
     #[doc(hidden)]
     fn max_read_batch(&self) -> NonZeroUsize {
         DEFAULT_READ_BATCH
-    }
-
-    /// Like [`Backend::look`], with this process's position among the places of each election.
-    #[doc(hidden)]
-    fn look_in_turn(
-        &self,
-        _process: Incarnation,
-        elections: Vec<ElectionName>,
-    ) -> StoreFuture<'_, Vec<ElectionState>> {
-        self.look(elections)
     }
 
     /// Lists the elections with this name prefix, including vacant ones, in any order.
@@ -229,24 +213,6 @@ pub trait Backend: fmt::Debug + Send + Sync {
         Box::pin(core::future::ready(Ok(true)))
     }
 
-    /// How many more processes can connect, if the store has a limit that it knows.
-    #[doc(hidden)]
-    fn free_connections(&self) -> StoreFuture<'_, Option<usize>> {
-        Box::pin(core::future::ready(Ok(None)))
-    }
-
-    /// Problems in the store's setup that do not prevent elections, each as a finding and its remedy.
-    #[doc(hidden)]
-    fn setup_warnings(&self) -> &[(String, String)] {
-        &[]
-    }
-
-    /// The addresses that do not respond, among the servers whose majority names the primary.
-    #[doc(hidden)]
-    fn unreachable_servers(&self) -> StoreFuture<'_, Vec<String>> {
-        Box::pin(core::future::ready(Ok(Vec::new())))
-    }
-
     /// The number of servers that the URL names and the number that it should name, if it lacks some.
     fn missing_servers(&self) -> StoreFuture<'_, Option<(usize, usize)>> {
         Box::pin(core::future::ready(Ok(None)))
@@ -278,6 +244,12 @@ pub trait Backend: fmt::Debug + Send + Sync {
     /// The operations for many names and candidates, if the store has them.
     #[doc(hidden)]
     fn upkeep(&self) -> Option<&dyn Upkeep> {
+        None
+    }
+
+    /// The checks of the store's setup, if it has any.
+    #[doc(hidden)]
+    fn diagnostics(&self) -> Option<&dyn Diagnostics> {
         None
     }
 
@@ -342,10 +314,6 @@ pub struct ElectionState {
 }
 
 impl ElectionState {
-    /// The position of a waiter that a pause or a grace period would keep out even if it were first.
-    #[doc(hidden)]
-    pub const BLOCKED: u32 = 0;
-
     /// The token, if this session holds the election.
     #[must_use]
     pub fn token_of(&self, session: SessionId) -> Option<Token> {
@@ -414,6 +382,22 @@ pub struct Connect {
     pub timeout: Duration,
     /// Read-only: the connection is only used to observe, so the ttl is irrelevant.
     pub only_looks: bool,
+}
+
+/// How an elector uses its store. Most stores connect in the same way for all modes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConnectMode {
+    /// A connection of its own, which listens for notifications.
+    Normal,
+    /// The candidates of this process with the same URL share a few connections.
+    Shared,
+    /// For a candidate that is usually elected at once: it listens only if it has to wait. That holds up its
+    /// other requests, so it should contend for one election.
+    Lazy,
+    /// Only reads, and does not listen for notifications.
+    OneShot,
+    /// Tests the connection and a candidate's permissions, without leaving anything in the store.
+    DryRun,
 }
 
 /// Why connecting to a store failed. Nothing is held.

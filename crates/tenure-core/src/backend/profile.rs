@@ -8,12 +8,16 @@ use crate::timing::{RenewalMode, Ttl};
 /// An external store. The enum is exhaustive, so that the compiler finds every place that a new
 /// store must change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum StoreKind {
+    /// etcd.
     Etcd,
+    /// Kubernetes Leases.
     Kubernetes,
+    /// PostgreSQL.
     Postgres,
+    /// Redis.
     Redis,
+    /// ZooKeeper.
     ZooKeeper,
 }
 
@@ -23,7 +27,6 @@ pub enum StoreKind {
 #[non_exhaustive]
 pub struct StoreProfile {
     /// Which store it is, if it is an external one.
-    #[doc(hidden)]
     pub kind: Option<StoreKind>,
     /// The Cargo feature that enables the store.
     pub feature: &'static str,
@@ -153,7 +156,6 @@ impl StoreProfile {
     };
 
     /// Every external store.
-    #[doc(hidden)]
     pub const ALL: &[Self] =
         &[Self::ETCD, Self::KUBERNETES, Self::POSTGRES, Self::REDIS, Self::ZOOKEEPER];
 

@@ -142,7 +142,6 @@ impl Contender {
 
     /// Schedules renewals according to [`Ttl::for_intervals`].
     #[must_use]
-    #[doc(hidden)]
     pub fn with_controls(mut self, has_controls: bool) -> Self {
         self.session_state.schedule.has_controls = has_controls;
         self

@@ -131,7 +131,6 @@ impl Work {
     }
 
     /// Whether the leader with this token is among the latest failures, as one that vanished.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_vanished(&self, token: Token) -> bool {
         let failures = self.failures.as_slice();

@@ -1,11 +1,11 @@
 //! Setups that work, but probably not as their owner intends.
 
 use std::collections::BTreeSet;
+use tenure_core::backend::ConnectMode;
 
 use parking_lot::Mutex;
 
 use super::Tables;
-use crate::Mode;
 
 /// The findings that were already logged. An agent connects many times, and logs each only once.
 static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
@@ -31,7 +31,7 @@ impl Tables<'_> {
                 SCHEMA_ADVICE.into(),
             ));
         }
-        if self.mode != Mode::DryRun {
+        if self.mode != ConnectMode::DryRun {
             for (finding, advice) in warnings.iter().filter(|it| LOGGED.lock().insert(it.0.clone()))
             {
                 tracing::warn!("{finding}; {advice}");

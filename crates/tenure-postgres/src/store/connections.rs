@@ -6,12 +6,11 @@ use std::{
     time::Duration,
 };
 
-use tenure_core::backend::ConnectError;
+use tenure_core::backend::{ConnectError, ConnectMode};
 use tokio_postgres::Row;
 
 use super::StoreState;
 use crate::{
-    Mode,
     connection::NotifySupport,
     error::QueryError,
     reconnect::{Lane, ReconnectingClient},
@@ -113,7 +112,7 @@ impl StoreState {
     /// gets a connection of its own.
     async fn repair(&self) -> Result<(), ConnectError> {
         let (connection, former_ttl) = (self.dialer.dial().await?, self.lineage.longest_ttl());
-        let tables = schema::Tables::find(&self.dialer, &connection, Mode::Normal).await?;
+        let tables = schema::Tables::find(&self.dialer, &connection, ConnectMode::Normal).await?;
         tables.prepare(Some(former_ttl)).await?;
         self.lineage.forget();
         Ok(())

@@ -2,12 +2,15 @@
 //! `NAME!paused` and `NAME!standbyN`, and the column `reserved_for` of a held lease.
 
 use tenure_core::{
-    CandidateId, ElectionName, SessionId, Token, Value,
-    backend::{Announcement, Controls, HeldLease, LeaderRequest, Marks, StoreError, StoreFuture},
+    CandidateId, ElectionName, Incarnation, SessionId, Token, Value,
+    backend::{
+        AcquireRequest, Announcement, Attempt, Controls, ElectionState, HeldLease, LeaderRequest,
+        Marks, StoreError, StoreFuture,
+    },
 };
 use tokio_postgres::{Row, types::Type};
 
-use super::{StoreState, millis, parse_session, process_id, to_unsigned, token_to_sql};
+use super::{Postgres, millis, parse_session, process_id, to_unsigned, token_to_sql};
 use crate::connection::SqlParam;
 
 /// Adds one row of `marks.sql` to the marks of its election.
@@ -33,22 +36,34 @@ fn add_row(all: &mut [Marks], row: &Row) -> Option<()> {
     Some(())
 }
 
-impl Controls for StoreState {
+impl Controls for Postgres {
+    fn acquire_in_turn(&self, request: AcquireRequest) -> StoreFuture<'_, Attempt> {
+        self.attempt(&self.state.sql.acquire_in_turn, request)
+    }
+
+    fn look_in_turn(
+        &self,
+        process: Incarnation,
+        elections: Vec<ElectionName>,
+    ) -> StoreFuture<'_, Vec<ElectionState>> {
+        Box::pin(self.state.read_elections(Some(process), elections))
+    }
+
     fn renew_and_read(
         &self,
         session: SessionId,
         leases: Vec<HeldLease>,
     ) -> StoreFuture<'_, Vec<Option<LeaderRequest>>> {
-        Box::pin(async move { self.renew(session, &leases).await })
+        Box::pin(async move { self.state.renew(session, &leases).await })
     }
 
     fn marks(&self, elections: Vec<ElectionName>) -> StoreFuture<'_, Vec<Marks>> {
         Box::pin(async move {
             let mut marks = vec![Marks::default(); elections.len()];
-            if self.has_tables().await? {
+            if self.state.has_tables().await? {
                 let names: Vec<_> = elections.iter().map(ElectionName::as_str).collect();
                 let params: &[SqlParam<'_>] = &[(&names, Type::TEXT_ARRAY)];
-                for row in self.client.query(&self.sql.read_marks, params).await? {
+                for row in self.state.client.query(&self.state.sql.read_marks, params).await? {
                     add_row(&mut marks, &row);
                 }
             }
@@ -59,16 +74,16 @@ impl Controls for StoreState {
     fn set_paused(&self, election: ElectionName, is_paused: bool) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let params: &[SqlParam<'_>] = &[
-                (&self.lock_timeout, Type::TEXT),
+                (&self.state.lock_timeout, Type::TEXT),
                 (&election.as_str(), Type::TEXT),
                 (&is_paused, Type::BOOL),
             ];
-            self.client.query(&self.sql.set_paused, params).await?;
+            self.state.client.query(&self.state.sql.set_paused, params).await?;
             let names = vec![election.as_str()];
             let params: &[SqlParam<'_>] =
-                &[(&self.sql.channel, Type::TEXT), (&names, Type::TEXT_ARRAY)];
+                &[(&self.state.sql.channel, Type::TEXT), (&names, Type::TEXT_ARRAY)];
             // Without the notification, candidates find the change by polling.
-            let _ = self.client.query(&self.sql.notify, params).await;
+            let _ = self.state.client.query(&self.state.sql.notify, params).await;
             Ok(())
         })
     }
@@ -81,12 +96,12 @@ impl Controls for StoreState {
     ) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             let params: &[SqlParam<'_>] = &[
-                (&self.lock_timeout, Type::TEXT),
+                (&self.state.lock_timeout, Type::TEXT),
                 (&election.as_str(), Type::TEXT),
                 (&token_to_sql(token), Type::INT8),
                 (&request.to_string(), Type::TEXT),
             ];
-            Ok(!self.client.query(&self.sql.set_request, params).await?.is_empty())
+            Ok(!self.state.client.query(&self.state.sql.set_request, params).await?.is_empty())
         })
     }
 
@@ -94,19 +109,19 @@ impl Controls for StoreState {
         Box::pin(async move {
             let (acquire, max_listed) = (&announcement.request, announcement.max_listed());
             let params: &[SqlParam<'_>] = &[
-                (&self.lock_timeout, Type::TEXT),
+                (&self.state.lock_timeout, Type::TEXT),
                 (&acquire.election.as_str(), Type::TEXT),
                 (&process_id(acquire.session), Type::INT8),
                 (&i64::from(acquire.session.number), Type::INT8),
                 (&acquire.candidate.as_str(), Type::TEXT),
                 (&acquire.value.as_str(), Type::TEXT),
-                (&millis(announcement.lifetime), Type::INT8),
+                (&millis(announcement.lifetime()), Type::INT8),
                 (&i32::try_from(max_listed).unwrap_or(i32::MAX), Type::INT4),
             ];
             // Retry if another standby took the free row first. Each such collision leaves one row fewer,
             // so `max_listed` attempts are enough.
             for _ in 0..max_listed {
-                let rows = self.client.query(&self.sql.announce, params).await?;
+                let rows = self.state.client.query(&self.state.sql.announce, params).await?;
                 if !rows.iter().any(|row| row.get("has_collided")) {
                     break;
                 }

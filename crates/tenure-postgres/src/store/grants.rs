@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tenure_core::{
     ElectionName, Leader, SessionId, WallTime,
-    backend::{AcquireRequest, ElectionState, HeldLease, StoreError},
+    backend::{AcquireRequest, Attempt, HeldLease, StoreError},
 };
 use tokio_postgres::{Row, types::Type};
 
@@ -29,7 +29,7 @@ impl StoreState {
         self: &Arc<Self>,
         statement: &str,
         acquire: AcquireRequest,
-    ) -> Result<ElectionState, StoreError> {
+    ) -> Result<Attempt, StoreError> {
         self.slots.on_acquire();
         let sent_at = tenure_clock::now();
         let (last_lineage, last_micros) = self.lineage.recorded();
@@ -61,18 +61,22 @@ impl StoreState {
                 self.lineage.log_wait(&acquire.election, state.again.filter(|_| is_waiting));
             }
         }
-        if state.is_held_for(&acquire) {
+        let is_held = state.is_held_for(&acquire);
+        if is_held {
             self.confirm_grant(row, &acquire.election)?;
         } else {
             self.dialer.start_listening();
-            if row.get("is_paused") || row.get("in_grace_period") || row.get("is_grace_outdated") {
-                state.position = ElectionState::BLOCKED;
-            }
         }
         if row.get("fresh") {
             self.notify_grant(acquire.election);
         }
-        Ok(state)
+        let is_closed =
+            row.get("is_paused") || row.get("in_grace_period") || row.get("is_grace_outdated");
+        Ok(if is_closed && !is_held {
+            Attempt::blocked(state)
+        } else {
+            Attempt { state, is_blocked: false }
+        })
     }
 
     /// Fails if the row names this candidate as the holder, but it must not lead yet. The

@@ -6,7 +6,7 @@
 
 use core::time::Duration;
 use tenure_core::{ClusterId, NodeId, NodeName, ledger::Role};
-use tenure_replica::REJOIN_ADVICE;
+use tenure_replica::{REJOIN_ADVICE, StopReason};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout},
@@ -24,7 +24,7 @@ use crate::{
 pub(super) type KnownPeer = (NodeId, NodeName, String);
 
 /// The other nodes that keep the log, or the reason why this node must stop.
-pub(super) type DiscoveryResult = Result<Vec<KnownPeer>, String>;
+pub(super) type DiscoveryResult = Result<Vec<KnownPeer>, StopReason>;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -36,17 +36,6 @@ pub(super) fn other_replicas(view: ClusterView, own_name: &NodeName) -> Vec<Know
     let members = view.members.into_iter();
     let members = members.filter(|member| member.name != *own_name && member.role != Role::Relay);
     members.map(|member| (member.id, member.name, member.address)).collect()
-}
-
-/// The stop reason for a node whose cluster lost its quorum and was replaced.
-pub(super) fn replaced_message(name: &NodeName, successor: ClusterId) -> String {
-    format!(
-        "the cluster of {name} lost its quorum and now runs as cluster {successor}. That cluster \
-         may lack settings and slots that this node has: all of them, if it began with \
-         --founders-missing. To bring this host back, move its data directory aside, keep it, and \
-         use {}",
-        tenure_replica::JOIN_COMMAND
-    )
 }
 
 /// Queries the contacts until one gives a definite result.
@@ -61,7 +50,8 @@ pub(super) async fn discover(
         return Err(format!(
             "{name} has no log yet, and knows no node to ask for the others. Start it with --join \
              HOST:PORT, or with --peers if the cluster was never founded"
-        ));
+        )
+        .into());
     }
     let options = ClientOptions {
         cluster: founding_id,
@@ -143,7 +133,9 @@ async fn query(
     let client = match Client::connect(vec![node], options).await {
         Err(ClientError::Rejected {
             why: Rejected::Cluster { ours, replaced: true, .. }, ..
-        }) => return Ok(Err(replaced_message(&identity.name, ours))),
+        }) => {
+            return Ok(Err(StopReason::Replaced { name: identity.name.clone(), successor: ours }));
+        }
         connected => connected?,
     };
     // A lagging node may not know yet that this node was added or removed.
@@ -164,8 +156,9 @@ fn check_membership(identity: &Identity, view: ClusterView) -> DiscoveryResult {
         Some(Role::Voter) => Err(format!(
             "{name} is a voter and has no log. Its votes and acknowledged entries are lost, so it \
              must not vote under its old id. {REJOIN_ADVICE}"
-        )),
+        )
+        .into()),
         Some(_) => Ok(other_replicas(view, name)),
-        None => Err(tenure_replica::removal_message(name)),
+        None => Err(StopReason::Removed(name.clone())),
     }
 }

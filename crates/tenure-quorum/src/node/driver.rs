@@ -23,7 +23,7 @@ use tenure_protocol::{
     rejoin::Decision,
     server::{ClientRegistry, Voter},
 };
-use tenure_replica::{Config, Input, Output, RaftRole, Replica};
+use tenure_replica::{Config, Input, Output, RaftRole, Replica, StopReason};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::{
@@ -97,7 +97,7 @@ pub(super) struct Driver {
     /// A stop was requested, and the node is handing over quorum leadership.
     is_stopping: bool,
     /// Set once the loop must exit: `Some(None)` for a clean stop, `Some(Some(_))` for an error.
-    stop_reason: Option<Option<String>>,
+    stop_reason: Option<Option<StopReason>>,
 }
 
 impl Driver {
@@ -198,7 +198,7 @@ impl Driver {
         while self.stop_reason.is_none() {
             let deadline = self.next_deadline();
             if let Err(reason) = self.timer.set(deadline) {
-                self.stop_reason = Some(Some(reason));
+                self.stop_reason = Some(Some(reason.into()));
                 break;
             }
             let input = tokio::select! {
@@ -226,7 +226,7 @@ impl Driver {
         if let Some(reason) = &reason {
             tracing::error!(target: "tenure_quorum::stops", %reason, "the node is stopping");
         }
-        self.notifier.notify(Notice::Stopped { why: reason });
+        self.notifier.notify_stopped(reason);
         // Freeing two gigabytes takes seconds, and clients fail over only after this returns.
         self.disk.drop_in_background((self.replica, self.voter));
     }
@@ -274,7 +274,7 @@ impl Driver {
             }
             DriverEvent::Disk(DiskEvent::Failed(error)) => {
                 // A log failure also fails any snapshot in progress. Keep the first error.
-                self.stop_reason.get_or_insert_with(|| Some(error.to_string()));
+                self.stop_reason.get_or_insert_with(|| Some(error.to_string().into()));
             }
             DriverEvent::NodeCommand(NodeCommand::Attach(node_end)) => {
                 self.transport.attach(node_end);
@@ -404,7 +404,7 @@ impl Driver {
                     // The founders are written once per cluster, and must be durable before any
                     // later output.
                     if let Err(error) = self.metadata_writer.write_founders(&founders) {
-                        self.stop_reason = Some(Some(error.to_string()));
+                        self.stop_reason = Some(Some(error.to_string().into()));
                         break;
                     }
                 }

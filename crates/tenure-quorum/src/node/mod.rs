@@ -30,7 +30,7 @@ use std::{
 
 use tenure_core::{ClusterId, Incarnation, NodeId, NodeName};
 use tenure_protocol::server::ClientRegistry;
-use tenure_replica::RaftRole;
+use tenure_replica::{RaftRole, StopReason};
 use tokio::sync::{
     mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
     oneshot, watch,
@@ -81,16 +81,19 @@ struct Notifier {
     lag: watch::Sender<Option<OtherNodes>>,
     is_excluded: Arc<AtomicBool>,
     needs_restart: Arc<AtomicBool>,
-    stop_reason: Arc<OnceLock<String>>,
+    stop_reason: Arc<OnceLock<StopReason>>,
 }
 
 impl Notifier {
     /// Sends an event, ignoring a dropped receiver.
     fn notify(&self, notice: Notice) {
-        if let Notice::Stopped { why: Some(reason) } = &notice {
-            let _ = self.stop_reason.set(reason.clone());
-        }
         let _ = self.notices.send(notice);
+    }
+
+    /// Reports that the node has stopped. There is no reason after a requested stop.
+    fn notify_stopped(&self, reason: Option<StopReason>) {
+        let why = reason.map(|reason| self.stop_reason.get_or_init(|| reason).to_string());
+        self.notify(Notice::Stopped { why });
     }
 
     /// Records whether the node stops because its cluster has excluded it.
@@ -118,7 +121,7 @@ pub struct Node {
     commits: Option<UnboundedReceiver<u64>>,
     is_excluded: Arc<AtomicBool>,
     needs_restart: Arc<AtomicBool>,
-    stop_reason: Arc<OnceLock<String>>,
+    stop_reason: Arc<OnceLock<StopReason>>,
 }
 
 /// The thread of a node that is starting or running. Dropping it stops the thread and waits for it.
@@ -234,10 +237,15 @@ impl Node {
     /// Safe.
     pub async fn stopped(&self) -> String {
         self.thread.control.closed().await;
-        self.stop_reason
-            .get()
-            .cloned()
-            .unwrap_or_else(|| String::from("the node's thread has ended"))
+        self.stop_reason()
+            .map_or_else(|| String::from("the node's thread has ended"), ToString::to_string)
+    }
+
+    /// Why the node has stopped by itself, if it has.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stop_reason(&self) -> Option<&StopReason> {
+        self.stop_reason.get()
     }
 
     /// Whether the node stopped because its cluster has excluded it. A plain restart would not
@@ -349,11 +357,11 @@ async fn run_node(
             RelayExit::Stopped(reason) => reason,
             RelayExit::Promoted(handoff) => match become_replica(*handoff, &notifier) {
                 Ok(driver) => return driver.run(control_rx).await,
-                Err(error) => Some(error.to_string()),
+                Err(error) => Some(error.to_string().into()),
             },
         },
     };
-    notifier.notify(Notice::Stopped { why: reason });
+    notifier.notify_stopped(reason);
 }
 
 /// Whether the node keeps a log.

@@ -7,6 +7,7 @@ use tenure_core::{
     ledger::{Location, Role},
 };
 use tenure_protocol::server::{ClientRegistry, Relay, RelayEffect, RelayTimeouts};
+use tenure_replica::StopReason;
 use tokio::sync::mpsc::{Receiver, UnboundedReceiver};
 
 use super::{
@@ -34,7 +35,7 @@ const NO_VOTER_WARN_DELAY: Duration = Duration::from_secs(5);
 /// Why a relay stopped running.
 pub(super) enum RelayExit {
     /// It was asked to stop (`None`), or failed for this reason.
-    Stopped(Option<String>),
+    Stopped(Option<StopReason>),
     /// It was promoted to a replica.
     Promoted(Box<RelayHandoff>),
 }
@@ -72,7 +73,7 @@ pub(super) struct RelayDriver {
 }
 
 enum ExitReason {
-    Stopped(Option<String>),
+    Stopped(Option<StopReason>),
     Promoted,
 }
 
@@ -144,7 +145,7 @@ impl RelayDriver {
             let wake_at = wake_at.unwrap_or_else(|| clock::moment() + Duration::from_secs(60));
             let wake_at = self.warn_at.map_or(wake_at, |deadline| wake_at.min(deadline));
             if let Err(reason) = self.timer.set(wake_at) {
-                self.exit = Some(ExitReason::Stopped(Some(reason)));
+                self.exit = Some(ExitReason::Stopped(Some(reason.into())));
                 break;
             }
             let input = tokio::select! {
@@ -223,7 +224,7 @@ impl RelayDriver {
             ClientEvent::Refused { why: reason, outside } => {
                 tracing::error!(target: "tenure_quorum::stops", %reason, "rejected by all voters");
                 self.notifier.set_excluded(outside);
-                self.exit = Some(ExitReason::Stopped(Some(reason)));
+                self.exit = Some(ExitReason::Stopped(Some(reason.into())));
             }
             ClientEvent::Frame(NodeFrame::Answer { number, reply }) => {
                 let reply = self.localize_reply(reply);
@@ -306,7 +307,7 @@ impl RelayDriver {
                     break;
                 }
                 RelayEffect::Role(None) => {
-                    let reason = tenure_replica::removal_message(&self.context.identity.name);
+                    let reason = StopReason::Removed(self.context.identity.name.clone());
                     self.notifier.set_excluded(true);
                     self.exit = Some(ExitReason::Stopped(Some(reason)));
                 }

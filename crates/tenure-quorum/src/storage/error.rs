@@ -136,7 +136,6 @@ impl fmt::Display for StorageError {
 
 impl StorageError {
     /// The two halves of the message: what is wrong, and what to do about it.
-    #[doc(hidden)]
     #[must_use]
     pub fn reason_and_advice(&self) -> (String, String) {
         let dir = |path: &PathBuf| format!("the data directory {}", path.display());

@@ -41,7 +41,6 @@ mod client_certs;
 mod client_conn;
 pub(crate) mod conn;
 #[cfg(node)]
-#[doc(hidden)]
 pub mod descriptors;
 #[cfg(node)]
 mod dialler;

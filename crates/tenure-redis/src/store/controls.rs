@@ -3,8 +3,11 @@
 
 use redis::{ScriptInvocation, Value};
 use tenure_core::{
-    ElectionName, SessionId, Token,
-    backend::{Announcement, Controls, HeldLease, LeaderRequest, Marks, StoreError, StoreFuture},
+    ElectionName, Incarnation, SessionId, Token,
+    backend::{
+        AcquireRequest, Announcement, Attempt, Controls, ElectionState, HeldLease, LeaderRequest,
+        Marks, StoreError, StoreFuture,
+    },
 };
 
 use super::{RedisStore, millis};
@@ -35,6 +38,18 @@ impl RedisStore {
 }
 
 impl Controls for RedisStore {
+    fn acquire_in_turn(&self, request: AcquireRequest) -> StoreFuture<'_, Attempt> {
+        Box::pin(self.acquire(request, true))
+    }
+
+    fn look_in_turn(
+        &self,
+        process: Incarnation,
+        elections: Vec<ElectionName>,
+    ) -> StoreFuture<'_, Vec<ElectionState>> {
+        Box::pin(self.read_elections(Some(process), elections))
+    }
+
     fn renew_and_read(
         &self,
         session: SessionId,
@@ -84,7 +99,7 @@ impl Controls for RedisStore {
             let mut script = self.scripts.announce.key(self.keys.record(&acquire.election));
             script.arg(acquire.session.process.get()).arg(acquire.session.number);
             script.arg(acquire.candidate.as_str()).arg(acquire.value.as_str());
-            script.arg(millis(announcement.lifetime)).arg(announcement.max_listed());
+            script.arg(millis(announcement.lifetime())).arg(announcement.max_listed());
             self.run_script(&script).await.map(drop)
         })
     }

@@ -7,11 +7,10 @@ use tenure_core::{
 
 use super::{Now, Output, Replica, record_entry, snapshots::CHUNKED_SNAPSHOT_VERSION};
 use crate::{
-    Entry, EntryKind, Membership, PeerBody, ReplicaResponse, Snapshot,
+    Entry, EntryKind, Membership, PeerBody, ReplicaResponse, Snapshot, StopReason,
     codec::{self, DecodeError},
     proposal::{MemberProposal, Proposal},
     raft::{MembershipChange, Ready},
-    status::removal_message,
 };
 
 impl Replica {
@@ -159,8 +158,10 @@ impl Replica {
                     self.dead_processes.on_session_opened(session.process);
                 }
                 EventKind::MemberRemoved { id, name } if *id == self.config.id => {
-                    self.outputs
-                        .push_back(Output::Stop { why: removal_message(name), outside: true });
+                    self.outputs.push_back(Output::Stop {
+                        why: StopReason::Removed(name.clone()),
+                        outside: true,
+                    });
                 }
                 EventKind::VersionRaised { .. } => self.stop_if_version_unsupported(),
                 _ => {}
@@ -180,7 +181,7 @@ impl Replica {
             "the {kind} at index {index} of the committed log cannot be read: {error}. Continuing \
              would make this node differ from the others"
         );
-        self.outputs.push_back(Output::Stop { why: reason, outside: false });
+        self.outputs.push_back(Output::Stop { why: reason.into(), outside: false });
     }
 }
 

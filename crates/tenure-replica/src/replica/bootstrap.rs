@@ -167,6 +167,6 @@ impl Replica {
             "{name} had a different data directory when this cluster was founded. Its votes and \
              log are lost, so it must not vote under its old id. {REJOIN_ADVICE}"
         );
-        self.outputs.push_back(Output::Stop { why: reason, outside: true });
+        self.outputs.push_back(Output::Stop { why: reason.into(), outside: true });
     }
 }

@@ -44,7 +44,7 @@ impl Divergence {
     /// The only output of a diverged replica.
     pub(super) fn take_stop(&mut self) -> Option<Output> {
         let State::Diverged(reason) = &mut self.state else { return None };
-        reason.take().map(|reason| Output::Stop { why: reason, outside: true })
+        reason.take().map(|reason| Output::Stop { why: reason.into(), outside: true })
     }
 }
 

@@ -169,7 +169,7 @@ pub enum Output {
     /// The node must stop, for example because it cannot decode its log or was removed.
     Stop {
         /// The reason, and what to do next.
-        why: String,
+        why: crate::StopReason,
         /// Whether this node is excluded from the cluster, so that it would stop again if restarted
         /// unchanged.
         outside: bool,

@@ -69,7 +69,7 @@ impl Replica {
                     Err(error @ StepError::LogLost { .. }) => {
                         let reason =
                             format!("{error}. It must not vote under its old id. {REJOIN_ADVICE}");
-                        self.outputs.push_back(Output::Stop { why: reason, outside: true });
+                        self.outputs.push_back(Output::Stop { why: reason.into(), outside: true });
                     }
                     Err(StepError::Diverged { index }) => self.mark_diverged(index),
                     // An invalid message is dropped as if it were lost.

@@ -214,14 +214,14 @@ impl Cluster {
                 Output::Founded(founders) => _ = self.founded.insert(at, founders),
                 Output::Stop { why: reason, .. } if self.may_stop => {
                     self.replicas.remove(&at);
-                    self.stopped.push((at, reason));
+                    self.stopped.push((at, reason.to_string()));
                 }
                 Output::Send { to, frame } => self.transmit(at, to, frame),
                 Output::Reply { number, answer: response, .. } => {
                     self.responses.push((number, response));
                 }
                 Output::HandedOver => _ = self.ready_to_exit.insert(at),
-                Output::Stop { why: reason, .. } if reason.contains("was removed") => {
+                Output::Stop { why: crate::StopReason::Removed(_), .. } => {
                     self.replicas.remove(&at);
                 }
                 Output::Stop { why: reason, .. } => panic!("{at} stops: {reason}"),

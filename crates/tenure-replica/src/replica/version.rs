@@ -100,7 +100,7 @@ impl Replica {
     /// Stops this node if it cannot read the entries that the log may contain from now on.
     pub(super) fn stop_if_version_unsupported(&mut self) {
         if let Some(reason) = version_mismatch(self.config.versions, self.ledger.version()) {
-            self.outputs.push_back(Output::Stop { why: reason, outside: false });
+            self.outputs.push_back(Output::Stop { why: reason.into(), outside: false });
         }
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tenure::{
     Elector,
-    job::driver::{read_view, tenure_end},
+    internal::{ElectorExt, read_view, tenure_end},
 };
 use tenure_command::{
     error::{CliResult, Exit, Failure},

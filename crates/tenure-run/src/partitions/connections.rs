@@ -1,6 +1,6 @@
 //! Warns if the store has too few connections: each partition's holder needs one.
 
-use tenure::Elector;
+use tenure::{Elector, internal::ElectorExt};
 use tenure_command::{log::NOTICE_TARGET, runtime, store};
 use tenure_core::partitions::partition_name;
 use tokio::time::timeout;
@@ -12,9 +12,9 @@ pub(super) async fn check(elector: &Elector, settings: &Settings, partitions: u3
     let name = |number| partition_name(settings.election.as_str(), number).ok();
     let names: Vec<_> = (0..partitions).filter_map(name).collect();
     let shortage = elector.with_backend(|store| async move {
-        let Some(free) = store.free_connections().await?.filter(|free| *free < names.len()) else {
-            return Ok(None);
-        };
+        let Some(diagnostics) = store.diagnostics() else { return Ok(None) };
+        let free = diagnostics.free_connections().await?;
+        let Some(free) = free.filter(|free| *free < names.len()) else { return Ok(None) };
         let needed = store.look(names).await?.iter().filter(|it| it.holder.is_none()).count();
         Ok((needed > free).then_some((needed, free)))
     });

@@ -9,7 +9,7 @@ pub(super) mod channel;
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use tenure::Elector;
+use tenure::{Elector, internal::ElectorExt};
 use tenure_core::CandidateId;
 use tokio::{
     task::JoinSet,

@@ -120,11 +120,6 @@ fn precedence(url: Option<ValueSource>, peers: Option<ValueSource>) -> StoreChoi
     }
 }
 
-/// Rewrites a node's advice, which assumes `tenure node`, for `tenure run`.
-pub(crate) fn adapt_advice(error: &str) -> String {
-    error.replace(tenure_replica::JOIN_COMMAND, "the same `tenure run` line and `--join`, once,")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -28,7 +28,7 @@ use tenure_quorum::{
 };
 use tenure_serve::http::StoreAccess;
 
-use crate::settings::node_flags::{MemberArgs, adapt_advice};
+use crate::settings::node_flags::MemberArgs;
 
 /// The store that holds the election.
 #[derive(Debug, Clone)]
@@ -364,7 +364,7 @@ fn node_failure(error: &NodeError) -> Failure {
     Failure::new(
         Exit::Internal,
         "cannot start the embedded node",
-        adapt_advice(&error.to_string()),
+        error.to_string(),
         "check --peers, --node-id and --data-dir; see tenure node --help",
     )
 }

@@ -6,7 +6,7 @@
 use std::{io, time::Duration};
 
 use nix::sys::signal::{SigSet, Signal};
-use tenure::{Leadership, job::driver::JobDriver};
+use tenure::{Leadership, internal::JobDriver};
 use tenure_command::{args, error::CliResult, log::NOTICE_TARGET, runtime, store};
 use tenure_core::{
     job::{Decision, JobMachine, JobSpec, Mode, RunEnd, StartError, scheduler::Progress},

@@ -17,7 +17,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tenure::{Campaign, Elector, Error, Leadership};
+use tenure::{
+    Campaign, Elector, Error, Leadership,
+    internal::{CandidateExt, LeadExt},
+};
 use tenure_command::{error::Failure, store};
 use tenure_core::{
     CandidateId,

@@ -12,7 +12,7 @@ use tenure_quorum::node::Node;
 use tokio::{task::JoinHandle, time::sleep};
 
 use crate::{
-    settings::{Settings, node_flags::adapt_advice, target::StoreTarget},
+    settings::{Settings, target::StoreTarget},
     store::embedded_node,
 };
 
@@ -64,9 +64,6 @@ pub(super) fn spawn_node_supervisor(
     // This succeeded when the node was started, so it cannot fail now.
     let timing = RaftTiming::choose(settings.explicit_ttl(), None, None).ok()?;
     let config = member.config(timing, settings.budget.drift, settings.realtime);
-    let on_voting_change = move |vote: Result<(), String>| {
-        on_voting_change(vote.map_err(|reason| adapt_advice(&reason)));
-    };
     Some(tokio::spawn(async move {
         embedded_node::supervise(node, config, client, on_voting_change).await;
     }))

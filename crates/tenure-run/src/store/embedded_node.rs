@@ -9,6 +9,8 @@ use tenure_quorum::{
 };
 use tokio::time::sleep;
 
+/// How this command's node joins its cluster again.
+const JOIN_COMMAND: &str = "the same `tenure run` line and `--join`, once,";
 /// Bounds of the restart backoff.
 const MIN_RESTART_DELAY: Duration = Duration::from_millis(500);
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(15);
@@ -74,7 +76,9 @@ async fn run_until_stopped(
                 on_voting_change(Ok(()));
             }
             Notice::Role { .. } => {}
-            Notice::Stopped { why: error } => return error,
+            Notice::Stopped { .. } => {
+                return node.stop_reason().map(|it| it.describe(JOIN_COMMAND));
+            }
         }
     }
     None
@@ -85,13 +89,12 @@ mod tests {
     use tenure_core::NodeName;
 
     use super::*;
-    use crate::settings::node_flags::adapt_advice;
 
     /// Regression: a removed host was advised to run `tenure node`.
     #[test]
     fn removed_member_is_advised_to_rejoin_with_tenure_run() {
-        let removed = tenure_replica::removal_message(&NodeName::new("a").unwrap());
-        let message = adapt_advice(&removed);
+        let removed = tenure_replica::StopReason::Removed(NodeName::new("a").unwrap());
+        let (message, removed) = (removed.describe(JOIN_COMMAND), removed.to_string());
         assert!(message.contains("the same `tenure run` line and `--join`"), "{message}");
         assert!(!message.contains("tenure node") && !message.contains("--listen"), "{message}");
         // Its log also has the node's own line, whose `--listen` would make `tenure run` fail.

@@ -2,7 +2,10 @@
 
 use std::{pin::pin, time::Duration};
 
-use tenure::{Elector, Lead, job::driver::JobDriver};
+use tenure::{
+    Elector, Lead,
+    internal::{ElectorExt, JobDriver},
+};
 use tenure_core::{
     CandidateId, ElectionName, WallTime,
     job::{

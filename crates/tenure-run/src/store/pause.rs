@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure::Elector;
+use tenure::{Elector, internal::ElectorExt};
 use tenure_core::{Backoff, ElectionName, View};
 use tenure_quorum::wire::{ClientRequest, Reply};
 use tokio::{sync::watch::Receiver, time::timeout};

@@ -10,6 +10,7 @@ use std::{
 
 use tenure::{
     Elector, Error, Lead,
+    internal::ElectorExt,
     work::{FailureHistory, ServiceFailure, ServiceState, ServiceStatus, WorkReport},
 };
 use tenure_core::{Backoff, backend::StoreError};

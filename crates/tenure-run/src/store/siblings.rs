@@ -2,7 +2,7 @@
 
 use std::sync::Once;
 
-use tenure::Elector;
+use tenure::{Elector, internal::ElectorExt};
 use tenure_core::{CandidateId, ElectionName, partitions::count_name};
 use tokio::task::JoinSet;
 

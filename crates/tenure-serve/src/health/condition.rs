@@ -73,10 +73,18 @@ pub enum Condition {
     Free,
     /// It has a leader, which does not report that its work is running.
     Led,
+    /// The job was removed from its crontab.
+    Removed,
+    /// The job is in a crontab, and has not run yet.
+    Scheduled,
+    /// An operator has acknowledged the job's failure.
+    Acknowledged,
     /// The job's last run succeeded.
     Succeeded,
     /// The service's command or the job is running.
     Running,
+    /// The job's last run failed, and another attempt is due.
+    Retrying,
     /// An operator paused it, and no service waits.
     Paused,
     /// It is paused, so its leader would not be replaced.
@@ -125,7 +133,8 @@ impl Condition {
 
     /// Whether it has a leader, or should have one. Tables list the others last.
     pub fn is_in_use(self) -> bool {
-        !matches!(self, Self::Idle | Self::Free | Self::Succeeded)
+        let has_ended = matches!(self, Self::Removed | Self::Acknowledged | Self::Succeeded);
+        !has_ended && !matches!(self, Self::Idle | Self::Free | Self::Scheduled)
     }
 
     fn properties(self) -> (&'static str, &'static str, Severity) {
@@ -134,8 +143,12 @@ impl Condition {
             Self::Idle => ("idle", "idle", Ok),
             Self::Free => ("free", "free", Ok),
             Self::Led => ("led", "led", Ok),
+            Self::Removed => ("removed", "removed", Ok),
+            Self::Scheduled => ("scheduled", "scheduled", Ok),
+            Self::Acknowledged => ("acknowledged", "acknowledged", Ok),
             Self::Succeeded => ("succeeded", "succeeded", Ok),
             Self::Running => ("running", "running", Ok),
+            Self::Retrying => ("retrying", "retrying", Ok),
             Self::Paused => ("paused", "paused", Ok),
             Self::NoFailover => ("no_failover", "no failover", Warning),
             Self::Unstable => ("unstable", "repeated failures", Warning),

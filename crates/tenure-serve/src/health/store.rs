@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenure::{Elector, Error};
+use tenure::{Elector, Error, internal::ElectorExt};
 use tenure_core::{
     ElectionName, Observation, View,
     backend::{LeaderRequest, Marks, StoreError},

@@ -30,7 +30,6 @@ use tenure_quorum::wire::{ClusterView, LatencyHistogram};
 use crate::{health::Assessment, own_tenure::OwnTenure};
 pub(crate) use etcd::EtcdMetrics;
 pub(crate) use format::negotiate_format;
-#[doc(hidden)]
 pub use format::to_legacy_format;
 use registry::{Gauges, Labels, Scrape, label};
 use times::Latencies;

@@ -21,7 +21,7 @@ pub(super) fn add_conditions(scrape: &mut Scrape, snapshot: &ScrapeSnapshot) {
     // replaces the other in the map.
     let all = snapshot.jobs.iter().chain(&snapshot.elections).map(|entry| (entry.name(), entry));
     for (name, entry) in all.collect::<BTreeMap<_, _>>() {
-        let (kind, condition) = (entry.kind.as_str(), entry.condition_names(snapshot.now).0);
+        let (kind, condition) = (entry.kind.as_str(), entry.condition.as_str());
         let severity = entry.condition.severity().as_str();
         let others = [("kind", kind), ("condition", condition), ("severity", severity)];
         if entry.kind != Kind::Internal {

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 use super::Campaign;
 use crate::{
     BackgroundElector, Election, Elector, Error,
+    internal::CandidateExt,
     lease_worker::{CampaignRequest, WorkerCommand},
     storage::StoreHandle,
 };
@@ -167,13 +168,6 @@ impl<C> Candidate<C> {
         self.is_service = Some(is_service);
         self
     }
-
-    /// Sets how the candidate treats the waiters for a lock on PostgreSQL and Redis.
-    #[doc(hidden)]
-    pub fn queueing(mut self, queueing: Queueing) -> Self {
-        self.queueing = queueing;
-        self
-    }
 }
 
 impl Candidate {
@@ -211,5 +205,12 @@ impl Candidate {
             updates: updates_tx,
         }))?;
         Ok(Campaign::new(self.elector, campaign_id, election, updates_rx))
+    }
+}
+
+impl<C> CandidateExt for Candidate<C> {
+    fn queueing(mut self, queueing: Queueing) -> Self {
+        self.queueing = queueing;
+        self
     }
 }

@@ -5,7 +5,7 @@ use core::time::Duration;
 use tenure_core::backend::Queueing;
 
 use super::WITHDRAW_TIMEOUT;
-use crate::{Candidate, Error, Lead};
+use crate::{Candidate, Error, Lead, internal::CandidateExt};
 
 impl Candidate {
     /// Waits up to `max_wait` for the lock, runs the work once, and releases the lock. Callers that share

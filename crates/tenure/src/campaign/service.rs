@@ -30,7 +30,6 @@ const START_SEQUENCE: u32 = 1;
 const END_SEQUENCE: u32 = 2;
 
 /// How the work of a tenure ended.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServiceEnd {
     /// It was told to stop. Unless another instance leads, the service is stopped.
@@ -42,7 +41,6 @@ pub enum ServiceEnd {
 }
 
 /// Records the service of one tenure, in a task of the lease worker.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct ServiceRecorder {
     lead: Lead,

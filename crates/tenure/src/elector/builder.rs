@@ -6,7 +6,7 @@ use core::{ops::RangeInclusive, time::Duration};
 #[cfg(has = "client")]
 use tenure_core::{ClusterId, Incarnation};
 use tenure_core::{
-    backend::{Backend, Connect, ConnectError, StoreProfile, StoreUrl},
+    backend::{Backend, Connect, ConnectError, ConnectMode, StoreProfile, StoreUrl},
     candidate::Ticket,
     timing::{Drift, Ttl, adaptive::TtlRange},
 };
@@ -18,8 +18,9 @@ use tenure_quorum::{
 
 use crate::{
     Elector, Error, ErrorKind,
+    internal::ElectorBuilderExt,
     lease_worker::{self, ConnectTarget, WorkerConfig, WorkerHandle},
-    storage::{ConnectMode, StoreOpener},
+    storage::StoreOpener,
     system,
 };
 
@@ -187,47 +188,6 @@ impl ElectorBuilder {
         self
     }
 
-    /// For Tenure's HTTP API: the elector's only campaign resumes the tenure of this
-    /// [`Lead::ticket`](crate::Lead::ticket), or ends with [`Error::Lost`]. Requires a quorum.
-    #[cfg(has = "client")]
-    #[doc(hidden)]
-    #[must_use]
-    pub fn resume(self, ticket: Ticket) -> Self {
-        Self { resume_ticket: Some(ticket), ..self.ttl(ticket.ttl.get()).local_proof(false) }
-    }
-
-    /// For Tenure's HTTP API: on PostgreSQL, all such electors with the same URL share a small pool
-    /// of connections. Not for read-only electors.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn share_connections(self) -> Self {
-        Self { mode: ConnectMode::Shared, ..self }
-    }
-
-    /// For Tenure's jobs and locks: an elector for one election, which subscribes to changes only if
-    /// it has to wait.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn listen_lazily(self) -> Self {
-        Self { mode: ConnectMode::Lazy, ..self }
-    }
-
-    /// For Tenure's commands: a read-only elector that does not wait for changes, and so need not
-    /// subscribe to them.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn one_shot(self) -> Self {
-        Self { mode: ConnectMode::OneShot, ..self.only_looks(true) }
-    }
-
-    /// For `tenure doctor`: connecting tests a candidate's permissions, but creates nothing that
-    /// lasts. The elector must not campaign.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn dry_run(self) -> Self {
-        Self { mode: ConnectMode::DryRun, ..self }
-    }
-
     /// Connects to the store that the URL names:
     ///
     /// | URL | store |
@@ -311,8 +271,7 @@ impl ElectorBuilder {
             let cluster = cluster.or(self.cluster);
             return Self { certificates, cluster, ..self }.reach(endpoints).await;
         }
-        let opener = StoreOpener::for_mode(&url, self.mode);
-        self.start_with_store(url, opener).await
+        self.start_with_store(url, None).await
     }
 
     /// Connects to a custom store, which may reuse any client that your program already has.
@@ -352,8 +311,8 @@ impl ElectorBuilder {
         let timeout = self.timeout;
         let only_looks = self.read_only;
         let connect = Connect { url, process, ttl, timeout, only_looks };
-        let local_proof = self.local_proof;
-        self.start(ConnectTarget::Store { connect, opener, local_proof }, ttl_range).await
+        let (mode, local_proof) = (self.mode, self.local_proof);
+        self.start(ConnectTarget::Store { connect, mode, opener, local_proof }, ttl_range).await
     }
 
     /// Connects to one of these endpoints, preferring one on this host. Otherwise each elector
@@ -437,4 +396,27 @@ fn default_ttl(url: &StoreUrl) -> RangeInclusive<Duration> {
 
 pub(super) fn parse_ttl_range(bounds: &RangeInclusive<Duration>) -> Result<TtlRange, Error> {
     Ok(TtlRange::new(Ttl::new(*bounds.start())?, Ttl::new(*bounds.end())?)?)
+}
+
+impl ElectorBuilderExt for ElectorBuilder {
+    #[cfg(has = "client")]
+    fn resume(self, ticket: Ticket) -> Self {
+        Self { resume_ticket: Some(ticket), ..self.ttl(ticket.ttl.get()).local_proof(false) }
+    }
+
+    fn share_connections(self) -> Self {
+        Self { mode: ConnectMode::Shared, ..self }
+    }
+
+    fn listen_lazily(self) -> Self {
+        Self { mode: ConnectMode::Lazy, ..self }
+    }
+
+    fn one_shot(self) -> Self {
+        Self { mode: ConnectMode::OneShot, ..self.only_looks(true) }
+    }
+
+    fn dry_run(self) -> Self {
+        Self { mode: ConnectMode::DryRun, ..self }
+    }
 }

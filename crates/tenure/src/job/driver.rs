@@ -13,6 +13,7 @@ use tenure_core::{
 
 use crate::{
     Elector, Error, ErrorKind, Lead, SlotOutcome, Value,
+    internal::ElectorExt,
     storage::{StoreHandle, reports},
     system,
 };

@@ -20,6 +20,7 @@ use super::{
 use crate::{
     Elector, Error,
     campaign::WITHDRAW_TIMEOUT,
+    internal::ElectorExt,
     system::{lock, wall_time},
     task::{StopSignal, work::WorkResult},
 };

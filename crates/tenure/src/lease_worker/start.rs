@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use core::time::Duration;
 use tenure_core::{
-    backend::Connect,
+    backend::{Connect, ConnectMode},
     candidate::{Contender, Ticket},
     timing::{Drift, adaptive::TtlRange},
 };
@@ -46,6 +46,7 @@ pub(crate) enum ConnectTarget {
     Store {
         connect: Connect,
         /// Opens a custom store. If `None`, the URL selects the store.
+        mode: ConnectMode,
         opener: Option<StoreOpener>,
         /// The death of this process proves that its work has stopped.
         local_proof: bool,
@@ -194,9 +195,9 @@ async fn connect_store(
                 drift,
             ))
         }
-        ConnectTarget::Store { connect, opener, local_proof } => {
+        ConnectTarget::Store { connect, mode, opener, local_proof } => {
             let ConnectedStore { backend, locks, mem_store: memory } =
-                storage::connect(&connect, opener).await?;
+                storage::connect(&connect, mode, opener).await?;
             let capabilities = backend.capabilities();
             if !ttl.is_fixed() {
                 return Err(Error::FixedTtl { store: capabilities.store.clone() });

@@ -15,7 +15,11 @@ use tokio::{
 };
 
 use super::{Participant, checks::CheckRunner, claim::Claims};
-use crate::{Elector, Error, system};
+use crate::{
+    Elector, Error,
+    internal::{ElectorExt, SharesExt},
+    system,
+};
 
 /// Delay before retrying a failed subscription to an election.
 const OBSERVE_RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -195,38 +199,6 @@ impl Shares {
         self.membership.balancer.set_ready(is_ready);
     }
 
-    /// Like [`Shares::set_ready`], with an answer for each partition.
-    #[doc(hidden)]
-    pub fn set_ready_for(&mut self, is_ready: impl Fn(u32) -> bool) {
-        self.membership.balancer.set_ready_for(is_ready);
-    }
-
-    /// While this is set, the participant begins no handover for the sake of balance.
-    #[doc(hidden)]
-    pub fn hold_handovers(&mut self, holds: bool) {
-        self.membership.balancer.hold_handovers(holds);
-    }
-
-    /// Whether this participant leads the partition, by the caller's reports.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_leading(&self, partition: u32) -> bool {
-        self.membership.balancer.is_leading(partition)
-    }
-
-    /// Whether the partition was last seen paused, or led by another participant.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_blocked(&self, partition: u32) -> bool {
-        self.membership.balancer.is_blocked(partition)
-    }
-
-    /// The partitions that were last seen without a leader.
-    #[doc(hidden)]
-    pub fn vacant(&self) -> impl Iterator<Item = u32> {
-        self.membership.balancer.vacant()
-    }
-
     /// Releases the seat. Other participants queue for this one's partitions, and shortly
     /// afterwards [`Shares::next`] returns the handovers.
     pub fn leave(&mut self) {
@@ -355,5 +327,27 @@ async fn follow_pauses(
                 let _ = updates_tx.send(FamilyUpdate::Paused(number, is_paused));
             }
         }
+    }
+}
+
+impl SharesExt for Shares {
+    fn set_ready_for(&mut self, is_ready: impl Fn(u32) -> bool) {
+        self.membership.balancer.set_ready_for(is_ready);
+    }
+
+    fn hold_handovers(&mut self, holds: bool) {
+        self.membership.balancer.hold_handovers(holds);
+    }
+
+    fn is_leading(&self, partition: u32) -> bool {
+        self.membership.balancer.is_leading(partition)
+    }
+
+    fn is_blocked(&self, partition: u32) -> bool {
+        self.membership.balancer.is_blocked(partition)
+    }
+
+    fn vacant(&self) -> impl Iterator<Item = u32> {
+        self.membership.balancer.vacant()
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use core::{fmt, pin::Pin};
 use tenure_core::backend::{
-    Backend, Connect, ConnectError, Guarantee, StoreKind, StoreProfile, StoreUrl,
+    Backend, Connect, ConnectError, ConnectMode, Guarantee, StoreKind, StoreProfile, StoreUrl,
 };
 
 use super::{Locks, MemStoreHandle, file, mem};
@@ -30,53 +30,6 @@ type OpenFuture = Pin<Box<dyn Future<Output = Result<Arc<dyn Backend>, ConnectEr
 /// Connects to a custom store.
 pub(crate) struct StoreOpener(pub(crate) Box<dyn FnOnce(Connect) -> OpenFuture + Send>);
 
-/// How an elector uses its store. Most stores connect in the same way for all modes.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum ConnectMode {
-    Normal,
-    /// The candidates of this process with the same URL share a few connections.
-    Shared,
-    /// Listens for notifications only once a candidate has to wait.
-    Lazy,
-    /// Only reads, and does not listen for notifications.
-    OneShot,
-    /// Tests the connection, without leaving anything in the store.
-    DryRun,
-}
-
-impl StoreOpener {
-    /// The store's own opener for this mode, if it has one.
-    pub(crate) fn for_mode(url: &StoreUrl, mode: ConnectMode) -> Option<Self> {
-        #[cfg_attr(not(any(has = "postgres", has = "zookeeper")), allow(unused_macros))]
-        macro_rules! opener {
-            ($open:path) => {
-                Some(Self(Box::new(|connect| Box::pin(async move { $open(&connect).await }))))
-            };
-        }
-        match (StoreProfile::of(url).kind?, mode) {
-            #[cfg(has = "postgres")]
-            (StoreKind::Postgres, ConnectMode::Shared) => opener!(tenure_postgres::connect_shared),
-            // These two modes skip the test of whether notifications arrive, which `require=push` needs. So a
-            // URL with requirements connects in the normal way.
-            #[cfg(has = "postgres")]
-            (StoreKind::Postgres, ConnectMode::OneShot) if url.without("require").1.is_empty() => {
-                opener!(tenure_postgres::connect_one_shot)
-            }
-            #[cfg(has = "postgres")]
-            (StoreKind::Postgres, ConnectMode::Lazy) if url.without("require").1.is_empty() => {
-                opener!(tenure_postgres::connect_lazy)
-            }
-            #[cfg(has = "postgres")]
-            (StoreKind::Postgres, ConnectMode::DryRun) => opener!(tenure_postgres::connect_dry_run),
-            #[cfg(has = "zookeeper")]
-            (StoreKind::ZooKeeper, ConnectMode::DryRun) => {
-                opener!(tenure_zookeeper::connect_dry_run)
-            }
-            _ => None,
-        }
-    }
-}
-
 impl fmt::Debug for StoreOpener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("StoreOpener").finish_non_exhaustive()
@@ -87,10 +40,11 @@ impl fmt::Debug for StoreOpener {
 /// read-only elector creates nothing in the store.
 pub(crate) async fn connect(
     connect: &Connect,
+    mode: ConnectMode,
     opener: Option<StoreOpener>,
 ) -> Result<ConnectedStore, ConnectError> {
     connect.url.check()?;
-    connect_unredacted(connect, opener).await.map_err(|error| match error {
+    connect_unredacted(connect, mode, opener).await.map_err(|error| match error {
         // `StoreUrl::refused` has redacted it.
         ConnectError::Url { .. } => error,
         // Servers and libraries quote the names that they were given.
@@ -100,10 +54,15 @@ pub(crate) async fn connect(
 
 async fn connect_unredacted(
     connect: &Connect,
+    mode: ConnectMode,
     opener: Option<StoreOpener>,
 ) -> Result<ConnectedStore, ConnectError> {
     let (url, required_guarantees) = connect.url.without("require");
     let connect = Connect { url, ..connect.clone() };
+    // These two modes skip the test of whether notifications arrive, which `require=push` needs.
+    let skips_test = matches!(mode, ConnectMode::OneShot | ConnectMode::Lazy);
+    let mode =
+        if skips_test && !required_guarantees.is_empty() { ConnectMode::Normal } else { mode };
     let opened = match (opener, connect.url.scheme()) {
         (_, scheme) if scheme != "mem" && !tenure_clock::COUNTS_SUSPENSION => {
             return Err(ConnectError::Url {
@@ -123,7 +82,7 @@ async fn connect_unredacted(
             let (backend, mem_store) = mem::connect(&connect)?;
             ConnectedStore { mem_store: Some(mem_store), ..backend.into() }
         }
-        _ => open(&connect).await?.into(),
+        _ => open(&connect, mode).await?.into(),
     };
     let capabilities = opened.backend.capabilities();
     for name in required_guarantees.iter().flat_map(|names| names.split(',')) {
@@ -152,7 +111,8 @@ pub fn pin_store(url: &StoreUrl) {
 }
 
 /// Connects to an external store.
-async fn open(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
+#[cfg_attr(not(any(has = "postgres", has = "zookeeper")), allow(unused_variables))]
+async fn open(connect: &Connect, mode: ConnectMode) -> Result<Arc<dyn Backend>, ConnectError> {
     // No wildcard, so that a forgotten store does not compile.
     match StoreProfile::of(&connect.url).kind {
         Some(StoreKind::Etcd) => {
@@ -165,7 +125,7 @@ async fn open(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
         }
         Some(StoreKind::Postgres) => {
             #[cfg(has = "postgres")]
-            return tenure_postgres::connect(connect).await;
+            return tenure_postgres::connect(connect, mode).await;
         }
         Some(StoreKind::Redis) => {
             #[cfg(has = "redis")]
@@ -173,7 +133,7 @@ async fn open(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
         }
         Some(StoreKind::ZooKeeper) => {
             #[cfg(has = "zookeeper")]
-            return tenure_zookeeper::connect(connect).await;
+            return tenure_zookeeper::connect(connect, mode).await;
         }
         None => {}
     }

@@ -15,7 +15,7 @@ pub(crate) mod services;
 pub(crate) mod views;
 
 pub use connect::pin_store;
-pub(crate) use connect::{ConnectMode, ConnectedStore, StoreOpener, connect};
+pub(crate) use connect::{ConnectedStore, StoreOpener, connect};
 pub(crate) use file::Locks;
 pub(crate) use handle::StoreHandle;
 pub(crate) use mem::{IdleProbe, MemStoreHandle, MemWorker};

@@ -2,7 +2,9 @@
 
 use core::{future::pending, time::Duration};
 
-use tenure::{Elector, Error, ErrorKind, Lead, Task, testing, work::FailureReason};
+use tenure::{
+    Elector, Error, ErrorKind, Lead, Task, internal::ElectorExt, testing, work::FailureReason,
+};
 use tenure_test_support::{assert_safe, free_address};
 use tokio::{
     sync::mpsc::{UnboundedReceiver, unbounded_channel},

@@ -100,13 +100,12 @@ impl World {
         operation: &StoreOperation,
         response: &Result<StoreResponse, StoreError>,
     ) {
-        let (StoreOperation::Acquire(request), Ok(StoreResponse::States(states))) =
-            (operation, response)
-        else {
+        let state = response.as_ref().ok().and_then(StoreResponse::state);
+        let (StoreOperation::Acquire(request), Some(state)) = (operation, state) else {
             return;
         };
         let queue = &mut self.invariants.lock_queue;
-        match states[0].token_of(request.session) {
+        match state.token_of(request.session) {
             Some(_) => queue.on_granted(self.now, index, &request.election),
             None => queue.on_reached_store(self.now, index, &request.election),
         }

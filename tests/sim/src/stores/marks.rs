@@ -5,8 +5,8 @@ use core::time::Duration;
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, Moment, Token,
     backend::{
-        AcquireRequest, Announcement, Change as Hint, ElectionState, HeldLease, LeaderRequest,
-        MarkWrite, Marks, StoreOperation,
+        AcquireRequest, Announcement, AnnouncementKind, Attempt, Change as Hint, ElectionState,
+        HeldLease, LeaderRequest, MarkWrite, Marks, StoreOperation, StoreResponse,
     },
     candidate::Phase,
     ledger::Command,
@@ -102,26 +102,29 @@ impl LeaseStore {
         &self,
         operation: &StoreOperation,
         waiter: Incarnation,
-        states: &mut [ElectionState],
+        mut states: Vec<ElectionState>,
         now: Moment,
-    ) {
-        let (elections, is_acquisition) = match operation {
-            StoreOperation::Acquire(request) => (std::slice::from_ref(&request.election), true),
-            StoreOperation::Look(elections) => (elections.as_slice(), false),
-            _ => return,
+    ) -> StoreResponse {
+        let elections = match operation {
+            StoreOperation::Acquire(request)
+                if self.marks(&request.election).is_some_and(|it| it.is_paused) =>
+            {
+                return Attempt::blocked(states.remove(0)).into();
+            }
+            StoreOperation::Acquire(request) => std::slice::from_ref(&request.election),
+            StoreOperation::Look(elections) => elections.as_slice(),
+            _ => &[],
         };
-        for (election, state) in elections.iter().zip(states) {
-            let is_blocked = is_acquisition && self.marks(election).is_some_and(|it| it.is_paused);
-            state.position = if is_blocked {
-                ElectionState::BLOCKED
-            } else {
-                self.position(election, waiter, now)
-            };
+        for (election, state) in elections.iter().zip(&mut states) {
+            state.position = self.position(election, waiter, now);
         }
+        StoreResponse::States(states)
     }
 
-    fn announce(&mut self, Announcement { request, lifetime, .. }: Announcement, now: Moment) {
-        if lifetime.is_zero() && self.has_mutant(StoreMutant::PlaceNotWithdrawn) {
+    fn announce(&mut self, announcement: Announcement, now: Moment) {
+        let lifetime = announcement.lifetime();
+        let Announcement { request, kind } = announcement;
+        if kind == AnnouncementKind::Withdrawal && self.has_mutant(StoreMutant::PlaceNotWithdrawn) {
             return;
         }
         let keeps_place = !self.has_mutant(StoreMutant::RenewalLosesPlace);
@@ -129,9 +132,9 @@ impl LeaseStore {
         let own = standbys.iter().position(|listed| listed.request.session == request.session);
         let previous =
             own.map(|index| standbys.remove(index)).filter(|it| keeps_place && it.expires_at > now);
-        if !lifetime.is_zero() {
+        if kind != AnnouncementKind::Withdrawal {
             let since = previous.map_or(now, |it| it.since.min(now));
-            let is_place = lifetime == Announcement::PLACE_LIFETIME;
+            let is_place = kind == AnnouncementKind::Place;
             standbys.push(Standby { request, is_place, since, expires_at: now + lifetime });
         }
     }
@@ -169,7 +172,7 @@ impl World {
             self.trace
                 .line(self.now, || format!("the store receives from p{from}: {announcement:?}"));
             // A leader that has just handed over announces itself before it tries to acquire.
-            if !announcement.lifetime.is_zero() {
+            if announcement.kind != AnnouncementKind::Withdrawal {
                 let election = &announcement.request.election;
                 self.invariants.lock_queue.on_reached_store(self.now, from, election);
             }

@@ -72,11 +72,12 @@ impl LeaseStore {
         now: Moment,
     ) -> Result<StoreResponse, StoreError> {
         let is_in_turn = waiter.is_some() && !self.has_mutant(StoreMutant::QueueIgnored);
-        let mut response = self.apply(operation.clone(), is_in_turn, now)?;
-        if let (Some(waiter), StoreResponse::States(states)) = (waiter, &mut response) {
-            self.add_positions(operation, waiter, states, now);
-        }
-        Ok(response)
+        Ok(match (waiter, self.apply(operation.clone(), is_in_turn, now)?) {
+            (Some(waiter), StoreResponse::States(states)) => {
+                self.add_positions(operation, waiter, states, now)
+            }
+            (_, response) => response,
+        })
     }
 
     fn apply(

@@ -151,7 +151,7 @@ impl World {
                     self.processes[index].contender.on_renewed(session, renewal, now);
                 }
                 if let Some((session, renewal)) = self.processes[index].last_renewal
-                    && matches!(&result, Ok(StoreResponse::States(_)))
+                    && matches!(&result, Ok(StoreResponse::States(_) | StoreResponse::Blocked(_)))
                     && self.processes[index].held_tenures.is_empty()
                     && self.has_mutant(StoreMutant::GrantCountsFromResponse)
                 {

@@ -87,7 +87,9 @@ impl World {
                 }
             }
             Output::HandedOver => self.finish_node_shutdown(index),
-            Output::Stop { why: reason, .. } => self.nodes[index].stop_reason = Some(reason),
+            Output::Stop { why: reason, .. } => {
+                self.nodes[index].stop_reason = Some(reason.to_string());
+            }
         }
     }
 

@@ -137,8 +137,8 @@ impl World {
         if let Some(remote) = listener {
             if self.rejects_as_removed(remote, index) {
                 // The peer rejects this node as removed, so it stops.
-                self.nodes[index].stop_reason =
-                    Some(tenure_replica::removal_message(&self.nodes[index].name));
+                let reason = tenure_replica::StopReason::Removed(self.nodes[index].name.clone());
+                self.nodes[index].stop_reason = Some(reason.to_string());
                 return;
             }
             self.connect(super::net::ConnKind::Peers, Actor::Node(index), Actor::Node(remote));

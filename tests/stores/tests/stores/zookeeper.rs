@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use tenure::{Elector, Error};
 use tenure_core::{
     ElectionName,
-    backend::{AcquireRequest, Backend, Change, StoreError},
+    backend::{AcquireRequest, Backend, Change, ConnectMode, StoreError},
 };
 use tenure_testkit::{
     TEST_TIMEOUT, assert_safe,
@@ -34,7 +34,9 @@ fn start(dir: &Path, servers: usize) -> ZooKeeper {
 
 async fn backend(url: &str, ttl: Duration) -> Arc<dyn Backend> {
     let connect = connect_options(url, 0x1234_5678_9abc_def0, ttl, Duration::from_secs(5));
-    tenure_zookeeper::connect(&connect).await.unwrap_or_else(|error| panic!("{error}"))
+    tenure_zookeeper::connect(&connect, ConnectMode::Normal)
+        .await
+        .unwrap_or_else(|error| panic!("{error}"))
 }
 
 async fn connect_error(url: &str) -> String {

@@ -22,6 +22,7 @@ use std::{
 };
 
 use rustix::process::{Pid, PidfdFlags, Signal, getpid, getppid, pidfd_open, setsid};
+use tenure::internal::ElectorBuilderExt;
 use tenure_command::{
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,

@@ -4,6 +4,7 @@
 
 use std::{cmp::Reverse, time::Duration};
 
+use tenure::internal::ElectorBuilderExt;
 use tenure_command::{
     error::CliResult,
     global::GlobalArgs,
@@ -99,17 +100,20 @@ fn reminders(listed: &[Listed]) -> Vec<Finding> {
     let now = clock::wall_time();
     let is_recent =
         |entry: &Assessment| removed_at(entry).is_none_or(|at| now.since(at) < REMOVAL_SHOWN_FOR);
-    let reminder = |condition| {
+    let reminder = |condition: Condition| {
         let entries = listed.iter().map(|(entry, _)| entry);
-        let entries = entries.filter(|it| it.condition_names(now).0 == condition && is_recent(it));
+        let entries = entries.filter(|it| it.condition == condition && is_recent(it));
         let mut names: Vec<_> = entries.map(|entry| entry.name().to_string()).collect();
         if names.len() > MAX_DESCRIBED {
             let omitted = names.split_off(MAX_DESCRIBED).len();
             names.push(format!("and {omitted} more"));
         }
-        (!names.is_empty()).then(|| remark(format!("{condition}: {}", names.join(", "))))
+        (!names.is_empty()).then(|| remark(format!("{}: {}", condition.as_str(), names.join(", "))))
     };
-    ["paused", "retrying", "removed"].into_iter().filter_map(reminder).collect()
+    [Condition::Paused, Condition::Retrying, Condition::Removed]
+        .into_iter()
+        .filter_map(reminder)
+        .collect()
 }
 
 fn removed_at(entry: &Assessment) -> Option<WallTime> {

@@ -3,7 +3,10 @@
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use tenure::Elector;
+use tenure::{
+    Elector,
+    internal::{ElectorBuilderExt, ElectorExt},
+};
 use tenure_command::{
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
@@ -81,11 +84,15 @@ pub(super) async fn probe(
     let missing_servers =
         elector.with_backend(|store| async move { store.missing_servers().await });
     let missing_servers = missing_servers.await.unwrap_or_default();
-    let unreachable =
-        elector.with_backend(|store| async move { store.unreachable_servers().await });
+    let unreachable = elector.with_backend(|store| async move {
+        let Some(diagnostics) = store.diagnostics() else { return Ok(Vec::new()) };
+        diagnostics.unreachable_servers().await
+    });
     let unreachable = unreachable.await.unwrap_or_default();
     let writes = elector.with_backend(|store| async move { store.accepts_writes().await }).await;
-    let warnings = elector.with_backend(|store| async move { Ok(store.setup_warnings().to_vec()) });
+    let warnings = elector.with_backend(|store| async move {
+        Ok(store.diagnostics().map(|it| it.setup_warnings().to_vec()).unwrap_or_default())
+    });
     let warnings = warnings.await.unwrap_or_default();
     let names = Vec::from_iter(ElectionName::new(election));
     let waits = grace_periods(&elector, names, global.request_timeout()).await;

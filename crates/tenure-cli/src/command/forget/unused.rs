@@ -3,7 +3,10 @@
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use tenure::{Elector, Error};
+use tenure::{
+    Elector, Error,
+    internal::{ElectorBuilderExt, ElectorExt},
+};
 use tenure_command::{
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,

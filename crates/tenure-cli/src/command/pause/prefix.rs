@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::json;
+use tenure::internal::ElectorExt;
 use tenure_command::{
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,

@@ -152,7 +152,7 @@ impl StoreAdapter {
         &mut self,
         operation_id: u64,
         acquire: &AcquireRequest,
-        result: Result<StoreResponse, StoreError>,
+        result: &Result<StoreResponse, StoreError>,
         should_extend: bool,
         now: Moment,
     ) {
@@ -165,7 +165,7 @@ impl StoreAdapter {
         entry.is_in_flight = false;
         if entry.candidacy.acquire.as_ref() != Some(acquire) {
             // The request was sent under a session that has ended.
-            self.release_late_grant(acquire, &result, now);
+            self.release_late_grant(acquire, result, now);
             return self.process_now(election, now);
         }
         // A refusal shows that the store is reachable, so read the state to keep the followers'
@@ -177,10 +177,9 @@ impl StoreAdapter {
             // Stop renewing this waiter's place. A free lock is then no longer reported as kept for others.
             self.set_position(election, None, now);
         }
-        let Ok(StoreResponse::States(mut states)) = result else {
+        let Some(state) = result.as_ref().ok().and_then(StoreResponse::state).cloned() else {
             return self.retry_later(election, now);
         };
-        let Some(state) = states.pop() else { return self.retry_later(election, now) };
         let (token, holder_ttl) = (state.token_of(acquire.session), holder_ttl(&state));
         if self.policy.confirms_grants && token.is_some() && !state.is_held_for(acquire) {
             // The request of a former candidate of this session has arrived late, and won. No work
@@ -193,7 +192,8 @@ impl StoreAdapter {
         if let Some(token) = token.filter(|_| must_extend || should_extend) {
             return self.extend_grant(acquire.clone(), token, state, now);
         }
-        self.set_position(election, token.is_none().then_some(state.position), now);
+        let is_queued = token.is_none() && !matches!(result, Ok(StoreResponse::Blocked(_)));
+        self.set_position(election, is_queued.then_some(state.position), now);
         let entry = self.entry(election);
         entry.candidacy.held_tenure = token.map(|token| (token, operation_id));
         let has_changed = entry.record_state(state, now) || token.is_some();

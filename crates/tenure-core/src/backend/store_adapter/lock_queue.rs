@@ -108,8 +108,8 @@ impl StoreAdapter {
     }
 
     /// This process, if the operation must consider its place: the caller then runs it with
-    /// [`Backend::acquire_in_turn`](super::super::Backend::acquire_in_turn) or
-    /// [`Backend::look_in_turn`](super::super::Backend::look_in_turn).
+    /// [`Controls::acquire_in_turn`](super::super::Controls::acquire_in_turn) or
+    /// [`Controls::look_in_turn`](super::super::Controls::look_in_turn).
     #[must_use]
     pub fn waiter_of(&self, operation: &StoreOperation) -> Option<Incarnation> {
         let is_in_turn = match operation {
@@ -138,8 +138,7 @@ impl StoreAdapter {
     ) {
         let Some(ElectionEntry { queue, .. }) = self.entries.get_mut(election) else { return };
         let wanted_place = queue.wants_place();
-        queue.position =
-            position.filter(|it| *it != ElectionState::BLOCKED && queue.mode != Queueing::Ignore);
+        queue.position = position.filter(|_| queue.mode != Queueing::Ignore);
         if queue.wants_place() && !wanted_place {
             queue.changed_at = now;
             self.lock_waiters.push_back(election.clone());

@@ -363,7 +363,7 @@ impl StoreAdapter {
             PendingOperation::Acquire(acquire) => {
                 self.acquisitions_in_flight -= 1;
                 let should_extend = self.should_extend_grant(operation_id);
-                self.on_acquire_result(operation_id, &acquire, result, should_extend, now);
+                self.on_acquire_result(operation_id, &acquire, &result, should_extend, now);
                 self.start_queued_acquisitions(now);
             }
             // A grant was renewed before the contender was told of it. If the lease is still held,
@@ -374,12 +374,12 @@ impl StoreAdapter {
                 let result =
                     result.map(|_| StoreResponse::States(Vec::from_iter(is_held.then_some(grant))));
                 // Extend a grant only once. On a slow store, each extension would be late as well.
-                self.on_acquire_result(operation_id, &acquire, result, false, now);
+                self.on_acquire_result(operation_id, &acquire, &result, false, now);
             }
             // A grant with a former candidate's id or value was withdrawn. The response has no election
             // state, which makes the handler retry the acquisition.
             PendingOperation::Discard(acquire) => {
-                self.on_acquire_result(operation_id, &acquire, result, false, now);
+                self.on_acquire_result(operation_id, &acquire, &result, false, now);
             }
             PendingOperation::EndCandidacy(acquire) => self.on_end_result(&acquire, &result, now),
             PendingOperation::Read(elections) => self.on_read_result(elections, result, now),

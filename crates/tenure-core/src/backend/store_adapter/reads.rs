@@ -34,7 +34,6 @@ impl ReadQueue {
 
 impl StoreAdapter {
     /// Reads at most this many elections in one operation.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_max_read_batch(mut self, max: NonZeroUsize) -> Self {
         self.reads.max_batch = max;

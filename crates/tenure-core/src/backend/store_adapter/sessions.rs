@@ -150,8 +150,8 @@ impl StoreAdapter {
         result: &Result<StoreResponse, StoreError>,
         now: Moment,
     ) {
-        let Ok(StoreResponse::States(states)) = result else { return };
-        let token = states.first().and_then(|state| state.token_of(acquire.session));
+        let Ok(response) = result else { return };
+        let token = response.state().and_then(|state| state.token_of(acquire.session));
         // If the request belongs to the current session, that session may be contending for the
         // election again.
         let has_session_ended = !self.is_current(acquire.session);

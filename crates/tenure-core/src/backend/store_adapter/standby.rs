@@ -5,7 +5,7 @@
 use core::time::Duration;
 
 use super::{
-    super::{AcquireRequest, Announcement},
+    super::{AcquireRequest, Announcement, AnnouncementKind},
     StoreAdapter,
     entry::ElectionEntry,
     lock_queue::PLACE_RENEW_INTERVAL,
@@ -113,20 +113,22 @@ impl StoreAdapter {
         if let Some(Listing { request, .. }) =
             entry.listing.take_if(|it| Some(&it.request) != waiting.as_ref())
         {
-            self.announcements.push_back(Announcement { request, lifetime: Duration::ZERO });
+            self.announcements
+                .push_back(Announcement { request, kind: AnnouncementKind::Withdrawal });
         }
         let Some(request) = waiting else { return self.set_position(election, None, now) };
         let is_place = self.has_place(election);
-        let (lifetime, interval) = if is_place {
-            (Announcement::PLACE_LIFETIME, PLACE_RENEW_INTERVAL)
+        let (kind, interval) = if is_place {
+            (AnnouncementKind::Place, PLACE_RENEW_INTERVAL)
         } else {
-            (Announcement::USUAL_LIFETIME + self.poll_interval * 2, ANNOUNCE_INTERVAL)
+            let lifetime = Announcement::USUAL_LIFETIME + self.poll_interval * 2;
+            (AnnouncementKind::Standby(lifetime), ANNOUNCE_INTERVAL)
         };
         let entry = self.entry(election);
         if entry.is_announcement_due(is_place, now) {
             entry.listing =
                 Some(Listing { request: request.clone(), is_place, renew_at: now + interval });
-            self.announcements.push_back(Announcement { request, lifetime });
+            self.announcements.push_back(Announcement { request, kind });
         }
     }
 }

@@ -2,6 +2,8 @@
 
 use core::time::Duration;
 
+use tenure_replica::StopReason;
+
 use super::Driver;
 use crate::{
     client::is_loopback,
@@ -36,7 +38,7 @@ pub(super) fn bootstrap_delay(address: &str) -> Duration {
 
 impl Driver {
     /// Stops the node. `is_excluded` means that its cluster has excluded it.
-    pub(super) fn stop_with_error(&mut self, reason: String, is_excluded: bool) {
+    pub(super) fn stop_with_error(&mut self, reason: StopReason, is_excluded: bool) {
         self.notifier.set_excluded(is_excluded);
         self.stop_reason = Some(Some(reason));
     }
@@ -71,7 +73,7 @@ impl Driver {
             PeerReport::ClusterCheck(ClusterCheck::Stop(reason))
                 if self.is_unconfirmed_founder() =>
             {
-                self.on_excluded(reason);
+                self.on_excluded(reason.into());
             }
             PeerReport::ClusterCheck(ClusterCheck::Warn(reason))
                 if self.peers.last_warning != reason =>

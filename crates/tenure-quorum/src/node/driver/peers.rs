@@ -7,7 +7,7 @@ use tenure_core::{
     Incarnation, Moment, NodeId, NodeName, Revision,
     ledger::{Ledger, Members, Role},
 };
-use tenure_replica::{Input, REJOIN_ADVICE};
+use tenure_replica::{Input, REJOIN_ADVICE, StopReason};
 use tokio::task::JoinSet;
 
 use super::{Driver, cluster_check::PeerReport, log_events::name_of};
@@ -311,19 +311,17 @@ impl Driver {
             // or from another with the same peers. So it keeps running while it has a quorum. If it really
             // is excluded, it loses that quorum, and stops at the next rejection.
             _ if self.transport.founding().is_none() && self.voter.is_fresh() => None,
-            Rejected::Directory { .. } => Some(format!("{reason}. {REJOIN_ADVICE}")),
+            Rejected::Directory { .. } => Some(format!("{reason}. {REJOIN_ADVICE}").into()),
             // Stop, or this node could form a second quorum with other nodes that were down. A node
             // that has a quorum ignores the rejection, which may come from a test copy of a node.
             Rejected::Cluster { replaced: true, ours, .. } if !self.voter.is_fresh() => {
-                Some(discovery::replaced_message(&self.identity.name, *ours))
+                Some(StopReason::Replaced { name: self.identity.name.clone(), successor: *ours })
             }
             // Only a node that has applied the removal sends this rejection, and ids are never
             // reused.
-            Rejected::NotMember { .. } => {
-                Some(tenure_replica::removal_message(&self.identity.name))
-            }
+            Rejected::NotMember { .. } => Some(StopReason::Removed(self.identity.name.clone())),
             // A cluster's version never decreases.
-            Rejected::Protocol { ours, theirs } if theirs < ours => Some(reason.to_string()),
+            Rejected::Protocol { ours, theirs } if theirs < ours => Some(reason.to_string().into()),
             _ => None,
         };
         if let Rejected::Cluster { replaced: false, .. } = reason

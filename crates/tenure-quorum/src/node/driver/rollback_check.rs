@@ -56,6 +56,6 @@ impl Driver {
 
     pub(super) fn on_rolled_back(&mut self) {
         let applied = self.replica.position().applied;
-        self.stop_with_error(divergence_message(self.identity.name.as_str(), applied), true);
+        self.stop_with_error(divergence_message(self.identity.name.as_str(), applied).into(), true);
     }
 }

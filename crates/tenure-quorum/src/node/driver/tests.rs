@@ -148,7 +148,7 @@ async fn write_outcome_does_not_wait_for_request_backlog() {
 #[tokio::test]
 async fn failed_node_sends_nothing() {
     let mut fixture = Fixture::new().await;
-    fixture.driver.stop_reason = Some(Some(String::from("the disk is full")));
+    fixture.driver.stop_reason = Some(Some(String::from("the disk is full").into()));
     fixture.send(1, ClientRequest::TransferQuorum { to: None });
     fixture.driver.process_outputs();
     let frames = fixture.received();

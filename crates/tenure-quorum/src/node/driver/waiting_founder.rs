@@ -4,13 +4,11 @@
 use core::time::Duration;
 use tenure_core::Moment;
 use tenure_protocol::rejoin::{Decision, WaitReason};
+use tenure_replica::StopReason;
 use tokio::{task::JoinSet, time::sleep};
 
 use super::Driver;
-use crate::{
-    clock,
-    node::{discovery::replaced_message, survey::Survey},
-};
+use crate::{clock, node::survey::Survey};
 
 const SURVEY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a sign of an existing cluster suspends bootstrap. The signs recur while it runs.
@@ -58,7 +56,7 @@ impl Driver {
 
     /// Called when the cluster rejects this node's id. A waiting founder can still rejoin under a new id, so
     /// it only suspends bootstrap. Any other node stops.
-    pub(super) fn on_excluded(&mut self, reason: String) {
+    pub(super) fn on_excluded(&mut self, reason: StopReason) {
         match self.waiting_founder {
             Some(_) => self.suspend_bootstrap(),
             None => self.stop_with_error(reason, true),
@@ -73,10 +71,11 @@ impl Driver {
             Decision::Join(_) => {
                 self.notifier.set_needs_restart();
                 let reason = format!("{name} found its cluster, and will join it after a restart");
-                return self.stop_with_error(reason, false);
+                return self.stop_with_error(reason.into(), false);
             }
             Decision::Replaced(successor) => {
-                return self.stop_with_error(replaced_message(name, successor), true);
+                return self
+                    .stop_with_error(StopReason::Replaced { name: name.clone(), successor }, true);
             }
             Decision::Wait(reason) => {
                 self.suspend_bootstrap();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hyper::Response;
 use serde_json::{Value, json};
-use tenure::Ticket;
+use tenure::internal::Ticket;
 use tenure_core::Token;
 use tenure_quorum::clock;
 use tokio::time::Instant;

@@ -24,7 +24,7 @@ mod partitions;
 use std::time::Duration;
 
 use hyper::{Response, StatusCode, header::HeaderMap};
-use tenure::Elector;
+use tenure::{Elector, internal::ElectorExt};
 use tenure_core::{
     ElectionName, View,
     work::{ServiceState, ServiceStatus},

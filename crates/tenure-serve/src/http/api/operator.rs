@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tenure::internal::ElectorExt;
 use tenure_core::{
     CandidateId, ElectionName, NodeName, Token,
     backend::Marks,

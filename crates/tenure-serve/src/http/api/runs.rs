@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use hyper::Response;
 use serde_json::{Value, json};
-use tenure::job::driver;
+use tenure::internal;
 use tenure_core::{
     ElectionName, Token,
     ledger::Outcome,
@@ -166,7 +166,7 @@ pub(super) async fn add(
         let recorded = async {
             let leadership = with_store_deadline(deadline, campaign.elected()).await??;
             let report = report(leadership.token());
-            driver::record(&elector, &leadership.lead(), report).await.map_err(Problem::no_quorum)
+            internal::record(&elector, &leadership.lead(), report).await.map_err(Problem::no_quorum)
         };
         let recorded = recorded.await;
         campaign.withdraw(WITHDRAW_TIMEOUT).await;

@@ -3,7 +3,7 @@
 //! A success means that the quorum has the release, and has recorded or refused the run's result. The client
 //! repeats its request until it gets one. So each step here first looks whether it has been done already.
 
-use tenure::{Error, Loss, Ticket};
+use tenure::{Error, Loss, internal::Ticket};
 use tenure_core::{ElectionName, Token, WallTime, ledger::Outcome, work::Run};
 use tenure_quorum::{
     client::{Client, ClientError},

@@ -1,7 +1,7 @@
 //! One tenure of a candidate, from its election to its release.
 
 use serde_json::json;
-use tenure::{Leadership, Loss};
+use tenure::{Leadership, Loss, internal::LeadershipExt};
 use tenure_core::{Moment, Token};
 use tenure_quorum::clock;
 use tokio::time::interval;

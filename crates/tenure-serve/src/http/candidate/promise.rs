@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tenure::Ticket;
+use tenure::internal::{LeadExt, Ticket};
 use tenure_core::{
     Moment, Token,
     timing::{Drift, Ttl, holder_deadline},

@@ -7,7 +7,7 @@
 use std::ops::Deref;
 
 use parking_lot::Mutex;
-use tenure::{Lead, Ticket};
+use tenure::{Lead, internal::Ticket};
 use tenure_core::{Moment, Token};
 use tokio::sync::Notify;
 

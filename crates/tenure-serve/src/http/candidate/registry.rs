@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tenure::Ticket;
+use tenure::internal::Ticket;
 use tenure_core::ElectionName;
 use tokio::{
     sync::watch,

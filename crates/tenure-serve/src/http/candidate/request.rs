@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure::Ticket;
+use tenure::internal::Ticket;
 use tenure_core::{CandidateId, ElectionName, Value, WallTime, timing::Ttl};
 
 use super::run_result::JobOptions;

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use tenure::{ElectionName, Elector, Error, Lead, StoreError, Token, job::driver};
+use tenure::{ElectionName, Elector, Error, Lead, StoreError, Token, internal};
 use tenure_core::{Backoff, work::WorkReport};
 use tokio::{
     sync::watch,
@@ -56,7 +56,7 @@ pub(super) struct PendingResult {
 impl PendingResult {
     /// Records it while the tenure lasts. If the store is unavailable, the retries go on in the background.
     pub(super) async fn record(self, report: WorkReport) {
-        let recorded = driver::record(&self.elector, &self.lead, report.clone()).await;
+        let recorded = internal::record(&self.elector, &self.lead, report.clone()).await;
         let Err(error) = recorded else { return };
         let is_retried = matches!(error, StoreError::Unavailable { .. });
         tracing::warn!(election = %self.lead.election(), %error, is_retried, "could not record the result of a run");
@@ -81,7 +81,7 @@ impl PendingResult {
     /// The library retries this by itself.
     async fn record_late(self, report: WorkReport) {
         let election = self.lead.election();
-        match driver::record_late(&self.elector, &self.lead, report).await {
+        match internal::record_late(&self.elector, &self.lead, report).await {
             Ok(()) => tracing::info!(%election, "recorded the result"),
             Err(error) => tracing::warn!(%election, %error, "gave up recording the result"),
         }

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use tenure::{Elector, Lead, job::driver};
+use tenure::{Elector, Lead, internal};
 use tenure_core::work::{Job, Run, WorkReport};
 use tenure_quorum::clock;
 use tokio::{
@@ -127,7 +127,7 @@ async fn record_start(
         }
         _ => WorkReport::Lock,
     };
-    if let Err(error) = driver::record(&elector, &lead, report).await {
+    if let Err(error) = internal::record(&elector, &lead, report).await {
         // An older cluster refuses the report of every lock, so this is no warning.
         tracing::debug!(election = %lead.election(), %error, "could not record a start");
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure::ServiceEnd;
+use tenure::internal::ServiceEnd;
 use tenure_core::{
     ElectionName, Token, WallTime,
     work::{Deadline, Job, Run, RunReason, RunResult, WorkReport},

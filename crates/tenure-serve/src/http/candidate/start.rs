@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use hyper::Response;
-use tenure::{Campaign, Leadership, Ticket};
+use tenure::{
+    Campaign, Leadership,
+    internal::{CandidateExt, Ticket},
+};
 use tenure_core::backend::Queueing;
 use tenure_quorum::clock;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};

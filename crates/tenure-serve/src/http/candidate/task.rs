@@ -4,7 +4,7 @@
 use std::{pin::pin, time::Duration};
 
 use serde_json::{Value, json};
-use tenure::{Campaign, Leadership};
+use tenure::{Campaign, Leadership, internal::ElectorExt};
 use tenure_core::Moment;
 use tenure_quorum::transport::this_host;
 use tokio::time::{interval, sleep, timeout};

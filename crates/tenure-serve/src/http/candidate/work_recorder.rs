@@ -14,7 +14,10 @@
 
 use std::time::Duration;
 
-use tenure::{Lead, Leadership, ServiceEnd, ServiceRecorder};
+use tenure::{
+    Lead, Leadership,
+    internal::{ServiceEnd, ServiceRecorder},
+};
 use tenure_core::work::{ServiceFailure, WorkReport};
 use tokio::time::timeout;
 

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use tenure::Elector;
+use tenure::{Elector, internal::ElectorExt};
 use tenure_core::{ElectionName, Observation, View, backend::Guarantee};
 use tenure_quorum::{
     client::{Client, ClientError, Watch, WatchEvent},

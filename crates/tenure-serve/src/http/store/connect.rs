@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use tenure::{Elector, ElectorBuilder, Ticket};
+use tenure::{
+    Elector, ElectorBuilder,
+    internal::{ElectorBuilderExt, Ticket},
+};
 use tenure_core::{
     Backoff, ClusterId, ElectionName,
     backend::{StoreKind, StoreProfile, StoreUrl},

@@ -14,7 +14,7 @@
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tenure::Elector;
+use tenure::{Elector, internal::ElectorExt};
 use tokio::{
     sync::OwnedMutexGuard,
     time::{Instant, sleep, timeout},

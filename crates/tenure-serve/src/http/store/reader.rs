@@ -12,7 +12,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tenure::{Elector, Error};
+use tenure::{Elector, Error, internal::ElectorExt};
 use tenure_core::{ElectionName, Observation, View};
 use tenure_quorum::{
     client::Client,

@@ -42,6 +42,7 @@ pub(super) async fn execute(
     waiter: Option<Incarnation>,
     requests: &mut Vec<(HeldLease, LeaderRequest)>,
 ) -> Result<StoreResponse, StoreError> {
+    let queue = backend.controls().zip(waiter);
     Ok(match operation {
         StoreOperation::Open { session, ttl } => {
             backend.open(session, ttl).await.map(|()| StoreResponse::Done)?
@@ -49,12 +50,10 @@ pub(super) async fn execute(
         StoreOperation::Close { session } => {
             backend.close(session).await.map(|()| StoreResponse::Done)?
         }
-        StoreOperation::Acquire(request) if waiter.is_some() => {
-            StoreResponse::States(vec![backend.acquire_in_turn(request).await?])
-        }
-        StoreOperation::Acquire(request) => {
-            StoreResponse::States(vec![backend.acquire(request).await?])
-        }
+        StoreOperation::Acquire(request) => match queue {
+            Some((controls, _)) => controls.acquire_in_turn(request).await?.into(),
+            None => StoreResponse::States(vec![backend.acquire(request).await?]),
+        },
         StoreOperation::Withdraw { session, election } => {
             backend.withdraw(session, election).await.map(|()| StoreResponse::Done)?
         }
@@ -71,8 +70,8 @@ pub(super) async fn execute(
         StoreOperation::Release { lease, successor } => {
             StoreResponse::Released(backend.release(lease, successor).await?)
         }
-        StoreOperation::Look(elections) => StoreResponse::States(match waiter {
-            Some(process) => backend.look_in_turn(process, elections).await?,
+        StoreOperation::Look(elections) => StoreResponse::States(match queue {
+            Some((controls, process)) => controls.look_in_turn(process, elections).await?,
             None => backend.look(elections).await?,
         }),
     })

@@ -5,7 +5,11 @@ use std::{sync::Arc, time::Duration};
 
 use tenure_core::{
     CandidateId, Value,
-    backend::{AcquireRequest, Announcement, Backend, ElectionState},
+    backend::{
+        AcquireRequest, Announcement,
+        AnnouncementKind::{Standby, Withdrawal},
+        Backend, ConnectMode, ElectionState,
+    },
 };
 
 use super::{TTL, postgres, redis};
@@ -52,20 +56,20 @@ async fn check_lease(url: &str, backend: &dyn Backend) {
 /// Regression: the late announcement replaced the next client's, and the late withdrawal removed it.
 async fn check_standbys(url: &str, backend: &dyn Backend) {
     let controls = backend.controls().unwrap();
-    for (id, lifetime, expected) in [
-        ("second", LIFETIME, &["second"][..]),
-        ("first", Duration::ZERO, &["second"]),
-        ("first", LIFETIME, &["first", "second"]),
-        ("second", LIFETIME, &["first", "second"]),
-        ("second", Duration::ZERO, &["first"]),
+    for (id, kind, expected) in [
+        ("second", Standby(LIFETIME), &["second"][..]),
+        ("first", Withdrawal, &["second"]),
+        ("first", Standby(LIFETIME), &["first", "second"]),
+        ("second", Standby(LIFETIME), &["first", "second"]),
+        ("second", Withdrawal, &["first"]),
     ] {
         let request = request(url, "waited", (id, ""));
         let elections = vec![request.election.clone()];
-        controls.announce(Announcement::new(request, lifetime)).await.unwrap();
+        controls.announce(Announcement { request, kind }).await.unwrap();
         let marks = controls.marks(elections).await.unwrap().remove(0);
         let mut listed = Vec::from_iter(marks.standbys().map(|(id, _)| id.as_str()));
         listed.sort_unstable();
-        assert_eq!(listed, expected, "after {id} for {lifetime:?}");
+        assert_eq!(listed, expected, "after {id} for {kind:?}");
     }
 }
 
@@ -78,7 +82,8 @@ async fn check(url: &str, backend: Arc<dyn Backend>) {
 async fn late_request_changes_no_other_candidate_on_postgres() {
     let server = postgres();
     let connect = connect_options(&server.url(), 1, TTL, TTL);
-    check(&server.url(), tenure_postgres::connect(&connect).await.unwrap()).await;
+    check(&server.url(), tenure_postgres::connect(&connect, ConnectMode::Normal).await.unwrap())
+        .await;
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure_core::{
     CandidateId, ElectionName,
     backend::{
-        AcquireRequest, Announcement, Controls, ElectionState, HeldLease, MAX_QUEUE_LEN,
+        AcquireRequest, Announcement, AnnouncementKind, Controls, HeldLease, MAX_QUEUE_LEN,
         MAX_STANDBYS,
     },
     timing::Ttl,
@@ -15,8 +15,8 @@ use tenure_testkit::servers::Postgres;
 use super::{TTL, postgres, redis, withdrawals::Contender};
 use crate::{connect_options, first_request};
 
-const PLACE: Duration = Announcement::PLACE_LIFETIME;
-const LEFT: Duration = Duration::ZERO;
+const PLACE: AnnouncementKind = AnnouncementKind::Place;
+const LEFT: AnnouncementKind = AnnouncementKind::Withdrawal;
 
 /// One process under test, and the entries of others.
 struct Queue {
@@ -41,24 +41,25 @@ impl Queue {
         self.own.request.election.clone()
     }
 
-    async fn announce(&self, process: u64, lifetime: Duration) {
+    async fn announce(&self, process: u64, kind: AnnouncementKind) {
         let request =
             first_request(&connect_options(&self.url, process, TTL, TTL), self.election().as_str());
-        self.controls().announce(Announcement::new(request, lifetime)).await.expect("a response");
+        self.controls().announce(Announcement { request, kind }).await.expect("a response");
     }
 
     async fn read_position(&self) -> u32 {
         let states =
-            self.own.backend.look_in_turn(self.own.request.session.process, vec![self.election()]);
+            self.controls().look_in_turn(self.own.request.session.process, vec![self.election()]);
         states.await.expect("a response")[0].position
     }
 
     /// Returns the position at a refusal, and gives a grant back.
     async fn try_in_turn(&self) -> Result<(), u32> {
-        let state =
-            self.own.backend.acquire_in_turn(self.own.request.clone()).await.expect("a response");
+        let attempt =
+            self.controls().acquire_in_turn(self.own.request.clone()).await.expect("a response");
         self.own.withdraw().await;
-        state.holder.map(drop).ok_or(state.position)
+        assert!(!attempt.is_blocked);
+        attempt.state.holder.map(drop).ok_or(attempt.state.position)
     }
 
     async fn release(&self, lease: HeldLease, successor: Option<CandidateId>) {
@@ -67,7 +68,7 @@ impl Queue {
 }
 
 async fn check_order(queue: &Queue) {
-    let usual = Announcement::USUAL_LIFETIME;
+    let usual = AnnouncementKind::Standby(Announcement::USUAL_LIFETIME);
     let standbys = Vec::from_iter((2..).take(MAX_STANDBYS).map(|process| (process, usual)));
     for (situation, announcements, expected) in [
         ("nobody waits", &[][..], Ok(())),
@@ -85,8 +86,8 @@ async fn check_order(queue: &Queue) {
         ),
         ("standbys leave room for places", &[&standbys[..], &[(99, PLACE)]].concat(), Err(2)),
     ] {
-        for (process, lifetime) in announcements {
-            queue.announce(*process, *lifetime).await;
+        for (process, kind) in announcements {
+            queue.announce(*process, *kind).await;
         }
         assert_eq!(queue.read_position().await, expected.err().unwrap_or(1), "{situation}");
         assert_eq!(queue.try_in_turn().await, expected, "{situation}");
@@ -101,8 +102,12 @@ async fn check_exceptions(queue: &Queue) {
     queue.announce(2, PLACE).await;
     let state = queue.own.backend.acquire(queue.own.request.clone()).await.expect("a response");
     let token = state.token_of(session).expect("a service ignores the queue");
-    let state =
-        queue.own.backend.acquire_in_turn(queue.own.request.clone()).await.expect("a response");
+    let state = queue
+        .controls()
+        .acquire_in_turn(queue.own.request.clone())
+        .await
+        .expect("a response")
+        .state;
     assert_eq!(state.token_of(session), Some(token), "a holder keeps its lease");
 
     let lease = HeldLease { session, election: queue.election(), token, ttl };
@@ -110,7 +115,8 @@ async fn check_exceptions(queue: &Queue) {
     assert_eq!(queue.try_in_turn().await, Ok(()), "a handover goes before the queue");
 
     queue.controls().set_paused(queue.election(), true).await.expect("a response");
-    assert_eq!(queue.try_in_turn().await, Err(ElectionState::BLOCKED));
+    let attempt = queue.controls().acquire_in_turn(queue.own.request.clone()).await;
+    assert!(attempt.is_ok_and(|it| it.is_blocked && it.state.holder.is_none()));
     queue.controls().set_paused(queue.election(), false).await.expect("a response");
     queue.announce(2, LEFT).await;
 }
@@ -125,7 +131,7 @@ async fn check_dead_waiters(queue: &Queue) {
         queue.try_in_turn().await,
         Err(u32::try_from(MAX_QUEUE_LEN + 1).expect("a small number"))
     );
-    tokio::time::sleep(PLACE).await;
+    tokio::time::sleep(Announcement::PLACE_LIFETIME).await;
     assert_eq!(queue.try_in_turn().await, Ok(()), "all places expire together");
 }
 
@@ -172,6 +178,6 @@ async fn waiter_in_its_own_grace_period_is_blocked_on_postgres() {
     queue.own.acquire_until_elected().await;
     let mut long = Contender::connect_to(&postgres.url(), 2).await;
     long.request.ttl = Ttl::new(Duration::from_secs(600)).expect("a lease");
-    let state = long.backend.acquire_in_turn(long.request.clone()).await.expect("a response");
-    assert_eq!(state.position, ElectionState::BLOCKED);
+    let attempt = long.backend.controls().expect("controls").acquire_in_turn(long.request.clone());
+    assert!(attempt.await.expect("a response").is_blocked);
 }

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Instant};
 
-use tenure_core::backend::{AcquireRequest, Backend, HeldLease};
+use tenure_core::backend::{AcquireRequest, Backend, ConnectMode, HeldLease};
 use tenure_testkit::{
     TEST_TIMEOUT,
     proxy::Proxy,
@@ -25,9 +25,9 @@ impl Contender {
         let connect = connect_options(url, process, TTL, TTL);
         let backend = match connect.url.scheme() {
             "redis" => tenure_redis::connect(&connect).await,
-            "postgres" => tenure_postgres::connect(&connect).await,
+            "postgres" => tenure_postgres::connect(&connect, ConnectMode::Normal).await,
             "etcd" => tenure_etcd::connect(&connect).await,
-            _ => tenure_zookeeper::connect(&connect).await,
+            _ => tenure_zookeeper::connect(&connect, ConnectMode::Normal).await,
         };
         let backend = backend.unwrap_or_else(|error| panic!("{url}: {error}"));
         let request = first_request(&connect, "withdrawn");

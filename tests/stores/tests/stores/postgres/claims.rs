@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tenure_core::{
     Value,
-    backend::{RecordKind, Slot},
+    backend::{ConnectMode, RecordKind, Slot},
 };
 use tenure_testkit::{
     TEST_TIMEOUT,
@@ -28,11 +28,8 @@ async fn claim_overtakes_queued_records() {
     ] {
         let proxy = Proxy::start(port).unwrap();
         let connect = connect_options(&proxy.url(&url, port), 1, TEST_TIMEOUT, TEST_TIMEOUT);
-        let backend = if is_shared {
-            tenure_postgres::connect_shared(&connect).await.unwrap()
-        } else {
-            tenure_postgres::connect(&connect).await.unwrap()
-        };
+        let mode = if is_shared { ConnectMode::Shared } else { ConnectMode::Normal };
+        let backend = tenure_postgres::connect(&connect, mode).await.unwrap();
         let request = first_request(&connect, election);
         let state = backend.acquire(request.clone()).await.unwrap();
         let token = state.token_of(request.session).unwrap();

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use rustix::process::Signal;
 use tenure_core::{
     Incarnation,
-    backend::{AcquireRequest, Backend, Connect, HeldLease},
+    backend::{AcquireRequest, Backend, Connect, ConnectMode, HeldLease},
 };
 use tenure_testkit::{assert_safe, candidate::monotonic_nanos, servers::Postgres};
 
@@ -45,7 +45,8 @@ async fn withdrawal_after_forward_clock_jump_causes_no_early_grant() {
     let holder = candidate(&server.url(), "withdrawn", "a", TTL);
     holder.wait_for("elected");
     let connect = connect_options(&server.url(), 1, TTL, TTL);
-    let backend = tenure_postgres::connect(&connect).await.expect("a database");
+    let backend =
+        tenure_postgres::connect(&connect, ConnectMode::Normal).await.expect("a database");
     let request = first_request(&connect, "withdrawn");
     backend.acquire(request.clone()).await.expect("an answer");
     holder.signal(Signal::STOP);
@@ -109,7 +110,7 @@ async fn reader_sees_no_early_vacancy_after_forward_clock_jump() {
     let (process, ttl) = (Incarnation::from_random(2), released.ttl);
     let url = server.url().into();
     let connect = Connect { url, process, ttl, timeout: TTL, only_looks: true };
-    let reader = tenure_postgres::connect(&connect).await.expect("a database");
+    let reader = tenure_postgres::connect(&connect, ConnectMode::Normal).await.expect("a database");
     let started_at = std::time::Instant::now();
     let (_backend, lease) = super::connections::acquire(&server.url(), "held").await;
     server.set_clock("+1h").expect("a clock");
@@ -151,7 +152,8 @@ async fn forward_jump_delays_only_an_election_whose_lease_it_may_have_ended() {
     let _held = super::connections::acquire(&server.url(), "held").await;
     server.sql("UPDATE tenure_lease_line SET longest_ms = 3600000").expect("a long lease");
     let connect = connect_options(&server.url(), 2, TTL, TTL);
-    let backend = tenure_postgres::connect(&connect).await.expect("a database");
+    let backend =
+        tenure_postgres::connect(&connect, ConnectMode::Normal).await.expect("a database");
     server.set_clock("+10m").expect("a clock");
     backend.look(vec![first_request(&connect, "held").election]).await.expect("the new time");
     for (election, is_granted) in [("new", true), ("released", true), ("held", false)] {
@@ -171,7 +173,12 @@ struct Process {
 impl Process {
     async fn start(server: &Postgres, number: u64) -> Self {
         let connect = connect_options(&server.url(), number, Duration::from_secs(300), TTL);
-        Self { backend: tenure_postgres::connect(&connect).await.expect("a database"), connect }
+        Self {
+            backend: tenure_postgres::connect(&connect, ConnectMode::Normal)
+                .await
+                .expect("a database"),
+            connect,
+        }
     }
 
     async fn acquire(&self, election: &str) -> Option<HeldLease> {

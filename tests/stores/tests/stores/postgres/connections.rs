@@ -5,10 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tenure::Elector;
+use tenure::{Elector, internal::ElectorBuilderExt};
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, SessionId, Value,
-    backend::{AcquireRequest, Backend, Connect, HeldLease, RecordKind},
+    backend::{AcquireRequest, Backend, Connect, ConnectMode, HeldLease, RecordKind},
     timing::Ttl,
 };
 use tenure_test_support::with_timeout;
@@ -48,7 +48,8 @@ pub(super) async fn acquire(url: &str, election: &str) -> (Arc<dyn Backend>, Hel
     let process = Incarnation::from_random(1);
     let ttl = Ttl::new(TTL).expect("a ttl");
     let connect = Connect { url: url.into(), process, ttl, timeout: TTL, only_looks: false };
-    let backend = tenure_postgres::connect(&connect).await.expect("a database");
+    let backend =
+        tenure_postgres::connect(&connect, ConnectMode::Normal).await.expect("a database");
     let session = SessionId { process, number: 1 };
     let election = ElectionName::new(election).expect("a name");
     let candidate = CandidateId::new("a").expect("an id");

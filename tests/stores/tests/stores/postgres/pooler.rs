@@ -6,6 +6,7 @@ use std::{
 };
 
 use tenure::{Elector, Error};
+use tenure_core::backend::ConnectMode;
 use tenure_core::timing::Ttl;
 use tenure_test_support::with_timeout;
 use tenure_testkit::{
@@ -73,8 +74,14 @@ async fn free_connections_are_counted_only_without_a_pooler() {
     for (url, is_counted) in [(server.url(), true), (pooler.url(), false)] {
         let timeout = Duration::from_secs(5);
         let connect = connect_options(&format!("{url}&listen=no"), 1, Ttl::DEFAULT.get(), timeout);
-        let backend = tenure_postgres::connect(&connect).await.expect("a database");
-        let free = backend.free_connections().await.expect("a response");
+        let backend =
+            tenure_postgres::connect(&connect, ConnectMode::Normal).await.expect("a database");
+        let free = backend
+            .diagnostics()
+            .expect("a PostgreSQL store")
+            .free_connections()
+            .await
+            .expect("a response");
         assert_eq!(free.is_some(), is_counted, "{url}");
     }
 }

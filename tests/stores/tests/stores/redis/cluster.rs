@@ -6,6 +6,7 @@ use std::{
 };
 
 use tempfile::TempDir;
+use tenure::internal::ElectorExt;
 use tenure_test_support::wait_until;
 use tenure_testkit::{
     TEST_TIMEOUT,

@@ -1,6 +1,7 @@
 //! The adapter on a store with controls: quiet standbys, announcements and requests.
 
 use super::*;
+use crate::backend::AnnouncementKind;
 use crate::backend::LeaderRequest;
 
 const TOKEN: Token = Token::new(7);
@@ -65,7 +66,7 @@ impl Standby {
     /// For each announcement, whether it lists the standby.
     fn announcements(&mut self) -> Vec<bool> {
         core::iter::from_fn(|| self.adapter.poll_announcement())
-            .map(|it| !it.lifetime.is_zero())
+            .map(|it| it.kind != AnnouncementKind::Withdrawal)
             .collect()
     }
 

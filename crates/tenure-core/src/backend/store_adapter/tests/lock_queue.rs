@@ -1,9 +1,7 @@
 //! A waiter for a lock: its place, its polls, and what it tells its observers.
 
 use super::*;
-use crate::backend::{Announcement, ElectionState, Queueing};
-
-const PLACE: Duration = Announcement::PLACE_LIFETIME;
+use crate::backend::{AnnouncementKind, Attempt, ElectionState, Queueing};
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -13,13 +11,21 @@ fn name(text: &str) -> ElectionName {
     ElectionName::new(text).expect("a name of letters")
 }
 
-fn held(position: u32) -> Result<ElectionState, StoreError> {
+fn held(position: u32) -> Result<Attempt, StoreError> {
     let rival = SessionId { process: Incarnation::from_random(99), number: 1 };
-    Ok(ElectionState { position, ..held_state(rival, Token::new(7)) })
+    Ok(Attempt {
+        state: ElectionState { position, ..held_state(rival, Token::new(7)) },
+        is_blocked: false,
+    })
 }
 
-fn free(position: u32) -> Result<ElectionState, StoreError> {
-    Ok(ElectionState { holder: None, revision: Revision::new(8), position, again: None })
+fn free(position: u32) -> Result<Attempt, StoreError> {
+    let state = ElectionState { holder: None, revision: Revision::new(8), position, again: None };
+    Ok(Attempt { state, is_blocked: false })
+}
+
+fn blocked(response: Result<Attempt, StoreError>) -> Result<Attempt, StoreError> {
+    response.map(|it| Attempt::blocked(it.state))
 }
 
 struct Waiter {
@@ -39,7 +45,7 @@ impl Waiter {
     }
 
     /// A waiter for `x` whose first acquisition got this response.
-    fn start(mode: Queueing, response: Result<ElectionState, StoreError>) -> Self {
+    fn start(mode: Queueing, response: Result<Attempt, StoreError>) -> Self {
         let mut waiter = Self::new();
         waiter.contend("x", mode);
         assert_eq!(waiter.respond(response), ("acquire", ms(0)));
@@ -58,7 +64,7 @@ impl Waiter {
     }
 
     /// Waits for the next request, and answers it. Returns its kind, and how long the wait was.
-    fn respond(&mut self, response: Result<ElectionState, StoreError>) -> (&'static str, Duration) {
+    fn respond(&mut self, response: Result<Attempt, StoreError>) -> (&'static str, Duration) {
         let started_at = self.now;
         self.collect_effects();
         while self.effects.is_empty() {
@@ -67,11 +73,7 @@ impl Waiter {
             self.collect_effects();
         }
         let AdapterEffect::Run { number, step } = self.effects.remove(0) else { unreachable!() };
-        self.adapter.on_result(
-            number,
-            response.map(|it| StoreResponse::States([it].into())),
-            self.now,
-        );
+        self.adapter.on_result(number, response.map(StoreResponse::from), self.now);
         self.collect_effects();
         let kind = if matches!(step, StoreOperation::Look(_)) { "read" } else { "acquire" };
         (kind, self.now.since(started_at))
@@ -93,7 +95,10 @@ impl Waiter {
     /// The elections for which it has announced a place since the last call.
     fn places(&mut self) -> Vec<ElectionName> {
         let announcements = core::iter::from_fn(|| self.adapter.poll_announcement());
-        announcements.filter(|it| it.lifetime == PLACE).map(|it| it.request.election).collect()
+        announcements
+            .filter(|it| it.kind == AnnouncementKind::Place)
+            .map(|it| it.request.election)
+            .collect()
     }
 }
 
@@ -103,8 +108,8 @@ fn only_a_waiter_that_could_start_takes_a_place_and_finds_a_free_lock_busy() {
     for (mode, response, has_place, vacancy) in [
         (Queueing::Join, held(1), true, None),
         (Queueing::Join, free(2), true, Some(true)),
-        (Queueing::Join, held(ElectionState::BLOCKED), false, None),
-        (Queueing::Join, free(ElectionState::BLOCKED), false, Some(false)),
+        (Queueing::Join, blocked(held(1)), false, None),
+        (Queueing::Join, blocked(free(1)), false, Some(false)),
         (Queueing::Join, refused(), false, None),
         (Queueing::Yield, free(2), false, Some(true)),
         (Queueing::Ignore, free(1), false, Some(false)),
