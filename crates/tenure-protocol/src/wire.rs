@@ -211,8 +211,7 @@ pub enum Reply {
     /// Addresses of nodes that keep the log.
     Voters(Vec<String>),
     /// The founding id (a random ID chosen at bootstrap) of the node's cluster, if the node did not
-    /// know it yet when it accepted the connection. Sent once, unsolicited, and only to programs
-    /// that support cluster version 4.
+    /// know it yet when it accepted the connection. Sent once, unsolicited.
     Founding(ClusterId),
     /// The request was accepted or forwarded.
     Accepted,

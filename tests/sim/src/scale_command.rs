@@ -180,7 +180,7 @@ fn slopes(results: &[ScaleResult]) -> Vec<(&'static str, f64)> {
         ("at rest: cpu of a follower", |run| run.parts[1].follower_cpu_ms),
         ("at rest: frames", |run| run.parts[1].frames as f64),
         ("at rest: bytes", |run| run.parts[1].bytes as f64),
-        ("cpu of one wish (open, contend)", |run| run.parts[0].cpu_us_per_op()),
+        ("cpu of one write (open, contend)", |run| run.parts[0].cpu_us_per_op()),
         ("a tenth dies, proved: cpu of all", |run| {
             run.parts[2].cpu_us_per_op() * run.parts[2].operations as f64
         }),

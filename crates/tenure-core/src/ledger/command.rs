@@ -107,7 +107,7 @@ pub enum Command {
         session: SessionId,
         /// The election.
         election: ElectionName,
-        /// The new standing.
+        /// The new precedence.
         #[serde(rename = "standing")]
         precedence: Precedence,
     },

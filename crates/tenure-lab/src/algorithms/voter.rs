@@ -36,7 +36,7 @@ impl PeerMessage {
         match &frame.body {
             PeerBody::Raft(message) => message.name(),
             PeerBody::Ping(_) => "ping",
-            PeerBody::Writes(_) => "wishes",
+            PeerBody::Writes(_) => "writes",
             PeerBody::Confirm { .. } => "do you still lead?",
             PeerBody::Confirmed { .. } => "I still lead",
             _ => "word between voters",

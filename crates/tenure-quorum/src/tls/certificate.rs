@@ -1,4 +1,4 @@
-//! A parsed certificate: the identity that it proves (its bearer), and its validity period.
+//! A parsed certificate: the identity that it proves, and its validity period.
 
 use core::time::Duration;
 use std::fmt;

@@ -80,7 +80,7 @@ reasons! {
     /// The peer's certificate is unusable, or not valid for its role.
     Certificate = "bad_certificate",
     /// The other end's certificate names a different node or client.
-    Bearer = "other_name",
+    OtherName = "other_name",
     /// Another user's process tried to connect as a node without a certificate.
     OtherUser = "other_user",
     /// The other end does not trust the certificate of this node.
@@ -108,7 +108,7 @@ impl From<&Rejected> for Reason {
             Rejected::Full { .. } => Self::Full,
             Rejected::Unencrypted => Self::Unencrypted,
             Rejected::Encrypted => Self::Encrypted,
-            Rejected::Bearer { .. } => Self::Bearer,
+            Rejected::Bearer { .. } => Self::OtherName,
             Rejected::OtherUser => Self::OtherUser,
         }
     }

@@ -358,7 +358,7 @@ impl std::fmt::Debug for Consensus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Consensus")
             .field("me", &self.me)
-            .field("standing", &self.state())
+            .field("state", &self.state())
             .field("committed", &self.committed())
             .field("applied", &self.applied_index)
             .field("last_index", &self.last_index())

@@ -29,7 +29,7 @@
 //! - An *elector* is the library's handle to a session at the store. It renews leases on its own thread.
 //! - A *service* is work that runs continuously. It has one election, or one for each of its *partitions*.
 //! - An election's *view* says that it is led, vacant or unknown. An *assessment* adds a verdict on its work.
-//! - In the types of a node's replies, a *line* is an election's summary, and a *sighting* is a view with its age.
+//! - In the types of a node's replies, a *line* is an election's summary.
 //! - An *idle* name has no leader and no recorded work. On PostgreSQL and Redis, every lock that was ever
 //!   used leaves one behind.
 //!

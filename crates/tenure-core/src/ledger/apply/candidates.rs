@@ -1,4 +1,4 @@
-//! Candidates: joining, leaving and changing their standing (eligibility, priority and rank).
+//! Candidates: joining, leaving and changing their precedence (eligibility, priority and rank).
 
 use super::{Applier, CommandResult, limit_refusal};
 use crate::{

@@ -35,7 +35,7 @@ impl ElectionViews for CacheView<'_> {
 pub(super) struct ElectionCache {
     /// Older state is reported as unknown.
     max_staleness: Duration,
-    /// The last known state of each observed election. An entry whose `sighting.reason` is set is served as
+    /// The last known state of each observed election. An entry whose `observation.reason` is set is served as
     /// unknown, because a voter has since reported it so. It keeps its last leader, so that a later push
     /// with the same token can restore it.
     entries: ByName<Push>,
