@@ -189,7 +189,7 @@ fn version_at(cluster: &Cluster, node: &str) -> Option<u64> {
 /// Waits until all nodes report today's cluster version. The release has the same one.
 #[track_caller]
 fn wait_for_current_version(cluster: &Cluster) {
-    let current = Some(Versions::SUPPORTED.most.into());
+    let current = Some(Versions::SUPPORTED.max.into());
     wait_until("today's cluster version", || {
         cluster.names().iter().all(|node| version_at(cluster, node) == current)
     });
