@@ -1,9 +1,10 @@
 #!/bin/bash
-# Records the data that a release stores: in its own nodes, in files, and in external stores.
+# Records the data that the current release stores: in its own nodes, in files, and in external stores.
 # Later builds must open all of it (tests/e2e/compat/upgrade.rs).
 #
 #   record-stores.sh PROGRAM DIRECTORY
 #
+# PROGRAM is built with --features stores, and DIRECTORY is named after its commit.
 # Needs root, jq, and the servers that `cargo xtask test compat` installs. It runs in namespaces of
 # its own, so that the ports are free and the recording has neither the host's name nor its pids.
 set -euo pipefail
@@ -32,20 +33,6 @@ until_it_works() {
     echo "no success: $*" >&2
     exit 1
 }
-# Since 0.1.4, which also brought reasons in run records and pending tokens in fence files.
-has_reruns() { [[ $("$tenure" run --help) == *--rerun* ]]; }
-# Since 0.1.5, which also brought cluster version 6, the causes of gaps, and eligibility in seats.
-has_cron() { "$tenure" cron --help &>/dev/null; }
-# Since 0.1.6, which also brought derived job names.
-has_service_records() { [[ $("$tenure" run --help) == *--wait-children* ]]; }
-# Since 0.1.7, which also brought cluster version 7.
-counts_failed_runs() { [[ $("$tenure" run --help) == *--on-failure* ]]; }
-# Since 0.1.8, which also brought cluster version 8, and an operator's commands on PostgreSQL and Redis.
-has_job_states() { [[ $("$tenure" jobs --help 2>&1) == *--acknowledge* ]]; }
-# Since 0.1.9, which also brought cluster version 9, the row `!failover`, and copies of leases on Redis.
-declares_jobs() { [[ $("$tenure" pause --help) == *--prefix* ]]; }
-# Since 0.1.10, which also brought cluster version 10, token floors, and eager standbys.
-forgets_locks() { [[ $("$tenure" forget --help) == *--unused-for* ]]; }
 archive() { tar --owner=0 --group=0 -Sczf "$out/$1.tar.gz" "${@:2}"; }
 
 # Notes a command's exit code and output. The tests repeat the commands of a store in reverse order,
@@ -69,20 +56,20 @@ run_jobs() {
     note run failed --once-per 2026-12-17 -- false
     note run nightly --once-per 2026-12-16 -- false
     note run nightly --once-per 2026-12-17 -- false
-    if "$tenure" jobs --help &>/dev/null; then record_runs; fi
-    if has_cron; then record_ticks; fi
-    if has_service_records; then
-        record_service
-        record_derived_name
-    fi
-    if counts_failed_runs; then record_dropped_failures; fi
-    if has_job_states; then
-        # In files, 0.1.8 can change a run record only while it leads.
-        [[ $store == file && $("$tenure" --version) == *\ 0.1.8* ]] || record_job_states
-        if [[ $store == redis || $store == postgres ]]; then record_marks; fi
+    record_runs
+    record_ticks
+    record_service
+    # An agent does not work on files.
+    [[ $store == file ]] || record_vanished_leader
+    record_derived_name
+    record_dropped_failures
+    record_job_states
+    if [[ $store == redis || $store == postgres ]]; then
+        record_marks
+        record_queue
     fi
     # On Kubernetes a record needs a Lease, which only the first run creates.
-    if declares_jobs && [[ $store != kubernetes ]]; then record_job_without_runs; fi
+    [[ $store == kubernetes ]] || record_job_without_runs
 }
 
 prints() { "$tenure" --json "${@:2}" | jq -e "$1"; }
@@ -138,6 +125,24 @@ record_marks() {
     note history moved
 }
 
+# Creates two places in a lock's queue, whose waiters were killed.
+record_queue() {
+    "$tenure" lock order/2 --id holder -- sleep 600 &
+    local holder=$! waiters=()
+    until_it_works prints '.leader.id == "holder"' status order/2
+    for id in first second; do
+        "$tenure" lock order/2 --id $id -- true &
+        waiters+=($!)
+        until_it_works prints "any(.waiting[]; .id == \"$id\")" status order/2
+    done
+    echo "$store $(prints .leader.token status order/2) order/2" >>"$out/tokens"
+    # A waiter's supervisor would give up the place if only its parent died.
+    for waiter in "${waiters[@]}"; do pkill -9 --parent "$waiter"; done
+    kill $holder
+    wait $holder || true
+    note history order/2
+}
+
 # Creates a token floor, by removing a lock that the given command makes a month old.
 record_floor() {
     echo "$store $("$tenure" lock order/1 -- printenv TENURE_TOKEN) order/1" >>"$out/tokens"
@@ -175,6 +180,21 @@ record_service() {
     note status web
 }
 
+# Creates a tenure that ended as `vanished`: its program was killed, and the agent resigned for it.
+record_vanished_leader() {
+    "$tenure" agent --http 127.0.0.1:27460 &
+    local agent=$!
+    until_it_works curl -sf http://127.0.0.1:27460/readyz
+    curl -sN -X PUT 'http://127.0.0.1:27460/v1/elections/killed/candidates/a?service=true&ttl_ms=4000' >/dev/null &
+    until_it_works prints '.work.state == "running"' status killed
+    kill -9 $!
+    "$tenure" run killed --id b --forever -- sleep 600 &
+    until_it_works prints '.work.state == "running" and .work.last_failure.reason == "vanished"' status killed
+    kill $! $agent
+    wait $! $agent || true
+    note status killed
+}
+
 reports_failure() { "$tenure" status "$1" --json | jq -e '.work.restarts == 1'; }
 
 # Creates a slot and a run record under a name that was derived from a crontab's entry.
@@ -201,18 +221,16 @@ record_ticks() {
     jq -e '.missed_ticks > 0' output >/dev/null
 }
 
-# Creates run records, which exist since 0.1.3, with every final result and a deadline.
+# Creates run records with every final result and a deadline.
 record_runs() {
     local job=(run team/report --expect-every 36500d)
     "$tenure" "${job[@]}" --once-per v1 --attempts 2 -- sh -c 'printenv TENURE_ATTEMPT | grep -q 2'
     "$tenure" "${job[@]}" --once-per v2 --ttl 3s -- sh -c "kill -9 \$PPID" || true
     "$tenure" "${job[@]}" --once-per v3 --time-limit 1s -- sleep 60 || true
     "$tenure" "${job[@]}" --once-per v4 -- sh -c 'kill -9 $$' || true
-    if has_reruns; then
-        # A backfill, and a failure with a reason.
-        "$tenure" "${job[@]}" --once-per v4 --rerun v0 -- true
-        "$tenure" "${job[@]}" --once-per v5 -- ./missing || true
-    fi
+    # A backfill, and a failure with a reason.
+    "$tenure" "${job[@]}" --once-per v4 --rerun v0 -- true
+    "$tenure" "${job[@]}" --once-per v5 -- ./missing || true
     # The record counts the attempts, so none is left.
     "$tenure" run team/retried --once-per v1 --attempts 2 -- false || true
     note run team/retried --once-per v1 --attempts 2 -- true
@@ -234,15 +252,13 @@ run_jobs file "file://$work/elections"
 note run digest --at-most-every 36500d -- false
 "$tenure" fence verify elections/mark --token 7
 note fence verify elections/mark --token 6
-if has_reruns; then
-    # Token 9 waits for the command of token 8, and so stays pending.
-    "$tenure" fence verify elections/pending --token 8 -- sh -c 'touch admitted; sleep 600' &
-    until_it_works test -e admitted
-    "$tenure" fence verify elections/pending --token 9 &
-    until_it_works grep -q 09 elections/pending
-    kill -9 $!
-    note fence verify elections/pending --token 8
-fi
+# Token 9 waits for the command of token 8, and so stays pending.
+"$tenure" fence verify elections/pending --token 8 -- sh -c 'touch admitted; sleep 600' &
+until_it_works test -e admitted
+"$tenure" fence verify elections/pending --token 9 &
+until_it_works grep -q 09 elections/pending
+kill -9 $!
+note fence verify elections/pending --token 8
 freeze_leader
 archive file elections
 
@@ -264,18 +280,16 @@ wait $! || true
 "$tenure" config limit --value 256KiB
 # Clients remember a cluster only at an address that does not look like loopback.
 "$tenure" run remembered -u tenure://127.1:27401 -- true
-[[ ! -d state/tenure/clusters ]] || archive clusters -C state tenure/clusters
-if has_cron; then
-    # A tenure that ended with a cause, and a seat with a set of eligible partitions.
-    "$tenure" run crashed --on-promote false -- sleep 600 || true
-    "$tenure" run crashed -- true
-    note history crashed
-    "$tenure" run shards --partitions 2 --settle 0s --eligible-check true -- sh -c 'touch sharded; exec sleep 600' &
-    until_it_works test -e sharded
-    kill $!
-    wait $! || true
-    note history shards/seat/0
-fi
+archive clusters -C state tenure/clusters
+# A tenure that ended with a cause, and a seat with a set of eligible partitions.
+"$tenure" run crashed --on-promote false -- sleep 600 || true
+"$tenure" run crashed -- true
+note history crashed
+"$tenure" run shards --partitions 2 --settle 0s --eligible-check true -- sh -c 'touch sharded; exec sleep 600' &
+until_it_works test -e sharded
+kill $!
+wait $! || true
+note history shards/seat/0
 for election in billing nightly failed paused banned; do
     note history $election
     note status $election
@@ -292,10 +306,9 @@ archive quorum quorum
 redis-server --port 27410 --dir "$work" --save "" >/dev/null &
 until_it_works redis-cli -p 27410 ping
 run_jobs redis "redis://127.0.0.1:27410?longest=5s"
-if forgets_locks; then
-    old=$(date -d '30 days ago' +%s)000000
-    record_floor redis-cli -p 27410 hset '{tenure}:record:order/1' token "$old" lease "$old"
-fi
+old=$(date -d '30 days ago' +%s)000000
+record_floor redis-cli -p 27410 hset '{tenure}:record:order/1' token "$old" lease "$old"
+redis-cli -p 27410 hkeys '{tenure}:record:order/2' | grep -q '^standby .* second$'
 redis-cli -p 27410 save >/dev/null
 cp dump.rdb "$out/redis.rdb"
 
@@ -337,37 +350,31 @@ as_postgres=(setpriv --reuid postgres --regid postgres --clear-groups)
     -c unix_socket_directories= 2>/dev/null &
 until_it_works "$programs/psql" -h 127.0.0.1 -p 27440 -U postgres -c 'select 1'
 run_jobs postgres "postgres://postgres@127.0.0.1:27440/postgres?sslmode=disable"
-if forgets_locks; then
-    record_floor "$programs/psql" -h 127.0.0.1 -p 27440 -U postgres -c "UPDATE tenure_lease
-        SET since = since - interval '30 days', token = token - 2592e9, revision = revision - 2592e9
-        WHERE election = 'order/1'"
-fi
-if declares_jobs; then
-    # Another lineage looks like a failover, which leaves the row `!failover`.
-    "$programs/psql" -qh 127.0.0.1 -p 27440 -U postgres -c "UPDATE tenure_lease_line SET lineage = '1/1'"
-    echo "$store $("$tenure" run promoted -- printenv TENURE_TOKEN) promoted" >>"$out/tokens"
-fi
+record_floor "$programs/psql" -h 127.0.0.1 -p 27440 -U postgres -c "UPDATE tenure_lease
+    SET since = since - interval '30 days', token = token - 2592e9, revision = revision - 2592e9
+    WHERE election = 'order/1'"
+# Another lineage looks like a failover, which leaves the row `!failover`.
+"$programs/psql" -qh 127.0.0.1 -p 27440 -U postgres -c "UPDATE tenure_lease_line SET lineage = '1/1'"
+echo "$store $("$tenure" run promoted -- printenv TENURE_TOKEN) promoted" >>"$out/tokens"
 # Strip psql meta-commands.
 "$programs/pg_dump" -h 127.0.0.1 -p 27440 -U postgres --no-owner --inserts | sed '/^\\/d' >"$out/postgres.sql"
+grep -q "'order/2!standby2', .* 3000, " "$out/postgres.sql"
 
-# Kubernetes is a store since 0.1.2, which also brought `tenure agent`.
-if "$tenure" agent --help &>/dev/null; then
-    start_etcd kubernetes
-    openssl genrsa -out issuer.key 2048 2>/dev/null
-    echo secret,admin,1,system:masters >tokens.csv
-    "$kubernetes/kube-apiserver" --etcd-servers=http://127.0.0.1:27420 --secure-port=27450 --cert-dir=certs \
-        --bind-address=127.0.0.1 --advertise-address=127.0.0.1 --endpoint-reconciler-type=none \
-        --service-cluster-ip-range=10.0.0.0/24 --service-account-issuer=recorder --token-auth-file=tokens.csv \
-        --service-account-key-file=issuer.key --service-account-signing-key-file=issuer.key &>/dev/null &
-    jq -n '{"current-context": "c", contexts: [{name: "c", context: {cluster: "c", user: "c"}}],
-        clusters: [{name: "c", cluster: {server: "https://127.0.0.1:27450", "certificate-authority": "certs/apiserver.crt"}}],
-        users: [{name: "c", user: {token: "secret"}}]}' >kubeconfig
-    get() { curl -sf --oauth2-bearer secret --cacert certs/apiserver.crt "https://127.0.0.1:27450$1"; }
-    until_it_works get /readyz
-    until_it_works get /api/v1/namespaces/default
-    run_jobs kubernetes "k8s://?kubeconfig=$work/kubeconfig"
-    freeze_leader
-    get /apis/coordination.k8s.io/v1/namespaces/default/leases |
-        jq '{apiVersion, kind, items: [.items[] | .metadata |= {name, labels, annotations}]}' >"$out/kubernetes.json"
-fi
+start_etcd kubernetes
+openssl genrsa -out issuer.key 2048 2>/dev/null
+echo secret,admin,1,system:masters >tokens.csv
+"$kubernetes/kube-apiserver" --etcd-servers=http://127.0.0.1:27420 --secure-port=27450 --cert-dir=certs \
+    --bind-address=127.0.0.1 --advertise-address=127.0.0.1 --endpoint-reconciler-type=none \
+    --service-cluster-ip-range=10.0.0.0/24 --service-account-issuer=recorder --token-auth-file=tokens.csv \
+    --service-account-key-file=issuer.key --service-account-signing-key-file=issuer.key &>/dev/null &
+jq -n '{"current-context": "c", contexts: [{name: "c", context: {cluster: "c", user: "c"}}],
+    clusters: [{name: "c", cluster: {server: "https://127.0.0.1:27450", "certificate-authority": "certs/apiserver.crt"}}],
+    users: [{name: "c", user: {token: "secret"}}]}' >kubeconfig
+get() { curl -sf --oauth2-bearer secret --cacert certs/apiserver.crt "https://127.0.0.1:27450$1"; }
+until_it_works get /readyz
+until_it_works get /api/v1/namespaces/default
+run_jobs kubernetes "k8s://?kubeconfig=$work/kubeconfig"
+freeze_leader
+get /apis/coordination.k8s.io/v1/namespaces/default/leases |
+    jq '{apiVersion, kind, items: [.items[] | .metadata |= {name, labels, annotations}]}' >"$out/kubernetes.json"
 du -sh "$out"

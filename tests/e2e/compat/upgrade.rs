@@ -1,5 +1,5 @@
 //! The data that each release stored opens completely: commands print what they printed then, slots
-//! do not run again, and tokens continue. `tests/released/record.sh` made the recordings.
+//! do not run again, and tokens continue. `tests/released/record-stores.sh` made the recordings.
 
 use std::{
     fs,
@@ -102,7 +102,9 @@ impl Recording {
             line.strip_prefix(store)?.strip_suffix(election)?.trim().parse::<u64>().ok()
         });
         let recorded = recorded.unwrap_or_else(|| panic!("no {store} {election} in {tokens}"));
-        let run = self.tenure_at(url, &format!("run {election} -- printenv TENURE_TOKEN"));
+        // These names are locks, and only a lock looks at the places in its queue.
+        let command = if election.starts_with("order/") { "lock" } else { "run" };
+        let run = self.tenure_at(url, &format!("{command} {election} -- printenv TENURE_TOKEN"));
         let token: u64 = run.ok().out.trim().parse().unwrap();
         assert_safe!(token > recorded, "{}: {token} after {recorded}", self.source.display());
     }
@@ -159,7 +161,7 @@ fn check_each(file: &str, min: usize, check: impl Fn(&Recording) + Sync) {
 
 #[test]
 fn released_files_open() {
-    check_each("file.tar.gz", 11, |recording| {
+    check_each("file.tar.gz", 12, |recording| {
         recording.unpack("file.tar.gz");
         let url = format!("file://{}/elections", recording.dir().display());
         recording.assert_continues("file", &url);
@@ -168,7 +170,7 @@ fn released_files_open() {
 
 #[test]
 fn released_data_directories_open() {
-    check_each("quorum.tar.gz", 11, |recording| {
+    check_each("quorum.tar.gz", 12, |recording| {
         recording.unpack("quorum.tar.gz");
         let names = ["n1", "n2", "n3"];
         let addresses = names.map(|_| free_address());
@@ -195,7 +197,7 @@ fn released_backups_restore() {
     if !Command::new("unshare").args(["-Urn", "true"]).status().is_ok_and(|exit| exit.success()) {
         return skip_test("a restore cannot be isolated: unshare -Urn fails");
     }
-    check_each("backup", 10, |recording| {
+    check_each("backup", 11, |recording| {
         fs::copy(recording.source.join("backup"), recording.dir().join("backup")).unwrap();
         let restore = "cluster restore backup --id n1 --data-dir n1 --longest-lease 300ms --yes";
         recording.tenure(restore).env("TENURE_TIMEOUT", "1s").started_by("unshare -Urn").ok();
@@ -212,7 +214,7 @@ fn released_backups_restore() {
 
 #[test]
 fn cluster_remembered_by_a_release_is_not_confused_with_another() {
-    check_each("clusters.tar.gz", 9, |recording| {
+    check_each("clusters.tar.gz", 10, |recording| {
         recording.unpack("clusters.tar.gz");
         let address = free_address();
         let journal = Arc::new(Journal::default());
@@ -233,7 +235,7 @@ fn cluster_remembered_by_a_release_is_not_confused_with_another() {
 
 #[test]
 fn released_redis_data_opens() {
-    check_each("redis.rdb", 11, |recording| {
+    check_each("redis.rdb", 12, |recording| {
         fs::copy(recording.source.join("redis.rdb"), recording.dir().join("dump.rdb")).unwrap();
         let redis = Redis::start(recording.dir(), &["save", ""]).unwrap();
         recording.assert_continues("redis", &redis.url_for(Duration::from_secs(5)));
@@ -243,7 +245,7 @@ fn released_redis_data_opens() {
 // In etcd and ZooKeeper a token is a revision of the server, so releases cannot share one.
 #[test]
 fn released_etcd_data_opens() {
-    check_each("etcd.tar.gz", 11, |recording| {
+    check_each("etcd.tar.gz", 12, |recording| {
         recording.unpack("etcd.tar.gz");
         let etcd = Etcd::start(recording.dir(), 1).unwrap();
         recording.assert_continues("etcd", &etcd.url());
@@ -252,7 +254,7 @@ fn released_etcd_data_opens() {
 
 #[test]
 fn released_zookeeper_data_opens() {
-    check_each("zookeeper.tar.gz", 11, |recording| {
+    check_each("zookeeper.tar.gz", 12, |recording| {
         recording.unpack("zookeeper.tar.gz");
         let zookeeper =
             ZooKeeper::start_with(recording.dir(), 1, "maxSessionTimeout=60000").unwrap();
@@ -262,7 +264,7 @@ fn released_zookeeper_data_opens() {
 
 #[test]
 fn released_postgres_data_opens() {
-    check_each("postgres.sql", 11, |recording| {
+    check_each("postgres.sql", 12, |recording| {
         let postgres = Postgres::start(&[]).unwrap();
         postgres.sql(&recording.read("postgres.sql")).unwrap();
         recording.assert_continues("postgres", &postgres.url());
@@ -272,7 +274,7 @@ fn released_postgres_data_opens() {
 #[test]
 fn released_kubernetes_leases_open() {
     let cluster = Kubernetes::start().unwrap();
-    for recording in Recording::all_with("kubernetes.json", 9) {
+    for recording in Recording::all_with("kubernetes.json", 10) {
         cluster
             .kubectl("create --validate=false -f -", &recording.read("kubernetes.json"))
             .unwrap();
