@@ -25,13 +25,18 @@ fn variants(path: &str, name: &str) -> Vec<String> {
     let text = source(path);
     let from = text.find(&format!("enum {name}")).unwrap_or_else(|| panic!("{name} in {path}"));
     let body = text[from..].split("\n}").next().unwrap();
+    let mut renamed = None;
     let names = body.lines().skip(1).filter_map(|line| {
         let line = line.strip_prefix("    ")?;
+        if let Some(rest) = line.strip_prefix("#[serde(rename = \"") {
+            renamed = rest.split('"').next();
+        }
         line.starts_with(|c: char| c.is_ascii_uppercase()).then(|| {
-            line.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default().to_owned()
+            let variant = line.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default();
+            renamed.take().map_or_else(|| snake_case(variant), str::to_owned)
         })
     });
-    names.map(|name| snake_case(&name)).filter(|name| name != "other").collect()
+    names.filter(|name| name != "other").collect()
 }
 
 fn snake_case(name: &str) -> String {
