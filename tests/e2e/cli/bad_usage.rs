@@ -180,7 +180,6 @@ fn dir_flag_overrides_url_in_the_environment() {
     assert!(doctor.run().expect(3).err.contains("--dir is ignored"));
 }
 
-/// Flags that 0.1.0 accepted together with an explicit `--url` are still accepted.
 #[test]
 fn node_flags_are_rejected_without_an_embedded_node() {
     let dir = tempfile::tempdir().unwrap();
@@ -189,7 +188,7 @@ fn node_flags_are_rejected_without_an_embedded_node() {
         tenure(&args).env("TENURE_PEERS", "a=127.0.0.1:1")
     };
     run("--etcd 127.0.0.1:1").run().expect(125).assert_error(&["--etcd needs --peers", "--url"]);
-    assert_eq!(run("--node-id a").ok().out, "ran\n");
+    run("--node-id a").run().expect(125).assert_error(&["--node-id needs --peers", "--url"]);
 }
 
 /// Inside `tenure run`, `TENURE_ID` names the candidate, not a local node.
