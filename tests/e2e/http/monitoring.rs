@@ -92,8 +92,13 @@ fn grafana_queries_return_data_and_haproxy_routes_to_leader() {
 #[test]
 fn node_exports_its_metrics_with_their_types() {
     let cluster = ClusterSpec::new(1).with_args("--http=127.0.0.1:0").start();
-    cluster.leader();
-    let metrics = HttpClient::of(&cluster, "n1").get("/metrics").text;
+    crate::cli::work_views::wait_for_work_reports(&|args| cluster.tenure(args));
+    let args = format!("--url {} --forever", cluster.url());
+    let _service = Wrapper::spawn(cluster.path(), &cluster.journal, "w", "web", &args, SLEEPER);
+    let web = HttpClient::of(&cluster, "n1");
+    let metrics = poll_until("the service's state", || {
+        Some(web.get("/metrics").text).filter(|text| text.contains("\ntenure_service_state{"))
+    });
     for family in [
         "process_cpu_seconds counter",
         "process_max_fds gauge",
