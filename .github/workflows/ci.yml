@@ -33,7 +33,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-          # The Debian package's test upgrades from the units of an earlier release.
+          # `cargo xtask released` and the Debian package's test take an earlier release from the history.
           fetch-depth: 0
       - name: Let the container's user read the checkout with git
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
