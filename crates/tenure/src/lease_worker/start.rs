@@ -45,8 +45,8 @@ pub(crate) enum ConnectTarget {
     NodeWithFallback(LocalClient, Vec<Endpoint>, ClientOptions),
     Store {
         connect: Connect,
-        /// Opens a custom store. If `None`, the URL selects the store.
         mode: ConnectMode,
+        /// Opens a custom store. If `None`, the URL selects the store.
         opener: Option<StoreOpener>,
         /// The death of this process proves that its work has stopped.
         local_proof: bool,
