@@ -108,16 +108,21 @@ async fn each_invalid_certificate_is_rejected_with_its_own_reason() {
 
     let as_node = node_hello("n1", 1);
     let error =
-        expect_refusal(&test_node, ca.credentials(&client("n1")), &as_node, Reason::OtherName).await;
+        expect_refusal(&test_node, ca.credentials(&client("n1")), &as_node, Reason::OtherName)
+            .await;
     assert!(error.contains("client n1") && error.contains("node n1"), "{error}");
     let error =
         expect_refusal(&test_node, ca.credentials(&node("n3")), &as_node, Reason::OtherName).await;
     assert!(error.contains("node n3, and cannot authenticate node n1"), "{error}");
     // A node sends its own name with another node's id; the ledger detects the mismatch.
     let mismatched_hello = node_hello("n3", 1);
-    let error =
-        expect_refusal(&test_node, ca.credentials(&node("n3")), &mismatched_hello, Reason::OtherName)
-            .await;
+    let error = expect_refusal(
+        &test_node,
+        ca.credentials(&node("n3")),
+        &mismatched_hello,
+        Reason::OtherName,
+    )
+    .await;
     assert!(error.contains("id 1"), "{error}");
     // As a relay, too.
     let id = node_id(1);
