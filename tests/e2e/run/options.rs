@@ -448,7 +448,8 @@ fn flags_override_environment() {
     let peers_flag = format!("--peers {peers}");
     let result = run(&peers_flag).url("tenure://127.0.0.1:3").ok();
     assert!(result.out.contains("a quorum of 2"), "{result:?}");
-    let result = run("--url tenure://127.0.0.1:3").env("TENURE_PEERS", peers).ok();
+    let with_url = tenure(&format!("run {DEMO} --dry-run --url tenure://127.0.0.1:3"));
+    let result = with_url.env("TENURE_PEERS", peers).ok();
     assert!(result.out.contains("tenure://127.0.0.1:3"), "{result:?}");
     run(&format!("{peers_flag} --url h:1")).run().expect(125).assert_error(&["--url", "--peers"]);
     // Variables set for the nodes on a host do not prevent other commands from running.
