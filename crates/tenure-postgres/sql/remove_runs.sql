@@ -4,4 +4,4 @@
 WITH here AS MATERIALIZED ({here})
 UPDATE {slots} SET election = '!forgotten ' || extract(epoch FROM here.now) || ' ' || txid_current(), slot = ''
   FROM here WHERE election = $2 AND slot = $3
-RETURNING 1
+RETURNING true AS is_written

@@ -5,4 +5,4 @@ UPDATE {leases} AS lease
    SET reserved_for = CASE WHEN lease.reserved_for = 'evict' THEN 'evict' ELSE $4 END
   FROM here
  WHERE lease.election = $2 AND lease.token = $3 AND lease.expires_at > here.now
-RETURNING 1
+RETURNING true AS is_written

@@ -14,4 +14,4 @@ inserted AS (
     ON CONFLICT (election) DO NOTHING RETURNING 1
 ),
 updated AS (UPDATE {slots} SET slot = $3 FROM here WHERE election = $2 AND slot = $4 RETURNING 1)
-SELECT 1 FROM reused UNION ALL SELECT 1 FROM inserted UNION ALL SELECT 1 FROM updated
+SELECT true AS is_written FROM reused UNION ALL SELECT true FROM inserted UNION ALL SELECT true FROM updated

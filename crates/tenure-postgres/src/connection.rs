@@ -1,5 +1,6 @@
 //! Establishes, validates and drives one connection.
 
+mod exchange;
 mod hang;
 mod transaction;
 
@@ -10,6 +11,7 @@ use std::{
         Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering},
     },
+    task::Poll,
     time::{Duration, Instant},
 };
 
@@ -24,20 +26,23 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     runtime::Handle,
     sync::Notify,
-    task::AbortHandle,
     time::timeout,
 };
 use tokio_postgres::{
-    AsyncMessage, Client, Config, Connection, NoTls, Row,
+    AsyncMessage, Client, Config, Connection, NoTls,
     config::SslMode,
     types::{ToSql, Type},
 };
 
-pub(crate) use self::transaction::ServerTimeouts;
-use self::transaction::{Usage, in_transaction};
+pub(crate) use self::{exchange::Closer, transaction::ServerTimeouts};
+use self::{
+    exchange::in_transaction,
+    transaction::{Usage, query_unprepared},
+};
 use crate::{
     address::{ConnectionSettings, Endpoint, is_balanced},
     error::{self, DialError, QueryError},
+    row::{Row, RowError},
     sql::Statements,
     timeouts::Timeouts,
     tls,
@@ -134,17 +139,17 @@ pub(crate) struct ServerInfo {
 
 /// The task that drives a connection. Dropping it closes the connection.
 #[derive(Debug)]
-struct ConnectionTask(AbortHandle);
+struct ConnectionTask(Arc<Closer>);
 
 #[derive(Debug)]
 pub(crate) struct PgConnection {
     client: Client,
     driver: ConnectionTask,
-    hints: Arc<Subscribers>,
-    is_closed: AtomicBool,
     last_response_at: Mutex<Instant>,
     /// Keeps the requests of one transaction together.
     send_lock: Mutex<()>,
+    /// Held from a request to the end of its response, unless the connection is direct.
+    turn: tokio::sync::Mutex<()>,
     /// How long the server waits for `COMMIT`. `None` in a statement pool.
     commit_timeout: Option<Duration>,
     /// The server supports `client_connection_check_interval`.
@@ -163,10 +168,6 @@ fn name_to_resolve(endpoint: &Endpoint) -> Option<String> {
     let host =
         endpoint.host.as_ref().filter(|_| endpoint.address.is_none() && !endpoint.is_socket());
     host.map(|host| dns::join_host_port(host, endpoint.port))
-}
-
-fn is_standby(row: &Row) -> bool {
-    row.try_get("is_standby").unwrap_or(false)
 }
 
 impl Dialer {
@@ -376,30 +377,30 @@ impl Dialer {
     ) -> Result<PgConnection, DialError> {
         let to_connect_error = |error| error::connect_error(&error, self.label.clone());
         let has_transactions = !self.is_statement_pool.load(Ordering::Relaxed);
-        let query = client.query_typed_one(&self.sql.server_info, &[]);
+        let query = Box::pin(query_unprepared(&client, &self.sql.server_info, &[]));
         // The transaction only serves to expose a statement pool.
-        let row = in_transaction(&client, "", has_transactions.then_some("BEGIN"), query).await;
-        let row = row.map_err(to_connect_error)?;
+        let rows = in_transaction(&client, "", has_transactions.then_some("BEGIN"), query).await;
+        let row = rows.result.map_err(to_connect_error)?.pop();
+        let row = Row::new(row.ok_or_else(|| RowError::close(&driver.0, "no row"))?, &driver.0);
         let server = self.check_server(&row)?;
-        process.pid.store(row.get("pid"), Ordering::Relaxed);
+        process.pid.store(row.get("pid")?, Ordering::Relaxed);
         let connection = PgConnection {
             hides_timeline: AtomicBool::new(false),
             client,
             driver,
-            hints: Arc::clone(&self.hints),
-            is_closed: AtomicBool::new(false),
             last_response_at: Mutex::new(Instant::now()),
             send_lock: Mutex::default(),
+            turn: tokio::sync::Mutex::default(),
             commit_timeout: has_transactions.then_some(self.timeout),
-            can_check_client: row.get("can_check_client"),
+            can_check_client: row.get("can_check_client")?,
             server,
             process,
             is_direct: AtomicBool::new(false),
             frequent_statements: Mutex::default(),
         };
-        if row.get("may_subscribe") {
+        if row.get("may_subscribe")? {
             self.refuse_subscriber(
-                connection.query(&self.sql.subscription, &[], self.timeout).await,
+                connection.query_optional(&self.sql.subscription, self.timeout).await,
             )?;
         }
         Ok(connection)
@@ -419,7 +420,7 @@ impl Dialer {
         let why = format!(
             "this database is a standby: the subscription {} copies {} from another one. Use the \
              publisher's URL until that subscription is disabled or dropped",
-            row.get::<_, &str>("subname"),
+            row.get::<&str>("subname")?,
             self.sql.leases_table
         );
         Err(ConnectError::Unavailable { store: self.label.clone(), why })
@@ -453,7 +454,7 @@ impl Dialer {
     }
 
     fn check_server(&self, row: &Row) -> Result<ServerInfo, DialError> {
-        let version: i32 = row.get("version");
+        let version: i32 = row.get("version")?;
         if version < MIN_SERVER_VERSION {
             return Err(self
                 .unusable_error(format!(
@@ -465,10 +466,10 @@ impl Dialer {
         }
         // During a switchover every server is a standby or read-only for a while. Readers leave such a
         // server too, and report the leader as unknown once they have had no primary for a lease.
-        if is_standby(row) {
+        if row.get("is_standby")? {
             return Err(DialError::Standby);
         }
-        if row.get("read_only") && !self.read_only {
+        if row.get::<bool>("read_only")? && !self.read_only {
             let why = format!(
                 "this user is read-only (default_transaction_read_only), so it cannot hold leases{}",
                 self.settings.variable_notes(&["options"])
@@ -476,10 +477,10 @@ impl Dialer {
             return Err(self.unusable_error(why).into());
         }
         Ok(ServerInfo {
-            fsync: row.get("fsync"),
-            full_page_writes: row.get("full_pages"),
-            has_synchronous_standbys: row.get("synchronous"),
-            is_pooled: row.get("pooled"),
+            fsync: row.get("fsync")?,
+            full_page_writes: row.get("full_pages")?,
+            has_synchronous_standbys: row.get("synchronous")?,
+            is_pooled: row.get("pooled")?,
         })
     }
 
@@ -498,9 +499,15 @@ impl Dialer {
         let probe_payload = self.probe_payload.clone();
         let channel = self.sql.channel.clone();
         let is_shared = self.is_shared;
+        let is_closed = Arc::new(Mutex::new(false));
+        let must_stop = Arc::clone(&is_closed);
         let drive = async move {
             loop {
-                match poll_fn(|cx| connection.poll_message(cx)).await {
+                let message = poll_fn(|cx| {
+                    let must_stop = must_stop.lock();
+                    if *must_stop { Poll::Ready(None) } else { connection.poll_message(cx) }
+                });
+                match message.await {
                     Some(Ok(AsyncMessage::Notification(notification))) => {
                         let is_own =
                             notification.process_id() == process.pid.load(Ordering::Relaxed);
@@ -538,20 +545,20 @@ impl Dialer {
             // Notifications may have been lost with the connection.
             hints.notify(Hints::mark_all_changed);
         };
-        ConnectionTask(tokio::spawn(drive).abort_handle())
+        let driver = tokio::spawn(drive).abort_handle();
+        let (hints, store) = (Arc::clone(&self.hints), self.label.clone());
+        ConnectionTask(Arc::new(Closer { is_closed, driver, hints, store }))
     }
 }
 
 impl PgConnection {
     pub(crate) fn is_open(&self) -> bool {
-        !self.is_closed.load(Ordering::Relaxed) && !self.client.is_closed()
+        !*self.driver.0.is_closed.lock() && !self.client.is_closed()
     }
 
     /// Closes the connection, abandoning all in-flight statements.
     pub(crate) fn close(&self) {
-        self.is_closed.store(true, Ordering::Relaxed);
-        self.driver.0.abort();
-        self.hints.notify(Hints::mark_all_changed);
+        self.driver.0.close();
     }
 
     pub(crate) fn last_response_at(&self) -> Instant {
@@ -561,6 +568,6 @@ impl PgConnection {
 
 impl Drop for ConnectionTask {
     fn drop(&mut self) {
-        self.0.abort();
+        self.0.driver.abort();
     }
 }

@@ -5,9 +5,11 @@ use std::io;
 
 use tenure_core::backend::{ConnectError, StoreError, tls_error_hint};
 use tokio_postgres::{
-    Error, Row,
+    Error,
     error::{DbError, SqlState},
 };
+
+use crate::row::Row;
 
 #[derive(Debug, Clone)]
 pub(crate) struct QueryError {

@@ -16,6 +16,7 @@ mod passfile;
 mod pool;
 mod probe;
 mod reconnect;
+mod row;
 mod schema;
 mod sql;
 mod ssl_settings;
@@ -124,10 +125,10 @@ async fn open(connect: &Connect, mode: ConnectMode) -> Result<Arc<StoreState>, C
     let tables = schema::Tables::find(&dialer, &connection, mode).await?;
     // A step of the clock is noticed only after a first sample.
     let mut clock_jumps = ClockJumpDetector::default();
-    clock_jumps.observe(tables.server_micros(), sent_at, tenure_clock::now(), Duration::ZERO);
+    clock_jumps.observe(tables.server_micros, sent_at, tenure_clock::now(), Duration::ZERO);
     let has_tables =
         if connect.only_looks { tables.check().await? } else { tables.prepare(None).await? };
-    let (setup_warnings, predates_slots) = (tables.warn().await, tables.predate_slots());
+    let (setup_warnings, predates_slots) = (tables.warn().await?, tables.predate_slots());
     let notify_support = dialer.notify_support.lock().unwrap_or(NotifySupport::Unknown);
     let mut spare_client = Arc::new(ReconnectingClient::new(&dialer, false));
     if dialer.is_shared {

@@ -56,7 +56,9 @@ async fn probe(
     let other = sender.as_ref().unwrap_or(listener);
     for connection in [listener, listener, other, listener, other, listener] {
         let rows = connection.query("SELECT pg_backend_pid()", &[], dialer.timeout).await?;
-        if rows.iter().any(|row| row.get::<_, i32>(0) != pid(connection)) {
+        if let Some(row) = rows.first()
+            && row.get::<i32>("pg_backend_pid")? != pid(connection)
+        {
             return Ok(NotifySupport::NotDelivered);
         }
     }

@@ -13,12 +13,12 @@ use tenure_core::{
     backend::{ConnectError, StoreError},
 };
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
-use tokio_postgres::Row;
 
 use crate::{
     connection::{Dialer, NotifySupport, PgConnection, ServerTimeouts, SqlParam},
     error::QueryError,
     probe,
+    row::Row,
 };
 
 /// Backoff between connection attempts, each of which makes a struggling server fork a process.
@@ -55,10 +55,8 @@ pub(crate) struct ReconnectingClient {
     state: Arc<Mutex<State>>,
     /// The connection of `state`, for those who must not wait for its lock.
     latest: Arc<parking_lot::Mutex<Weak<PgConnection>>>,
-    /// Held from request to response, unless the connection is known not to be pooled. PgBouncer
-    /// 1.18 hands a server connection to the next client after the first of several pipelined
-    /// transactions, and that client then receives the other responses. A session pool does so when
-    /// we disconnect.
+    /// Unless the connection is direct, statements queue here and not on the connection, so that they
+    /// get a new one if the statement ahead of them closes it.
     statement_lock: Mutex<()>,
     /// A statement in flight on a shared connection holds one of these `MAX_PIPELINED` permits, called
     /// places. Renewals, heartbeats and claims need none. They are unrelated to the places in a lock's queue.
@@ -67,16 +65,6 @@ pub(crate) struct ReconnectingClient {
     /// A cancelled statement still runs on the server, so it counts until a later one finishes.
     last_queued: AtomicU64,
     last_finished: AtomicU64,
-}
-
-/// Closes a pooled connection if its statement is cancelled. That statement still runs on the server, so
-/// the next one would be pipelined behind it, which is unsafe: see `statement_lock`.
-struct CloseOnCancel<'a>(Option<&'a PgConnection>);
-
-impl Drop for CloseOnCancel<'_> {
-    fn drop(&mut self) {
-        self.0.inspect(|connection| connection.close());
-    }
 }
 
 #[derive(Debug)]
@@ -249,16 +237,9 @@ impl ReconnectingClient {
         let limit = ServerTimeouts { statement: timeouts.statement, table_lock };
         let comment = if self.dialer.read_only { "" } else { &self.dialer.sql.writer_comment };
         let result = match self.connection().await {
-            Ok(connection) if connection.is_direct.load(Ordering::Relaxed) => {
-                drop(guard);
-                connection.transact(limit, comment, statement, params, timeouts.idle).await
-            }
             Ok(connection) => {
-                let mut on_cancel = CloseOnCancel(Some(&connection));
-                let result =
-                    connection.transact(limit, comment, statement, params, timeouts.idle).await;
-                on_cancel.0 = None;
-                result
+                let _guard = (!connection.is_direct.load(Ordering::Relaxed)).then_some(guard);
+                connection.transact(limit, comment, statement, params, timeouts.idle).await
             }
             Err(error) => Err(to_query_error(error)),
         };

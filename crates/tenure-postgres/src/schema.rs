@@ -7,11 +7,10 @@ mod warnings;
 use std::time::Duration;
 
 use tenure_core::backend::{ConnectError, ConnectMode};
-use tokio_postgres::Row;
 
 use crate::{
     connection::{Dialer, PgConnection},
-    error,
+    error, row,
     sql::{FORMAT_VERSION, MAX_SHARED_GRACE, Statements, on_one_line},
 };
 
@@ -24,8 +23,16 @@ pub(crate) struct Tables<'a> {
     dialer: &'a Dialer,
     connection: &'a PgConnection,
     mode: ConnectMode,
-    /// The row of `catalog.sql`.
-    catalog: Row,
+    /// The server's time when they were found. This and the rest are columns of `catalog.sql`.
+    pub(crate) server_micros: i64,
+    /// The other of the schemas `public` and `tenure`, if it has a lease table of its own.
+    other_schema: Option<String>,
+    has_schema: bool,
+    may_use_schema: bool,
+    has_leases: bool,
+    has_lineage: bool,
+    has_slots: bool,
+    lacks_keys: bool,
 }
 
 impl<'a> Tables<'a> {
@@ -38,37 +45,41 @@ impl<'a> Tables<'a> {
         let rows = connection.query(&dialer.sql.catalog, &[], dialer.timeout).await;
         let catalog = rows.map_err(|error| dialer.to_connect_error(error))?.pop();
         let catalog = catalog.ok_or_else(|| dialer.unusable_error("it has no catalogue".into()))?;
-        let tables = Self { dialer, connection, mode, catalog };
+        let tables = Self {
+            dialer,
+            connection,
+            mode,
+            server_micros: catalog.get("now_micros")?,
+            other_schema: catalog.get("other_schema")?,
+            has_schema: catalog.get("has_schema")?,
+            may_use_schema: catalog.get("may_use_schema")?,
+            has_leases: catalog.get("has_leases")?,
+            has_lineage: catalog.get("has_lineage")?,
+            has_slots: catalog.get("has_slots")?,
+            lacks_keys: catalog.get("lacks_keys")?,
+        };
         dialer.had_other_schema.get_or_init(|| tables.other_schema().is_some());
-        columns::validate(&dialer.sql, &tables.catalog)
+        let (leases, lineage): (Vec<_>, Vec<_>) =
+            (catalog.get("lease_columns")?, catalog.get("lineage_columns")?);
+        columns::validate(&dialer.sql, &leases, &lineage)
             .map_err(|why| dialer.unusable_error(why))?;
-        if tables.exist() && !tables.flag("may_use_schema") {
+        if tables.exist() && !tables.may_use_schema {
             return Err(tables.privileges_error());
         }
         Ok(tables)
     }
 
-    /// The server's time when they were found.
-    pub(crate) fn server_micros(&self) -> i64 {
-        self.catalog.get("now_micros")
-    }
-
-    fn flag(&self, column: &str) -> bool {
-        self.catalog.get(column)
-    }
-
-    /// The other of the schemas `public` and `tenure`, if it has a lease table of its own.
     fn other_schema(&self) -> Option<&str> {
-        self.catalog.get("other_schema")
+        self.other_schema.as_deref()
     }
 
     fn exist(&self) -> bool {
-        self.flag("has_leases") && self.flag("has_lineage")
+        self.has_leases && self.has_lineage
     }
 
     /// Whether these are the tables of 0.1.0, which had no slots table.
     pub(crate) fn predate_slots(&self) -> bool {
-        self.exist() && !self.flag("has_slots")
+        self.exist() && !self.has_slots
     }
 
     /// Returns whether the tables exist, for a read-only client: creates nothing and needs only
@@ -82,10 +93,7 @@ impl<'a> Tables<'a> {
             return Err(self.missing_tables_error());
         }
         // Other readers wait for the first candidate. For a single read, a typo is more likely.
-        if !self.flag("has_schema")
-            && self.mode == ConnectMode::OneShot
-            && settings.schema != "tenure"
-        {
+        if !self.has_schema && self.mode == ConnectMode::OneShot && settings.schema != "tenure" {
             return Err(self.dialer.unusable_error(format!(
                 "there is no schema {}: start a candidate, which creates it, or name another with schema=NAME",
                 settings.schema
@@ -130,11 +138,9 @@ impl<'a> Tables<'a> {
         }
         let has_candidates = self.check_activity().await?;
         // Any sign of earlier use means that the tables were dropped, so leases may have been lost.
-        let is_reset = has_candidates
-            || former_ttl.is_some()
-            || self.flag("has_leases")
-            || self.flag("has_lineage");
-        if is_reset && !self.flag("has_leases") {
+        let is_reset =
+            has_candidates || former_ttl.is_some() || self.has_leases || self.has_lineage;
+        if is_reset && !self.has_leases {
             self.check_not_moved()?;
         }
         let last_step =
@@ -178,7 +184,7 @@ impl<'a> Tables<'a> {
     /// `public` is left to the tool that has dropped it.
     fn create_script(&self, last_step: &str) -> String {
         let schema = &self.dialer.settings.schema;
-        let is_missing = !self.flag("has_schema") && schema != "public";
+        let is_missing = !self.has_schema && schema != "public";
         let create = is_missing.then(|| format!("CREATE SCHEMA IF NOT EXISTS {schema};\n"));
         self.connection
             .adapt(&(create.unwrap_or_default() + &self.dialer.sql.create_tables + last_step))
@@ -189,7 +195,7 @@ impl<'a> Tables<'a> {
     /// and assumes that none was longer than its own or 15 s.
     fn reset_script(&self, former_ttl: Option<Duration>) -> String {
         let longest_ms = former_ttl.unwrap_or_default().max(MAX_SHARED_GRACE).as_millis();
-        let has_lost_only_leases = self.flag("has_lineage") && !self.flag("has_leases");
+        let has_lost_only_leases = self.has_lineage && !self.has_leases;
         format!(
             "INSERT INTO {} (format, lineage, quiet_until, longest_ms) \
              VALUES ({FORMAT_VERSION}, '', 'epoch', {longest_ms}) \
@@ -209,14 +215,14 @@ impl<'a> Tables<'a> {
     /// emptied, and the row that Tenure then adds to the lineage table collides with the one to come.
     async fn check_activity(&self) -> Result<bool, ConnectError> {
         let Self { dialer, connection, .. } = self;
-        let rows = connection.query(&dialer.sql.activity, &[], dialer.timeout).await;
+        let rows = connection.query_optional(&dialer.sql.activity, dialer.timeout).await;
         let rows = error::ignore_denial(rows).map_err(|error| dialer.to_connect_error(error))?;
-        if self.flag("lacks_keys") || rows.iter().any(|row| row.get("is_restoring")) {
+        if self.lacks_keys || row::any(&rows, "is_restoring")? {
             let why = "waiting for a restore to complete Tenure's tables: pg_restore is connected, \
                        or a table has no primary key yet";
             return Err(ConnectError::Unavailable { store: dialer.label.clone(), why: why.into() });
         }
-        Ok(rows.iter().any(|row| row.get("has_candidates")))
+        Ok(row::any(&rows, "has_candidates")?)
     }
 
     async fn migrate(&self, script: &str) -> Result<(), ConnectError> {
@@ -233,19 +239,19 @@ impl<'a> Tables<'a> {
         let statement =
             if dialer.read_only { &sql.check_read_access } else { &sql.check_write_access };
         let row = match connection.query(statement, &[], dialer.timeout).await {
-            Ok(mut rows) => rows.pop().filter(|row| row.get("allowed")),
+            Ok(mut rows) => row::any(&rows, "allowed")?.then(|| rows.pop()).flatten(),
             // Without `SELECT` on the table, the privilege check itself fails.
             Err(error) if error.is_denied_on(lineage) => None,
             Err(error) => return Err(dialer.to_connect_error(error)),
         };
         let row = row.ok_or_else(|| self.privileges_error())?;
-        match row.get::<_, Option<i32>>("format") {
+        match row.get::<Option<i32>>("format")? {
             Some(FORMAT_VERSION) => Ok(true),
             Some(other) => Err(dialer.unusable_error(format!(
                 "the tables have format {other}, this version of Tenure knows {FORMAT_VERSION}: all \
                  processes must use compatible versions"
             ))),
-            None if row.get("may_be_hidden") => Err(dialer.unusable_error(format!(
+            None if row.get("may_be_hidden")? => Err(dialer.unusable_error(format!(
                 "the only row of {lineage} is gone, or hidden by row-level security. Connect as the \
                  tables' owner, or give this user a policy for all rows of each table"
             ))),

@@ -35,7 +35,7 @@ use tenure_core::{
     },
     timing::Ttl,
 };
-use tokio_postgres::{Row, types::Type};
+use tokio_postgres::types::Type;
 
 pub(crate) use self::{
     lineage::Lineage, renewals::Renewer, slots::SlotsTable, standbys::StandbyCheck,
@@ -44,6 +44,7 @@ use crate::{
     clock_jump::ClockJumpDetector,
     connection::{Dialer, SqlParam},
     reconnect::{Lane, ReconnectingClient},
+    row::{self, Row, RowError},
     sql::Statements,
 };
 
@@ -109,40 +110,38 @@ fn process_id(session: SessionId) -> i64 {
 
 /// Parses an election's state from a row. An expired lease counts as held during `grace`.
 fn parse_election_state(row: &Row, grace: Option<Duration>) -> Result<ElectionState, StoreError> {
-    let wait: Option<i64> = row.get("wait_micros");
+    let wait: Option<i64> = row.get("wait_micros")?;
     let wait = wait.and_then(|micros| u64::try_from(micros).ok()).filter(|micros| *micros > 0);
     // Add a millisecond so that the retry comes strictly after the expiry.
     let retry_after = wait.map(|micros| Duration::from_micros(micros) + Duration::from_millis(1));
-    let revision: Option<i64> = row.get("revision");
-    let holder = if row.get("held") || grace.is_some() {
-        Some(parse_holder(row).map_err(|error| StoreError::Refused {
-            why: format!("a row of the table was written by something else: {error}"),
-        })?)
-    } else {
-        None
-    };
+    let revision: Option<i64> = row.get("revision")?;
+    let holder =
+        if row.get::<bool>("held")? || grace.is_some() { Some(parse_holder(row)?) } else { None };
     let revision = Revision::new(revision.map_or(0, to_unsigned));
-    let position = u32::try_from(row.get::<_, i64>("ahead") + 1).unwrap_or(u32::MAX);
+    let position = u32::try_from(row.get::<i64>("ahead")? + 1).unwrap_or(u32::MAX);
     Ok(ElectionState { holder, revision, position, again: retry_after.or(grace) })
 }
 
-fn parse_session(row: &Row) -> SessionId {
-    SessionId {
-        process: Incarnation::from_random(row.get::<_, i64>("process").cast_unsigned()),
-        number: u32::try_from(row.get::<_, i64>("session")).unwrap_or(u32::MAX),
-    }
+fn parse_session(row: &Row) -> Result<SessionId, RowError> {
+    Ok(SessionId {
+        process: Incarnation::from_random(row.get::<i64>("process")?.cast_unsigned()),
+        number: u32::try_from(row.get::<i64>("session")?).unwrap_or(u32::MAX),
+    })
 }
 
-fn parse_holder(row: &Row) -> Result<(SessionId, Leader), NameError> {
-    let ttl = Duration::from_millis(to_unsigned(row.get("ttl_ms")));
-    let leader = Leader {
-        id: CandidateId::new(row.get::<_, &str>("candidate"))?,
-        value: Value::new(row.get::<_, &str>("value"))?,
-        token: Token::new(to_unsigned(row.get("token"))),
-        ttl: Ttl::new(ttl).unwrap_or(Ttl::MIN),
-        since: WallTime::from_micros(to_unsigned(row.get("since_micros"))),
+fn parse_holder(row: &Row) -> Result<(SessionId, Leader), StoreError> {
+    let invalid = |error: NameError| StoreError::Refused {
+        why: format!("a row of the table was written by something else: {error}"),
     };
-    Ok((parse_session(row), leader))
+    let ttl = Duration::from_millis(to_unsigned(row.get("ttl_ms")?));
+    let leader = Leader {
+        id: CandidateId::new(row.get::<&str>("candidate")?).map_err(invalid)?,
+        value: Value::new(row.get::<&str>("value")?).map_err(invalid)?,
+        token: Token::new(to_unsigned(row.get("token")?)),
+        ttl: Ttl::new(ttl).unwrap_or(Ttl::MIN),
+        since: WallTime::from_micros(to_unsigned(row.get("since_micros")?)),
+    };
+    Ok((parse_session(row)?, leader))
 }
 
 fn to_unsigned(number: i64) -> u64 {
@@ -157,7 +156,7 @@ impl StoreState {
             let statement = "SELECT to_regclass($1) IS NOT NULL AS there";
             let rows =
                 self.client.query(statement, &[(&self.sql.leases_table, Type::TEXT)]).await?;
-            self.has_tables.store(rows.iter().any(|row| row.get("there")), Ordering::Relaxed);
+            self.has_tables.store(row::any(&rows, "there")?, Ordering::Relaxed);
         }
         Ok(self.has_tables.load(Ordering::Relaxed))
     }
@@ -191,13 +190,14 @@ impl StoreState {
             return Err(self.missing_lineage_error());
         }
         if let Some(row) = rows.first() {
-            self.check_clock(row, sent_at);
+            self.check_clock(row, sent_at)?;
         }
         let clock_jumps = self.clock_jumps.lock();
-        let grace = |row: &Row| {
-            clock_jumps.lease_grace(row.get::<_, Option<i64>>("expires_micros")?, sent_at)
+        let parse = |row: &Row| {
+            let expiry: Option<i64> = row.get("expires_micros")?;
+            parse_election_state(row, expiry.and_then(|it| clock_jumps.lease_grace(it, sent_at)))
         };
-        rows.iter().map(|row| parse_election_state(row, grace(row))).collect()
+        rows.iter().map(parse).collect()
     }
 
     fn missing_lineage_error(&self) -> StoreError {
@@ -209,15 +209,16 @@ impl StoreState {
     }
 
     /// Feeds the server's time to the clock jump detector.
-    fn check_clock(&self, row: &Row, sent_at: Moment) {
-        let max_ttl = Duration::from_millis(to_unsigned(row.get("longest_ms")));
+    fn check_clock(&self, row: &Row, sent_at: Moment) -> Result<(), RowError> {
+        let max_ttl = Duration::from_millis(to_unsigned(row.get("longest_ms")?));
         self.lineage.set_longest_ttl(max_ttl);
-        let server_micros = row.get("now_micros");
+        let server_micros = row.get("now_micros")?;
         let jump =
             self.clock_jumps.lock().observe(server_micros, sent_at, tenure_clock::now(), max_ttl);
         if let Some(micros) = jump {
             tracing::warn!(micros, "the database server's clock was stepped");
         }
+        Ok(())
     }
 
     async fn release(
@@ -253,7 +254,7 @@ impl StoreState {
                 },
             )
             .await;
-        Ok(released?.first().is_some_and(|row| row.get("released")))
+        Ok(row::any(&released?, "released")?)
     }
 }
 

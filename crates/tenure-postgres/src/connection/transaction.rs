@@ -1,19 +1,22 @@
 //! Runs statements on an established connection, each in a transaction with timeouts.
 
 use std::{
-    future::poll_fn,
     pin::pin,
     sync::atomic::Ordering,
     time::{Duration, Instant},
 };
 
-use futures_util::future::{OptionFuture, join, join3};
+use futures_util::future::{OptionFuture, join};
 use tenure_core::{Span, backend::StoreError};
-use tokio_postgres::{Client, Row, Statement};
+use tokio_postgres::{Client, Statement};
 
-use super::{PgConnection, SqlParam, is_standby};
+use super::{
+    PgConnection, SqlParam,
+    exchange::{Response, batch, in_transaction, read_response},
+};
 use crate::{
     error::{self, QueryError},
+    row::Row,
     sql,
 };
 
@@ -41,20 +44,12 @@ impl Usage {
     }
 }
 
-/// Runs a query between `begin`, if any, and `COMMIT`, in one round trip. The first poll queues all
-/// three requests, so a cancellation leaves no transaction open. A pooler keeps them together,
-/// because only the last response reports an idle session.
-pub(super) async fn in_transaction<T>(
+pub(super) async fn query_unprepared(
     client: &Client,
-    comment: &str,
-    begin: Option<&str>,
-    query: impl Future<Output = Result<T, tokio_postgres::Error>>,
-) -> Result<T, tokio_postgres::Error> {
-    let Some(begin) = begin else { return query.await };
-    let (begin, commit) = (format!("{comment}{begin}"), format!("{comment}COMMIT"));
-    let (begun, rows, committed) =
-        join3(client.batch_execute(&begin), query, client.batch_execute(&commit)).await;
-    begun.and(rows).and_then(|rows| committed.map(|()| rows))
+    text: &str,
+    params: &[SqlParam<'_>],
+) -> Response<Vec<tokio_postgres::Row>> {
+    read_response(client.query_typed_raw(text, params.to_vec())).await
 }
 
 impl PgConnection {
@@ -74,6 +69,20 @@ impl PgConnection {
     ) -> Result<Vec<Row>, QueryError> {
         let timeouts = ServerTimeouts { statement: idle_timeout * 9 / 10, table_lock: None };
         self.transact(timeouts, "", statement, params, idle_timeout).await
+    }
+
+    /// Like [`Self::query`], for a read that the role may be denied, after which the connection is still
+    /// needed. In a statement pool, only a batch can fail that early without closing it, so one goes first.
+    pub(crate) async fn query_optional(
+        &self,
+        statement: &str,
+        idle_timeout: Duration,
+    ) -> Result<Vec<Row>, QueryError> {
+        if self.commit_timeout.is_none() {
+            let trial = async { self.batch(statement).await.map(|()| Vec::new()) };
+            self.with_idle_timeout(Box::pin(trial), idle_timeout).await?;
+        }
+        self.query(statement, &[], idle_timeout).await
     }
 
     /// Like [`Self::query`], with a shorter limit on the server. Every statement needs one: a
@@ -100,7 +109,7 @@ impl PgConnection {
             // If the server refuses to report its timeline, as Aurora does, retry once with the statement
             // rewritten by `adapt`.
             let is_adapted = self.hides_timeline.load(Ordering::Relaxed);
-            let response = self.send(comment, begin, statement, params);
+            let response = Box::pin(self.send(comment, begin, statement, params));
             match self.with_idle_timeout(response, idle_timeout).await {
                 Err(error) if error.hides_timeline() && !is_adapted => {
                     self.hides_timeline.store(true, Ordering::Relaxed);
@@ -121,22 +130,16 @@ impl PgConnection {
         begin: Option<&str>,
         statement: &str,
         params: &[SqlParam<'_>],
-    ) -> Result<Vec<Row>, tokio_postgres::Error> {
+    ) -> Result<Vec<tokio_postgres::Row>, tokio_postgres::Error> {
         let text = format!("{comment}{}", self.adapt(statement));
         let is_cached =
             statement.starts_with(sql::FREQUENT) && self.is_direct.load(Ordering::Relaxed);
         let usage = if is_cached { self.count_use(&text) } else { Usage::default() };
         let plan = if usage.prepared.is_some() { sql::GENERIC_PLAN } else { "" };
         let begin = begin.map(|begin| format!("{begin}{plan}"));
-        let query = self.execute(&text, usage, params);
-        let mut requests = pin!(in_transaction(&self.client, comment, begin.as_deref(), query));
-        // Poll under the lock, so that another thread cannot queue a request between our `BEGIN` and
-        // `COMMIT`.
-        poll_fn(|cx| {
-            let _guard = self.send_lock.lock();
-            requests.as_mut().poll(cx)
-        })
-        .await
+        // Each function that takes a future multiplies its size, and the elector's thread has a small stack.
+        let query = Box::pin(self.execute(&text, usage, params));
+        self.exchange(in_transaction(&self.client, comment, begin.as_deref(), query)).await
     }
 
     fn count_use(&self, text: &str) -> Usage {
@@ -153,16 +156,19 @@ impl PgConnection {
         text: &str,
         usage: Usage,
         params: &[SqlParam<'_>],
-    ) -> Result<Vec<Row>, tokio_postgres::Error> {
+    ) -> Response<Vec<tokio_postgres::Row>> {
         let (values, types): (Vec<_>, Vec<_>) = params.iter().cloned().unzip();
-        let (rows, prepared) = if let Some(prepared) = &usage.prepared {
-            (self.client.query(prepared, &values).await, None)
-        } else {
-            let prepare = usage.should_prepare().then(|| self.client.prepare_typed(text, &types));
-            join(self.client.query_typed(text, params), OptionFuture::from(prepare)).await
+        let (Response { result: rows, is_complete }, prepared) = match &usage.prepared {
+            Some(prepared) => (read_response(self.client.query_raw(prepared, values)).await, None),
+            None => {
+                let prepare =
+                    usage.should_prepare().then(|| self.client.prepare_typed(text, &types));
+                join(query_unprepared(&self.client, text, params), OptionFuture::from(prepare))
+                    .await
+            }
         };
         let mut statements = self.frequent_statements.lock();
-        match (rows, prepared.transpose()) {
+        let result = match (rows, prepared.transpose()) {
             // Either error aborts the transaction, whose `COMMIT` then rolls back without an error.
             (Err(error), _) | (_, Err(error)) => {
                 statements.remove(text);
@@ -174,22 +180,26 @@ impl PgConnection {
                 }
                 Ok(rows)
             }
-        }
+        };
+        Response { result, is_complete }
     }
 
     async fn with_idle_timeout(
         &self,
-        query: impl Future<Output = Result<Vec<Row>, tokio_postgres::Error>>,
+        query: impl Future<Output = Result<Vec<tokio_postgres::Row>, tokio_postgres::Error>>,
         idle_timeout: Duration,
     ) -> Result<Vec<Row>, QueryError> {
         let sent_at = Instant::now();
-        let mut query = pin!(query);
+        let wrap = |rows: Vec<_>| {
+            Vec::from_iter(rows.into_iter().map(|row| Row::new(row, &self.driver.0)))
+        };
+        let mut query = pin!(async { query.await.map(wrap) });
         loop {
             // Statements queue behind each other, so any response resets the timeout.
             let idle_since = self.last_response_at().max(sent_at);
             let wait = (idle_since + idle_timeout).saturating_duration_since(Instant::now());
             match tokio::time::timeout(wait, &mut query).await {
-                Ok(Ok(rows)) if rows.first().is_some_and(is_standby) => {
+                Ok(Ok(rows)) if rows.first().is_some_and(Row::is_from_standby) => {
                     tracing::warn!("PostgreSQL has become read-only, looking for the primary");
                     self.close();
                     return Err(StoreError::Unavailable { why: error::STANDBY_HINT.into() }.into());
@@ -217,7 +227,7 @@ impl PgConnection {
 
     /// Runs several statements and discards their results.
     pub(crate) async fn batch(&self, statements: &str) -> Result<(), tokio_postgres::Error> {
-        self.client.batch_execute(statements).await
+        Box::pin(self.exchange(batch(&self.client, statements))).await
     }
 
     /// The statement in the form that this server accepts.

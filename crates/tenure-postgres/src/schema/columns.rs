@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use tokio_postgres::Row;
-
 use crate::sql::Statements;
 
 /// The required columns of both tables, with their types as `format_type` prints them.
@@ -29,15 +27,14 @@ const LINEAGE_COLUMNS: [(&str, &str); 5] = [
     ("longest_ms", "bigint"),
 ];
 
-/// Fails if the row of `catalog.sql` has a lease table or a lineage table that is not Tenure's.
-pub(super) fn validate(sql: &Statements, catalog: &Row) -> Result<(), String> {
-    let columns = |name| {
-        let pairs =
-            catalog.get::<_, Vec<&str>>(name).into_iter().filter_map(|it| it.rsplit_once(':'));
+/// Fails if the lease table or the lineage table is not Tenure's. Each column is given as `NAME:TYPE`.
+pub(super) fn validate(sql: &Statements, leases: &[&str], lineage: &[&str]) -> Result<(), String> {
+    let columns = |list: &[&str]| {
+        let pairs = list.iter().filter_map(|it| it.rsplit_once(':'));
         pairs.map(|(name, sql_type)| (name.to_owned(), sql_type.to_owned())).collect()
     };
-    check_columns(&sql.leases_table, &columns("lease_columns"), &LEASE_COLUMNS)?;
-    check_columns(&sql.lineage_table, &columns("lineage_columns"), &LINEAGE_COLUMNS)
+    check_columns(&sql.leases_table, &columns(leases), &LEASE_COLUMNS)?;
+    check_columns(&sql.lineage_table, &columns(lineage), &LINEAGE_COLUMNS)
 }
 
 /// Fails if the table exists with incompatible columns. A missing table passes.

@@ -6,6 +6,7 @@ use tenure_core::backend::ConnectMode;
 use parking_lot::Mutex;
 
 use super::Tables;
+use crate::row::RowError;
 
 /// The findings that were already logged. An agent connects many times, and logs each only once.
 static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
@@ -15,7 +16,7 @@ const SCHEMA_ADVICE: &str =
 
 impl Tables<'_> {
     /// Returns each finding with its remedy. A dry run, which reports them itself, checks more.
-    pub(crate) async fn warn(&self) -> Vec<(String, String)> {
+    pub(crate) async fn warn(&self) -> Result<Vec<(String, String)>, RowError> {
         let Self { dialer, connection, .. } = self;
         let schema = &dialer.settings.schema;
         let mut warnings = Vec::new();
@@ -36,34 +37,36 @@ impl Tables<'_> {
             {
                 tracing::warn!("{finding}; {advice}");
             }
-            return warnings;
+            return Ok(warnings);
         }
         if dialer.settings.has_default_schema && !dialer.settings.ignores_search_path {
             let statement = include_str!("../../sql/role_schema.sql");
-            for row in connection.query(statement, &[], dialer.timeout).await.unwrap_or_default() {
-                let own: &str = row.get("schema");
+            for row in
+                connection.query_optional(statement, dialer.timeout).await.unwrap_or_default()
+            {
+                let own: &str = row.get("schema")?;
                 warnings.push((
                     format!("this role's search_path selects the schema {own}, but Tenure ignores it, so all roles in this database share the elections in the schema public"),
                     SCHEMA_ADVICE.into(),
                 ));
             }
         }
-        let rows = connection.query(&dialer.sql.open_tables, &[], dialer.timeout).await;
+        let rows = connection.query_optional(&dialer.sql.open_tables, dialer.timeout).await;
         for row in rows.unwrap_or_default() {
-            let (tables, roles): (&str, &str) = (row.get("tables"), row.get("roles"));
+            let (tables, roles): (&str, &str) = (row.get("tables")?, row.get("roles")?);
             warnings.push((
                 format!("the roles of a public API ({roles}) may use {tables}"),
                 format!("let their owner run: REVOKE ALL ON {tables} FROM PUBLIC, {roles};"),
             ));
         }
         let statement = include_str!("../../sql/fence_timeout.sql");
-        for row in connection.query(statement, &[], dialer.timeout).await.unwrap_or_default() {
-            let database: &str = row.get("database");
+        for row in connection.query_optional(statement, dialer.timeout).await.unwrap_or_default() {
+            let database: &str = row.get("database")?;
             warnings.push((
                 "the fence is installed, but idle_in_transaction_session_timeout is off for this role, so a leader that freezes in a fenced transaction blocks its successor without limit".into(),
                 format!("set it in each fenced transaction with SET LOCAL, or run: ALTER DATABASE {database} SET idle_in_transaction_session_timeout = '30s';"),
             ));
         }
-        warnings
+        Ok(warnings)
     }
 }

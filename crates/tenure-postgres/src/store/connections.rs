@@ -7,13 +7,13 @@ use std::{
 };
 
 use tenure_core::backend::{ConnectError, ConnectMode};
-use tokio_postgres::Row;
 
 use super::StoreState;
 use crate::{
     connection::NotifySupport,
     error::QueryError,
     reconnect::{Lane, ReconnectingClient},
+    row::Row,
     schema,
 };
 
@@ -77,7 +77,7 @@ impl StoreState {
     /// Returns `None` if it stopped early.
     async fn heartbeat(&self) -> Option<()> {
         let row = self.sample_clock().await.ok()??;
-        if row.get("may_subscribe") {
+        if row.get("may_subscribe").ok()? {
             let rows = self.client.query_in(Lane::Renewal, &self.sql.subscription, &[]).await.ok();
             if let Err(error) = self.dialer.refuse_subscriber(Ok(rows.unwrap_or_default())) {
                 tracing::warn!(%error, "PostgreSQL has become a subscriber, looking for the primary");
@@ -98,11 +98,11 @@ impl StoreState {
         // period starts now. Otherwise the next job would start it, and wait for all of it.
         let recorded_lineage = self.lineage.recorded().0.unwrap_or_default();
         if let Some(ttl) = self.writer_ttl
-            && row.get::<_, Option<&str>>("lineage")? != recorded_lineage
+            && row.get::<Option<&str>>("lineage").ok()?? != recorded_lineage
         {
             let _ = self.record_lineage(ttl).await;
         }
-        if row.get("synchronous") || self.standbys.is_failing() {
+        if row.get::<bool>("synchronous").ok()? || self.standbys.is_failing() {
             self.check_standbys().await.ok()?;
         }
         Some(())
@@ -125,7 +125,8 @@ impl StoreState {
         let sent_at = tenure_clock::now();
         let rows = self.client.query_in(Lane::Renewal, statement, &[]).await;
         let row = rows.map_err(|error| self.dialer.to_connect_error(error))?.pop();
-        Ok(row.inspect(|row| self.check_clock(row, sent_at)))
+        row.iter().try_for_each(|row| self.check_clock(row, sent_at))?;
+        Ok(row)
     }
 
     /// `None` behind a transaction pooler, where a client needs no connection of its own to the server.
@@ -140,7 +141,7 @@ impl StoreState {
             return None;
         }
         let rows = self.client.query(include_str!("../../sql/free_connections.sql"), &[]).await;
-        Some(usize::try_from(rows.ok()?.pop()?.get::<_, i64>("free")).unwrap_or(0))
+        Some(usize::try_from(rows.ok()?.pop()?.get::<i64>("free").ok()?).unwrap_or(0))
     }
 
     /// Counts the connections whose `application_name` is `tenure`, or the same as our own.
@@ -149,8 +150,8 @@ impl StoreState {
         // An administrator may have revoked access to the statistics.
         let rows = self.client.query(include_str!("../../sql/connections.sql"), &[]).await;
         let Some(row) = rows.unwrap_or_default().pop() else { return };
-        let connections: i64 = row.get("connections");
-        let max_connections: i64 = row.get("max_connections");
+        let Ok(connections) = row.get::<i64>("connections") else { return };
+        let Ok(max_connections) = row.get::<i64>("max_connections") else { return };
         if connections * 2 > max_connections && HAS_WARNED.set(()).is_ok() {
             tracing::warn!(
                 connections,

@@ -8,32 +8,39 @@ use tenure_core::{
         Marks, StoreError, StoreFuture,
     },
 };
-use tokio_postgres::{Row, types::Type};
+use tokio_postgres::types::Type;
 
 use super::{Postgres, millis, parse_session, process_id, to_unsigned, token_to_sql};
-use crate::connection::SqlParam;
+use crate::{
+    connection::SqlParam,
+    row::{self, Row, RowError},
+};
 
 /// Adds one row of `marks.sql` to the marks of its election.
-fn add_row(all: &mut [Marks], row: &Row) -> Option<()> {
-    let marks = all.get_mut(usize::try_from(row.get::<_, i64>("place") - 1).ok()?)?;
-    let suffix = row.get::<_, Option<&str>>("suffix")?;
+fn add_row(all: &mut [Marks], row: &Row) -> Result<(), RowError> {
+    let index = usize::try_from(row.get::<i64>("place")?).ok().and_then(|it| it.checked_sub(1));
+    let marks = index.and_then(|index| all.get_mut(index));
+    let (Some(marks), Some(suffix)) = (marks, row.get::<Option<&str>>("suffix")?) else {
+        return Ok(());
+    };
     marks.exists |= suffix.is_empty();
     match suffix {
-        "!paused" => marks.is_paused = row.get::<_, &str>("value") == "true",
-        _ if !row.get::<_, bool>("is_live") => {}
+        "!paused" => marks.is_paused = row.get::<&str>("value")? == "true",
+        _ if !row.get::<bool>("is_live")? => {}
         // No suffix: this is the election's own row, with a live lease.
         "" => {
-            marks.holder = Some((parse_session(row), Token::new(to_unsigned(row.get("token")))));
-            marks.request = row.get::<_, Option<&str>>("request").map(LeaderRequest::from_text);
+            marks.holder = Some((parse_session(row)?, Token::new(to_unsigned(row.get("token")?))));
+            marks.request = row.get::<Option<&str>>("request")?.map(LeaderRequest::from_text);
         }
         _ if suffix.starts_with("!standby") => {
-            let id = CandidateId::new(row.get::<_, &str>("candidate")).ok()?;
-            let value = Value::new(row.get::<_, &str>("value")).ok()?;
-            marks.announced.push((parse_session(row), id, value));
+            let id = CandidateId::new(row.get::<&str>("candidate")?);
+            if let (Ok(id), Ok(value)) = (id, Value::new(row.get::<&str>("value")?)) {
+                marks.announced.push((parse_session(row)?, id, value));
+            }
         }
         _ => {}
     }
-    Some(())
+    Ok(())
 }
 
 impl Controls for Postgres {
@@ -64,7 +71,7 @@ impl Controls for Postgres {
                 let names: Vec<_> = elections.iter().map(ElectionName::as_str).collect();
                 let params: &[SqlParam<'_>] = &[(&names, Type::TEXT_ARRAY)];
                 for row in self.state.client.query(&self.state.sql.read_marks, params).await? {
-                    add_row(&mut marks, &row);
+                    add_row(&mut marks, &row)?;
                 }
             }
             Ok(marks)
@@ -101,7 +108,8 @@ impl Controls for Postgres {
                 (&token_to_sql(token), Type::INT8),
                 (&request.to_string(), Type::TEXT),
             ];
-            Ok(!self.state.client.query(&self.state.sql.set_request, params).await?.is_empty())
+            let rows = self.state.client.query(&self.state.sql.set_request, params).await?;
+            Ok(row::any(&rows, "is_written")?)
         })
     }
 
@@ -122,7 +130,7 @@ impl Controls for Postgres {
             // so `max_listed` attempts are enough.
             for _ in 0..max_listed {
                 let rows = self.state.client.query(&self.state.sql.announce, params).await?;
-                if !rows.iter().any(|row| row.get("has_collided")) {
+                if !row::any(&rows, "has_collided")? {
                     break;
                 }
             }

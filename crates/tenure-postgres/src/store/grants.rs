@@ -6,11 +6,12 @@ use tenure_core::{
     ElectionName, Leader, SessionId, WallTime,
     backend::{AcquireRequest, Attempt, HeldLease, StoreError},
 };
-use tokio_postgres::{Row, types::Type};
+use tokio_postgres::types::Type;
 
 use super::{
     StoreState, lineage::GRACE_PERIOD, millis, parse_election_state, process_id, to_unsigned,
 };
+use crate::row::Row;
 
 /// How soon to retry after a request that has started a grace period. A statement cannot see its own
 /// writes, so only the next one learns how long that period lasts.
@@ -52,12 +53,14 @@ impl StoreState {
             .await?;
         let row = rows.first().ok_or_else(|| self.missing_lineage_error())?;
         let mut state = parse_election_state(row, None)?;
-        self.check_clock(row, sent_at);
-        self.lineage.on_recorded(row);
+        self.check_clock(row, sent_at)?;
+        self.lineage.on_recorded(row)?;
+        let (in_grace_period, is_grace_outdated): (bool, bool) =
+            (row.get("in_grace_period")?, row.get("is_grace_outdated")?);
         match &state.holder {
-            None if row.get("is_grace_outdated") => state.again = Some(GRACE_POLL_DELAY),
+            None if is_grace_outdated => state.again = Some(GRACE_POLL_DELAY),
             holder => {
-                let is_waiting = holder.is_none() && row.get("in_grace_period");
+                let is_waiting = holder.is_none() && in_grace_period;
                 self.lineage.log_wait(&acquire.election, state.again.filter(|_| is_waiting));
             }
         }
@@ -67,11 +70,10 @@ impl StoreState {
         } else {
             self.dialer.start_listening();
         }
-        if row.get("fresh") {
+        if row.get("fresh")? {
             self.notify_grant(acquire.election);
         }
-        let is_closed =
-            row.get("is_paused") || row.get("in_grace_period") || row.get("is_grace_outdated");
+        let is_closed = row.get::<bool>("is_paused")? || in_grace_period || is_grace_outdated;
         Ok(if is_closed && !is_held {
             Attempt::blocked(state)
         } else {
@@ -82,15 +84,15 @@ impl StoreState {
     /// Fails if the row names this candidate as the holder, but it must not lead yet. The
     /// messages are constant, so that each is reported only once.
     fn confirm_grant(&self, row: &Row, election: &ElectionName) -> Result<(), StoreError> {
-        if row.get("in_grace_period") {
+        if row.get("in_grace_period")? {
             return Err(StoreError::Refused { why: GRACE_PERIOD.into() });
         }
         // Only a row that the statement wrote is current, and has a whole lease left.
-        if !row.get::<_, bool>("is_granted") {
+        if !row.get::<bool>("is_granted")? {
             let why = format!("{election} changed during the request");
             return Err(StoreError::Unavailable { why });
         }
-        if self.may_be_early(WallTime::from_micros(to_unsigned(row.get("free_micros")))) {
+        if self.may_be_early(WallTime::from_micros(to_unsigned(row.get("free_micros")?))) {
             // The row keeps the grant, and a later request confirms it.
             return Err(StoreError::Refused {
                 why: format!(

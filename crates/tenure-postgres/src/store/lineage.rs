@@ -7,10 +7,13 @@ use std::{collections::BTreeSet, time::Duration};
 
 use parking_lot::Mutex;
 use tenure_core::{ElectionName, Span, backend::StoreError, timing::Ttl};
-use tokio_postgres::{Row, types::Type};
+use tokio_postgres::types::Type;
 
 use super::{StoreState, millis};
-use crate::connection::SqlParam;
+use crate::{
+    connection::SqlParam,
+    row::{Row, RowError},
+};
 
 pub(super) const GRACE_PERIOD: &str = "PostgreSQL was promoted, restored or reset, and may have lost \
      a lease whose holder still works";
@@ -36,8 +39,9 @@ impl Lineage {
         self.recorded.lock().clone().unzip()
     }
 
-    pub(super) fn on_recorded(&self, row: &Row) {
-        *self.recorded.lock() = Some((row.get("lineage"), row.get("now_micros")));
+    pub(super) fn on_recorded(&self, row: &Row) -> Result<(), RowError> {
+        *self.recorded.lock() = Some((row.get("lineage")?, row.get("now_micros")?));
+        Ok(())
     }
 
     pub(super) fn forget(&self) {
@@ -82,7 +86,7 @@ impl StoreState {
             (&last_micros, Type::INT8),
         ];
         for row in self.client.query(&self.sql.open_session, params).await? {
-            self.lineage.on_recorded(&row);
+            self.lineage.on_recorded(&row)?;
         }
         Ok(())
     }

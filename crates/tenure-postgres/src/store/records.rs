@@ -8,7 +8,7 @@ use tenure_core::{
 use tokio_postgres::types::Type;
 
 use super::StoreState;
-use crate::reconnect::Lane;
+use crate::{reconnect::Lane, row};
 
 /// Maximum number of records in one response.
 const PAGE_SIZE: usize = 1000;
@@ -20,7 +20,7 @@ impl StoreState {
         election: ElectionName,
     ) -> Result<Option<Vec<u8>>, StoreError> {
         let row = self.slots_row(&key(kind, &election)).await?;
-        Ok(row.map(|row| row.get::<_, String>("slot").into_bytes()))
+        Ok(row.map(|row| row.get("slot").map(String::into_bytes)).transpose()?)
     }
 
     pub(super) async fn list_records(
@@ -50,12 +50,14 @@ impl StoreState {
                 }
                 rows => rows?,
             };
-            records.extend(rows.iter().filter_map(|row| {
-                let name = row.get::<_, &str>("election").strip_suffix(suffix)?;
-                Some((ElectionName::new(name).ok()?, Ok(row.get::<_, String>("slot").into_bytes())))
-            }));
+            for row in &rows {
+                let name = row.get::<&str>("election")?.strip_suffix(suffix);
+                if let Some(Ok(name)) = name.map(ElectionName::new) {
+                    records.push((name, Ok(row.get::<String>("slot")?.into_bytes())));
+                }
+            }
             let Some(last) = rows.get(PAGE_SIZE - 1) else { return Ok(records) };
-            cursor = last.get("election");
+            cursor = last.get("election")?;
         }
     }
 
@@ -81,7 +83,7 @@ impl StoreState {
             &self.sql.remove_run_record
         };
         let rows = self.query_slots(Lane::Ordinary, statement, &params).await;
-        Ok(!rows.map_err(|error| self.slots_write_error(error))?.is_empty())
+        Ok(row::any(&rows.map_err(|error| self.slots_write_error(error))?, "is_written")?)
     }
 }
 

@@ -18,13 +18,14 @@ use tenure_core::{
     SessionId,
     backend::{HeldLease, LeaderRequest, StoreError},
 };
-use tokio_postgres::{Row, types::Type};
+use tokio_postgres::types::Type;
 
 use super::{StoreState, millis, process_id, renewal_queue::RenewalQueue, token_to_sql};
 use crate::{
     connection::SqlParam,
     error::QueryError,
     reconnect::{Lane, ReconnectingClient},
+    row::{Row, RowError},
     timeouts::{SLOW_RESPONSE, Timeouts},
 };
 
@@ -75,8 +76,8 @@ impl StoreState {
         if leases.len() != 1 {
             self.renewer.blocked_since.lock().remove(&session);
         }
-        let renewed: BTreeMap<&str, Option<&str>> =
-            rows.iter().map(|row| (row.get("election"), row.get("request"))).collect();
+        let renewed = rows.iter().map(|row| Ok((row.get("election")?, row.get("request")?)));
+        let renewed: BTreeMap<&str, Option<&str>> = renewed.collect::<Result<_, RowError>>()?;
         let request = |name| Some(LeaderRequest::from_text(renewed.get(name)?.unwrap_or_default()));
         Ok(leases.iter().map(|lease| request(lease.election.as_str())).collect())
     }
@@ -112,13 +113,18 @@ impl StoreState {
             if attempt > 0 {
                 tokio::time::sleep(retry_delay).await;
             }
-            let mut rows =
-                self.send_renewal(client, &self.sql.renew_unlocked, session, &leases).await?;
-            renewed.extend(rows.extract_if(.., |row| !row.get::<_, bool>("is_locked")));
-            if rows.is_empty() {
+            let mut locked = BTreeSet::new();
+            for row in self.send_renewal(client, &self.sql.renew_unlocked, session, &leases).await?
+            {
+                if row.get("is_locked")? {
+                    locked.insert(row.get::<String>("election")?);
+                } else {
+                    renewed.push(row);
+                }
+            }
+            if locked.is_empty() {
                 return Ok(renewed);
             }
-            let locked: BTreeSet<&str> = rows.iter().map(|row| row.get("election")).collect();
             leases.retain(|lease| locked.contains(lease.election.as_str()));
         }
         let blocked_for =

@@ -7,11 +7,15 @@ use tenure_core::{
     backend::{Slot, StoreError},
 };
 use tokio::sync::Mutex;
-use tokio_postgres::{Row, types::Type};
+use tokio_postgres::types::Type;
 
 use super::{StoreState, to_unsigned, token_to_sql};
 use crate::{
-    connection::SqlParam, error::QueryError, reconnect::Lane, schema::grant_statement,
+    connection::SqlParam,
+    error::QueryError,
+    reconnect::Lane,
+    row::{self, Row},
+    schema::grant_statement,
     sql::on_one_line,
 };
 
@@ -91,7 +95,7 @@ impl StoreState {
             [(&self.lock_timeout as _, Type::TEXT), (&self.sql.slots_table as _, Type::TEXT)];
         let rows = self.query_slots(lane, &self.sql.has_slots, &params).await;
         let rows = rows.map_err(|error| self.slots_read_error(error))?;
-        let exists = rows.iter().any(|row| row.get("there"));
+        let exists = row::any(&rows, "there")?;
         self.slots.exists.store(exists, Ordering::Relaxed);
         Ok(exists)
     }
@@ -148,16 +152,16 @@ impl StoreState {
         }
         let rows =
             self.query_slots(Lane::Ordinary, &self.sql.read_slot, &[(&key, Type::TEXT)]).await;
-        let row = rows.map_err(|error| self.slots_read_error(error))?.pop();
-        Ok(row.filter(|row| row.get("there")))
+        let mut rows = rows.map_err(|error| self.slots_read_error(error))?;
+        Ok(if row::any(&rows, "there")? { rows.pop() } else { None })
     }
 
     fn parse_slot(&self, election: ElectionName, row: &Row) -> Result<Slot, StoreError> {
-        let name = Value::new(row.get::<_, &str>("slot")).map_err(|error| {
+        let name = Value::new(row.get::<&str>("slot")?).map_err(|error| {
             let why = format!("{} contains an invalid slot: {error}", self.sql.slots_table);
             StoreError::Refused { why }
         })?;
-        Ok(Slot { election, name, token: Token::new(to_unsigned(row.get("token"))) })
+        Ok(Slot { election, name, token: Token::new(to_unsigned(row.get("token")?)) })
     }
 
     pub(super) fn slots_read_error(&self, error: QueryError) -> StoreError {

@@ -4,10 +4,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tenure_core::{Moment, backend::StoreError};
-use tokio_postgres::{Row, types::Type};
+use tokio_postgres::types::Type;
 
 use super::StoreState;
-use crate::{error::ignore_denial, reconnect::Lane};
+use crate::{
+    error::ignore_denial,
+    reconnect::Lane,
+    row::{Row, RowError},
+};
 
 #[derive(Debug, Default)]
 pub(crate) struct StandbyCheck {
@@ -28,7 +32,7 @@ impl StoreState {
     pub(crate) async fn check_standbys(&self) -> Result<(), StoreError> {
         let rows =
             ignore_denial(self.client.query_in(Lane::Renewal, &self.sql.standbys, &[]).await)?;
-        let problem = self.standby_problem(rows.first()).await;
+        let problem = self.standby_problem(rows.first()).await?;
         match (self.standbys.is_failing.swap(problem.is_some(), Ordering::Relaxed), &problem) {
             (false, Some(why)) => tracing::warn!(%why, "PostgreSQL cannot commit"),
             (true, None) => tracing::info!("PostgreSQL can commit again"),
@@ -38,21 +42,21 @@ impl StoreState {
     }
 
     /// `row` is that of `standbys.sql`. A read-only role cannot test a commit, and goes by that alone.
-    async fn standby_problem(&self, row: Option<&Row>) -> Option<String> {
+    async fn standby_problem(&self, row: Option<&Row>) -> Result<Option<String>, RowError> {
         let earlier_commits = self.standbys.test_commits.lock().take();
-        let row = row?;
-        let names: &str = row.get("names");
-        let (connected, required): (i64, i64) = (row.get("connected"), row.get("required"));
-        let is_down = row.get("is_stalled")
+        let Some(row) = row else { return Ok(None) };
+        let names: &str = row.get("names")?;
+        let (connected, required): (i64, i64) = (row.get("connected")?, row.get("required")?);
+        let is_down = row.get::<bool>("is_stalled")?
             || connected < required
-                && !(row.get("may_write") && self.can_commit(earlier_commits).await);
-        is_down.then(|| {
+                && !(row.get::<bool>("may_write")? && self.can_commit(earlier_commits).await);
+        Ok(is_down.then(|| {
             format!(
                 "commits wait for a synchronous standby that is missing or does not respond \
                  ({connected} connected, {required} required by synchronous_standby_names = \
                  '{names}'); restore the standby, or change that setting"
             )
-        })
+        }))
     }
 
     /// Tests a commit, because some servers do not list their standbys.

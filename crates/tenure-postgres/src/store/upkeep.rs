@@ -6,12 +6,13 @@ use tenure_core::{
     ElectionName,
     backend::{StoreError, StoreFuture, Survey, Sweep, Upkeep},
 };
-use tokio_postgres::{Row, types::Type};
+use tokio_postgres::types::Type;
 
 use super::{StoreState, millis};
 use crate::{
     connection::SqlParam,
     reconnect::{Lane, to_query_error},
+    row::{self, Row, RowError},
     schema::{grant_statement, quoted},
 };
 
@@ -22,8 +23,8 @@ fn parse_names<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<ElectionName
     names.into_iter().filter_map(|name| ElectionName::new(name).ok()).collect()
 }
 
-fn count(row: &Row, column: &str) -> usize {
-    usize::try_from(row.get::<_, i64>(column)).unwrap_or(0)
+fn count(row: &Row, column: &str) -> Result<usize, RowError> {
+    Ok(usize::try_from(row.get::<i64>(column)?).unwrap_or(0))
 }
 
 impl StoreState {
@@ -39,7 +40,7 @@ impl StoreState {
             .client
             .query(&self.sql.list, &[(&prefix, Type::TEXT), (&limit, Type::INT8)])
             .await?;
-        Ok(parse_names(rows.iter().map(|row| row.get("election"))))
+        Ok(parse_names(row::texts(&rows, "election")?))
     }
 
     /// Runs a survey statement until it returns no cursor: once for `survey`, and once per page for
@@ -49,9 +50,9 @@ impl StoreState {
         while let Some(first) = cursor.take() {
             let params: &[SqlParam<'_>] = &[(&prefix, Type::TEXT), (&first, Type::TEXT)];
             for row in self.client.query_once(Lane::Ordinary, statement, params).await? {
-                survey.names.extend(parse_names(row.get::<_, Vec<&str>>("names")));
-                survey.total += count(&row, "total");
-                cursor = row.get("cursor");
+                survey.names.extend(parse_names(row.get::<Vec<&str>>("names")?));
+                survey.total += count(&row, "total")?;
+                cursor = row.get("cursor")?;
             }
         }
         Ok(survey)
@@ -78,13 +79,8 @@ impl Upkeep for StoreState {
             let statement = format!("SELECT count(*) FROM ({}) AS names", self.sql.list);
             let params: &[SqlParam<'_>] =
                 &[(&"", Type::TEXT), (&i64::try_from(limit).ok(), Type::INT8)];
-            Ok(self
-                .client
-                .query(&statement, params)
-                .await?
-                .iter()
-                .map(|row| count(row, "count"))
-                .sum())
+            let rows = self.client.query(&statement, params).await?;
+            Ok(rows.first().map_or(Ok(0), |row| count(row, "count"))?)
         })
     }
 
@@ -118,7 +114,7 @@ impl Upkeep for StoreState {
             let params: &[SqlParam<'_>] =
                 &[(&prefix, Type::TEXT), (&after, Type::TEXT), (&limit, Type::INT8)];
             let rows = self.client.query(&self.sql.list_page, params).await?;
-            Ok(parse_names(rows.iter().map(|row| row.get("election"))))
+            Ok(parse_names(row::texts(&rows, "election")?))
         })
     }
 
@@ -147,10 +143,8 @@ impl Upkeep for StoreState {
                 );
                 StoreError::Refused { why }
             })?;
-            Ok(rows.first().map_or_else(Sweep::default, |row| Sweep {
-                removed: count(row, "removed"),
-                cursor: row.get("cursor"),
-            }))
+            let Some(row) = rows.first() else { return Ok(Sweep::default()) };
+            Ok(Sweep { removed: count(row, "removed")?, cursor: row.get("cursor")? })
         })
     }
 }

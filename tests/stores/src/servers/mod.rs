@@ -11,6 +11,7 @@ mod postgres;
 mod process;
 mod redis;
 mod sentinel;
+mod shared_pool;
 mod zookeeper;
 
 pub use certificate::Certificate;
@@ -22,5 +23,6 @@ pub use postgres::Postgres;
 pub use process::Server;
 pub use redis::{Redis, redis_cli};
 pub use sentinel::{Sentinels, start_sentinel};
+pub use shared_pool::{PoolClient, SHARED_POOL_SETTINGS, SlowErrors};
 pub use tenure_test_support::{free_port, free_ports};
 pub use zookeeper::ZooKeeper;

@@ -8,6 +8,7 @@ mod outage;
 mod own_store;
 mod pooler;
 mod refused;
+mod responses;
 
 use std::time::Duration;
 
