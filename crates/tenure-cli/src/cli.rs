@@ -52,7 +52,7 @@ impl Cli {
     /// Parses the command line and the environment, and applies the rules between flags that clap cannot
     /// express. A command that uses a store then also reads `client.env`.
     pub(crate) fn parse_args() -> Result<Self, clap::Error> {
-        let argv = rewrite_help_command(std::env::args_os());
+        let argv = rewrite_help_command(tenure_command::secret_args::original().into_iter());
         let try_parse = |command: clap::Command| {
             let command =
                 if tenure_run::is_nested() { without_identity_env(command) } else { command };

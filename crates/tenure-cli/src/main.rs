@@ -21,9 +21,9 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use tenure_command::{
     error::{Exit, Failure},
-    log,
+    log, login,
     output::{Color, Output, queue},
-    sanitize,
+    sanitize, secret_args,
 };
 
 use crate::cli::Cli;
@@ -34,14 +34,16 @@ fn main() -> ExitCode {
     if let Some(code) = tenure_run::dispatch_helper() {
         return code;
     }
+    secret_args::hide();
     tenure_command::pins::inherit();
     let cli = match Cli::parse_args() {
         Ok(cli) => cli,
         Err(error) => return handle_clap_error(&error).into(),
     };
-    let global = cli.global.with_env_defaults();
+    let mut global = cli.global.with_env_defaults();
     let output = global.output();
     cli.command.init_log(&global);
+    login::inherit(&mut global);
     if global.lacks_url {
         output.failure(&Failure::new(
             usage_exit(),

@@ -72,6 +72,7 @@ impl Check {
 
 async fn execute(CommandLine(argv): &CommandLine) -> Result<(), String> {
     let mut command = Command::new(&argv[0]);
+    crate::login::prepare_child(command.as_std_mut());
     // Redirect the check's stdout to stderr: this process's stdout is reserved for events.
     command.args(&argv[1..]).stdin(Stdio::null()).stdout(std::io::stderr()).kill_on_drop(true);
     match command.status().await {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, process::Command};
 
 use tenure_tls::pins;
 
-const PINS_VAR: &str = "TENURE_RUN_PINS";
+pub(crate) const PINS_VAR: &str = "TENURE_RUN_PINS";
 
 /// Makes the child use this process's store, however the files that locate it have changed.
 pub fn pass_on(command: &mut Command) {

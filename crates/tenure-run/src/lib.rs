@@ -68,7 +68,7 @@ mod watchdog;
 
 use std::process::ExitCode;
 
-use tenure_command::{error::CliResult, global::GlobalArgs, log};
+use tenure_command::{error::CliResult, global::GlobalArgs, log, login};
 
 use crate::{
     front::sigint,
@@ -90,6 +90,7 @@ pub fn dispatch_helper() -> Option<ExitCode> {
         Some(arg) if arg == backstop::SUBCOMMAND => Some(backstop::main()),
         Some(arg) if arg == address::SUBCOMMAND => Some(address::main()),
         Some(arg) if arg == probe::SUBCOMMAND => Some(probe::main(args)),
+        Some(arg) if arg == login::SUBCOMMAND => Some(login::main(args)),
         Some(arg) if arg == sigint::SUBCOMMAND => Some(sigint::main(args)),
         _ => {
             signals::unignore_sigchld();

@@ -19,6 +19,7 @@ mod mistyped_urls;
 mod old_names;
 mod operate;
 pub(crate) mod outages;
+mod passwords;
 mod programs;
 mod random_faults;
 mod redis_keys;

@@ -171,9 +171,11 @@ fn url_source(global: &GlobalArgs) -> String {
             |source| format!("none: {source} selects local elections, and turns client.env off"),
         );
     };
+    // An enclosing Tenure command may have supplied the login.
+    let is_same = |value: StoreUrl| value == *url || value.expose() == url.without_secrets();
     match (client_env::applied(), std::env::var("TENURE_URL")) {
         (Some(file), _) => format!("from {}", file.path.display()),
-        (None, Ok(value)) if StoreUrl::from(args::trimmed(&value)).expose() == url.expose() => {
+        (None, Ok(value)) if is_same(args::trimmed(&value).into()) => {
             String::from("from TENURE_URL")
         }
         (None, _) => String::from("from --url"),

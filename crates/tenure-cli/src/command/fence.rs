@@ -17,6 +17,7 @@ use tenure_command::{
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     help::epilogue,
+    login,
     output::{Output, json},
 };
 
@@ -155,8 +156,11 @@ fn verify(args: &VerifyArgs, output: Output) -> CliResult {
         }
         return Ok(Exit::Success);
     };
+    let mut command = Command::new(program);
+    // This comes first, or its helper process would inherit the permit.
+    login::prepare_exec(command.args(arguments));
     permit.bequeath().map_err(io_failure)?;
-    let error = Command::new(program).args(arguments).exec();
+    let error = command.exec();
     let message = format!("cannot run {}", program.display());
     Err(Failure::new(
         Exit::Internal,

@@ -2,7 +2,7 @@
 
 use std::{ffi::OsString, process::Command};
 
-use tenure_command::{error::CliResult, name::random_id, output::time};
+use tenure_command::{error::CliResult, login, name::random_id, output::time};
 use tenure_core::{CandidateId, ElectionName, Token, work::RunResult};
 
 use crate::{
@@ -11,6 +11,7 @@ use crate::{
     settings::{
         Settings,
         parse::{CompatEnv, ListenAddress},
+        target::StoreTarget,
     },
 };
 
@@ -157,6 +158,9 @@ pub(crate) fn prepare(
     }
     if let Some(url) = settings.store.url() {
         command.env("TENURE_URL", url);
+    }
+    if let StoreTarget::Url(url, _) = &settings.store {
+        login::offer(command, url);
     }
     match &settings.options.monitoring.listen {
         Some(ListenAddress::Tcp(address)) => {

@@ -27,6 +27,7 @@ use tenure_command::{
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     log::outage,
+    login,
     output::{Output, queue},
     process::to_pid,
     runtime::block_on,
@@ -69,6 +70,7 @@ pub(super) fn exec(mut args: AgentArgs, global: &GlobalArgs, output: Output) -> 
     if let Some(file) = &args.web.http_token_file {
         command.env("TENURE_HTTP_TOKEN_FILE", std::path::absolute(file).as_ref().unwrap_or(file));
     }
+    login::prepare_exec(&mut command);
     let error = command.exec();
     let message = format!("cannot run {}", args.command[0].to_string_lossy());
     output.failure(&Failure::io(message, &error, "check its name, its permissions and PATH"));
