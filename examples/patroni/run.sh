@@ -63,6 +63,9 @@ if ! (cd / && "${as_postgres[@]}" test -r "$library/patroni/__init__.py"); then
     # The postgres user may not have access to the original location.
     cp -r "$library" "$dir/library" && library=$dir/library
 fi
+install -m 755 "$tenure" "$dir/tenure"
+mkdir "$dir/data"
+[ "${#as_postgres[@]}" = 0 ] || chown postgres "$dir/data"
 
 # ---- three Tenure nodes ----------------------------------------------------------------------
 
@@ -70,7 +73,9 @@ peers=n1=127.0.0.1:$((port + 11)),n2=127.0.0.1:$((port + 12)),n3=127.0.0.1:$((po
 node() { # number
     local client=127.0.0.1:$((port + $1)) peer=http://127.0.0.1:$((port + 10 + $1))
     if [ -z "${ETCD:-}" ]; then
-        run "n$1" "$tenure" node --id "n$1" --peers "$peers" --data-dir "$dir/n$1" --etcd "$client"
+        # Without a credential only root and the node's own user may write, so it runs as Patroni's.
+        run "n$1" "${as_postgres[@]}" "$dir/tenure" node --id "n$1" --peers "$peers" \
+            --data-dir "$dir/data/n$1" --etcd "$client"
         return
     fi
     # A real etcd member, for comparison.
@@ -114,8 +119,6 @@ postgresql:
 YAML
     run "$name" "${as_postgres[@]}" env PYTHONPATH="$library" /usr/bin/python3 -m patroni "$dir/$name.yml"
 }
-mkdir "$dir/data"
-[ "${#as_postgres[@]}" = 0 ] || chown postgres "$dir/data"
 
 # ---- one address for applications ------------------------------------------------------------
 

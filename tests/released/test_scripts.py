@@ -2,6 +2,7 @@
 
 import json
 from itertools import pairwise
+from pathlib import Path
 
 from release import PROGRAM, RELEASE, ROOT, run
 
@@ -16,9 +17,14 @@ def test_paused_leader() -> None:
     assert counts == ["0", "0", "0"], output
 
 
-def test_patroni() -> None:
+def test_patroni(tmp_path: Path) -> None:
+    # Patroni runs as another user than the nodes, which therefore need the changelog's step.
+    node = tmp_path / "tenure"
+    node.write_text(f'#!/bin/sh\nexec "{PROGRAM}" "$@" --insecure-listen\n')
+    node.chmod(0o755)
     script, library = EXAMPLES / "patroni/run.sh", str(ROOT / "target/patroni")
-    assert "nothing was lost" in run("bash", script, TENURE=PROGRAM, PATRONI=library, PORT="19400")
+    output = run("bash", script, TENURE=str(node), PATRONI=library, PORT="19400")
+    assert "nothing was lost" in output
 
 
 def test_postgres_primary() -> None:

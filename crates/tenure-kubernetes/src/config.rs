@@ -63,7 +63,9 @@ impl Source {
     /// The source's content, passed through `check`. An error begins with the source's name.
     pub(crate) fn read<T>(&self, check: impl Fn(&[u8]) -> Result<T, String>) -> Result<T, String> {
         match self {
-            Self::Kubeconfig(path) => tenure_tls::read_file(path, check),
+            Self::Kubeconfig(path) => {
+                tenure_tls::read_file(path, check).map_err(|error| error.to_string())
+            }
             Self::Inline(key, text) if key.ends_with("-data") => {
                 let text: String = text.expose().split_whitespace().collect();
                 let bytes = BASE64_STANDARD.decode(text).map_err(|_| String::from("is not base64"));

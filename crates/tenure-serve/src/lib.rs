@@ -5,6 +5,7 @@
 //! This is an inner crate of Tenure. Only what the `tenure` crate re-exports is stable.
 
 pub mod accept;
+pub mod certificates;
 pub mod etcd;
 pub mod health;
 pub mod history;
@@ -13,6 +14,7 @@ pub mod json;
 mod local_node;
 pub mod metrics;
 mod own_tenure;
+mod revocation;
 pub mod work;
 
 /// Whether a secret read from a file is wrapped in shell or YAML quotes.

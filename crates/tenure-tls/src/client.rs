@@ -4,7 +4,7 @@ use std::{io, path::PathBuf, sync::Arc};
 
 use rustls::{
     ClientConfig, ConfigBuilder, SupportedProtocolVersion, WantsVerifier,
-    crypto::{CryptoProvider, ring},
+    crypto::CryptoProvider,
     pki_types::{CertificateDer, ServerName},
     sign::{CertifiedKey, SingleCertAndKey},
 };
@@ -12,8 +12,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use crate::{
-    pem::{certified_key, parse_certificates, parse_key, read_file, system_roots},
-    reloading::Reloading,
+    Reloading, parse_certificates, provider,
     tcp::connect_tcp,
     verifier::{Verification, Verifier},
 };
@@ -53,15 +52,15 @@ impl TlsClient {
         verification: Verification,
         versions: &[&'static SupportedProtocolVersion],
     ) -> Result<Self, String> {
-        let load_roots =
-            move || ca.as_ref().map_or_else(system_roots, |ca| read_file(ca, parse_certificates));
-        let roots = (verification >= Verification::Issuer).then(|| Reloading::new(load_roots));
+        let roots = (verification >= Verification::Issuer).then(|| match ca {
+            None => Reloading::new(system_roots),
+            Some(ca) => Reloading::from_files([ca.clone()], move |files, _| {
+                files.parse(&ca, parse_certificates).map_err(|error| error.to_string())
+            }),
+        });
         let identity = identity.map(|(certificate, key)| {
-            Reloading::new(move || {
-                let chain = read_file(&certificate, parse_certificates)?;
-                certified_key(chain, read_file(&key, parse_key)?).map_err(|reason| {
-                    format!("{} {reason} {}", certificate.display(), key.display())
-                })
+            Reloading::from_files([certificate.clone(), key.clone()], move |files, _| {
+                files.identity(&certificate, &key).map_err(|error| error.to_string())
             })
         });
         Ok(Self {
@@ -114,13 +113,18 @@ pub fn client_config(
     ))
 }
 
+/// The CAs that the operating system trusts.
+pub fn system_roots() -> Result<Vec<CertificateDer<'static>>, String> {
+    let roots =
+        Some(rustls_native_certs::load_native_certs().certs).filter(|roots| !roots.is_empty());
+    Ok(roots.ok_or("this system has no CA certificates: install them, or name the server's CA")?)
+}
+
 fn builder(
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, String> {
     // An application that has installed a provider keeps its choice of ciphers.
-    #[expect(deprecated, reason = "Tenure stays with `ring`; see deny.toml")]
-    let provider =
-        CryptoProvider::get_default().cloned().unwrap_or_else(|| ring::default_provider().into());
+    let provider = CryptoProvider::get_default().cloned().unwrap_or_else(provider);
     ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)
         .map_err(|error| format!("TLS cannot be set up: {error}"))

@@ -1,10 +1,14 @@
-//! Client TLS for the external stores: loads certificates, reads them again for each connection,
-//! and verifies servers. Without the feature `tls` only [`dns`] and [`pins`] remain, which the
-//! nodes and their clients use too.
+//! Loads the TLS files of every port and store, and keeps them current. Also resolves names.
+//!
+//! | feature | adds |
+//! |---|---|
+//! | none | [`dns`], [`pins`], and [`Reloading`], which follows files that change |
+//! | `tls` | the parsers of certificates and keys, and what all TLS servers share |
+//! | `client` | the TLS client of the external stores |
 //!
 //! This is an inner crate of Tenure, without a stable API.
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "client")]
 mod client;
 pub mod dns;
 #[cfg(feature = "tls")]
@@ -12,21 +16,31 @@ mod p521;
 #[cfg(feature = "tls")]
 mod pem;
 pub mod pins;
-#[cfg(feature = "tls")]
 mod reloading;
 #[cfg(feature = "tls")]
+mod server;
+mod snapshot;
+#[cfg(feature = "client")]
 mod tcp;
 #[cfg(test)]
-#[cfg(feature = "tls")]
+#[cfg(feature = "client")]
 mod tests;
-#[cfg(feature = "tls")]
+#[cfg(feature = "client")]
 mod verifier;
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "client")]
 pub use self::{
-    client::{TlsClient, TlsFiles, client_config},
-    pem::{certified_key, parse_certificates, parse_key, read_file, system_roots},
-    reloading::Reloading,
+    client::{TlsClient, TlsFiles, client_config, system_roots},
     tcp::connect_tcp,
     verifier::Verification,
+};
+#[cfg(feature = "tls")]
+pub use self::{
+    p521::provider,
+    pem::{certified_key, parse_certificates, parse_key},
+    server::{client_verifier, parse_client_cas, server_config},
+};
+pub use self::{
+    reloading::Reloading,
+    snapshot::{FileError, Snapshot, read_file},
 };

@@ -8,7 +8,7 @@ use p521::ecdsa::{
 };
 use rustls::{
     Error, SignatureAlgorithm, SignatureScheme,
-    crypto::{WebPkiSupportedAlgorithms, ring},
+    crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring},
     pki_types::{
         AlgorithmIdentifier, InvalidSignature, PrivateKeyDer, SignatureVerificationAlgorithm,
         SubjectPublicKeyInfoDer, alg_id,
@@ -26,15 +26,20 @@ const VERIFIERS: &[&dyn SignatureVerificationAlgorithm] = &[
     &Verifier(alg_id::ECDSA_SHA256, |message| Sha256::digest(message).to_vec()),
 ];
 
-/// The signature algorithms of `ring`, and those of P-521.
-pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-    #[expect(deprecated, reason = "Tenure stays with `ring`; see deny.toml")]
-    let ring = ring::default_provider().signature_verification_algorithms;
-    WebPkiSupportedAlgorithms {
-        all: [ring.all, VERIFIERS].concat().leak(),
-        mapping: [ring.mapping, &[(SCHEME, &VERIFIERS[..1])]].concat().leak(),
-    }
-});
+/// The cryptography of every port and store: that of `ring`, and signatures on P-521.
+pub fn provider() -> Arc<CryptoProvider> {
+    static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+        #[expect(deprecated, reason = "Tenure stays with `ring`; see deny.toml")]
+        let mut provider = ring::default_provider();
+        let ring = provider.signature_verification_algorithms;
+        provider.signature_verification_algorithms = WebPkiSupportedAlgorithms {
+            all: [ring.all, VERIFIERS].concat().leak(),
+            mapping: [ring.mapping, &[(SCHEME, &VERIFIERS[..1])]].concat().leak(),
+        };
+        Arc::new(provider)
+    });
+    Arc::clone(&PROVIDER)
+}
 
 /// A signature algorithm and its hash function.
 #[derive(Debug)]
@@ -63,13 +68,13 @@ impl SignatureVerificationAlgorithm for Verifier {
 
 /// Parses a private key in PKCS #8 or SEC 1 format. Returns `None` unless its curve is P-521.
 pub(super) fn load_key(key: &PrivateKeyDer<'_>) -> Option<Arc<dyn SigningKey>> {
-    Some(Arc::new(ClientKey(p521::SecretKey::from_der(key.secret_der()).ok()?.into())))
+    Some(Arc::new(Key(p521::SecretKey::from_der(key.secret_der()).ok()?.into())))
 }
 
 #[derive(Debug, Clone)]
-struct ClientKey(ecdsa::SigningKey);
+struct Key(ecdsa::SigningKey);
 
-impl SigningKey for ClientKey {
+impl SigningKey for Key {
     fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
         offered.contains(&SCHEME).then(|| Box::new(self.clone()) as _)
     }
@@ -83,7 +88,7 @@ impl SigningKey for ClientKey {
     }
 }
 
-impl Signer for ClientKey {
+impl Signer for Key {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
         let signature: DerSignature =
             self.0.try_sign(message).map_err(|error| Error::General(error.to_string()))?;

@@ -1,6 +1,6 @@
 //! Parses certificates and keys. A parser's error is worded to follow the name of the file.
 
-use std::{fs, path::Path, sync::Arc};
+use std::{path::Path, sync::Arc};
 
 use rustls::{
     crypto::ring::sign::any_supported_type,
@@ -9,12 +9,15 @@ use rustls::{
 };
 use tenure_core::backend::{PemKind, normalize_pem};
 
-use crate::p521;
+use crate::{FileError, Snapshot, p521};
 
-/// Reads and parses a file. An error begins with its path.
-pub fn read_file<T>(path: &Path, parse: impl Fn(&[u8]) -> Result<T, String>) -> Result<T, String> {
-    let bytes = fs::read(path).map_err(|error| format!("cannot be read: {error}"));
-    bytes.and_then(|bytes| parse(&bytes)).map_err(|reason| format!("{} {reason}", path.display()))
+impl Snapshot {
+    /// Parses a certificate chain and its key.
+    pub fn identity(&self, certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, FileError> {
+        let chain = self.parse(certificate, parse_certificates)?;
+        certified_key(chain, self.parse(key, parse_key)?)
+            .map_err(|why| FileError::new(certificate, format!("{why} {}", key.display())))
+    }
 }
 
 /// Parses one or more certificates.
@@ -50,11 +53,4 @@ pub fn certified_key(
         return Err(String::from("does not match the private key"));
     }
     Ok(Arc::new(CertifiedKey::new(chain, key)))
-}
-
-/// The CAs that the operating system trusts.
-pub fn system_roots() -> Result<Vec<CertificateDer<'static>>, String> {
-    let roots =
-        Some(rustls_native_certs::load_native_certs().certs).filter(|roots| !roots.is_empty());
-    Ok(roots.ok_or("this system has no CA certificates: install them, or name the server's CA")?)
 }

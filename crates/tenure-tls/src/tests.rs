@@ -5,7 +5,6 @@ use std::{fs, path::Path, sync::Arc};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
 use rustls::{
     ClientConfig, ServerConfig,
-    crypto::ring,
     sign::{CertifiedKey, SingleCertAndKey},
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -24,8 +23,7 @@ fn self_signed(expiry_year: i32) -> (String, String) {
 async fn connects(config: ClientConfig, host: &'static str, server: &(String, String)) -> bool {
     let chain = parse_certificates(server.0.as_bytes()).unwrap();
     let identity = CertifiedKey::new(chain, parse_key(server.1.as_bytes()).unwrap());
-    #[expect(deprecated, reason = "Tenure stays with `ring`; see deny.toml")]
-    let server = ServerConfig::builder_with_provider(ring::default_provider().into())
+    let server = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
@@ -89,4 +87,47 @@ async fn files_are_reloaded_unless_they_are_half_written() {
     assert!(!connects(client.config().await, "db", &old).await);
     write(&key, &new.1);
     assert!(presents(&new.0).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn value_is_replaced_exactly_when_usable_contents_change() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("file");
+    let write = |text: Option<&str>| match text {
+        None => fs::remove_file(&path).unwrap(),
+        Some(text) => {
+            fs::write(&path, text).unwrap();
+            // Neither the time nor the size shows the change.
+            let file = fs::File::options().write(true).open(&path).unwrap();
+            file.set_modified(std::time::UNIX_EPOCH).unwrap();
+        }
+    };
+    write(Some("1"));
+    let file = path.clone();
+    let number = Reloading::from_files([&path], move |files, _| {
+        files.parse(&file, |bytes| {
+            str::from_utf8(bytes).unwrap().parse::<u8>().map_err(|_| "?".into())
+        })
+    });
+    let number = number.unwrap();
+    for (text, value, generation, is_refused) in [
+        (Some("1"), 1, 0, false),
+        (Some("2"), 2, 1, false),
+        (Some("x"), 2, 1, true),
+        (None, 2, 1, true),
+        (Some("2"), 2, 1, false),
+        (Some("3"), 3, 2, false),
+    ] {
+        write(text);
+        // Callers that arrive together share reloads, and all see the new contents.
+        assert_eq!(
+            tokio::join!(number.reload(), number.reload(), number.reload()),
+            (value, value, value)
+        );
+        assert_eq!(
+            (number.generation(), number.error().is_some()),
+            (generation, is_refused),
+            "{text:?}"
+        );
+    }
 }

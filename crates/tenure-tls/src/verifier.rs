@@ -6,12 +6,12 @@ use rustls::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
-    crypto,
+    crypto::{self, WebPkiSupportedAlgorithms},
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::ParsedCertificate,
 };
 
-use crate::p521::ALGORITHMS;
+use crate::provider;
 
 /// What a server must prove. Each level includes the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +31,10 @@ pub enum Verification {
 pub(crate) struct Verifier {
     pub(crate) verification: Verification,
     pub(crate) trusted_certs: Vec<CertificateDer<'static>>,
+}
+
+fn algorithms() -> WebPkiSupportedAlgorithms {
+    provider().signature_verification_algorithms
 }
 
 impl ServerCertVerifier for Verifier {
@@ -53,7 +57,7 @@ impl ServerCertVerifier for Verifier {
             &roots,
             intermediates,
             now,
-            ALGORITHMS.all,
+            algorithms().all,
         ) {
             // The validity period is checked first. `Other` is the error for a CA as end entity.
             Err(Error::InvalidCertificate(
@@ -78,7 +82,7 @@ impl ServerCertVerifier for Verifier {
         if self.verification == Verification::Disabled {
             return Ok(HandshakeSignatureValid::assertion());
         }
-        crypto::verify_tls12_signature(message, certificate, signature, &ALGORITHMS)
+        crypto::verify_tls12_signature(message, certificate, signature, &algorithms())
     }
 
     fn verify_tls13_signature(
@@ -90,10 +94,10 @@ impl ServerCertVerifier for Verifier {
         if self.verification == Verification::Disabled {
             return Ok(HandshakeSignatureValid::assertion());
         }
-        crypto::verify_tls13_signature(message, certificate, signature, &ALGORITHMS)
+        crypto::verify_tls13_signature(message, certificate, signature, &algorithms())
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        ALGORITHMS.supported_schemes()
+        algorithms().supported_schemes()
     }
 }

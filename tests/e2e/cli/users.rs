@@ -6,15 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use serde_json::json;
-
-use crate::support::{
-    cluster::ClusterSpec,
-    command::CliCommand,
-    etcd::{base64, etcd_addr, post_ok},
-    tenure,
-    wrapper::FAST_TIMINGS,
-};
+use crate::support::{cluster::ClusterSpec, command::CliCommand, tenure, wrapper::FAST_TIMINGS};
 
 const FIRST_UID: u32 = 3001;
 const SECOND_UID: u32 = 3002;
@@ -121,40 +113,44 @@ fn directory_of_another_user_is_read_only() {
     assert_eq!(fs::read_dir(shared.locks()).unwrap().count(), 0);
 }
 
-/// Regression: another user could overwrite settings, delete a leader's key and lower the limits
-/// until all writes failed.
+/// Regression: another user could take a job's slot, preempt a leader and overwrite settings.
 #[test]
-fn other_user_writes_settings_only_as_leader_and_cannot_change_limits() {
+fn other_user_only_reads_at_a_node_unless_it_listens_insecurely() {
     let Some(shared) = SharedDir::new(0o777) else { return };
-    let cluster = ClusterSpec::new(1).without_candidates().with_args("--etcd=127.0.0.1:0").start();
-    let url = format!("tenure://{}", cluster.address("n1"));
-    let etcd_address = etcd_addr(&cluster, "n1");
-    let run_as_other =
-        |args: &str| tenure(args).url(&url).with_user(SECOND_UID, &shared.program).run();
-    cluster.tenure("config set rate 5").ok();
-    for args in
-        ["set rate 6", "set new 6", "rm rate", "limit --value 1KiB", "limit --together 512MiB"]
-    {
-        run_as_other(&format!("config {args}")).expect(5).assert_error(&["user 3002"]);
+    let writes = [
+        ("run backup --once-per 1d -- true", 123),
+        ("run web -- true", 123),
+        ("lock db -- true", 123),
+        ("config set rate 6", 5),
+        ("config rm rate", 5),
+        ("config limit --value 1KiB", 5),
+        ("pause demo", 5),
+    ];
+    for (flags, is_admitted) in [("", false), ("--insecure-listen", true)] {
+        let cluster = ClusterSpec::new(1).with_args(flags).start();
+        let url = format!("tenure://{}", cluster.address("n1"));
+        let run_as_other =
+            |args: &str| tenure(args).url(&url).with_user(SECOND_UID, &shared.program).run();
+        cluster.leader();
+        cluster.tenure("config set rate 5").ok();
+        assert_eq!(run_as_other("config get rate").expect(0).out, "5\n");
+        for args in ["status demo", "ls", "history demo", "jobs", "cluster status", "config limit"]
+        {
+            run_as_other(args).expect(0);
+        }
+        for (args, code) in writes {
+            if is_admitted {
+                run_as_other(args).expect(0);
+            } else {
+                let error = run_as_other(args).expect(code).err;
+                assert!(
+                    error.contains("user 3002") && error.contains("--insecure-listen"),
+                    "{error}"
+                );
+            }
+        }
+        assert_eq!(cluster.tenure("ls").ok().out.contains("backup"), is_admitted);
     }
-    assert_eq!(run_as_other("config get rate").expect(0).out, "5\n");
-    run_as_other("config limit").expect(0);
-
-    post_ok(&etcd_address, "lease/grant", &json!({ "TTL": 100, "ID": 77 }));
-    post_ok(&etcd_address, "kv/put", &json!({ "key": base64("jobs/4d"), "lease": 77 }));
-    let as_leader = |args: &str| {
-        run_as_other(&format!(
-            "run his -- {} config {args} --election his",
-            shared.program.display()
-        ))
-    };
-    as_leader("set plan 7").expect(0);
-    assert_eq!(cluster.tenure("config get plan").ok().out, "7\n");
-    as_leader("rm plan").expect(0);
-    for args in ["rm jobs/4d", "rm --prefix jobs", "set jobs/4d mine"] {
-        as_leader(args).expect(4);
-    }
-    assert_eq!(cluster.tenure("leader jobs -q").ok().out, "4d\n");
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod adaptive;
 mod advice;
 mod candidates;
 mod certificates;
+mod credentials;
 mod data_dirs;
 mod descriptors;
 mod founders;

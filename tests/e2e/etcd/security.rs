@@ -58,6 +58,9 @@ fn client_authenticates_with_certificate_or_password() {
     let endpoint = etcd_addr(&cluster, "n1");
     let (succeeded, printed) = etcdctl(&endpoint, "--cacert ca.crt --user root:secret put a 2");
     assert!(succeeded, "{printed}");
+    let (succeeded, printed) =
+        etcdctl(&endpoint, "--cacert ca.crt --cert client.crt --key client.key put a 3");
+    assert!(succeeded, "a certificate needs no password: {printed}");
     for (args, expected) in
         [("--user root:wrong", "authentication failed"), ("", "user name is empty")]
     {
@@ -110,63 +113,57 @@ fn metrics_require_password_but_probes_do_not() {
     }
 }
 
-/// Regression: another user could list all leases and revoke one, which deposed its leader.
+/// Regression: another user could write settings, and take locks and elections.
 #[test]
-fn other_local_user_can_campaign_but_not_modify_foreign_leases() {
+fn other_local_user_only_reads_unless_the_node_listens_insecurely() {
     if !rustix::process::geteuid().is_root() {
         return crate::support::skip_test("only root can send requests as another user");
     }
-    let cluster = ClusterSpec::new(1).without_candidates().with_args("--etcd=127.0.0.1:0").start();
-    let endpoint = etcd_addr(&cluster, "n1");
-    let post_as_other_user = |path: &str, body: &Value| {
-        let mut curl = Command::new("curl");
-        curl.args(["-s", "-o", "/dev/null", "-w", "%{http_code}", "-d", &body.to_string()]);
-        let output = curl.arg(format!("http://{endpoint}/v3/{path}")).uid(12_345).output().unwrap();
-        String::from_utf8_lossy(&output.stdout).into_owned()
-    };
-    post_ok(&endpoint, "lease/grant", &json!({ "TTL": 100, "ID": 77 }));
-    let campaign = |lease| json!({ "name": base64("jobs"), "lease": lease });
-    let leader = post_ok(&endpoint, "election/campaign", &campaign(77))["leader"].clone();
-    let key = base64("others/4d");
-    let plain = base64("plain");
-    post_ok(&endpoint, "kv/put", &json!({ "key": key, "lease": 77 }));
-    let put = json!({ "key": key });
-    let lease = json!({ "ID": 77 });
-    let delete =
-        json!({ "request_delete_range": { "key": base64("other"), "range_end": base64("z") } });
-    for (path, body) in [
-        ("lease/revoke", &lease),
-        ("lease/keepalive", &lease),
-        ("kv/put", &put),
-        ("kv/put", &json!({ "key": plain, "lease": 77 })),
-        ("kv/deleterange", &put),
-        ("kv/txn", &json!({ "success": [{ "request_txn": { "success": [delete] } }] })),
-        ("election/campaign", &campaign(77)),
-        ("election/resign", &json!({ "leader": leader })),
-        ("election/proclaim", &json!({ "leader": leader })),
-        ("lock/unlock", &json!({ "key": leader["key"] })),
-    ] {
-        assert_eq!(post_as_other_user(path, body), "403", "{path} {body}");
+    for (flags, write_status) in [("", "403"), ("--insecure-listen", "200")] {
+        let spec = ClusterSpec::new(1).without_candidates().with_args("--etcd=127.0.0.1:0");
+        let cluster = spec.with_args(flags).start();
+        let endpoint = etcd_addr(&cluster, "n1");
+        let post_as_other_user = |path: &str, body: &Value| {
+            let mut curl = Command::new("curl");
+            curl.args(["-s", "-w", "%{http_code}", "-d", &body.to_string()]);
+            let output = curl.arg(format!("http://{endpoint}/v3/{path}")).uid(12_345).output();
+            String::from_utf8(output.unwrap().stdout).unwrap()
+        };
+        post_ok(&endpoint, "lease/grant", &json!({ "TTL": 100, "ID": 77 }));
+        let campaign = json!({ "name": base64("jobs"), "lease": 77 });
+        let leader = post_ok(&endpoint, "election/campaign", &campaign)["leader"].clone();
+        let (key, lease) = (json!({ "key": base64("key") }), json!({ "ID": 77 }));
+        let nested =
+            |operation| json!({ "failure": [{ "request_txn": { "success": [operation] } }] });
+        for (path, body) in [
+            ("kv/range", &key),
+            ("kv/txn", &nested(json!({ "request_range": key }))),
+            ("lease/timetolive", &lease),
+            ("election/leader", &campaign),
+            ("cluster/member/list", &json!({})),
+        ] {
+            let response = post_as_other_user(path, body);
+            assert!(response.ends_with("200"), "{path}: {response}");
+        }
+        for (path, body) in [
+            ("kv/put", &key),
+            ("kv/deleterange", &key),
+            ("kv/txn", &nested(json!({ "request_put": key }))),
+            ("kv/txn", &nested(json!({ "request_delete_range": key }))),
+            ("lease/grant", &json!({ "TTL": 100 })),
+            ("lease/keepalive", &lease),
+            ("lock/lock", &json!({ "name": base64("lock") })),
+            ("election/campaign", &campaign),
+            ("election/proclaim", &json!({ "leader": leader })),
+            ("election/resign", &json!({ "leader": leader })),
+            ("lock/unlock", &json!({ "key": leader["key"] })),
+            ("lease/revoke", &lease),
+        ] {
+            let response = post_as_other_user(path, body);
+            assert!(response.ends_with(write_status), "{flags} {path}: {response}");
+            assert_eq!(response.contains("--etcd-users"), write_status == "403", "{response}");
+        }
     }
-    // The user may change their own leases and keys, and keys without an owner.
-    let own_lease = json!({ "ID": 78, "TTL": 100 });
-    for (path, body) in [
-        ("lease/grant", &own_lease),
-        ("lease/keepalive", &own_lease),
-        ("lock/lock", &json!({ "name": base64("his"), "lease": 78 })),
-        ("lock/lock", &json!({ "name": base64("more") })),
-        ("kv/put", &json!({ "key": base64("jobs/4e"), "lease": 78 })),
-        ("kv/deleterange", &json!({ "key": base64("jobs/4e") })),
-        ("kv/put", &json!({ "key": plain })),
-        ("lease/revoke", &own_lease),
-    ] {
-        assert_eq!(post_as_other_user(path, body), "200", "{path} {body}");
-    }
-    assert_eq!(
-        post_ok(&endpoint, "election/leader", &campaign(0))["kv"]["create_revision"],
-        leader["rev"]
-    );
-    post_ok(&endpoint, "lease/revoke", &lease);
 }
 
 /// Any web page can make a browser send requests to loopback without a preflight.

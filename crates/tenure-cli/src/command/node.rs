@@ -81,7 +81,8 @@ pub(crate) struct NodeArgs {
         value_parser = args::host_port
     )]
     advertise: Option<String>,
-    /// Let other machines connect without certificates, unencrypted and unauthenticated
+    /// Let other machines and other local users do everything without certificates, unencrypted
+    /// and unauthenticated
     #[arg(long)]
     insecure_listen: bool,
     /// The founding nodes, this one included: n1=HOST:PORT,n2=HOST:PORT,... Only a new data
@@ -349,6 +350,7 @@ fn build_config(mut args: NodeArgs, certificates: Option<Files>) -> CliResult<Se
         dial: args.dial.into_iter().collect(),
         local_proof: args.local_proof == Switch::On,
         certificates,
+        admits_other_users: args.insecure_listen,
         on_thread_start: realtime,
         ..NodeConfig::new(id.clone(), data_dir, listen, start)
     };

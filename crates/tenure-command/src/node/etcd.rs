@@ -5,7 +5,10 @@ use std::path::PathBuf;
 use clap::Args;
 use tenure_core::NodeName;
 use tenure_quorum::{client::is_loopback, node::Node};
-use tenure_serve::etcd::{Certificates, EtcdConfig, Users, open, withdraw};
+use tenure_serve::{
+    certificates::Certificates,
+    etcd::{EtcdConfig, Users, open, withdraw},
+};
 
 use crate::{
     args,
@@ -33,7 +36,7 @@ pub struct EtcdArgs {
     /// Require etcd clients to log in as a user in this file: one user:password on each line
     #[arg(long, env = "TENURE_ETCD_USERS", value_name = "FILE", requires = "etcd")]
     pub etcd_users: Option<PathBuf>,
-    /// Allow unauthenticated clients from other hosts.
+    /// Admit unauthenticated clients from other hosts and of other users.
     #[arg(skip)]
     pub open_to_all: bool,
     /// This process restarts its embedded node whenever that node stops.
@@ -63,15 +66,13 @@ impl EtcdArgs {
         };
         let has_passwords = users.requires_login();
         let dir = self.etcd_certs;
-        let certificates = dir.map(|dir| Certificates::read(dir, has_passwords)).transpose();
+        let certificates = dir.map(|dir| Certificates::for_etcd(&dir, has_passwords)).transpose();
         let certificates = certificates.map_err(|error| {
             let advice = "put tls.crt and tls.key there, in PEM format, and ca.crt to verify client \
                  certificates";
             Failure::io("cannot use the certificates for etcd clients", &error, advice)
         })?;
-        let is_secured = certificates
-            .as_ref()
-            .is_some_and(|certs| has_passwords || certs.requires_client_cert());
+        let is_secured = certificates.as_ref().is_some_and(|certs| has_passwords || certs.has_ca());
         if !self.open_to_all && !is_secured && !is_loopback(&address) {
             return Err(Failure::usage(
                 format!("{address} is reachable from other machines"),

@@ -67,6 +67,9 @@ pub struct NodeConfig {
     pub local_proof: bool,
     /// Enables mutual TLS between hosts. The certificate must name this node.
     pub certificates: Option<Files>,
+    /// Whether every local user may contend and operate at a node without certificates. By default
+    /// only root and the node's own user may, and the others may read.
+    pub admits_other_users: bool,
     /// The process incarnation, if this is not the first node in the process. Default: a new one.
     pub process: Option<Incarnation>,
     /// Runs first on the node's thread, for example to enable real-time scheduling. The log writer,
@@ -96,6 +99,7 @@ impl NodeConfig {
             dial: BTreeMap::new(),
             local_proof: true,
             certificates: None,
+            admits_other_users: false,
             process: None,
             on_thread_start: None,
         }

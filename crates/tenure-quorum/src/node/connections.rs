@@ -47,6 +47,7 @@ impl Connections {
             limit: config.election_timeout.max(config.heartbeat * 10),
             local_proof: config.local_proof,
             credentials,
+            admits_other_users: config.admits_other_users,
             ..TransportConfig::default()
         };
         let local_identity = NodeIdentity {

@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use tenure_core::WallTime;
+use tenure_tls::Snapshot;
 
 use super::{Certificate, Files, TlsError};
 
@@ -14,7 +15,7 @@ pub(crate) struct TlsConfig {
 }
 
 impl TlsConfig {
-    pub(super) fn read(files: &Files, _now: WallTime) -> Result<Self, TlsError> {
+    pub(super) fn parse(_: &Snapshot, files: &Files, _now: WallTime) -> Result<Self, TlsError> {
         Err(unsupported(&files.cert))
     }
 

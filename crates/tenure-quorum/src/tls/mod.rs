@@ -16,33 +16,24 @@ mod tls_config;
 
 use std::{
     collections::BTreeMap,
-    fs,
     path::{Path, PathBuf},
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::{Duration, SystemTime},
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
 };
 
 use tenure_core::WallTime;
+use tenure_tls::{FileError, Reloading, Snapshot};
 use tokio::{
-    sync::Notify,
     task::JoinSet,
     time::{Instant, sleep},
 };
 
 pub use certificate::{CertIdentity, Certificate};
 pub use error::TlsError;
-#[cfg(feature = "tls")]
-pub use tls_config::check_ca_names_fit_handshake;
 pub use tls_config::read;
 
 use crate::clock;
 pub(crate) use tls_config::TlsConfig;
-
-/// How long a connection waits for a reload before it uses the old certificates.
-const RELOAD_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// How often the files are checked even without new connections. This bounds how long a removed CA
 /// stays trusted.
@@ -73,6 +64,10 @@ impl Files {
         Self { ca: dir.join("ca.crt"), cert: dir.join("tls.crt"), key: dir.join("tls.key") }
     }
 
+    fn paths(&self) -> [&Path; 3] {
+        [&self.ca, &self.cert, &self.key]
+    }
+
     /// Parses this process's certificate without validating it.
     ///
     /// # Errors
@@ -85,6 +80,12 @@ impl Files {
     }
 }
 
+impl From<FileError> for TlsError {
+    fn from(FileError { path, why }: FileError) -> Self {
+        Self::File { path, why }
+    }
+}
+
 /// Checks that the key matches the certificate, and that the certificate is currently valid and was
 /// issued by one of the CAs. Returns the parsed certificate.
 ///
@@ -92,7 +93,7 @@ impl Files {
 /// [`TlsError::File`] with what is wrong.
 pub fn check(files: &Files) -> Result<Certificate, TlsError> {
     let now = clock::wall_time();
-    let tls_config = TlsConfig::read(files, now)?;
+    let tls_config = TlsConfig::parse(&Snapshot::read(files.paths()), files, now)?;
     tls_config.check_own(files, now)?;
     Ok(tls_config.own)
 }
@@ -104,27 +105,7 @@ pub struct Credentials(Arc<CredentialState>);
 #[derive(Debug)]
 struct CredentialState {
     files: Files,
-    current: Mutex<LoadedCerts>,
-    /// Incremented on each successful reload.
-    generation: AtomicU64,
-    /// Notified when the generation changes.
-    reloaded: Notify,
-}
-
-#[derive(Debug)]
-struct LoadedCerts {
-    tls_config: Arc<TlsConfig>,
-    /// The files' metadata when they were last read.
-    stamps: FileStamps,
-    /// Set if the certificate was not valid yet at the last read: the time when it becomes valid.
-    retry_at: Option<WallTime>,
-}
-
-impl LoadedCerts {
-    /// Whether files with this metadata need no reload.
-    fn is_up_to_date(&self, stamps: &FileStamps, now: WallTime) -> bool {
-        self.stamps == *stamps && self.retry_at.is_none_or(|retry_at| now < retry_at)
-    }
+    tls_config: Reloading<Arc<TlsConfig>>,
 }
 
 impl Credentials {
@@ -137,12 +118,15 @@ impl Credentials {
     }
 
     pub(crate) fn load_at(files: Files, now: WallTime) -> Result<Self, TlsError> {
-        let stamps = file_stamps(&files);
-        let tls_config = Arc::new(TlsConfig::read(&files, now)?);
-        let current = Mutex::new(LoadedCerts { tls_config, stamps, retry_at: None });
-        let generation = AtomicU64::new(0);
-        let reloaded = Notify::new();
-        Ok(Self(Arc::new(CredentialState { files, current, generation, reloaded })))
+        let names = files.clone();
+        let tls_config = Reloading::from_files(files.paths(), move |snapshot, old| {
+            let new = match old {
+                None => TlsConfig::parse(snapshot, &names, now),
+                Some(old) => parse_renewal(snapshot, &names, Arc::as_ref(old)),
+            };
+            new.map(Arc::new)
+        })?;
+        Ok(Self(Arc::new(CredentialState { files, tls_config })))
     }
 
     /// This process's certificate.
@@ -153,20 +137,17 @@ impl Credentials {
 
     /// The TLS configuration in use.
     pub(crate) fn current(&self) -> Arc<TlsConfig> {
-        self.0.lock().tls_config.clone()
+        self.0.tls_config.current()
     }
 
     /// A counter that changes on each successful reload.
     pub(crate) fn generation(&self) -> u64 {
-        self.0.generation.load(Ordering::Acquire)
+        self.0.tls_config.generation()
     }
 
     /// Waits until the generation differs from `generation`. Cancel safe.
     pub(crate) async fn wait_for_reload(&self, generation: u64) {
-        let notified = self.0.reloaded.notified();
-        if self.generation() == generation {
-            notified.await;
-        }
+        self.0.tls_config.wait_for_change(generation).await;
     }
 
     /// Checks the files at this interval, and warns before the certificate expires. Never returns.
@@ -214,78 +195,22 @@ impl Credentials {
         ))
     }
 
-    /// Reloads the files if they have changed, and returns the current configuration. The `stat`
-    /// calls are cheap and run inline; the files are read on a blocking thread.
+    /// Reloads the files if they have changed, and returns the current configuration.
     pub(crate) async fn refresh(&self) -> Arc<TlsConfig> {
-        let stamps = file_stamps(&self.0.files);
-        if self.0.lock().is_up_to_date(&stamps, clock::wall_time()) {
-            return self.current();
-        }
-        let shared = self.0.clone();
-        let reload = tokio::task::spawn_blocking(move || shared.reload_if_changed());
-        // On a timeout the reload continues, and the next connection uses its result.
-        let _ = tokio::time::timeout(RELOAD_TIMEOUT, reload).await;
-        self.current()
+        self.0.tls_config.reload().await
     }
 }
 
-impl CredentialState {
-    fn lock(&self) -> MutexGuard<'_, LoadedCerts> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+/// Parses files that have changed. A process keeps its identity for as long as it runs.
+fn parse_renewal(
+    snapshot: &Snapshot,
+    files: &Files,
+    old: &TlsConfig,
+) -> Result<TlsConfig, TlsError> {
+    let new = TlsConfig::parse(snapshot, files, clock::wall_time())?;
+    if new.own.identity != old.own.identity {
+        return Err(FileError::new(&files.cert, "names a different node or client").into());
     }
-
-    /// Reloads the files if they have changed. Invalid files leave the current certificates in use.
-    fn reload_if_changed(&self) {
-        let stamps = file_stamps(&self.files);
-        let now = clock::wall_time();
-        if self.lock().is_up_to_date(&stamps, now) {
-            return;
-        }
-        let loaded = TlsConfig::read(&self.files, now);
-        let own_cert = loaded.as_ref().err().and_then(|_| self.files.read_own().ok());
-        let mut current = self.lock();
-        if current.is_up_to_date(&stamps, now) {
-            return;
-        }
-        // Record the metadata even on failure, so that the error is logged once. Retry when the
-        // files change, or when a certificate from an issuer with a fast clock becomes valid.
-        current.stamps = stamps;
-        current.retry_at = own_cert.map(|own_cert| own_cert.from).filter(|from| now < *from);
-        match loaded {
-            Ok(tls_config) if tls_config.own.identity != current.tls_config.own.identity => {
-                let path = self.files.cert.display();
-                tracing::error!(%path, "the new certificate names a different node or client: keeping the old one");
-            }
-            Ok(tls_config) => {
-                let expires_at = tls_config::format_time(tls_config.own.until);
-                tracing::info!(until = %expires_at, "loaded new certificates");
-                current.tls_config = Arc::new(tls_config);
-                self.generation.fetch_add(1, Ordering::Release);
-                self.reloaded.notify_waiters();
-            }
-            Err(error) => {
-                tracing::error!(
-                    "the new certificates cannot be used, keeping the old ones: {error}"
-                );
-            }
-        }
-    }
-}
-
-/// Device and inode, size and mtime, for change detection.
-type FileStamp = (Option<(u64, u64)>, u64, Option<SystemTime>);
-type FileStamps = [Option<FileStamp>; 3];
-
-fn file_stamps(files: &Files) -> FileStamps {
-    [&files.ca, &files.cert, &files.key].map(|path| {
-        let metadata = fs::metadata(path).ok()?;
-        #[cfg(unix)]
-        let file_id = {
-            use std::os::unix::fs::MetadataExt;
-            Some((metadata.dev(), metadata.ino()))
-        };
-        #[cfg(not(unix))]
-        let file_id = None;
-        Some((file_id, metadata.len(), metadata.modified().ok()))
-    })
+    tracing::info!(until = %tls_config::format_time(new.own.until), "loaded new certificates");
+    Ok(new)
 }

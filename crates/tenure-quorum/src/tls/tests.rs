@@ -1,6 +1,6 @@
 //! Loading, validating and reloading certificate files.
 
-use std::{fs, path::PathBuf, sync::Arc, time::SystemTime};
+use std::{fs, path::PathBuf, sync::Arc};
 
 use core::time::Duration;
 use rcgen::{
@@ -94,8 +94,6 @@ impl Ca {
         fs::write(&files.ca, self.pem()).unwrap();
         fs::write(&files.key, key.serialize_pem()).unwrap();
         fs::write(&files.cert, certificate.pem()).unwrap();
-        // The kernel may give two writes in quick succession the same time, which hides the second.
-        fs::File::open(&files.cert).unwrap().set_modified(SystemTime::now()).unwrap();
         files
     }
 
@@ -123,14 +121,13 @@ impl ResolvesClientCert for NoClientCert {
 impl Credentials {
     /// Changes these credentials to present no certificate when dialling.
     pub(crate) fn anonymous(self) -> Self {
-        let mut current = self.0.lock();
-        let mut client_config = (*current.tls_config.client_config).clone();
-        client_config.client_auth_cert_resolver = Arc::new(NoClientCert);
-        let mut tls_config = TlsConfig::read(&self.0.files, clock::wall_time()).unwrap();
-        tls_config.client_config = Arc::new(client_config);
-        current.tls_config = Arc::new(tls_config);
-        drop(current);
-        self
+        let files = self.0.files.clone();
+        let snapshot = tenure_tls::Snapshot::read(files.paths());
+        let mut config = TlsConfig::parse(&snapshot, &files, clock::wall_time()).unwrap();
+        Arc::make_mut(&mut config.client_config).client_auth_cert_resolver = Arc::new(NoClientCert);
+        let config = Arc::new(config);
+        let tls_config = tenure_tls::Reloading::new(move || Ok(config.clone())).unwrap();
+        Self(Arc::new(super::CredentialState { files, tls_config }))
     }
 }
 
@@ -150,7 +147,8 @@ fn invalid_files_are_rejected_without_leaking_their_contents() {
     );
     let other = ca.issue("n2", &node("n2"));
     assert!(
-        load_error(Files { key: other.key, ..valid_files.clone() }).contains("is not the key of")
+        load_error(Files { key: other.key, ..valid_files.clone() })
+            .contains("does not match the private key")
     );
     // Mixed up: a key where a certificate should be.
     let swapped_error = load_error(Files { cert: valid_files.key.clone(), ..valid_files.clone() });
@@ -198,7 +196,7 @@ fn certificates_are_read_with_bom_crlf_or_as_der() {
     }
     let result = check(&files);
     assert!(result.is_ok(), "{result:?}");
-    let der = super::tls_config::read_certificates(&files.ca).unwrap().remove(0);
+    let der = tenure_tls::read_file(&files.ca, tenure_tls::parse_certificates).unwrap().remove(0);
     fs::write(&files.ca, der).unwrap();
     let result = check(&files);
     assert!(result.is_ok(), "{result:?}");

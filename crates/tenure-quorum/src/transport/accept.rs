@@ -199,10 +199,14 @@ fn report_foreign_node(shared: &TransportShared, conn: &Conn, hello: &Hello, rej
         && conn.cert_identity().is_none_or(|cert_identity| {
             admission::check_cert_identity(cert_identity, &hello.dialler).is_ok()
         })
-        && PeerUser::of(conn) == PeerUser::Trusted
+        && user_of(shared, conn) == PeerUser::Trusted
     {
         shared.emit(TransportEvent::Stranger { address: address.clone() });
     }
+}
+
+fn user_of(shared: &TransportShared, conn: &Conn) -> PeerUser {
+    if shared.config.admits_other_users { PeerUser::Trusted } else { PeerUser::of(conn) }
 }
 
 async fn admit(
@@ -229,7 +233,7 @@ async fn admit(
     if let Some(cert_identity) = conn.cert_identity() {
         admission::check_cert_identity(cert_identity, &hello.dialler)?;
     }
-    let peer_user = PeerUser::of(conn);
+    let peer_user = user_of(shared, conn);
     if peer_user != PeerUser::Trusted && hello.dialler != DiallerKind::Client {
         return Err(Rejected::OtherUser);
     }

@@ -4,20 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_core::{
     ClusterId, Incarnation, NodeId, NodeName,
-    ledger::{
-        Command, Members, Role, Versions,
-        records::{
-            Condition, KeyRange, Operation, Property, Put, Relation, SessionBinding, Transaction,
-        },
-    },
-    work::{JobUpdate, WorkReport},
+    ledger::{Command, Members, Outcome, Role, Versions},
 };
 use tenure_replica::{MemberRequest, WriteRequest};
 
 use super::host::{random_incarnation, this_host};
 use crate::{
     tls::CertIdentity,
-    wire::{ClientRequest, DiallerKind, Hello, HostIdentity, PROTOCOL, Rejected, Welcome},
+    wire::{ClientRequest, DiallerKind, Hello, HostIdentity, PROTOCOL, Rejected, Reply, Welcome},
 };
 
 /// The identity that this node presents to its peers.
@@ -157,73 +151,43 @@ pub(crate) fn authorize_request(
     ))
 }
 
-/// Checks whether another local user may send this request; the error suggests an alternative.
-/// Writes get an extra condition: they must not overwrite a key that has a lease, which could be a
-/// leader's key.
-pub(crate) fn restrict_other_user(request: &mut ClientRequest) -> Result<(), &'static str> {
-    if let ClientRequest::Write {
-        write: WriteRequest::Command(Command::Transact(transaction)),
-        ..
-    } = request
-    {
-        let written_keys = leader_written_keys(transaction)
-            .ok_or("others write settings only as leaders (--election), or need a certificate")?;
-        let property = Property::Session(None);
-        let relation = Relation::Equal;
-        let without_lease =
-            |keys| Condition::Record { keys, target: property.clone(), result: relation };
-        transaction.conditions.extend(written_keys.into_iter().map(without_lease));
-    }
-    if requires_operator(request) { Err("others need a certificate") } else { Ok(()) }
-}
-
-/// The settings that a leader's transaction writes or deletes; `None` if it does anything else.
-fn leader_written_keys(transaction: &Transaction) -> Option<Vec<KeyRange>> {
-    let Transaction { conditions, then, otherwise } = transaction;
-    let has_leader_condition =
-        conditions.iter().any(|condition| matches!(condition, Condition::Leads { .. }));
-    let written_keys = then.iter().map(|operation| match operation {
-        Operation::Put(Put { key, session: SessionBinding::Nothing, .. }) => {
-            Some(KeyRange::one(key.clone()))
-        }
-        Operation::Delete { keys, .. } => Some(keys.clone()),
-        _ => None,
-    });
-    // Keys that start with a zero byte are reserved for the nodes.
-    let is_setting = |keys: &KeyRange| keys.first.first().is_some_and(|byte| *byte != 0);
-    let written_keys: Option<_> = written_keys.map(|keys| keys.filter(is_setting)).collect();
-    written_keys.filter(|_| has_leader_condition && otherwise.is_empty())
-}
-
-/// Whether the request affects other clients' tenures or the nodes themselves. That includes etcd
-/// leases, whose owners only the etcd port knows.
-fn requires_operator(request: &ClientRequest) -> bool {
+/// The response to a request of another local user that must not reach the ledger; `None` for a read.
+///
+/// A contender opens its session first, and retries for ever if that is denied. It tells its
+/// application only of a denied campaign. So its session is confirmed, but never recorded.
+pub(crate) fn refuse_other_user(request: &ClientRequest, uid: Option<u32>) -> Option<Reply> {
     match request {
-        ClientRequest::Renew { session } => session.is_lease(),
-        ClientRequest::Write { write: WriteRequest::Command(command), .. }
-            if command.session().is_some_and(|session| session.is_lease()) =>
-        {
-            true
-        }
-        ClientRequest::Write { write: WriteRequest::Member(_), .. }
+        ClientRequest::Confirm
+        | ClientRequest::Ping
+        | ClientRequest::Subscribe { .. }
+        | ClientRequest::Unsubscribe { .. }
+        | ClientRequest::View { .. }
+        | ClientRequest::List { .. }
+        | ClientRequest::Detail { .. }
+        | ClientRequest::Cluster
+        | ClientRequest::Voters
+        | ClientRequest::Records(_)
+        | ClientRequest::Jobs(_) => None,
+        ClientRequest::Write {
+            write:
+                WriteRequest::Command(
+                    Command::OpenSession { session, .. } | Command::CloseSession { session, .. },
+                ),
+            ..
+        } if !session.is_lease() => Some(Reply::Outcome(Outcome::Done)),
+        ClientRequest::Write { .. }
+        | ClientRequest::Renew { .. }
         | ClientRequest::KeepAlive { .. }
         | ClientRequest::Died { .. }
-        | ClientRequest::TransferQuorum { .. } => true,
-        ClientRequest::Write { write: WriteRequest::Command(command), .. } => matches!(
-            command,
-            Command::Reserve { .. }
-                | Command::CancelReserve { .. }
-                | Command::Evict { .. }
-                | Command::FinishEviction { .. }
-                | Command::LiftBan { .. }
-                | Command::Pause { .. }
-                | Command::Resume { .. }
-                | Command::Forget { .. }
-                | Command::Report { report: WorkReport::Update(JobUpdate::Acknowledge { .. }), .. }
-                | Command::LimitRecords(_)
-                | Command::Member(_)
-        ),
-        _ => false,
+        | ClientRequest::TransferQuorum { .. } => {
+            let user = uid.map_or_else(|| String::from("another user"), |id| format!("user {id}"));
+            let why = format!(
+                "only root and the node's user may change anything here, and this is {user}; run \
+                 as the node's user, use certificates (tenure certs --help), or start the node \
+                 with --insecure-listen"
+            );
+            Some(Reply::Denied { why })
+        }
     }
 }
 

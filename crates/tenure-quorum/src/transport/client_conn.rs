@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tenure_replica::NodeInfo;
 
 use super::{
-    admission::{authorize_request, restrict_other_user},
+    admission::{authorize_request, refuse_other_user},
     audit::PendingActions,
     conn::{Conn, Stream},
     event::{FlowControl, RelayPeer, TransportEvent},
@@ -108,19 +108,13 @@ struct ConnectedClient {
 }
 
 impl ConnectedClient {
-    fn authorize(&self, request: &mut ClientRequest) -> Result<(), String> {
-        if let PeerUser::Other(uid) = self.peer_user
-            && let Err(hint) = restrict_other_user(request)
-        {
-            let user = uid.map_or_else(|| String::from("another user"), |id| format!("user {id}"));
-            return Err(format!(
-                "only root and the user that runs this node may ask for this, and this is {user}; \
-                 {hint} (tenure certs --help)"
-            ));
+    /// The response to a request that this client may not send.
+    fn refusal(&self, request: &ClientRequest) -> Option<Reply> {
+        if let PeerUser::Other(uid) = self.peer_user {
+            return refuse_other_user(request, uid);
         }
-        self.cert_identity
-            .as_ref()
-            .map_or(Ok(()), |cert_identity| authorize_request(cert_identity, request))
+        let why = authorize_request(self.cert_identity.as_ref()?, request).err()?;
+        Some(Reply::Denied { why })
     }
 }
 
@@ -133,9 +127,8 @@ async fn read_requests(
     let client = connected.client;
     loop {
         match reader.next::<ClientFrame>().await {
-            Ok(Some((mut frame, bytes))) => {
-                if let Err(reason) = connected.authorize(&mut frame.request) {
-                    let reply = Reply::Denied { why: reason };
+            Ok(Some((frame, bytes))) => {
+                if let Some(reply) = connected.refusal(&frame.request) {
                     connected.sender.send(NodeFrame::Answer { number: frame.number, reply });
                     continue;
                 }

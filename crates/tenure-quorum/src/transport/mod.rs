@@ -17,7 +17,7 @@
 //! first process keeps sending.
 //!
 //! With certificates, traffic between hosts is encrypted and both ends are authenticated. Without
-//! them, other local users may only campaign and observe (`owner.rs`, `redact.rs`).
+//! them, other local users may only read (`owner.rs`, `redact.rs`).
 //!
 //! A connection that is not admitted uses bounded memory until a timeout. It is then counted, and
 //! logged with rate limiting ([`RefusalCounters`]).

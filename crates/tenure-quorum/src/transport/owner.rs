@@ -19,15 +19,13 @@ use rustix::{
 
 use super::conn::Conn;
 
-/// The peer's user, which determines whether the peer may act as a node or an operator.
+/// The peer's user, which determines whether the peer may change anything.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PeerUser {
-    /// The peer may act as a node or an operator. It has a certificate, runs as root or as this
-    /// node's user, or is on another host, which a node only admits if it is configured to trust
-    /// all hosts.
+    /// The peer has a certificate, runs as root or as this node's user, or is on another host,
+    /// which a node only admits if it is configured to trust all hosts.
     Trusted,
-    /// The peer may act neither as a node nor as an operator. Holds its uid, if the kernel reports
-    /// one.
+    /// The peer may only read. Holds its uid, if the kernel reports one.
     Other(Option<u32>),
 }
 

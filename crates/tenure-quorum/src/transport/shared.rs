@@ -48,6 +48,8 @@ pub struct TransportConfig {
     pub max_strangers: usize,
     /// If set, connections between hosts use mutual TLS. Default `None`.
     pub credentials: Option<Credentials>,
+    /// Whether other local users may do more than read without a certificate. Default false.
+    pub admits_other_users: bool,
 }
 
 impl Default for TransportConfig {
@@ -58,6 +60,7 @@ impl Default for TransportConfig {
             max_clients: 20_000,
             max_strangers: descriptors::max_handshakes() as usize,
             credentials: None,
+            admits_other_users: false,
         }
     }
 }

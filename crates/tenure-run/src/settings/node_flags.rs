@@ -40,8 +40,8 @@ pub(crate) struct MemberArgs {
     /// The rack, room or data centre of this process
     #[arg(long, env = "TENURE_ZONE", value_name = "NAME")]
     pub(crate) zone: Option<Zone>,
-    /// Let other machines connect to the node and to --listen without certificates, unencrypted and
-    /// unauthenticated
+    /// Let other machines and other local users use the node, and other machines --listen, without
+    /// certificates, unencrypted and unauthenticated
     #[arg(long)]
     pub(crate) insecure_listen: bool,
     #[command(flatten)]

@@ -310,6 +310,7 @@ impl EmbeddedNodeConfig {
             voters: self.peers.len().clamp(1, 7),
             zone: self.zone.clone(),
             certificates: self.certificates.clone(),
+            admits_other_users: self.etcd.open_to_all,
             ..NodeConfig::new(name, dir, listen, start)
         }
     }

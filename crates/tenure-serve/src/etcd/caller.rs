@@ -9,13 +9,15 @@ use rustix::process::geteuid;
 use tenure_quorum::transport::SocketOwner;
 use tokio::net::TcpStream;
 
+use super::status::{Code, Status};
+
 /// The peer of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Caller {
     /// The caller's IP address; for IPv6, its /64 network.
     address: IpAddr,
     /// The local uid that owns the caller's socket, if the kernel reports one.
-    pub(super) uid: Option<u32>,
+    uid: Option<u32>,
     /// Whether the port trusts the caller: either all callers must authenticate, or the port is
     /// configured to trust everyone.
     is_trusted: bool,
@@ -53,9 +55,18 @@ impl Caller {
         !self.is_trusted
     }
 
-    /// Whether the caller may act on any user's lease.
-    pub(super) fn is_privileged(self) -> bool {
-        let is_operator = |uid| uid == 0 || uid == geteuid().as_raw();
-        self.is_trusted || self.uid.is_some_and(is_operator)
+    /// Every local user can reach a port on loopback. So without a credential, only root and this
+    /// process's user may change anything.
+    pub(super) fn ensure_may_write(self) -> Result<(), Status> {
+        if self.is_trusted || self.uid.is_some_and(|uid| uid == 0 || uid == geteuid().as_raw()) {
+            return Ok(());
+        }
+        let user = self.uid.map_or_else(|| String::from("another user"), |id| format!("user {id}"));
+        let message = format!(
+            "tenure: only root and the node's user may change anything here, and this is {user}; \
+             start the node with --etcd-users, with a ca.crt in --etcd-certs, or with \
+             --insecure-listen"
+        );
+        Err(Status::new(Code::PermissionDenied, message))
     }
 }

@@ -19,7 +19,6 @@ use tokio::time::sleep;
 use super::{
     by_key::LEASE_POLL_INTERVAL,
     call::ResponseStream,
-    caller::Caller,
     candidacy::CampaignTarget,
     keys::{key_value, lease_of, session_of, to_i64},
     lease::{random_lease_id, session_ttl},
@@ -37,21 +36,15 @@ const IMPLICIT_LEASE_TTL: Duration = Duration::from_secs(60);
 impl Port {
     pub(super) async fn campaign(
         &self,
-        caller: Caller,
         request: CampaignRequest,
     ) -> Result<CampaignResponse, Status> {
-        let leader = self
-            .campaign_until_elected(caller, &request.name, request.lease, &request.value)
-            .await?;
+        let leader =
+            self.campaign_until_elected(&request.name, request.lease, &request.value).await?;
         Ok(CampaignResponse { header: Some(self.current_header()), leader: Some(leader) })
     }
 
-    pub(super) async fn lock(
-        &self,
-        caller: Caller,
-        request: LockRequest,
-    ) -> Result<LockResponse, Status> {
-        let leader = self.campaign_until_elected(caller, &request.name, request.lease, b"").await?;
+    pub(super) async fn lock(&self, request: LockRequest) -> Result<LockResponse, Status> {
+        let leader = self.campaign_until_elected(&request.name, request.lease, b"").await?;
         Ok(LockResponse { header: Some(self.current_header()), key: leader.key })
     }
 
@@ -59,16 +52,13 @@ impl Port {
     /// 0 means that the caller has none, and the port grants it an *implicit* one.
     async fn campaign_until_elected(
         &self,
-        caller: Caller,
         name: &[u8],
         lease: i64,
         value: &[u8],
     ) -> Result<LeaderKey, Status> {
         let is_implicit_lease = lease == 0;
-        let lease =
-            if is_implicit_lease { self.grant_implicit_lease(caller).await? } else { lease };
+        let lease = if is_implicit_lease { self.grant_implicit_lease().await? } else { lease };
         let session = session_of(lease);
-        self.check_owner(caller, session).await?;
         let guard = self.campaign_locks.acquire(session, name).await;
         // A name or value that Tenure's elections do not allow contends through plain keys instead.
         let (Ok(election), Ok(value)) = (parse_election(name), parse_value(value)) else {
@@ -118,7 +108,7 @@ impl Port {
         if *record.value != *value {
             let leader = Some(leader.clone());
             let value = value.to_vec();
-            self.proclaim(caller, ProclaimRequest { leader, value }).await?;
+            self.proclaim(ProclaimRequest { leader, value }).await?;
         }
         candidacy.disarm();
         Ok(leader)
@@ -163,13 +153,12 @@ impl Port {
         }
     }
 
-    async fn grant_implicit_lease(&self, caller: Caller) -> Result<i64, Status> {
+    async fn grant_implicit_lease(&self) -> Result<i64, Status> {
         let lease = random_lease_id()?;
         let ttl = session_ttl(IMPLICIT_LEASE_TTL)?;
         let session = session_of(lease);
         let sent_at = clock::moment();
         self.submit(Command::OpenSession { session, ttl, supersedes: None }).await?;
-        self.record_owner(session, caller).await?;
         self.record_renewal(session, ttl.get(), sent_at);
         Ok(lease)
     }
@@ -183,11 +172,9 @@ impl Port {
 
     pub(super) async fn proclaim(
         &self,
-        caller: Caller,
         request: ProclaimRequest,
     ) -> Result<HeaderOnlyResponse, Status> {
         let leader = require_leader(request.leader)?;
-        self.check_leader(caller, &leader.key, session_of(leader.lease)).await?;
         let native_election =
             parse_election(&leader.name).ok().zip(parse_value(&request.value).ok());
         // The request does not say whether its campaign was native or on plain keys (`by_key.rs`). So try the
@@ -211,11 +198,9 @@ impl Port {
     /// Succeeds without effect if the caller is no longer the leader.
     pub(super) async fn resign(
         &self,
-        caller: Caller,
         request: ResignRequest,
     ) -> Result<HeaderOnlyResponse, Status> {
         let leader = require_leader(request.leader)?;
-        self.check_leader(caller, &leader.key, session_of(leader.lease)).await?;
         let (session, token) = session_and_token(&leader);
         let resigned_natively = match parse_election(&leader.name) {
             Ok(election) => {
@@ -232,7 +217,6 @@ impl Port {
 
     pub(super) async fn unlock(
         &self,
-        caller: Caller,
         request: UnlockRequest,
     ) -> Result<HeaderOnlyResponse, Status> {
         let key = super::keys::key(request.key.clone())?;
@@ -246,7 +230,7 @@ impl Port {
             rev: to_i64(entry.record.created.get()),
             lease: lease_of(entry.record.session),
         };
-        self.resign(caller, ResignRequest { leader: Some(leader) }).await
+        self.resign(ResignRequest { leader: Some(leader) }).await
     }
 
     pub(super) async fn find_one(&self, key: Vec<u8>) -> Result<Option<Entry>, Status> {

@@ -22,6 +22,15 @@ use super::{
     status::{Code, Status},
 };
 
+/// Whether any branch of the transaction writes or deletes.
+fn has_writes(transaction: &Transaction) -> bool {
+    transaction.then.iter().chain(&transaction.otherwise).any(|operation| match operation {
+        Operation::Put(_) | Operation::Delete { .. } => true,
+        Operation::Within(inner) => has_writes(inner),
+        Operation::Read(_) => false,
+    })
+}
+
 impl Port {
     pub(super) async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
         // 0 or less asks for the latest state.
@@ -91,12 +100,8 @@ impl Port {
         }
     }
 
-    pub(super) async fn put(
-        &self,
-        caller: Caller,
-        request: PutRequest,
-    ) -> Result<PutResponse, Status> {
-        let (revision, op) = self.apply_one(caller, parse_put(request)?).await?;
+    pub(super) async fn put(&self, request: PutRequest) -> Result<PutResponse, Status> {
+        let (revision, op) = self.apply_one(parse_put(request)?).await?;
         match op {
             OperationResult::Put { before } => Ok(PutResponse {
                 header: Some(self.header(revision)),
@@ -108,10 +113,9 @@ impl Port {
 
     pub(super) async fn delete_range(
         &self,
-        caller: Caller,
         request: DeleteRangeRequest,
     ) -> Result<DeleteRangeResponse, Status> {
-        let (revision, op) = self.apply_one(caller, parse_delete(&request)?).await?;
+        let (revision, op) = self.apply_one(parse_delete(&request)?).await?;
         match op {
             OperationResult::Deleted { count, before } => Ok(DeleteRangeResponse {
                 header: Some(self.header(revision)),
@@ -122,13 +126,9 @@ impl Port {
         }
     }
 
-    async fn apply_one(
-        &self,
-        caller: Caller,
-        operation: Operation,
-    ) -> Result<(Revision, OperationResult), Status> {
+    async fn apply_one(&self, operation: Operation) -> Result<(Revision, OperationResult), Status> {
         let transaction = Transaction { then: vec![operation], ..Transaction::default() };
-        let (revision, result) = self.transact_as(caller, transaction).await?;
+        let (revision, result) = self.transact(transaction).await?;
         let op = result.steps.into_iter().next();
         op.map(|op| (revision, op))
             .ok_or_else(|| Status::new(Code::Unknown, "tenure: unexpected response"))
@@ -152,7 +152,10 @@ impl Port {
             return Err(future_revision());
         }
         let transaction = parse_transaction(request, MAX_STEPS)?;
-        let (revision, result) = self.transact_as(caller, transaction).await?;
+        if has_writes(&transaction) {
+            caller.ensure_may_write()?;
+        }
+        let (revision, result) = self.transact(transaction).await?;
         Ok(txn_response(result, &self.header(revision), true))
     }
 

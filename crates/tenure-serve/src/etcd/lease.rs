@@ -20,7 +20,6 @@ use tokio::task::JoinSet;
 
 use super::{
     call::ResponseStream,
-    caller::Caller,
     keys::{RESERVED_PREFIX, lease_of, session_of, to_i64},
     messages::{
         HeaderOnlyResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse,
@@ -50,7 +49,6 @@ const MAX_TTL_SECS: i64 = 9_000_000_000;
 impl Port {
     pub(super) async fn grant(
         &self,
-        caller: Caller,
         request: LeaseGrantRequest,
     ) -> Result<LeaseGrantResponse, Status> {
         if request.ttl > MAX_TTL_SECS {
@@ -71,19 +69,13 @@ impl Port {
             }
             _ => status,
         })?;
-        self.record_owner(session, caller).await?;
         self.record_renewal(session, ttl.get(), sent_at);
         let header = Some(self.current_header());
         Ok(LeaseGrantResponse { header, id, ttl: reported_ttl(ttl.get()) })
     }
 
-    pub(super) async fn revoke(
-        &self,
-        caller: Caller,
-        request: LeaseRequest,
-    ) -> Result<HeaderOnlyResponse, Status> {
+    pub(super) async fn revoke(&self, request: LeaseRequest) -> Result<HeaderOnlyResponse, Status> {
         let session = session_of(request.id);
-        self.check_owner(caller, session).await?;
         let read_session =
             || self.request_records(RecordsRequest::Session { session, without_keys: true });
         let reply_before_close = read_session().await?;
@@ -122,7 +114,6 @@ impl Port {
     /// Go clients renew all their leases on one stream.
     pub(super) async fn serve_keep_alive_stream(
         self: Arc<Self>,
-        caller: Caller,
         mut requests: RequestStream,
         responses: &ResponseStream,
     ) -> Result<(), Status> {
@@ -133,7 +124,7 @@ impl Port {
                 request = requests.next(), if is_open && renewals.len() < MAX_CONCURRENT_RENEWALS => match request? {
                     Some(request) => {
                         let port = Arc::clone(&self);
-                        renewals.spawn(async move { port.keep_alive(caller, request).await });
+                        renewals.spawn(async move { port.keep_alive(request).await });
                     }
                     None => is_open = false,
                 },
@@ -149,23 +140,17 @@ impl Port {
     /// Handles the first request of a keep-alive stream, if there is one.
     pub(super) async fn first_keep_alive(
         &self,
-        caller: Caller,
         requests: &mut RequestStream,
     ) -> Result<Option<LeaseKeepAliveResponse>, Status> {
         match requests.next().await? {
-            Some(request) => self.keep_alive(caller, request).await.map(Some),
+            Some(request) => self.keep_alive(request).await.map(Some),
             None => Ok(None),
         }
     }
 
     /// Responds with a TTL of 0 if the lease does not exist.
-    async fn keep_alive(
-        &self,
-        caller: Caller,
-        request: LeaseRequest,
-    ) -> Result<LeaseKeepAliveResponse, Status> {
+    async fn keep_alive(&self, request: LeaseRequest) -> Result<LeaseKeepAliveResponse, Status> {
         let session = session_of(request.id);
-        self.check_owner(caller, session).await?;
         // Take the header first: the renewal does not prove that the lease was alive at a later
         // revision.
         let header = Some(self.current_header());

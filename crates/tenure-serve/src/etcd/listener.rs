@@ -18,10 +18,11 @@ use tokio::{
     sync::Semaphore,
     time::{sleep, timeout},
 };
-use tokio_rustls::TlsAcceptor;
 
-use super::{caller::Caller, port::Port, route::route, tls::Certificates, users::Users, watch};
-use crate::{accept::next_connection, local_node};
+use super::{
+    caller::Caller, connection::Connection, port::Port, route::route, users::Users, watch,
+};
+use crate::{accept::next_connection, certificates::Certificates, local_node, revocation};
 
 /// Maximum number of connections, unless the file limit is lower. Further ones are closed on
 /// accept.
@@ -61,7 +62,7 @@ pub struct EtcdConfig {
     /// If set, all connections use TLS.
     pub certificates: Option<Certificates>,
     /// Whether all callers are trusted, because they must authenticate or because the operator
-    /// chose so. If false, each lease is owned by the local user who created it.
+    /// chose so. If false, only root and this process's user may change anything.
     pub is_trusted: bool,
     /// Whether this process restarts its node when the node stops. Such a process has other work
     /// meanwhile, so liveness probes must not fail because of the node.
@@ -98,7 +99,7 @@ pub fn open(settings: EtcdConfig, node: &Node, name: &NodeName) -> io::Result<St
                 let client = local_node::client(local_client, socket_path, cluster);
                 let port =
                     Arc::new(Port::new(client, cluster, identity, urls, users, restarts_node));
-                serve(socket, port, certificates, is_trusted).await;
+                serve(socket, port, certificates.map(Arc::new), is_trusted).await;
             }
             Err(error) => tracing::error!("cannot serve the etcd port: {error}"),
         }
@@ -112,9 +113,12 @@ pub fn open(settings: EtcdConfig, node: &Node, name: &NodeName) -> io::Result<St
 async fn serve(
     socket: TcpListener,
     port: Arc<Port>,
-    certificates: Option<Certificates>,
+    certificates: Option<Arc<Certificates>>,
     is_trusted: bool,
 ) {
+    if certificates.is_some() || port.users.requires_login() {
+        tokio::spawn(reload_credentials(port.clone(), certificates.clone()));
+    }
     let watch_port = port.clone();
     tokio::spawn(async move { watch::follow(&watch_port).await });
     let publish_port = port.clone();
@@ -133,7 +137,7 @@ async fn serve(
             continue;
         };
         let port = port.clone();
-        let tls = certificates.as_ref().map(Certificates::current);
+        let tls = certificates.clone();
         tokio::spawn(async move {
             if let Err(error) = handle_connection(socket, port, tls, is_trusted).await {
                 tracing::debug!("a connection ended: {error}");
@@ -141,6 +145,16 @@ async fn serve(
             drop(permit);
         });
     }
+}
+
+async fn reload_credentials(port: Arc<Port>, certificates: Option<Arc<Certificates>>) {
+    let reload = || async {
+        port.users.reload().await;
+        if let Some(certificates) = &certificates {
+            certificates.reload().await;
+        }
+    };
+    revocation::keep_reloading(reload).await;
 }
 
 /// Leaves half of the file descriptors to the node and its clients.
@@ -154,32 +168,50 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 async fn handle_connection(
     socket: TcpStream,
     port: Arc<Port>,
-    tls: Option<Arc<rustls::ServerConfig>>,
+    tls: Option<Arc<Certificates>>,
     is_trusted: bool,
 ) -> Result<(), BoxError> {
     socket.set_nodelay(true)?;
     let caller = Caller::from_socket(&socket, is_trusted)?;
     let Some(tls) = tls else {
         let is_http2 = timeout(HANDSHAKE_TIMEOUT, has_http2_preface(&socket)).await??;
-        return serve_connection(socket, is_http2, port, caller).await;
+        return serve_connection(socket, is_http2, port, Connection::new(caller, None)).await;
     };
-    let socket = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(tls).accept(socket)).await??;
+    let peer = socket.peer_addr()?;
+    let (socket, certificate) = timeout(HANDSHAKE_TIMEOUT, tls.accept(socket, peer)).await??;
     let is_http2 = socket.get_ref().1.alpn_protocol() == Some(b"h2");
-    serve_connection(socket, is_http2, port, caller).await
+    serve_connection(socket, is_http2, port, Connection::new(caller, certificate)).await
 }
 
+/// Serves calls until the client disconnects, or its credential ends.
 pub(super) async fn serve_connection<S>(
     socket: S,
     is_http2: bool,
     port: Arc<Port>,
-    caller: Caller,
+    connection: Connection,
+) -> Result<(), BoxError>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let connection = Arc::new(connection);
+    tokio::select! {
+        result = serve_calls(socket, is_http2, port.clone(), connection.clone()) => result,
+        () = connection.ended(&port.users) => Err("its credential is no longer valid".into()),
+    }
+}
+
+async fn serve_calls<S>(
+    socket: S,
+    is_http2: bool,
+    port: Arc<Port>,
+    connection: Arc<Connection>,
 ) -> Result<(), BoxError>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let service = service_fn(move |request| {
-        let port = port.clone();
-        async move { Ok::<_, std::convert::Infallible>(route(port, caller, request).await) }
+        let (port, connection) = (port.clone(), connection.clone());
+        async move { Ok::<_, std::convert::Infallible>(route(port, &connection, request).await) }
     });
     let io = TokioIo::new(socket);
     if is_http2 {

@@ -8,8 +8,8 @@ use hyper::{
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    caller::Caller,
     cluster::VERSION,
+    connection::Connection,
     port::Port,
     stream::{JSON, ResponseBody, respond},
 };
@@ -63,7 +63,7 @@ impl MonitoringPage {
     pub(super) async fn serve(
         self,
         port: &Port,
-        caller: Caller,
+        connection: &Connection,
         request: &Parts,
     ) -> Response<ResponseBody> {
         match self {
@@ -75,12 +75,13 @@ impl MonitoringPage {
             // Guard against DNS rebinding: a web page could read this if its own name resolved to
             // this host.
             Self::Metrics
-                if caller.is_unauthenticated() && !host(request).is_none_or(is_ip_or_localhost) =>
+                if connection.caller.is_unauthenticated()
+                    && !host(request).is_none_or(is_ip_or_localhost) =>
             {
                 let text = "tenure: address this machine by its IP address, or as localhost\n";
                 respond(StatusCode::MISDIRECTED_REQUEST, TEXT_PLAIN, ResponseBody::text(text))
             }
-            Self::Metrics => serve_metrics(port, caller, &request.headers).await,
+            Self::Metrics => serve_metrics(port, connection, &request.headers).await,
             Self::Health => serve_health(port, &request.uri).await,
             Self::Probe(checks) => serve_probe(port, &request.uri, checks).await,
         }
@@ -108,10 +109,16 @@ impl ProbeCheck {
 }
 
 /// Metrics reveal the cluster's activity, so they need the same credentials as everything else.
-async fn serve_metrics(port: &Port, caller: Caller, headers: &HeaderMap) -> Response<ResponseBody> {
+async fn serve_metrics(
+    port: &Port,
+    connection: &Connection,
+    headers: &HeaderMap,
+) -> Response<ResponseBody> {
     let authorization =
         headers.get(AUTHORIZATION).and_then(|authorization| authorization.to_str().ok());
-    if !port.users.check_basic_auth(caller, authorization).await {
+    if !connection.has_certificate()
+        && !port.users.check_basic_auth(connection.caller, authorization).await
+    {
         let text = "tenure: send a user and password from --etcd-users with basic authentication\n";
         let mut response = respond(StatusCode::UNAUTHORIZED, TEXT_PLAIN, ResponseBody::text(text));
         let challenge = HeaderValue::from_static("Basic realm=\"tenure\"");

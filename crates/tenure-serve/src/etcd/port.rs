@@ -20,7 +20,6 @@ use tenure_core::{
 use tenure_quorum::{
     client::Client,
     clock,
-    transport::this_host,
     wire::{RecordsReply, RecordsRequest, RecordsResult},
 };
 use tokio::sync::Semaphore;
@@ -57,7 +56,6 @@ pub(super) struct Port {
     pub(super) restarts_node: bool,
     pub(super) metrics: EtcdMetrics,
     cluster: ClusterId,
-    pub(super) boot_id: String,
     /// The highest revision that this port has reported to any client.
     latest_reported_revision: AtomicU64,
     leases: Mutex<BTreeMap<SessionId, CachedLease>>,
@@ -98,7 +96,6 @@ impl Port {
             restarts_node,
             metrics: EtcdMetrics::default(),
             cluster,
-            boot_id: this_host().boot,
             latest_reported_revision: AtomicU64::new(0),
             leases: Mutex::default(),
             in_flight: Semaphore::new(MAX_IN_FLIGHT),

@@ -11,19 +11,18 @@ use hyper::{
     header::{CONTENT_TYPE, TE},
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use rustls::pki_types::ServerName;
+use tenure_quorum::tls::Files;
+use tenure_tls::{TlsClient, TlsFiles};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
     time::timeout,
 };
-use tokio_rustls::TlsConnector;
 
 use super::{
     encoding::{Message, encode_grpc_frame},
     messages::{AuthenticateRequest, AuthenticateResponse, RangeRequest, RangeResponse},
     stream::GRPC,
-    tls,
 };
 
 /// Keys per range request.
@@ -107,12 +106,12 @@ impl EtcdClient {
         let (scheme, sender) = match &source.certificates {
             None => ("http", handshake(TcpStream::connect(address).await?).await?),
             Some(dir) => {
-                let tls = TlsConnector::from(tls::load_client_config(dir)?);
-                let host = address.rsplit_once(':').map_or(&**address, |(host, _)| host);
-                let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
-                let name = name.map_err(|error| format!("{host}: {error}"))?;
-                let socket = TcpStream::connect(address).await?;
-                ("https", handshake(tls.connect(name, socket).await?).await?)
+                let Files { ca, cert, key } = Files::within(dir);
+                let identity = cert.exists().then_some((cert, key));
+                let tls = TlsClient::new(TlsFiles { ca: Some(ca), identity })?;
+                let (host, port) = address.rsplit_once(':').ok_or("the address has no port")?;
+                let socket = tls.connect(host.trim_matches(['[', ']']), port.parse()?, Some("h2"));
+                ("https", handshake(socket.await?).await?)
             }
         };
         Ok(Self { url: format!("{scheme}://{address}"), sender, token: None })

@@ -11,6 +11,7 @@ use hyper::{
 
 use super::{
     caller::Caller,
+    connection::Connection,
     encoding::Encoding,
     messages::{AuthenticateRequest, AuthenticateResponse, Empty, LeaderRequest},
     monitoring::{MonitoringPage, TEXT_PLAIN},
@@ -105,6 +106,35 @@ fn alternative_for(path: &str) -> &'static str {
 }
 
 impl Rpc {
+    fn always_writes(self) -> bool {
+        match self {
+            Self::Put
+            | Self::DeleteRange
+            | Self::Compact
+            | Self::Grant
+            | Self::Revoke
+            | Self::KeepAlive
+            | Self::Campaign
+            | Self::Proclaim
+            | Self::Resign
+            | Self::Lock
+            | Self::Unlock => true,
+            Self::Range
+            | Self::Txn
+            | Self::Watch
+            | Self::TimeToLive
+            | Self::Leases
+            | Self::MemberList
+            | Self::Status
+            | Self::Alarm
+            | Self::Authenticate
+            | Self::Leader
+            | Self::Observe
+            | Self::CheckHealth
+            | Self::WatchHealth => false,
+        }
+    }
+
     fn find(encoding: Encoding, path: &str) -> Option<Self> {
         let json_path =
             ["/v3/", "/v3beta/", "/v3alpha/"].iter().find_map(|root| path.strip_prefix(root));
@@ -119,12 +149,13 @@ impl Rpc {
 /// Handles one request.
 pub(super) async fn route(
     port: Arc<Port>,
-    caller: Caller,
+    connection: &Connection,
     request: Request<Incoming>,
 ) -> Response<ResponseBody> {
+    connection.begin_call().await;
     let encoding = request.headers().get("grpc-encoding");
     let uses_compression = encoding.is_some_and(|encoding| encoding != "identity");
-    let mut response = handle(port, caller, request).await;
+    let mut response = handle(port, connection, request).await;
     if uses_compression {
         // Tells the client to stop compressing after its message is refused.
         response.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static("identity"));
@@ -134,7 +165,7 @@ pub(super) async fn route(
 
 async fn handle(
     port: Arc<Port>,
-    caller: Caller,
+    connection: &Connection,
     request: Request<Incoming>,
 ) -> Response<ResponseBody> {
     let (head, body) = request.into_parts();
@@ -148,10 +179,10 @@ async fn handle(
     };
     match head.method {
         // HAProxy's health checks use OPTIONS by default.
-        Method::GET | Method::OPTIONS => return serve_page(&port, caller, &head).await,
+        Method::GET | Method::OPTIONS => return serve_page(&port, connection, &head).await,
         // Drop the body explicitly: over HTTP/2 it would be sent.
         Method::HEAD => {
-            return serve_page(&port, caller, &head).await.map(|_| ResponseBody::default());
+            return serve_page(&port, connection, &head).await.map(|_| ResponseBody::default());
         }
         _ => {}
     }
@@ -173,19 +204,34 @@ async fn handle(
         requests.drain().await;
         return not_allowed(RPC_METHODS);
     }
-    if !matches!(rpc, Rpc::Authenticate | Rpc::CheckHealth | Rpc::WatchHealth) {
-        let name = if encoding == Encoding::Grpc { "token" } else { AUTHORIZATION.as_str() };
-        let token = head.headers.get(name).and_then(|token| token.to_str().ok());
-        if let Err(status) = port.users.check_token(token, port.token_signing_key()).await {
-            return requests.refuse(&status).await;
-        }
+    let name = if encoding == Encoding::Grpc { "token" } else { AUTHORIZATION.as_str() };
+    let token = head.headers.get(name).and_then(|token| token.to_str().ok());
+    if let Err(status) = authorize(&port, connection, rpc, token).await {
+        return requests.refuse(&status).await;
     }
     let requires_leader =
         head.headers.get("hasleader").is_some_and(|value| value.as_bytes() == b"true");
     if requires_leader && !port.is_healthy().await {
         return requests.refuse(&Status::no_leader()).await;
     }
-    dispatch(port, caller, rpc, requests, requires_leader).await
+    dispatch(port, connection.caller, rpc, requests, requires_leader).await
+}
+
+/// Decides whether the connection may make this call. A transaction is checked once it has been read.
+async fn authorize(
+    port: &Port,
+    connection: &Connection,
+    rpc: Rpc,
+    token: Option<&str>,
+) -> Result<(), Status> {
+    let needs_no_login = matches!(rpc, Rpc::Authenticate | Rpc::CheckHealth | Rpc::WatchHealth)
+        || (token.is_none() && connection.has_certificate());
+    if !needs_no_login
+        && let Some(login) = port.users.check_token(token, port.token_signing_key()).await?
+    {
+        connection.add_login(login);
+    }
+    if rpc.always_writes() { connection.caller.ensure_may_write() } else { Ok(()) }
 }
 
 async fn dispatch(
@@ -198,14 +244,12 @@ async fn dispatch(
     let port = &port;
     match rpc {
         Rpc::Range => serve_unary(requests, |request| port.range(request)).await,
-        Rpc::Put => serve_unary(requests, |request| port.put(caller, request)).await,
-        Rpc::DeleteRange => {
-            serve_unary(requests, |request| port.delete_range(caller, request)).await
-        }
+        Rpc::Put => serve_unary(requests, |request| port.put(request)).await,
+        Rpc::DeleteRange => serve_unary(requests, |request| port.delete_range(request)).await,
         Rpc::Txn => serve_unary(requests, |request| port.txn(caller, request)).await,
         Rpc::Compact => serve_unary(requests, |request| port.compact(request)).await,
-        Rpc::Grant => serve_unary(requests, |request| port.grant(caller, request)).await,
-        Rpc::Revoke => serve_unary(requests, |request| port.revoke(caller, request)).await,
+        Rpc::Grant => serve_unary(requests, |request| port.grant(request)).await,
+        Rpc::Revoke => serve_unary(requests, |request| port.revoke(request)).await,
         Rpc::TimeToLive => serve_unary(requests, |request| port.time_to_live(request)).await,
         Rpc::Leases => serve_unary(requests, |_: Empty| port.all_leases()).await,
         Rpc::MemberList => serve_unary(requests, |_: Empty| port.member_list()).await,
@@ -214,20 +258,12 @@ async fn dispatch(
         Rpc::Authenticate => {
             serve_unary(requests, |request| authenticate(port, caller, request)).await
         }
-        Rpc::Campaign => {
-            serve_unary(requests, |request| wrap_error(port.campaign(caller, request))).await
-        }
-        Rpc::Proclaim => {
-            serve_unary(requests, |request| wrap_error(port.proclaim(caller, request))).await
-        }
+        Rpc::Campaign => serve_unary(requests, |request| wrap_error(port.campaign(request))).await,
+        Rpc::Proclaim => serve_unary(requests, |request| wrap_error(port.proclaim(request))).await,
         Rpc::Leader => serve_unary(requests, |request| wrap_error(port.leader(request))).await,
-        Rpc::Resign => {
-            serve_unary(requests, |request| wrap_error(port.resign(caller, request))).await
-        }
-        Rpc::Lock => serve_unary(requests, |request| wrap_error(port.lock(caller, request))).await,
-        Rpc::Unlock => {
-            serve_unary(requests, |request| wrap_error(port.unlock(caller, request))).await
-        }
+        Rpc::Resign => serve_unary(requests, |request| wrap_error(port.resign(request))).await,
+        Rpc::Lock => serve_unary(requests, |request| wrap_error(port.lock(request))).await,
+        Rpc::Unlock => serve_unary(requests, |request| wrap_error(port.unlock(request))).await,
         Rpc::Watch => {
             let port = port.clone();
             serve_streaming(requests, |requests, responses| async move {
@@ -244,7 +280,7 @@ async fn dispatch(
             // error.
             let first_response = match requests.encoding {
                 Encoding::Grpc => Ok(None),
-                Encoding::Json => port.first_keep_alive(caller, &mut requests).await,
+                Encoding::Json => port.first_keep_alive(&mut requests).await,
             };
             let first_response = match first_response {
                 Ok(first_response) => first_response,
@@ -255,7 +291,7 @@ async fn dispatch(
                 if let Some(first_response) = first_response {
                     responses.send(&first_response).await;
                 }
-                port.serve_keep_alive_stream(caller, requests, &responses).await
+                port.serve_keep_alive_stream(requests, &responses).await
             })
         }
         Rpc::Observe => {
@@ -285,10 +321,14 @@ async fn wrap_error<A>(future: impl Future<Output = Result<A, Status>>) -> Resul
     })
 }
 
-async fn serve_page(port: &Port, caller: Caller, request: &Parts) -> Response<ResponseBody> {
+async fn serve_page(
+    port: &Port,
+    connection: &Connection,
+    request: &Parts,
+) -> Response<ResponseBody> {
     let path = request.uri.path();
     match MonitoringPage::find(path) {
-        Some(page) => page.serve(port, caller, request).await,
+        Some(page) => page.serve(port, connection, request).await,
         None if Rpc::find(Encoding::Json, path).is_some() => not_allowed(RPC_METHODS),
         None => {
             respond(StatusCode::NOT_FOUND, TEXT_PLAIN, ResponseBody::text("404 page not found\n"))

@@ -5,7 +5,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs, io,
+    io,
     path::Path,
     sync::{Arc, OnceLock, PoisonError},
     time::Duration,
@@ -14,6 +14,7 @@ use std::{
 use rustls::crypto::{ring::cipher_suite::TLS13_AES_256_GCM_SHA384, tls13::OkmBlock};
 use tenure_core::{backend::decode_text, ledger::records::Blob};
 use tenure_quorum::secrets;
+use tenure_tls::Reloading;
 use tokio::{sync::Mutex, time::sleep};
 
 use super::{
@@ -30,26 +31,40 @@ const FAILED_LOGIN_DELAY: Duration = Duration::from_millis(100);
 /// Unused login locks are pruned when this many callers have one.
 const MAX_TRACKED_CALLERS: usize = 1000;
 
-/// The users who may log in to a port.
+/// A user and a password.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Login {
+    user: String,
+    password: String,
+}
+
+/// Omits the password.
+impl std::fmt::Debug for Login {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.user)
+    }
+}
+
+/// One version of the users file.
+struct UserTable {
+    passwords: BTreeMap<String, String>,
+    /// Each user's auth token.
+    tokens: OnceLock<BTreeMap<String, String>>,
+}
+
+/// The users who may log in to a port. Their file can be replaced without a restart.
 #[derive(Debug, Default)]
 pub struct Users {
     /// `None` disables authentication.
-    passwords: Option<BTreeMap<String, String>>,
-    /// Each user's auth token.
-    tokens: OnceLock<BTreeMap<String, String>>,
+    table: Option<Reloading<Arc<UserTable>>>,
     /// One lock per caller, held during a password check, so that guessing delays only that caller.
     login_locks: std::sync::Mutex<BTreeMap<Caller, Arc<Mutex<()>>>>,
 }
 
-impl Users {
-    /// Reads a file with one `user:password` per line.
-    ///
-    /// # Errors
-    /// If the file cannot be read, or a line is malformed.
-    pub fn read(path: &Path) -> io::Result<Self> {
+impl UserTable {
+    fn parse(bytes: &[u8]) -> io::Result<Self> {
         let mut passwords = BTreeMap::new();
-        let text = decode_text(&fs::read(path)?).unwrap_or_default();
-        secrets::warn_if_exposed(path);
+        let text = decode_text(bytes).unwrap_or_default();
         for (index, line) in text.lines().enumerate() {
             // Concatenated files may have byte order marks in the middle.
             let line = line.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
@@ -73,13 +88,65 @@ impl Users {
         if passwords.is_empty() {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "there is no user in it"));
         }
-        Ok(Self { passwords: Some(passwords), ..Self::default() })
+        Ok(Self { passwords, tokens: OnceLock::new() })
+    }
+
+    async fn tokens(
+        &self,
+        secret: impl Future<Output = Result<Blob, Status>>,
+    ) -> Result<&BTreeMap<String, String>, Status> {
+        if let Some(tokens) = self.tokens.get() {
+            return Ok(tokens);
+        }
+        // Concurrent callers may also fetch the secret; they get the same value.
+        let secret = secret.await?;
+        let tokens = self.passwords.iter().filter_map(|(user, password)| {
+            sign_token(&secret, user, password).map(|token| (user.clone(), token))
+        });
+        Ok(self.tokens.get_or_init(|| tokens.collect()))
+    }
+}
+
+impl Users {
+    /// Reads a file with one `user:password` per line.
+    ///
+    /// # Errors
+    /// If the file cannot be read, or a line is malformed.
+    pub fn read(path: &Path) -> io::Result<Self> {
+        let file = path.to_owned();
+        let table = Reloading::from_files([path], move |snapshot, old| {
+            match snapshot.bytes(&file).and_then(UserTable::parse) {
+                // Only the error at the start is reported with the file's name.
+                Err(error) if old.is_some() => {
+                    Err(io::Error::other(format!("{}: {error}", file.display())))
+                }
+                table => table.map(Arc::new),
+            }
+        })?;
+        secrets::warn_if_exposed(path);
+        Ok(Self { table: Some(table), ..Self::default() })
     }
 
     /// Whether clients must log in.
     #[must_use]
     pub fn requires_login(&self) -> bool {
-        self.passwords.is_some()
+        self.table.is_some()
+    }
+
+    /// Reads the file again.
+    pub(super) async fn reload(&self) {
+        if let Some(table) = &self.table {
+            table.reload().await;
+        }
+    }
+
+    fn table(&self) -> Option<Arc<UserTable>> {
+        self.table.as_ref().map(Reloading::current)
+    }
+
+    /// Whether the file still has this user, with this password.
+    pub(super) fn is_current(&self, login: &Login) -> bool {
+        self.table().is_some_and(|table| table.passwords.get(&login.user) == Some(&login.password))
     }
 
     /// Verifies the password and returns the user's token. The secret is the same on all nodes.
@@ -90,15 +157,15 @@ impl Users {
         password: &str,
         secret: impl Future<Output = Result<Blob, Status>>,
     ) -> Result<String, Status> {
-        let Some(passwords) = &self.passwords else {
+        let Some(table) = self.table() else {
             let message = "etcdserver: authentication is not enabled";
             return Err(Status::new(Code::FailedPrecondition, message));
         };
-        if !self.verify_password(caller, passwords, name, password).await {
+        if !self.verify_password(caller, &table.passwords, name, password).await {
             let message = "etcdserver: authentication failed, invalid user ID or password";
             return Err(Status::invalid(message));
         }
-        let token = self.tokens(passwords, secret).await?.get(name).cloned();
+        let token = table.tokens(secret).await?.get(name).cloned();
         token.ok_or_else(|| Status::new(Code::Unknown, "tenure: there is no token"))
     }
 
@@ -109,10 +176,10 @@ impl Users {
         caller: Caller,
         authorization: Option<&str>,
     ) -> bool {
-        let Some(passwords) = &self.passwords else { return true };
+        let Some(table) = self.table() else { return true };
         match authorization.and_then(parse_basic_auth) {
             Some((name, password)) => {
-                self.verify_password(caller, passwords, &name, &password).await
+                self.verify_password(caller, &table.passwords, &name, &password).await
             }
             None => false,
         }
@@ -149,38 +216,25 @@ impl Users {
         login_locks.entry(caller).or_default().clone()
     }
 
-    /// Validates a call's auth token.
+    /// Validates a call's auth token, and returns the login behind it if the port requires one.
     pub(super) async fn check_token(
         &self,
         token: Option<&str>,
         secret: impl Future<Output = Result<Blob, Status>>,
-    ) -> Result<(), Status> {
-        let Some(passwords) = &self.passwords else { return Ok(()) };
+    ) -> Result<Option<Login>, Status> {
+        let Some(table) = self.table() else { return Ok(None) };
         let Some(token) = token else {
             return Err(Status::invalid("etcdserver: user name is empty"));
         };
-        let tokens = self.tokens(passwords, secret).await?;
-        if tokens.values().any(|expected| constant_time_eq(expected, token)) {
-            return Ok(());
+        let mut tokens = table.tokens(secret).await?.iter();
+        let owner = tokens.find(|(_, expected)| constant_time_eq(expected, token));
+        match owner.and_then(|(user, _)| table.passwords.get_key_value(user)) {
+            Some((user, password)) => {
+                Ok(Some(Login { user: user.clone(), password: password.clone() }))
+            }
+            // This error makes the client log in again.
+            None => Err(Status::new(Code::Unauthenticated, "etcdserver: invalid auth token")),
         }
-        // This error makes the client log in again.
-        Err(Status::new(Code::Unauthenticated, "etcdserver: invalid auth token"))
-    }
-
-    async fn tokens(
-        &self,
-        passwords: &BTreeMap<String, String>,
-        secret: impl Future<Output = Result<Blob, Status>>,
-    ) -> Result<&BTreeMap<String, String>, Status> {
-        if let Some(tokens) = self.tokens.get() {
-            return Ok(tokens);
-        }
-        // Concurrent callers may also fetch the secret; they get the same value.
-        let secret = secret.await?;
-        let tokens = passwords.iter().filter_map(|(user, password)| {
-            sign_token(&secret, user, password).map(|token| (user.clone(), token))
-        });
-        Ok(self.tokens.get_or_init(|| tokens.collect()))
     }
 }
 
@@ -237,7 +291,7 @@ fn constant_time_eq(a: &str, b: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::{future::ready, time::Instant};
+    use std::{fs, future::ready, time::Instant};
 
     use super::*;
 
@@ -301,7 +355,8 @@ mod tests {
         }
         let unusual_users =
             users("odd", "a:x#y\na:x#y\nb:two words\nc:it's\nd:$ecret\ne:#1").unwrap();
-        let passwords: Vec<_> = unusual_users.passwords.unwrap().into_values().collect();
+        let passwords: Vec<_> =
+            unusual_users.table().unwrap().passwords.values().cloned().collect();
         assert_eq!(passwords, ["x#y", "two words", "it's", "$ecret", "#1"]);
     }
 
@@ -366,7 +421,7 @@ mod tests {
         let path = std::env::temp_dir().join(format!("tenure-wide-users-{}", std::process::id()));
         let read = |bytes: &[u8]| {
             fs::write(&path, bytes).unwrap();
-            Users::read(&path).map(|users| users.passwords.unwrap()["joe"].clone())
+            Users::read(&path).map(|users| users.table().unwrap().passwords["joe"].clone())
         };
         let utf16_bytes: Vec<_> =
             "\u{feff}joe:größe\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();

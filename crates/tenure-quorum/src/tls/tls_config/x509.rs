@@ -5,13 +5,13 @@ use std::path::Path;
 
 use rustls::pki_types::CertificateDer;
 use tenure_core::WallTime;
+use tenure_tls::{parse_certificates, read_file};
 use x509_cert::{
     der::{DateTime, Decode},
     ext::pkix::{SubjectAltName, name::GeneralName},
     time::Time,
 };
 
-use super::read_certificates;
 use crate::tls::{CertIdentity, Certificate, TlsError};
 
 /// Parses all certificates in a file.
@@ -21,7 +21,7 @@ use crate::tls::{CertIdentity, Certificate, TlsError};
 pub fn read(path: &Path) -> Result<Vec<Certificate>, TlsError> {
     let file_error =
         |error: TlsError| TlsError::File { path: path.to_owned(), why: error.to_string() };
-    let certificates = read_certificates(path)?;
+    let certificates = read_file(path, parse_certificates)?;
     certificates.iter().map(|der| Certificate::read(der).map_err(file_error)).collect()
 }
 

@@ -15,7 +15,7 @@ use tenure_replica::WriteRequest;
 
 use super::{TestNode, client_hello, framed, node_id, run_blocking};
 use crate::{
-    transport::{Reason, TransportEvent, admission::restrict_other_user, redact::REDACTED_PROCESS},
+    transport::{Reason, TransportEvent, admission::refuse_other_user, redact::REDACTED_PROCESS},
     wire::{
         ClientFrame, ClientRequest, DiallerKind, Hello, HelloResponse, MAGIC, NodeFrame, Push,
         Rejected, Reply,
@@ -148,24 +148,20 @@ async fn another_user_cannot_evict_or_see_other_sessions() {
     assert_eq!(frame(3), NodeFrame::Contests(vec![(election, contest(own_process))]));
 }
 
-/// A lease id is not secret: `tenure status` shows it.
 #[test]
-fn another_user_cannot_revoke_or_renew_an_etcd_lease() {
+fn another_user_changes_no_session() {
     let process = client_hello().incarnation;
     let request = RequestId { process, number: 1 };
-    for (session, is_allowed) in
-        [(SessionId::lease(77), false), (SessionId { process, number: 1 }, true)]
-    {
+    let close = |session| {
         let reason = tenure_core::ledger::SessionEnd::Closed;
         let write = WriteRequest::Command(LedgerCommand::CloseSession { session, reason });
-        for mut client_request in
-            [ClientRequest::Write { request, write }, ClientRequest::Renew { session }]
-        {
-            assert_eq!(
-                restrict_other_user(&mut client_request).is_ok(),
-                is_allowed,
-                "{client_request:?}"
-            );
-        }
+        refuse_other_user(&ClientRequest::Write { request, write }, None)
+    };
+    let renew = |session| refuse_other_user(&ClientRequest::Renew { session }, None);
+    // A lease id is not secret: `tenure status` shows it.
+    let (lease, own) = (SessionId::lease(77), SessionId { process, number: 1 });
+    for reply in [close(lease), renew(lease), renew(own)] {
+        assert!(matches!(reply, Some(Reply::Denied { .. })), "{reply:?}");
     }
+    assert_eq!(close(own), Some(Reply::Outcome(tenure_core::ledger::Outcome::Done)));
 }

@@ -55,7 +55,12 @@ impl TestClient {
             false,
         );
         let (mut socket, server_end) = duplex(4 << 20);
-        tokio::spawn(serve_connection(server_end, true, Arc::new(port), Caller::TRUSTED));
+        tokio::spawn(serve_connection(
+            server_end,
+            true,
+            Arc::new(port),
+            Connection::new(Caller::TRUSTED, None),
+        ));
         let preface = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, &[])].concat();
         socket.write_all(&preface).await.unwrap();
         Self { socket, _node: (request_rx, frame_tx) }

@@ -32,6 +32,7 @@ use tokio::{
 use super::*;
 use crate::etcd::{
     caller,
+    connection::Connection,
     hub::WatchHub,
     json,
     listener::serve_connection,
@@ -176,7 +177,12 @@ struct TestClient {
 impl TestClient {
     async fn connect(port: &Arc<Port>) -> Self {
         let (client_end, server_end) = duplex(64 << 10);
-        tokio::spawn(serve_connection(server_end, false, port.clone(), caller::Caller::TRUSTED));
+        tokio::spawn(serve_connection(
+            server_end,
+            false,
+            port.clone(),
+            Connection::new(caller::Caller::TRUSTED, None),
+        ));
         let (rx, mut tx) = split(client_end);
         let head = b"POST /v3/watch HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n";
         tx.write_all(head).await.unwrap();

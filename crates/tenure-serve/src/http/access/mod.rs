@@ -2,10 +2,12 @@
 
 mod auth;
 mod caller;
+mod connection;
 mod process;
 mod token_file;
 
 pub(super) use auth::authorize;
 pub(super) use caller::{Caller, CertificateName};
+pub(super) use connection::{CheckedStream, ConnectionAccess};
 pub(super) use process::{ClaimedProcess, Process};
 pub(super) use token_file::TokenFile;

@@ -60,6 +60,11 @@ impl TokenFile {
         }
         Arc::clone(&state.token)
     }
+
+    /// The result of the last call of [`Self::current`].
+    pub(super) fn last_read(&self) -> Arc<AcceptedTokens> {
+        Arc::clone(&self.state.lock().token)
+    }
 }
 
 fn read(path: &Path) -> Result<Vec<String>, String> {

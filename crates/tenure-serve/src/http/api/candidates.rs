@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::{runs::RUN_PARAMETERS, state::ServerState, ticket_release::TicketRelease};
 use crate::http::{
-    access::Caller,
+    access::{Caller, ConnectionAccess},
     candidate::{
         self, CandidateKey, CandidateRequest, port_id,
         run_result::{JobOptions, read_result},
@@ -42,12 +42,14 @@ pub(super) async fn contend(
     (election, id): (&str, &str),
     target: &RequestTarget,
     caller: Caller,
+    access: &Arc<ConnectionAccess>,
 ) -> Result<Response<Body>, Problem> {
     state.store.ensure_candidates_supported()?;
     let key = CandidateKey::parse(election, id)?;
     let request =
         CandidateRequest::parse(key, target, state.store.is_quorum(), clock::wall_time())?;
-    Ok(candidate::contend(Arc::clone(&state.candidates), request, caller).await?)
+    Ok(candidate::contend(Arc::clone(&state.candidates), request, caller, Arc::clone(access))
+        .await?)
 }
 
 /// `POST .../check`: shows that the client is alive, and tells it how long it may act.

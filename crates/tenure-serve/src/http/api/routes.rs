@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use hyper::{
     Method, Request, Response, StatusCode,
     body::Incoming,
-    header::{ALLOW, AUTHORIZATION, HeaderValue},
+    header::{ALLOW, AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE},
     http::request::Parts,
 };
 
@@ -14,9 +14,9 @@ use super::{
     state::ServerState,
 };
 use crate::{
-    etcd::Certificates,
+    certificates::Certificates,
     http::{
-        access::{Caller, TokenFile, authorize},
+        access::{Caller, ConnectionAccess, TokenFile, authorize},
         wire::{Body, ErrorCode, Problem, RequestTarget, json_response, read_body},
     },
 };
@@ -39,15 +39,22 @@ pub(crate) struct ListenerState {
 pub(crate) async fn handle(
     listener: &ListenerState,
     caller: Caller,
+    access: &Arc<ConnectionAccess>,
     request: Request<Incoming>,
 ) -> Response<Body> {
     let (head, body) = request.into_parts();
     let result = if listener.only_probes {
         handle_probe(listener, &head).await
     } else {
-        handle_any(listener, caller, &head, body).await
+        handle_any(listener, caller, access, &head, body).await
     };
-    result.unwrap_or_else(|problem| problem.response())
+    let mut response = result.unwrap_or_else(|problem| problem.response());
+    // A browser holds a challenged request until its user has answered, so the dashboard could not
+    // say that its access token has ended.
+    if head.headers.contains_key("x-requested-with") && head.headers.contains_key(AUTHORIZATION) {
+        response.headers_mut().remove(WWW_AUTHENTICATE);
+    }
+    response
 }
 
 async fn handle_probe(listener: &ListenerState, head: &Parts) -> HttpResult {
@@ -62,6 +69,7 @@ async fn handle_probe(listener: &ListenerState, head: &Parts) -> HttpResult {
 async fn handle_any(
     listener: &ListenerState,
     caller: Caller,
+    access: &Arc<ConnectionAccess>,
     head: &Parts,
     body: Incoming,
 ) -> HttpResult {
@@ -73,7 +81,7 @@ async fn handle_any(
     let body = read_body(body).await?;
     let target = RequestTarget::from_uri(&head.uri)?;
     match state {
-        Some(state) => route(state, caller, head, &target, &body).await,
+        Some(state) => route(state, caller, access, head, &target, &body).await,
         None => probes::handle(None, &target)
             .await
             .unwrap_or_else(|| Err(Problem::no_quorum(probes::STARTING))),
@@ -84,6 +92,7 @@ async fn handle_any(
 async fn route(
     state: &ServerState,
     caller: Caller,
+    access: &Arc<ConnectionAccess>,
     head: &Parts,
     target: &RequestTarget,
     body: &[u8],
@@ -121,7 +130,9 @@ async fn route(
         (_, ["elections", name, "candidates", id, rest @ ..]) => {
             let names = (*name, *id);
             match (method, rest) {
-                ("PUT", []) => return candidates::contend(state, names, target, caller).await,
+                ("PUT", []) => {
+                    return candidates::contend(state, names, target, caller, access).await;
+                }
                 ("POST", ["check"]) => candidates::check(state, names, target)?,
                 ("DELETE", []) => candidates::release(state, names, target).await?,
                 ("POST", ["result"]) => runs::report_late(reader, names, target).await?,

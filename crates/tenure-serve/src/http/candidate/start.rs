@@ -23,7 +23,7 @@ use super::{
     timing::{POLL_INTERVAL, TimeBudget, with_store_deadline},
 };
 use crate::http::{
-    access::Caller,
+    access::{Caller, ConnectionAccess},
     wire::{Body, JsonLinesWriter, Problem},
 };
 
@@ -40,6 +40,7 @@ pub(crate) async fn contend(
     shared: Arc<Candidates>,
     request: CandidateRequest,
     caller: Caller,
+    access: Arc<ConnectionAccess>,
 ) -> Result<Response<Body>, CandidateError> {
     let (received_at, budget) = (clock::moment(), TimeBudget::new(&request));
     let has_unlimited_wait = request.is_lock_without_limit();
@@ -50,7 +51,7 @@ pub(crate) async fn contend(
     } else {
         budget.store_deadline + ERROR_MARGIN
     };
-    let mut start = Box::pin(start(shared, request, caller, budget));
+    let mut start = Box::pin(start(shared, request, caller, access, budget));
     let (lines, response) = JsonLinesWriter::new();
     tokio::select! {
         biased;
@@ -66,6 +67,7 @@ async fn start(
     shared: Arc<Candidates>,
     request: CandidateRequest,
     caller: Caller,
+    access: Arc<ConnectionAccess>,
     budget: TimeBudget,
 ) -> Result<Started, CandidateError> {
     let (mut candidate, budget) = admit_and_connect(shared, request, caller, budget).await?;
@@ -90,6 +92,7 @@ async fn start(
         // The client could not send a check before its response started, so its silence counts from here.
         status.last_check_at = clock::moment();
     });
+    candidate.checked_stream = candidate.terms.hang_timeout.map(|_| access.leave_to_checks());
     Ok(Started { candidate, campaign, leadership })
 }
 
@@ -109,7 +112,16 @@ async fn admit_and_connect(
     let elector = store.elector(&request.key.election, terms.ttl, request.ticket());
     let (elector, claim) = with_store_deadline(budget.store_deadline, elector).await??;
     admission_guard.on_connected();
-    Ok((Candidate { elector, _claim: claim, admission_guard, request, terms, shared }, budget))
+    let candidate = Candidate {
+        elector,
+        _claim: claim,
+        admission_guard,
+        request,
+        terms,
+        shared,
+        checked_stream: None,
+    };
+    Ok((candidate, budget))
 }
 
 fn start_campaign(

@@ -16,7 +16,10 @@ use super::{
     result_delivery::PendingResults,
     terms::Terms,
 };
-use crate::http::store::{ElectorClaim, STORE_TIMEOUT, Store};
+use crate::http::{
+    access::CheckedStream,
+    store::{ElectorClaim, STORE_TIMEOUT, Store},
+};
 
 /// The candidates of one port.
 #[derive(Debug)]
@@ -78,6 +81,8 @@ pub(super) struct Candidate {
     pub(super) request: CandidateRequest,
     pub(super) terms: Terms,
     pub(super) shared: Arc<Candidates>,
+    /// Set once its response has started, if it must send checks.
+    pub(super) checked_stream: Option<CheckedStream>,
 }
 
 impl Candidate {

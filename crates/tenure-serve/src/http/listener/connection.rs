@@ -2,23 +2,24 @@
 
 use std::{convert::Infallible, net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
 
-use hyper::{Request, body::Incoming, server::conn::http1, service::service_fn};
+use hyper::{
+    Request, body::Incoming, header::AUTHORIZATION, server::conn::http1, service::service_fn,
+};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustix::net::sockopt;
-use tenure_quorum::tls::Certificate;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
     time::timeout,
 };
 use tokio_io_timeout::TimeoutWriter;
-use tokio_rustls::TlsAcceptor;
 
 use super::connection_limit::ConnectionPermit;
 use crate::{
     accept::serve_http1,
+    certificates::ClientCertificate,
     http::{
-        access::{Caller, CertificateName},
+        access::{Caller, CertificateName, ConnectionAccess},
         api::{self, ListenerState},
         wire::{ErrorCode, Problem, READ_TIMEOUT},
     },
@@ -90,47 +91,46 @@ async fn handle(
         }
         _ => return,
     }
-    let mut config = (*certificates.current()).clone();
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    let handshake = TlsAcceptor::from(Arc::new(config)).accept(with_write_timeout(stream));
-    if let Ok(Ok(stream)) = timeout(READ_TIMEOUT, handshake).await {
-        // The handshake has already rejected untrusted certificates.
-        let der = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let caller = Caller { has_client_cert: der.is_some(), ..caller };
-        let name = der.and_then(|der| Certificate::read(der).ok()).map(|certificate| {
-            CertificateName(
-                certificate.identity.map_or(certificate.subject, |name| name.to_string()),
-            )
-        });
-        serve_http(stream, caller, name, listener_state, permit).await;
+    let handshake = certificates.accept(with_write_timeout(stream), peer);
+    if let Ok(Ok((stream, certificate))) = timeout(READ_TIMEOUT, handshake).await {
+        let caller = Caller { has_client_cert: certificate.is_some(), ..caller };
+        serve_http(stream, caller, certificate, listener_state, permit).await;
     }
 }
 
+/// Serves requests until the client disconnects, or its credential ends.
 async fn serve_http(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     caller: Caller,
-    name: Option<CertificateName>,
+    certificate: Option<ClientCertificate>,
     listener_state: Arc<ListenerState>,
     permit: &ConnectionPermit,
 ) {
-    serve_http1(stream, IDLE_TIMEOUT, |mut request| {
+    let name = certificate.as_ref().and_then(ClientCertificate::name).map(CertificateName);
+    let tokens = listener_state.token.clone().filter(|_| !listener_state.only_probes);
+    let access = &Arc::new(ConnectionAccess::new(certificate, tokens));
+    let listener_state = &listener_state;
+    let serve = serve_http1(stream, IDLE_TIMEOUT, |mut request| {
         if let Some(name) = &name {
             request.extensions_mut().insert(name.clone());
         }
-        let listener_state = Arc::clone(&listener_state);
         // A campaign, a check or a release protects its connection from eviction.
         let is_candidate =
             !request.method().is_safe() && request.uri().path().contains("/candidates/");
         let active = permit.begin_request(is_candidate);
         async move {
-            let response = api::handle(&listener_state, caller, request).await;
+            access.begin_request(request.headers().get(AUTHORIZATION)).await;
+            let response = api::handle(listener_state, caller, access, request).await;
             if !response.status().is_success() {
                 active.mark_refused();
             }
             Ok(response.map(|body| body.holding(active)))
         }
-    })
-    .await;
+    });
+    tokio::select! {
+        () = serve => {}
+        () = access.ended() => {}
+    }
 }
 
 /// Responds with 503 when the connection limit is reached.

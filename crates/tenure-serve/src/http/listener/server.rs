@@ -16,12 +16,13 @@ use tokio::{
 
 use super::{connection, connection_limit::ConnectionLimiter};
 use crate::{
-    etcd::Certificates,
+    certificates::Certificates,
     http::{
         access::TokenFile,
         api::{ListenerState, ServerSetup, ServerState, capacity::max_connections, readiness},
         candidate::{port_id, shutdown},
     },
+    revocation,
 };
 
 /// Maximum number of concurrent overload responses. Each takes a descriptor beyond the connection limit,
@@ -142,10 +143,9 @@ impl BoundServer {
     /// [`BindError`].
     pub fn bind(config: &ListenConfig) -> Result<Self, BindError> {
         let token = config.token.as_deref().map(read_token).transpose()?;
-        // Client certificates are optional: a client may have the token, or be on this host.
-        let certificates = config.certificates.clone().map(|dir| Certificates::read(dir, true));
+        let certificates = config.certificates.as_deref().map(Certificates::for_http);
         let certificates = certificates.transpose().map_err(BindError::Certificates)?;
-        let has_ca = config.certificates.as_ref().is_some_and(|dir| dir.join("ca.crt").exists());
+        let has_ca = certificates.as_ref().is_some_and(Certificates::has_ca);
         if let Some(address) = &config.all
             && token.is_none()
             && !has_ca
@@ -280,6 +280,7 @@ async fn run(
         }
     };
     let [main_listener, probe_listener] = listeners;
+    tokio::spawn(reload_credentials(Arc::clone(&main_listener.1)));
     let serve = async {
         tokio::join!(init_state, serve_listener(main_listener), serve_listener(probe_listener))
     };
@@ -287,6 +288,18 @@ async fn run(
         _ = serve => {}
         // The listeners are dropped, but this runtime's tasks go on.
         () = close.notified() => std::future::pending().await,
+    }
+}
+
+async fn reload_credentials(listener: Arc<ListenerState>) {
+    let reload = || async {
+        listener.token.as_deref().map(TokenFile::current);
+        if let Some(certificates) = &listener.certificates {
+            certificates.reload().await;
+        }
+    };
+    if listener.token.is_some() || listener.certificates.is_some() {
+        revocation::keep_reloading(reload).await;
     }
 }
 

@@ -85,7 +85,7 @@ async function post(url, body) {
 async function get(url) {
   try {
     // Without a timeout, requests to a dead server would pile up. The cast is for old TypeScript versions.
-    const response = await fetch(url, { signal: /** @type {any} */ (AbortSignal).timeout(10_000) });
+    const response = await fetch(url, { headers: { 'X-Requested-With': 'fetch' }, signal: /** @type {any} */ (AbortSignal).timeout(10_000) });
     return { ok: response.ok, status: response.status, data: await response.json() };
   } catch {
     return null;
@@ -116,13 +116,14 @@ async function loadDetail(name) {
 
 async function loadCluster() {
   const response = await get('v1/cluster');
-  if (response) model.onlyLeases = response.status === 501;
-  const snapshot = () => JSON.stringify({ ...model.cluster, members: model.cluster?.members.map((node) => ({ ...node, matched: 0 })), isOld: model.isClusterStale, at: 0, contact_age_ms: 0, committed: 0, applied: 0, last_index: 0, revision: 0 });
+  const snapshot = () => JSON.stringify({ ...model.cluster, members: model.cluster?.members.map((node) => ({ ...node, matched: 0 })), isOld: model.isClusterStale, needsLogin: model.needsLogin, at: 0, contact_age_ms: 0, committed: 0, applied: 0, last_index: 0, revision: 0 });
   const before = snapshot();
+  if (response) model.needsLogin = response.status === 401;
+  if (response && !model.needsLogin) model.onlyLeases = response.status === 501;
   if (response?.ok) model.cluster = response.data;
   model.isClusterStale = !response?.ok;
   // A hung server does not close the event stream, so detect it here.
-  if (!response || stream?.readyState === EventSource.OPEN) setConnected(response != null);
+  if (!response || stream?.readyState === EventSource.OPEN) setConnected(response != null && !model.needsLogin);
   document.querySelectorAll('nav .quorum').forEach((a) => { /** @type {HTMLElement} */ (a).hidden = model.onlyLeases; });
   if (snapshot() !== before || location.hash === '#/nodes') draw();
   if (response?.ok && response.data.elections < model.elections.size) pruneElections();

@@ -78,6 +78,8 @@ export const model = {
   isClusterStale: false,
   /** When the connection to the server was lost. @type {number | null} */
   disconnectedAt: null,
+  /** Whether the server has refused the page's access token. */
+  needsLogin: false,
   /** Whether the store reports only leaders, without candidates or history. */
   onlyLeases: false,
   filter: '',

@@ -69,6 +69,7 @@ function quorumStats(cluster) {
  * @returns {{kind: 'old' | 'alarm' | 'warning', headline: string, next: Child[]} | null}
  */
 export function banner() {
+  if (model.needsLogin) return { kind: 'old', headline: '○ The access token is no longer valid.', next: ['Log in again: reload this page, and give the new token.'] };
   // An agent that has never reached its store refuses the event stream, although it responds.
   if (model.disconnectedAt != null && !model.storeError) return { kind: 'old', headline: '○ The server is not responding.', next: [`This page shows the state of ${new Date(model.disconnectedAt).toLocaleTimeString()}, and is reconnecting.`] };
   const cluster = model.isClusterStale ? null : model.cluster;

@@ -1,0 +1,81 @@
+//! The credential on which an open connection depends.
+
+use std::sync::{Arc, Weak};
+
+use hyper::header::HeaderValue;
+use parking_lot::Mutex;
+
+use super::TokenFile;
+use crate::{certificates::ClientCertificate, revocation::Revocation};
+
+/// The access of one connection. It lasts while the connection's certificate is valid, or without
+/// one, the access token of its latest request.
+///
+/// A candidate's stream is the exception. It can last for months, so a rotation would stop every
+/// leader. Such a stream instead lasts while the candidate's checks arrive, which need a valid
+/// credential like any other request.
+#[derive(Debug, Default)]
+pub(crate) struct ConnectionAccess {
+    certificate: Option<ClientCertificate>,
+    tokens: Option<Arc<TokenFile>>,
+    latest_request: Mutex<LatestRequest>,
+    revocation: Revocation,
+}
+
+#[derive(Debug, Default)]
+struct LatestRequest {
+    authorization: Option<HeaderValue>,
+    /// Alive while the response is the stream of a candidate that must send checks.
+    checked_stream: Weak<()>,
+}
+
+/// Keeps a connection open although its own credential has ended.
+#[derive(Debug)]
+pub(crate) struct CheckedStream {
+    _alive: Arc<()>,
+}
+
+impl ConnectionAccess {
+    pub(crate) fn new(
+        certificate: Option<ClientCertificate>,
+        tokens: Option<Arc<TokenFile>>,
+    ) -> Self {
+        Self { certificate, tokens, ..Self::default() }
+    }
+
+    /// Notes the credential of a request. Never returns if the certificate is no longer valid.
+    pub(crate) async fn begin_request(&self, authorization: Option<&HeaderValue>) {
+        // A copy, because the header would keep the connection's whole read buffer alive.
+        let authorization =
+            authorization.and_then(|header| HeaderValue::from_bytes(header.as_bytes()).ok());
+        *self.latest_request.lock() = LatestRequest { authorization, ..LatestRequest::default() };
+        if self.certificate.as_ref().is_some_and(|certificate| !certificate.is_valid()) {
+            self.revocation.close_connection().await;
+        }
+    }
+
+    /// Leaves the present response to its candidate's checks, until the result is dropped.
+    pub(crate) fn leave_to_checks(&self) -> CheckedStream {
+        let alive = Arc::new(());
+        self.latest_request.lock().checked_stream = Arc::downgrade(&alive);
+        CheckedStream { _alive: alive }
+    }
+
+    /// Returns when the connection must be closed.
+    pub(crate) async fn ended(&self) {
+        if self.certificate.is_none() && self.tokens.is_none() {
+            return std::future::pending().await;
+        }
+        self.revocation.wait(|| self.is_valid()).await;
+    }
+
+    fn is_valid(&self) -> bool {
+        let request = self.latest_request.lock();
+        match (&self.certificate, &self.tokens, &request.authorization) {
+            _ if request.checked_stream.strong_count() > 0 => true,
+            (Some(certificate), ..) => certificate.is_valid(),
+            (None, Some(tokens), Some(header)) => tokens.last_read().accepts(header.as_bytes()),
+            _ => true,
+        }
+    }
+}
