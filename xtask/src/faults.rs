@@ -17,7 +17,7 @@ pub(crate) const FAULT_TESTS: &str = "test(/^stores::random_faults::/)";
 #[derive(Args)]
 pub(crate) struct FaultsArgs {
     /// The set-ups, which run side by side [default: all]
-    #[arg(value_parser = ["postgres", "pgbouncer", "sentinel", "cluster"])]
+    #[arg(value_parser = ["postgres", "pgbouncer", "statement_pool", "sentinel", "cluster"])]
     setups: Vec<String>,
     /// How long to inject faults
     #[arg(long, default_value_t = 5)]

@@ -3,6 +3,7 @@
 //! Each round injects a few faults, ends them, and requires all work to come back. The seed fixes the
 //! faults, but not the servers' timing. `cargo xtask faults` runs these tests; the gate does not.
 
+mod application;
 mod faults;
 mod history;
 mod identities;
@@ -22,6 +23,7 @@ use tenure_world::Rng;
 use self::{
     history::History,
     network::{Disruption, Network},
+    postgres::PoolMode,
     replicas::{FREQUENT_WORK, REPLICAS, Replicas},
 };
 use crate::support::{command::CliOutput, finally, raise_nofile_limit, tenure};
@@ -183,13 +185,19 @@ fn run<D: Deployment + 'static>(start_store: impl FnOnce(&Path, &mut Network) ->
 #[test]
 #[ignore = "slow: cargo xtask faults"]
 fn postgres() {
-    run(|_, network| postgres::Servers::start(network, false));
+    run(|_, network| postgres::Servers::start(network, None));
 }
 
 #[test]
 #[ignore = "slow: cargo xtask faults"]
 fn pgbouncer() {
-    run(|_, network| postgres::Servers::start(network, true));
+    run(|_, network| postgres::Servers::start(network, Some(PoolMode::Transaction)));
+}
+
+#[test]
+#[ignore = "slow: cargo xtask faults"]
+fn statement_pool() {
+    run(|_, network| postgres::Servers::start(network, Some(PoolMode::Statement)));
 }
 
 #[test]
