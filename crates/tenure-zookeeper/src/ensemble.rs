@@ -13,11 +13,16 @@ use tenure_tls::dns;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use zookeeper_client::{Client, Error, SessionInfo, StateWatcher};
 
-use crate::handshake::is_standalone;
+use crate::{
+    forwarder::Forwarder,
+    handshake::{HandshakeError, is_standalone},
+};
 
 /// Delay before retrying an operation whose connection broke. The client library reconnects by
 /// itself in the meantime.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// `EPHEMERALONLOCALSESSION`, for which the client library has no name.
+const EPHEMERAL_ON_LOCAL_SESSION: i32 = -120;
 /// A name that takes longer to resolve must not delay the connection to the other servers.
 const LOOKUP_TIMEOUT: Duration = dns::SLOW_LOOKUP.saturating_add(Duration::from_millis(50));
 
@@ -88,26 +93,52 @@ pub(crate) struct Ensemble {
 }
 
 impl Connector {
-    /// Opens a session with this timeout, or resumes an existing one.
+    fn options(&self, session_timeout: Duration) -> zookeeper_client::Connector {
+        let options = Client::connector()
+            .with_session_timeout(session_timeout)
+            .with_connection_timeout(connection_timeout(session_timeout));
+        match &self.login {
+            Some(login) => options.with_auth("digest", login.as_bytes()),
+            None => options,
+        }
+    }
+
+    /// Opens a session that holds no lease, or resumes one in order to close it.
     async fn connect(
         &self,
         session_timeout: Duration,
         existing: Option<SessionInfo>,
     ) -> Result<Client, Error> {
-        let mut connector = Client::connector()
-            .with_session_timeout(session_timeout)
-            // A quarter leaves time for two more servers before the session is lost.
-            .with_connection_timeout(session_timeout / 4);
-        if let Some(login) = &self.login {
-            connector = connector.with_auth("digest", login.as_bytes());
-        }
+        let mut options = self.options(session_timeout);
         if let Some(session) = existing {
-            connector = connector.with_session(session);
+            options = options.with_session(session);
         }
-        let servers = with_alternate_addresses(&self.servers).await.join(",");
-        // The explicit type is needed because the compiler cannot infer that the future is `Send`.
-        let connecting: ConnectFuture = Box::pin(async move { connector.connect(&servers).await });
-        connecting.await
+        connect_to(options, with_alternate_addresses(&self.servers).await.join(",")).await
+    }
+
+    /// Opens a session that lasts at least `ttl` after each request, also after a reconnect.
+    async fn connect_for_lease(&self, ttl: Duration) -> Result<Client, StoreError> {
+        let servers = with_alternate_addresses(&self.servers).await;
+        let forwarder = Forwarder::start(servers, ttl, connection_timeout(ttl)).await;
+        let forwarder = forwarder.map_err(|error| StoreError::Unavailable {
+            why: format!("cannot listen on 127.0.0.1 for the session's connections: {error}"),
+        })?;
+        // Try each server once, so that the caller sees the cause instead of its own timeout.
+        let options = self.options(ttl).with_fail_eagerly();
+        let client =
+            connect_to(options, forwarder.connect_string()).await.map_err(|error| {
+                match (&error, forwarder.last_error()) {
+                    (_, Some(cause @ HandshakeError::SessionTooShort { .. })) => {
+                        StoreError::Refused { why: cause.to_string() }
+                    }
+                    (Error::NoHosts | Error::Timeout, Some(cause)) => {
+                        StoreError::Unavailable { why: cause.to_string() }
+                    }
+                    _ => to_store_error(&error, None),
+                }
+            })?;
+        forwarder.attach(&client);
+        Ok(client)
     }
 
     /// Whether the server is still standalone. It may have been restarted as part of an ensemble,
@@ -156,6 +187,16 @@ async fn close(connector: Connector, mut client: Client) {
 
 type ConnectFuture = Pin<Box<dyn Future<Output = Result<Client, Error>> + Send>>;
 
+/// The return type is explicit because the compiler cannot infer that the future is `Send`.
+fn connect_to(options: zookeeper_client::Connector, servers: String) -> ConnectFuture {
+    Box::pin(async move { options.connect(&servers).await })
+}
+
+/// A quarter leaves time for two more servers before the session is lost.
+fn connection_timeout(session_timeout: Duration) -> Duration {
+    session_timeout / 4
+}
+
 /// Whether this client's session has ended, so that a retry needs a new client.
 fn is_session_over(error: &Error) -> bool {
     matches!(error, Error::SessionExpired | Error::SessionMoved | Error::ClientClosed)
@@ -166,7 +207,21 @@ fn is_session_over(error: &Error) -> bool {
 pub(crate) fn to_store_error(error: &Error, session: Option<SessionId>) -> StoreError {
     match (error, session) {
         (_, Some(session)) if is_session_over(error) => StoreError::NoSession { session },
-        (Error::NoAuth | Error::AuthFailed, _) => StoreError::Refused {
+        // A digest login never fails: a wrong password only makes it another user.
+        (Error::AuthFailed, _) => StoreError::Refused {
+            why: String::from(
+                "it requires another kind of login (sessionRequireClientSASLAuth or \
+                 enforce.auth.schemes); Tenure does not support SASL, only digest with user:password@ \
+                 in the URL",
+            ),
+        },
+        (Error::UnexpectedErrorCode(EPHEMERAL_ON_LOCAL_SESSION), _) => StoreError::Refused {
+            why: String::from(
+                "its local sessions cannot create ephemeral nodes; set \
+                 localSessionsUpgradingEnabled=true on every server",
+            ),
+        },
+        (Error::NoAuth, _) => StoreError::Refused {
             why: String::from(
                 "this user has no access there; check the user and the password in the URL, and \
                  the ACLs of the nodes (getAcl in zkCli)",
@@ -213,16 +268,7 @@ impl Ensemble {
         if let Ok(client) = self.client(session) {
             return Ok(client);
         }
-        let client = self
-            .connector
-            .connect(ttl, None)
-            .await
-            .map_err(|error| to_store_error(&error, None))?;
-        if client.session_timeout() < ttl {
-            let granted_timeout = client.session_timeout();
-            let reason = format!("requested a session of {ttl:?}, but got {granted_timeout:?}");
-            return Err(StoreError::Refused { why: reason });
-        }
+        let client = self.connector.connect_for_lease(ttl).await?;
         let entry = OpenSession {
             client: client.clone(),
             last_renewal_at: Instant::now(),

@@ -5,8 +5,10 @@
 
 mod claims;
 mod ensemble;
+mod forwarder;
 mod handshake;
 mod nodes;
+mod parents;
 mod queue;
 mod records;
 mod slots;
@@ -27,7 +29,7 @@ use tenure_core::{
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
 use ensemble::{Connector, Ensemble, with_alternate_addresses, with_retries};
-use handshake::{HandshakeError, SessionLimits};
+use handshake::{HandshakeError, SessionLimits, describe_short_sessions};
 use nodes::Paths;
 use store::ZooKeeper;
 use url::ZooKeeperConfig;
@@ -49,11 +51,7 @@ pub async fn connect(
     let tick = config.tick.unwrap_or_else(|| limits.tick());
     let ttl = connect.ttl.get();
     if ttl > limits.max_timeout && !connect.only_looks {
-        let max_timeout = limits.max_timeout;
-        return Err(unusable(format!(
-            "its sessions last at most {max_timeout:?}; ask for a shorter ttl than {ttl:?}, or raise \
-             its maxSessionTimeout"
-        )));
+        return Err(unusable(describe_short_sessions(limits.max_timeout, ttl)));
     }
     // Slightly below the caller's timeout, so that the caller sees the cause instead of a bare
     // timeout.
@@ -63,13 +61,7 @@ pub async fn connect(
     // a whole tick (4/3 of that wait). A standalone server has no followers to wait for.
     let report_delay = tick * 3 / 4;
     if !connect.only_looks && !limits.standalone && operation_timeout <= report_delay * 4 / 3 {
-        return Err(unusable(format!(
-            "a renewal takes {} with its ticks of {}; use a timeout above {}, or lower \
-             its tickTime",
-            Span(report_delay),
-            Span(tick),
-            Span(connect.timeout)
-        )));
+        return Err(unusable(describe_long_tick(connect, &config, &limits)));
     }
     // Spread processes over the servers: each starts at one that depends on its random id.
     let rotation = usize::try_from(connect.process.get() % 1024).unwrap_or(0);
@@ -97,9 +89,46 @@ pub async fn connect(
         }
         Err(_) => Err(ConnectError::Unavailable {
             store: config.label(),
-            why: format!("no response within {}; does it have a quorum?", Span(connect.timeout)),
+            why: format!(
+                "no response within {}; does it have a quorum, and is this address below its \
+                 maxClientCnxns?",
+                Span(connect.timeout)
+            ),
         }),
     }
+}
+
+/// Says why a renewal would outlast its timeout on this ensemble, and what to change.
+fn describe_long_tick(
+    connect: &Connect,
+    config: &ZooKeeperConfig,
+    limits: &SessionLimits,
+) -> String {
+    let tick = config.tick.unwrap_or_else(|| limits.tick());
+    // An operation gets 9/10 of the timeout or the ttl, whichever is shorter.
+    let needed = tick * 10 / 9;
+    let is_ttl_short = connect.ttl.get().max(limits.min_timeout) <= needed;
+    let setting = match (is_ttl_short, connect.timeout <= needed) {
+        (true, true) => "a ttl and a timeout",
+        (true, false) => "a ttl",
+        (false, _) => "a timeout",
+    };
+    let remedy = format!("use {setting} above {}", Span(needed));
+    if config.tick.is_none() && !limits.has_default_ratio() {
+        return format!(
+            "its session limits of {} and {} do not show its tickTime, which may be as long as {}; add \
+             the tickTime to the URL, for example ?tick=2000ms, or {remedy}",
+            Span(limits.min_timeout),
+            Span(limits.max_timeout),
+            Span(tick)
+        );
+    }
+    format!(
+        "a renewal takes {} with its ticks of {}; {remedy}, or lower its tickTime and keep its \
+         maxSessionTimeout",
+        Span(tick * 3 / 4),
+        Span(tick)
+    )
 }
 
 /// Warns of a URL like `host1/path,host2/path`, in which the second server is taken for part of the path.
@@ -145,7 +174,7 @@ async fn probe_limits(
                 let reason = format!("{reason}; is the port right?");
                 return Err(ConnectError::Unusable { store: config.label(), why: reason });
             }
-            Err(HandshakeError::Unavailable(reason)) => errors.push(reason),
+            Err(error) => errors.push(error.to_string()),
         }
     }
     let reason = format!("{}; is it running, and is the port right?", errors.join("; "));
@@ -161,17 +190,16 @@ async fn prepare(store: &ZooKeeper, read_only: bool, is_dry_run: bool) -> Result
             store::ignore_missing(client.get_data(&store.paths.elections()).await.map(drop))
         });
     }
+    if !is_dry_run {
+        with_retries!(store.ensemble, None, store.ensure_parents(&client))?;
+    }
     let acl = with_retries!(store.ensemble, None, store.new_node_acl(&client))?;
-    let options = CreateMode::Persistent.with_acls(Acls::new(&acl));
     for mut path in [store.paths.elections(), store.paths.sessions()] {
-        if is_dry_run {
-            while let Some(parent_len) = path.rfind('/')
-                && with_retries!(store.ensemble, None, client.check_stat(&path))?.is_none()
-            {
-                path.truncate(parent_len);
-            }
-        } else {
-            create_with_parents(store, &client, &path, &options).await?;
+        while is_dry_run
+            && let Some(parent_len) = path.rfind('/')
+            && with_retries!(store.ensemble, None, is_missing(&client, &path))?
+        {
+            path.truncate(parent_len);
         }
         let probe = format!("{path}/{}", store::PROBE_PREFIX);
         let ephemeral = CreateMode::EphemeralSequential.with_acls(Acls::new(&acl));
@@ -183,29 +211,12 @@ async fn prepare(store: &ZooKeeper, read_only: bool, is_dry_run: bool) -> Result
     Ok(())
 }
 
-/// Creates a node and all its ancestors.
-async fn create_with_parents(
-    store: &ZooKeeper,
-    client: &Client,
-    path: &str,
-    options: &zookeeper_client::CreateOptions<'_>,
-) -> Result<(), StoreError> {
-    let prefix_ends = path.match_indices('/').map(|(index, _)| index).skip(1).chain([path.len()]);
-    for end in prefix_ends {
-        let node = &path[..end];
-        with_retries!(store.ensemble, None, async {
-            // Check first: a user without write access to the parent may still use an existing
-            // node.
-            if client.check_stat(node).await?.is_some() {
-                return Ok(());
-            }
-            match client.create(node, &[], options).await {
-                Ok(_) | Err(Error::NodeExists) => Ok(()),
-                Err(error) => Err(error),
-            }
-        })?;
+async fn is_missing(client: &Client, path: &str) -> Result<bool, Error> {
+    match client.check_stat(path).await {
+        // Only a node that exists has an ACL. It may still allow children to be created.
+        Err(Error::NoAuth) => Ok(false),
+        result => Ok(result?.is_none()),
     }
-    Ok(())
 }
 
 fn capabilities(limits: &SessionLimits, tick: Duration) -> Capabilities {

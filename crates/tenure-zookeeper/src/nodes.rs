@@ -78,19 +78,24 @@ fn session_tag(session: SessionId) -> String {
     format!("{:016x}-{}", session.process.get(), session.number)
 }
 
-/// Sorts an election's children by creation order, dropping those that are not candidacies.
-///
-/// Sequence numbers are 32 bits and wrap around, so they are compared by their difference. Nodes
-/// that exist at the same time are never half the range apart.
+/// Sorts an election's children by sequence number, dropping those that are not candidacies.
 pub(crate) fn sort_candidates(children: Vec<String>) -> Vec<String> {
     let mut queue: Vec<(i32, String)> =
         children.into_iter().filter_map(|child| Some((sequence_number(&child)?, child))).collect();
-    let Some(&(reference, _)) = queue.first() else { return Vec::new() };
-    queue.sort_by_key(|(number, _)| number.wrapping_sub(reference));
+    queue.sort();
     queue.into_iter().map(|(_, child)| child).collect()
 }
 
-/// Parses the trailing sequence number, which is negative after wraparound.
+/// Whether the node was created with its parent's counter at the limit, so that its number does not show
+/// its position.
+///
+/// The stored counter stays at `i32::MAX`, and later nodes all get that number. Only those that are
+/// created while another is still uncommitted get a negative one.
+pub(crate) fn is_past_sequence_limit(child: &str) -> bool {
+    sequence_number(child).is_some_and(|number| !(0..i32::MAX).contains(&number))
+}
+
+/// Parses the trailing sequence number, which may be negative.
 fn sequence_number(child: &str) -> Option<i32> {
     let digits_start = child.char_indices().rev().take_while(|(_, c)| c.is_ascii_digit()).last()?.0;
     let rest = child.get(..digits_start)?;
@@ -139,26 +144,32 @@ mod tests {
     }
 
     #[test]
-    fn queue_order_survives_sequence_wraparound() {
+    fn candidacies_are_sorted_by_sequence_number() {
         let names = |numbers: &[&str]| -> Vec<String> {
             numbers.iter().map(|number| format!("ab-1-{number}")).collect()
         };
         let shuffled = names(&["0000000012", "0000000003", "0000000100"]);
         assert_eq!(sort_candidates(shuffled), names(&["0000000003", "0000000012", "0000000100"]));
-        let wrapped = names(&["-2147483647", "2147483646", "-2147483648"]);
-        assert_eq!(sort_candidates(wrapped), names(&["2147483646", "-2147483648", "-2147483647"]));
         assert_eq!(
             sort_candidates(vec![String::from("lock"), String::from("7")]),
             Vec::<String>::new()
         );
     }
 
+    #[test]
+    fn numbers_at_or_past_the_limit_are_recognized() {
+        for (number, is_past) in
+            [(0, false), (i32::MAX - 1, false), (i32::MAX, true), (i32::MIN, true)]
+        {
+            assert_eq!(is_past_sequence_limit(&format!("ab-1-{number:010}")), is_past, "{number}");
+        }
+    }
+
     proptest! {
         #[test]
-        fn queue_is_in_creation_order(start: i32, mut count in 1usize..40, seed in 0usize..40) {
-            count = count.min(40);
+        fn queue_is_in_creation_order(start in 0..i32::MAX - 40, count in 1usize..40, seed in 0usize..40) {
             let created: Vec<String> = (0..count)
-                .map(|index| start.wrapping_add(i32::try_from(index).unwrap()))
+                .map(|index| start + i32::try_from(index).unwrap())
                 .map(|number| format!("ab-1-{number:010}"))
                 .collect();
             let mut shuffled = created.clone();

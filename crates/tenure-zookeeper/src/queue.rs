@@ -13,7 +13,7 @@ use zookeeper_client::{Acls, Client, CreateMode, Error, Stat};
 use crate::{
     claims::{CandidateNode, NodeState},
     ensemble::with_retries,
-    nodes::sort_candidates,
+    nodes::{is_past_sequence_limit, sort_candidates},
     store::{ZooKeeper, to_unsigned},
 };
 
@@ -117,6 +117,7 @@ impl ZooKeeper {
                     let container = CreateMode::Container.with_acls(Acls::new(&acl));
                     match client.create(&parent, &[], &container).await {
                         Ok(_) | Err(Error::NodeExists) => {}
+                        Err(Error::NoNode) => self.ensure_parents(client).await?,
                         Err(error) => return Err(error),
                     }
                 }
@@ -139,7 +140,7 @@ impl ZooKeeper {
         let election = &request.election;
         let parent = self.paths.election(&request.election);
         let names = match client.list_children(&parent).await {
-            Ok(children) => sort_candidates(children),
+            Ok(children) => in_creation_order(client, &parent, children).await?,
             Err(Error::NoNode) => Vec::new(),
             Err(error) => return Err(error),
         };
@@ -212,7 +213,11 @@ impl ZooKeeper {
             // A candidate already watches its predecessor.
             let should_watch = self.follows(election) && !self.claims.lock().contains(election);
             let first = match &children {
-                Ok((names, _)) => sort_candidates(names.clone()).into_iter().next(),
+                Ok((names, _)) => {
+                    let queue = in_creation_order(client, &parent, names.clone()).await?;
+                    // If all have gone meanwhile, `read_head` notices that, and they are listed again.
+                    queue.into_iter().next().or_else(|| sort_candidates(names.clone()).pop())
+                }
                 Err(_) => None,
             };
             let done = match (&children, first) {
@@ -337,11 +342,34 @@ impl ZooKeeper {
         leader: tenure_core::Leader,
         position: u32,
     ) -> ElectionState {
+        self.grace_period.lock().observe_ttl(leader.ttl.get());
         let token = leader.token.get();
         self.watches.lock().observe_zxid(election, i64::try_from(token).unwrap_or(i64::MAX));
         let revision = Revision::new(token);
         ElectionState { holder: Some((session, leader)), revision, position, again: None }
     }
+}
+
+/// Sorts an election's candidacies in the order of their creation, which is also that of their tokens.
+///
+/// Once the sequence numbers have reached their limit, only each node's `czxid` shows that order. Nodes
+/// that have gone meanwhile are dropped.
+async fn in_creation_order(
+    client: &Client,
+    parent: &str,
+    children: Vec<String>,
+) -> Result<Vec<String>, Error> {
+    let names = sort_candidates(children);
+    if !names.iter().any(|name| is_past_sequence_limit(name)) {
+        return Ok(names);
+    }
+    // Pipeline the requests.
+    let pending: Vec<_> =
+        names.iter().map(|name| client.check_stat(&format!("{parent}/{name}"))).collect();
+    let nodes = try_join_all(pending).await?.into_iter().zip(names);
+    let mut queue: Vec<_> = nodes.filter_map(|(stat, name)| Some((stat?.czxid, name))).collect();
+    queue.sort();
+    Ok(queue.into_iter().map(|(_, name)| name).collect())
 }
 
 fn candidate_node(name: String, stat: &Stat) -> CandidateNode {

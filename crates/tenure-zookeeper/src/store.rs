@@ -23,6 +23,7 @@ use crate::{
     claims::{Claims, NodeState},
     ensemble::{Ensemble, to_store_error, with_retries},
     nodes::{Paths, belongs_to},
+    parents::GracePeriod,
     watches::Watches,
 };
 
@@ -38,6 +39,7 @@ pub(crate) struct ZooKeeper {
     pub(crate) paths: Paths,
     pub(crate) claims: Mutex<Claims>,
     pub(crate) watches: Mutex<Watches>,
+    pub(crate) grace_period: Mutex<GracePeriod>,
     followed: Mutex<BTreeSet<ElectionName>>,
     capabilities: Capabilities,
     /// Index of the first hold that the next renewal verifies.
@@ -64,6 +66,7 @@ impl ZooKeeper {
             paths,
             claims: Mutex::default(),
             watches: Mutex::default(),
+            grace_period: Mutex::default(),
             followed: Mutex::default(),
             capabilities,
             check_cursor: AtomicUsize::new(0),
@@ -115,16 +118,30 @@ impl ZooKeeper {
     }
 
     async fn open_session(&self, session: SessionId, ttl: Ttl) -> Result<(), StoreError> {
+        self.grace_period.lock().observe_ttl(ttl.get());
+        self.grace_period.lock().check()?;
         let client = self.ensemble.open(session, ttl.get()).await?;
         let path = self.paths.session(session);
         with_retries!(self.ensemble, Some(session), async {
             let acl = self.new_node_acl(&client).await?;
             let options = CreateMode::Ephemeral.with_acls(Acls::new(&acl));
-            match client.create(&path, &[], &options).await {
-                Ok(_) | Err(Error::NodeExists) => Ok(()),
-                Err(error) => Err(error),
+            // Pipeline the requests. No session survives a loss of data, so one check for each is enough.
+            let created = client.create(&path, &[], &options);
+            let parent = client.check_stat(&self.paths.sessions());
+            match (created.await, parent.await?) {
+                (Ok(_) | Err(Error::NodeExists), Some(parent)) => {
+                    self.grace_period.lock().observe_parent(&parent);
+                    Ok(())
+                }
+                (Err(Error::NoNode), _) | (_, None) => {
+                    self.ensure_parents(&client).await?;
+                    // The next attempt creates the node.
+                    Err(Error::NoNode)
+                }
+                (Err(error), _) => Err(error),
             }
-        })
+        })?;
+        self.grace_period.lock().check()
     }
 
     async fn close_session(&self, session: SessionId) -> Result<(), StoreError> {

@@ -167,6 +167,12 @@ impl ZooKeeper {
         self.ports[0].client
     }
 
+    /// A server's client port.
+    #[must_use]
+    pub fn port_of(&self, index: usize) -> u16 {
+        self.ports[index].client
+    }
+
     /// The pids of the running servers.
     #[must_use]
     pub fn pids(&self) -> Vec<Pid> {
@@ -191,6 +197,56 @@ impl ZooKeeper {
         self.servers[index] = None;
         self.servers[index] = Some(self.spawn(index)?);
         self.wait_ready(index)
+    }
+
+    /// Like [`Self::restart`], with these lines for its `zoo.cfg` in place of the earlier ones.
+    ///
+    /// # Errors
+    /// When it does not become ready.
+    pub fn restart_with(&mut self, index: usize, settings: &str) -> io::Result<()> {
+        settings.clone_into(&mut self.extra_settings);
+        self.configure(index)?;
+        self.restart(index)
+    }
+
+    /// Kills a server, and deletes its snapshots and logs.
+    ///
+    /// # Errors
+    /// When they cannot be deleted.
+    pub fn erase(&mut self, index: usize) -> io::Result<()> {
+        self.kill(index);
+        fs::remove_dir_all(self.home(index).join("data/version-2"))
+    }
+
+    /// Prepares `dir` for a single server, with a node at `path` whose next child gets this sequence
+    /// number. No request can set that counter. The format is that of ZooKeeper's `FileSnap`.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn write_snapshot(dir: &Path, path: &str, next_sequence: i32) -> io::Result<()> {
+        let string = |text: &str| [&text.len().to_be_bytes()[4..], text.as_bytes()].concat();
+        // The magic, the version and the database's id. No sessions and no ACLs follow.
+        let mut bytes = [&b"ZKSN"[..], &2i32.to_be_bytes(), &[0xff; 8], &[0; 8]].concat();
+        let ancestors = path.match_indices('/').map(|(end, _)| &path[..end]);
+        for node in ancestors.chain([path, "/zookeeper", "/zookeeper/quota", "/zookeeper/config"]) {
+            let cversion = if node == path { next_sequence } else { 0 };
+            bytes.extend(string(node));
+            bytes.extend([0; 4]); // no data
+            bytes.extend([0xff; 8]); // open to everyone
+            bytes.extend([0; 36]); // czxid, mzxid, ctime, mtime, version
+            bytes.extend(cversion.to_be_bytes());
+            bytes.extend([0; 20]); // aversion, ephemeralOwner, pzxid
+        }
+        bytes.extend(string("/"));
+        let adler32 = bytes.iter().fold((1, 0), |(low, high), &byte| {
+            let low = (low + u64::from(byte)) % 65521;
+            (low, (high + low) % 65521)
+        });
+        bytes.extend(((adler32.1 << 16) | adler32.0).to_be_bytes());
+        bytes.extend(string("/"));
+        let snapshots = dir.join("zk0/data/version-2");
+        fs::create_dir_all(&snapshots)?;
+        fs::write(snapshots.join("snapshot.0"), bytes)
     }
 
     /// The index of the ensemble's leader.

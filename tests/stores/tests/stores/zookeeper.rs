@@ -1,6 +1,9 @@
 //! ZooKeeper: the conformance suite on one and three servers, and failures of servers, sessions,
 //! znodes and authentication.
 
+mod restarts;
+mod setups;
+
 use std::{
     path::Path,
     sync::Arc,
